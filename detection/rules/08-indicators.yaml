@@ -6,8 +6,9 @@
 
 - rule: Program matching a threat indicator started
   desc: >
-    A program or script was started whose SHA-256 hash is on a threat indicator list.
-    False positives: feeds that include a legitimate system tool. Remove the entry, or add it to expected_indicator.
+    A program or script was started, and its SHA-256 hash is on a threat indicator list.
+    False positives: feeds that include a legitimate system tool. Remove the hash from the list, or exclude it with the
+    expected_indicator macro.
     What to do: find out why the hash is listed, isolate the host, and work out how the file got there.
   condition: program_started and indicator.list exists and not expected_indicator
   output: Program matching a threat indicator started | list=%indicator.list sha256=%indicator.value script=%proc.script user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
@@ -22,7 +23,8 @@
 - rule: Connection to a threat indicator address
   desc: >
     A process tried to connect to an IP address or domain that is on a threat indicator list.
-    False positives: feeds that include shared servers. Remove the entry, or add it to expected_indicator.
+    False positives: feeds that include shared servers. Remove the address from the list, or exclude it with the
+    expected_indicator macro.
     What to do: find out why the address is listed, and investigate the process and its parent.
   condition: >
     (evt.type = connect or address_changed) and fd.typechar in ('4', '6') and indicator.list exists
@@ -38,10 +40,10 @@
 
 - rule: Threat indicator domain queried
   desc: >
-    A process queried a domain on a threat indicator list, or one of its subdomains. The rule fires even if the name
-    doesn't exist or is blocked.
-    False positives: resolvers, mail servers and proxies, which look up names for their clients. Add them to
-    expected_indicator.
+    A process queried a domain that is on a threat indicator list, or a subdomain of a listed domain. The rule fires
+    even if the name doesn't exist or is blocked.
+    False positives: resolvers, mail servers and proxies, which look up names for their clients. Exclude them with the
+    expected_indicator macro.
     What to do: find out why the domain is listed, and investigate the process and its parent.
   condition: evt.type = dns_query and indicator.list exists and not expected_indicator
   output: Threat indicator domain queried | list=%indicator.list entry=%indicator.value name=%dns.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]

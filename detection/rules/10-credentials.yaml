@@ -15,9 +15,10 @@
 - rule: Sensitive file read by unexpected program
   desc: >
     Password hashes, the sudo policy or private keys were read by a program that doesn't handle authentication or
-    account management. Attackers read these files to expand their access. A process name is trusted only if the program
-    is in a directory that only root can write to.
-    False positives: backups and audits. Declare them (see docs/tasks/automation.md), or add an exception.
+    account management. Attackers read these files to expand their access. Expected readers, such as sshd, are exempt
+    only when they run from a system directory.
+    False positives: backups and audits. Declare them as backup or audit jobs (see docs/tasks/automation.md), or add an
+    exception.
     What to do: check the parent processes and the login user. If a person or script read /etc/shadow, treat every
     password hash in it as compromised.
   condition: >
@@ -70,8 +71,8 @@
 
 - rule: User keys or cloud credentials read by unexpected program
   desc: >
-    A user's private key, cloud credentials or kubeconfig were read by a shell utility or a program in a temporary
-    directory instead of the usual client. Credential stealers target these files.
+    A user's private key, cloud credentials or kubeconfig were read by a shell utility, file transfer tool or program in
+    a temporary directory instead of the usual client. Credential stealers target these files.
     False positives: deployment scripts, and users copying their own keys.
     What to do: check whether the same process tree created an archive or uploaded data. If in doubt, rotate the
     credentials.
@@ -210,8 +211,8 @@
 
 - rule: File access intercepted by unexpected program
   desc: >
-    A shell, interpreter or program outside the system directories created a fanotify group. The kernel then hands it
-    descriptors for files that other processes open, so it can read secrets without opening them itself.
+    A shell, interpreter or program outside the system directories created a fanotify group. The process then receives
+    descriptors for files that other processes open, so it can read secrets without opening the files itself.
     False positives: antivirus scanners and file monitors.
     What to do: look up the watched files in /proc/PID/fdinfo, and treat their contents as exposed.
   condition: >
@@ -250,7 +251,7 @@
 - rule: Keyboard, screen or microphone accessed by unexpected program
   desc: >
     A script, file utility, service account or program outside the system directories opened a keyboard, screen or
-    microphone device. It can record what people type, see or say at this machine.
+    microphone device. The process can record what people type, see or say at this machine.
     False positives: kiosks and key remappers.
     What to do: kill the process, find out what it wrote or sent, and change any passwords typed since it started.
   condition: >

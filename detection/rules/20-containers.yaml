@@ -36,7 +36,7 @@
     and access the host. The rule works without container runtime metadata, because it also checks the first process's
     capabilities.
     False positives: storage, network and monitoring agents. Add an exception for their images.
-    What to do: find the manifest or command that started the container, and who applied it.
+    What to do: find out who started the container, and with which manifest or command.
   condition: container_entrypoint_started and is_privileged and not is_container_runtime
   output: Privileged container started | privileged=%container.privileged capabilities=%thread.cap_effective user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
@@ -78,10 +78,10 @@
 
 - rule: File system mounted in a container
   desc: >
-    A process mounted a file system inside a running container, which requires a capability that most containers don't
+    A process mounted a filesystem inside a running container, which requires a capability that most containers don't
     have. Attackers do this to reach the host's disks, cgroup files or /proc.
     False positives: storage drivers, image builders, and containers that run systemd.
-    What to do: check the device and the mount point. A block device or cgroup file system suggests an escape attempt.
+    What to do: check the device and the mount point. A block device or cgroup filesystem suggests an escape attempt.
     Newer tools use move_mount, in which case the device and mount point appear only in the command line.
   condition: >
     evt.type in (mount, move_mount) and succeeded and in_container
@@ -152,7 +152,7 @@
   desc: >
     A process in a container opened a file by handle instead of by path. Handles aren't confined by the container's
     mounts or root directory, so the process can reach host files.
-    False positives: NFS servers, and programs that monitor entire file systems.
+    False positives: NFS servers, and programs that monitor entire filesystems.
     What to do: check the path in the alert, which is the file's real location. Drop CAP_DAC_READ_SEARCH from the
     container.
   condition: evt.type = open_by_handle_at and succeeded and in_container and not is_container_runtime
@@ -214,8 +214,8 @@
 - rule: Packet socket opened in a container
   desc: >
     A process in a container opened a packet socket, which can capture and forge any packet in its network namespace.
-    Attackers use these sockets to sniff credentials and spoof addresses. Several kernel exploits have relied on the
-    same capability.
+    Attackers use these sockets to sniff credentials and spoof addresses. Several kernel exploits have also relied on
+    the capability that these sockets require, CAP_NET_RAW.
     False positives: DHCP clients, network plugins and packet capture tools.
     What to do: check whether the pod needs CAP_NET_RAW.
   condition: evt.type = socket and succeeded and in_container and evt.arg.domain contains AF_PACKET
@@ -322,8 +322,8 @@
 
 - rule: User namespace created by unexpected program
   desc: >
-    A process created a user namespace. It has every capability there, which exposes much of the kernel's attack
-    surface. Most recent local privilege escalation exploits start this way.
+    A process created a user namespace. The process has every capability in the new namespace, which exposes much of the
+    kernel's attack surface. Most recent local privilege escalation exploits start this way.
     False positives: browsers, sandboxes and rootless container tools. Add them to namespace_programs, or add an
     exception.
     What to do: if the process is a shell or runs from a temporary directory, look for child processes running as root.

@@ -112,7 +112,7 @@
   desc: >
     A shell, interpreter, relay tool, containerized process or program in a temporary directory redirected both stdin
     and stdout to a network connection. This is how reverse shells work. A script that just probes a port redirects only
-    one of the two.
+    one stream and isn't reported.
     False positives: inetd services and remote copy tools.
     What to do: assume that an attacker is connected. Note the remote address, kill the process tree, and isolate the
     node.
@@ -136,8 +136,8 @@
 
 - rule: Shell attached to a network connection
   desc: >
-    A shell or interpreter was started with a network connection as its stdin or stdout. This detects reverse shells and
-    bind shells no matter how they got the socket.
+    A shell, interpreter, discovery command or program in a temporary directory was started with a network connection as
+    its stdin or stdout. This rule detects reverse shells and bind shells no matter how they got the socket.
     False positives: servers that intentionally provide a shell.
     What to do: assume that an attacker is connected. Note the remote address, kill the process tree, and isolate the
     node.
@@ -159,8 +159,8 @@
 
 - rule: Interactive shell without a terminal
   desc: >
-    A shell is reading commands from a pipe or Unix socket, and was started with -i, by a relay tool, or from outside
-    its container. This suggests that another process is feeding it a remote user's commands.
+    A shell is reading commands from a pipe or Unix socket. It either has the -i option, or was started by a relay tool
+    or from outside its container. This suggests that another process is feeding it a remote user's commands.
     False positives: editors with a built-in shell, and scripts piped into "kubectl exec -i".
     What to do: find the process at the other end of the pipe, and check its network connections.
   condition: >
@@ -218,7 +218,7 @@
 
 - rule: Program run from anonymous memory
   desc: >
-    A program or script was run from a memfd_create file that never touched the file system, or the dynamic loader was
+    A program or script was run from a memfd_create file that never touched the filesystem, or the dynamic loader was
     used to run a file descriptor. Malware uses fileless execution to evade file scanners.
     False positives: sandboxes and some just-in-time launchers. runc uses the same technique but isn't reported.
     What to do: save /proc/PID/exe before the process exits, because it's the only copy.
@@ -300,7 +300,8 @@
 - rule: Program run from a temporary directory by a service account
   desc: >
     A service account ran a program from /tmp, /var/tmp or another temporary directory. Attackers do this after
-    exploiting a service. Build server accounts are excluded, because they do it in every job.
+    exploiting a service. Build server accounts are excluded, because builds routinely run programs from these
+    directories.
     False positives: the service's own installers and test runners.
     What to do: save a copy of the file and investigate the parent process, which is probably the one that was
     exploited.

@@ -526,9 +526,9 @@
   desc: >
     A file under /etc was modified by a program that doesn't normally manage configuration. This directory controls
     accounts, name resolution, trusted certificates and authentication.
-    False positives: administrators editing files by hand, and in-house deployment tools. Add their process names to
-    expected_etc_writers, or add an exception. The more specific rules for cron, services, PAM, accounts and the dynamic
-    loader take precedence. Image builds and most writes by container entrypoints aren't reported.
+    False positives: administrators editing files by hand, and in-house deployment tools. Add the tools' process names
+    to expected_etc_writers, or add an exception. The more specific rules for cron, services, PAM, accounts and the
+    dynamic loader take precedence. Image builds and most writes by container entrypoints aren't reported.
     What to do: compare the file with its last known good version.
   condition: >
     file_written_or_replaced and fs.path.written startswith /etc/

@@ -55,7 +55,7 @@
 - rule: Setgid bit set on a file
   desc: >
     The setgid bit was set on a file, so it runs with the privileges of its group, such as shadow. The bit is harmless
-    on a directory, but the system call doesn't show whether the path is one.
+    on a directory, but the rule can't distinguish directories from files.
     False positives: shared team directories.
     What to do: if the path is a program, clear the bit and find out who has run it.
   condition: >
@@ -75,8 +75,8 @@
 
 - rule: Capabilities set on a file
   desc: >
-    Capabilities were set on a file. Anyone who runs it gets that subset of root's privileges, with no setuid bit to
-    give it away.
+    Capabilities were set on a file. Anyone who runs the file gets some of root's privileges, with no setuid bit to give
+    it away.
     False positives: administrators allowing a server to bind to a privileged port.
     What to do: list the capabilities with getcap. If they aren't needed, remove them with setcap -r.
   condition: >
@@ -178,7 +178,8 @@
   desc: >
     A process gained capabilities that can't be explained by its executable (setuid bit or file capabilities) or by any
     system call. This points to a kernel exploit.
-    False positives: possible right after events are dropped, which raises a separate alert.
+    False positives: legitimate privilege changes that the agent missed because it dropped events. Dropped events raise
+    a separate alert.
     What to do: treat the host as compromised. Investigate the parent processes and save copies of their executables.
   condition: >
     program_started and proc.has_unexplained_privileges = true
@@ -333,8 +334,8 @@
 
 - rule: io_uring created by unexpected program
   desc: >
-    A program that isn't known to use io_uring created a ring. A ring gives access to files and connections without the
-    usual system calls, which is a blind spot for many monitoring tools.
+    A program that isn't known to use io_uring created an io_uring instance. io_uring gives access to files and
+    connections without the usual system calls, which is a blind spot for many monitoring tools.
     False positives: databases and language runtimes. Add them to io_uring_programs, or add an exception.
     What to do: look for other alerts from the same process. On its own, this alert is a weak signal.
   condition: >

@@ -44,8 +44,8 @@
 
 - rule: Shell history cleared
   desc: >
-    A shell history file was truncated, deleted, renamed or replaced with a link. A shell creating or appending to its
-    history isn't reported.
+    A shell history file was truncated, deleted, renamed or replaced with a link. Attackers do this to hide the commands
+    that they ran. A shell creating or appending to its history isn't reported.
     False positives: cleanup steps in image builds.
     What to do: use other alerts from the same login session to reconstruct which commands were run.
   condition: >
@@ -133,9 +133,9 @@
 
 - rule: Process masquerading as a trusted program
   desc: >
-    A process renamed itself to look like a kernel thread, container runtime or system tool, or was started under such a
-    tool's name from a temporary directory or through a link to a shell utility. Attackers do this to fool both
-    detection rules and people.
+    A process renamed itself to look like a kernel thread, container runtime or system tool, or a program with a trusted
+    name turned out to be a shell utility or a file in a temporary directory. Attackers do this to fool both detection
+    rules and people.
     False positives: installers that run these tools from a temporary directory.
     What to do: inspect the executable, and review everything that the process and its children did.
   condition: >
@@ -184,9 +184,8 @@
     Another thread modified a path argument while a system call was in progress. The only reason to do this is to show
     monitoring tools a different path from the one that the kernel uses. The rule is disabled by default, because it
     requires reading every path argument twice. Enable it on hosts with untrusted local users.
-    False positives: only on Linux 7.2 or later while the agent is reporting dropped events, when it can confuse two
-    calls.
-    What to do: don't trust either path. Check what the process did with both.
+    False positives: on Linux 7.2 or later, the agent can mistake two system calls for one while it is dropping events.
+    What to do: check both paths in the alert, because the kernel may have used either one.
   condition: evt.type = asyncevent and evt.asynctype = path_changed
   output: Path changed during a system call | syscall=%evt.arg.data user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
@@ -405,8 +404,8 @@
 
 - rule: Kernel security setting changed
   desc: >
-    A kernel security setting was opened for writing, such as SELinux enforcement, address space randomization, or the
-    restrictions on ptrace and kernel addresses. Turning these off makes exploitation easier.
+    A process opened a kernel security setting for writing. These settings include SELinux enforcement, address space
+    randomization and the restrictions on ptrace and kernel addresses. Turning them off makes exploitation easier.
     False positives: hardening scripts and debugging sessions.
     What to do: compare the value with the same setting on another host.
   condition: >

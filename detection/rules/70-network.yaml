@@ -163,8 +163,8 @@
 
 - rule: SSH agent used by another account
   desc: >
-    A service account, or a root process outside a login session, connected to a forwarded SSH agent's socket. It can
-    log in anywhere that the SSH agent's owner can.
+    A service account, or a root process outside a login session, connected to a forwarded SSH agent's socket. The
+    process can then log in anywhere that the SSH agent's owner can.
     False positives: deployment tools that share an SSH agent.
     What to do: identify the socket's owner, end their session, and review their logins on other hosts.
   condition: >

@@ -32,7 +32,7 @@
   desc: >
     A process queried the domain of a cryptocurrency mining pool. Miners often use port 443 to blend in with other
     traffic.
-    False positives: an analyst investigating a miner. Add a condition to expected_lookup.
+    False positives: analysts investigating a miner. Exclude their queries with the expected_lookup macro.
     What to do: check the process for high CPU usage, which is typical of miners.
   condition: domain_queried and dns.domain in (mining_pool_domains)
   output: Mining pool domain queried | name=%dns.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
@@ -52,9 +52,9 @@
 
 - rule: Scanner callback domain queried
   desc: >
-    A process queried an out-of-band callback domain, which attackers use to confirm that an injection worked. This
-    means that the process treated their input as an address or command.
-    False positives: penetration tests and link preview fetchers. Add them to expected_lookup.
+    A process queried an out-of-band callback domain, which attackers use to confirm that an injection worked. The query
+    suggests that the process treated an attacker's input as an address or command.
+    False positives: penetration tests and link preview fetchers. Exclude them with the expected_lookup macro.
     What to do: search the application's logs for the request that contains this domain, and fix the vulnerability.
   condition: domain_queried and dns.domain in (callback_domains)
   output: Scanner callback domain queried | domain=%dns.domain user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
@@ -75,7 +75,7 @@
   desc: >
     A process queried the domain of a file-sharing or tunneling service that doesn't require an account. Attackers use
     these services to download tools and exfiltrate data.
-    False positives: developers sharing a log or preview. Add them to expected_lookup.
+    False positives: developers sharing a log or preview. Exclude their queries with the expected_lookup macro.
     What to do: check the command line to see what was uploaded or downloaded.
   condition: domain_queried and dns.domain in (anonymous_service_domains)
   output: Anonymous upload or tunnel domain queried | name=%dns.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
@@ -118,8 +118,8 @@
   desc: >
     A program in a temporary directory, or a web server's child process, queried a DNS server that isn't a configured
     resolver for this host or container. Malware does this to bypass DNS filtering and logging.
-    False positives: applications that check DNS records. Add them to expected_lookup, or add their servers to the
-    dns.resolvers setting.
+    False positives: applications that check DNS records. Exclude them with the expected_lookup macro, or add their
+    servers to the dns.resolvers setting.
     What to do: investigate the program and the connections that it made afterward.
   condition: >
     domain_queried and dns.server.is_configured = false

@@ -14,8 +14,8 @@
 - correlation: Downloaded file executed
   desc: >
     A file written by a download tool was executed, possibly under a different name. This is how most malware gets onto
-    a host. This rule covers scripts only in temporary directories, and not when a shell reads them from stdin or with
-    `source`.
+    a host. Scripts are covered only if they are in a temporary directory. The rule misses scripts that a shell reads
+    from stdin or loads with `source`.
     False positives: users downloading and running installers.
     What to do: get the URL from the download command, and save a copy of the file.
   within: 10m
@@ -290,7 +290,7 @@
 - correlation: Shell started after an outbound connection
   desc: >
     An interpreter opened a network connection, and then it or a descendant started a shell that reads commands from
-    stdin. This detects reverse shells that relay the traffic themselves.
+    stdin. This rule detects reverse shells that relay the traffic themselves.
     False positives: notebooks and editors with a built-in terminal.
     What to do: note the remote address, and check what the shell ran.
   within: 5s
@@ -322,8 +322,8 @@
 
 - correlation: Port scan
   desc: >
-    One process tree tried to connect to 100 ports on the same address within a minute. Scans that use raw sockets
-    aren't detected.
+    One process tree tried to connect to 100 ports on the same address within a minute. Only ports below 32768 count,
+    and scans that use raw sockets aren't detected.
     False positives: vulnerability scanners and passive FTP clients.
     What to do: find out who started the process and which ports are open on the target.
   within: 1m
@@ -350,8 +350,8 @@
   desc: >
     Recently started processes in one process tree tried to connect to the same port on 100 addresses within a minute.
     Public addresses count only for ports that worms target, such as SSH.
-    False positives: monitoring systems that have just started, and tools that run a command on every host. Add them to
-    expected_host_scanner.
+    False positives: monitoring systems that have just started, and tools that run a command on every host. Exclude them
+    with the expected_host_scanner macro.
     What to do: find out who started the process, and review the logins on hosts that have this port open.
   within: 1m
   by: [proc.tree, fd.sport]
@@ -375,7 +375,7 @@
 - correlation: Ping sweep
   desc: >
     One process tree ran ping against 30 different targets within a minute.
-    False positives: monitoring scripts. Add them to expected_host_scanner.
+    False positives: monitoring scripts. Exclude them with the expected_host_scanner macro.
     What to do: find out who started the script and what it connected to afterward.
   within: 1m
   by: [proc.tree]
@@ -453,8 +453,8 @@
 
 - correlation: Local password guessing
   desc: >
-    There were four password attempts within two minutes, each either a failed su or login, or a sudo command that reads
-    its password from stdin.
+    Four password attempts were made within two minutes. The rule counts failed su and login attempts, and sudo commands
+    that read a password from stdin.
     False positives: scripts that pipe a password into sudo.
     What to do: find the process making the attempts, and check whether any succeeded.
   within: 2m
@@ -661,7 +661,7 @@
 - correlation: Archive of sensitive files uploaded
   desc: >
     One process tree archived configuration files, home directories, keys or a database, and uploaded a file to a web
-    server or over a raw connection. The two commands may also be connected by a pipe.
+    server or over a raw connection. The rule also fires if the archive is piped directly into the upload command.
     False positives: backup scripts, and unrelated archives that are saved to these directories.
     What to do: check the destination, and assume that whoever controls it has the secrets in the archive.
   within: 5m

@@ -32,8 +32,8 @@
   desc: >
     A user created a pod with a privileged container, or added one to an existing pod. A privileged container can take
     over its node with a single mount.
-    False positives: network and storage drivers. Add them to audit_expected_privileged_pod.
-    What to do: identify the user and where the image came from. Delete the pod.
+    False positives: network and storage drivers. Exclude them with the audit_expected_privileged_pod macro.
+    What to do: find out who created the pod and where the image came from. If the pod is unexpected, delete it.
   condition: >
     audit_succeeded
     and ((audit_pod and ka.verb = create and (ka.req.pod.containers.privileged intersects (true) or ka.req.pod.initContainers.privileged intersects (true)))
@@ -61,7 +61,7 @@
 - rule: Pod created with host access
   desc: >
     A user created a pod that shares host namespaces or mounts host paths that give it control of the node.
-    False positives: node agents, including Tiercel's. Add them to audit_expected_host_access_pod.
+    False positives: node agents, including Tiercel's. Exclude them with the audit_expected_host_access_pod macro.
     What to do: check the mounts, the user and where the image came from. If the pod is unexpected, delete it.
   condition: >
     audit_succeeded and audit_pod and ka.verb = create
@@ -84,8 +84,9 @@
 
 - rule: Command run in a pod
   desc: >
-    A user ran a command in a pod or attached to one. The alert fires when the session starts.
-    False positives: cluster administrators. Add them to audit_expected_shell.
+    A user ran a command in a pod, attached to a pod, or added an ephemeral container to a pod. The alert fires when the
+    session starts.
+    False positives: cluster administrators. Exclude them with the audit_expected_shell macro.
     What to do: check whether the user is on call. The node's events show which commands were run.
   condition: >
     ka.stage in (ResponseStarted, ResponseComplete) and ka.target.resource = pods
