@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Saves the socket for each connect(2) as the kernel starts connecting it. */
+/* Saves the socket for each TCP connect(2) as the kernel starts connecting it. */
 #include "pending_connect.h"
 #include "ring_buffer.h"
 
 #define TCP_SYN_SENT 2
 
 /*
- * Returns whether the current thread is in connect(2). The map entry is only removed when that
- * syscall exits, so saving the socket for an io_uring request would leak the entry. Kernels before
- * 5.15 don't expose the registers, so they fall back to looking up the socket by file descriptor.
+ * Returns whether the current thread is in connect(2). An entry in `connecting` is only removed
+ * when that syscall exits, so saving the socket for an io_uring request would leak the entry.
+ * Kernels before 5.15 don't expose the registers, so this returns false and the socket is looked up
+ * by file descriptor instead.
  */
 static __always_inline bool is_in_connect(void)
 {

@@ -36,7 +36,7 @@ __noinline u32 append_stdio_fd(s32 fd)
 	return append_kernel_bytes(&scratch->stdio_file, sizeof(scratch->stdio_file));
 }
 
-/* Returns the number of open file descriptors. */
+/* Counts the open file descriptors below 4096. */
 __noinline u32 count_open_fds(void)
 {
 	struct fdtable *fdt = BPF_CORE_READ(current_task(), files, fdt);
@@ -72,7 +72,10 @@ __noinline u32 append_fd_type(s32 fd)
 		socket = BPF_CORE_READ(file, private_data);
 		out->family = BPF_CORE_READ(socket, sk, __sk_common.skc_family);
 	} else {
-		/* An anonymous file, such as an eventfd, is its own parent and has a name. */
+		/*
+		 * An anonymous file, such as an eventfd, is its own parent. Its name identifies its
+		 * type.
+		 */
 		dentry = BPF_CORE_READ(file, f_path.dentry);
 		if (BPF_CORE_READ(dentry, d_parent) == dentry)
 			bpf_probe_read_kernel_str(out->name, sizeof(out->name),
@@ -102,8 +105,8 @@ __noinline u32 append_inherited_fds(void)
 }
 
 /*
- * Records the process's file descriptors. Call this last so that long standard stream paths can't
- * crowd out the record's other strings.
+ * Records the standard streams and the number of open descriptors. Call this last so that long
+ * standard stream paths can't crowd out the record's other strings.
  */
 static __always_inline void fill_descriptors(struct descriptors *out)
 {
@@ -112,7 +115,10 @@ static __always_inline void fill_descriptors(struct descriptors *out)
 	out->count = count_open_fds();
 }
 
-/* Returns whether the syscall redirected stdin, stdout or stderr, if any rule depends on them. */
+/*
+ * Returns whether the syscall redirected stdin, stdout or stderr. Always false if no rule depends
+ * on the standard streams.
+ */
 static __always_inline bool redirects_stdio(struct scratch *scratch)
 {
 	return scratch->call.plan.flags & PLAN_DESCRIPTORS &&

@@ -7,8 +7,8 @@
  * `connect` and `sendmsg` programs tag a socket with the calling process when the destination is
  * port 53, and the packet programs only copy traffic from tagged sockets.
  *
- * A packet can interrupt any other program on the same CPU, so these programs can't share the
- * scratch buffer or the counters with the other programs.
+ * A packet can interrupt any other program on the same CPU, so the DNS programs don't use the
+ * scratch buffer and have their own counters.
  */
 #include <bpf/bpf_endian.h>
 
@@ -71,8 +71,8 @@ static __always_inline u32 socket_netns(struct bpf_sock *sk)
 }
 
 /*
- * Tags the socket with the current process if the destination is port 53. The caller must set
- * `server` in the returned entry.
+ * Tags the socket with the current process if the destination is port 53. Returns NULL if the
+ * socket was not tagged. Otherwise, the caller must set `server` in the returned entry.
  */
 static __always_inline struct dns_client *save_client(struct bpf_sock_addr *ctx, bool is_connect)
 {
@@ -222,7 +222,7 @@ static __always_inline void emit_message(struct __sk_buff *skb, struct dns_recor
 	__sync_fetch_and_add(&counter->captured[CLASS_BULK], 1);
 	record->header.sequence = counter->captured[CLASS_BULK];
 
-	if (is_bulk_ring_congested() && exceeds_quota(get_account(cgroup))) {
+	if (is_bulk_ring_congested() && exceeds_cgroup_rate(get_account(cgroup))) {
 		__sync_fetch_and_add(&counter->rate_limited, 1);
 		return;
 	}
@@ -252,13 +252,14 @@ static __always_inline void record_packet(struct __sk_buff *skb, struct dns_clie
 		return;
 
 	if (flags & DNS_ANSWER) {
-		/* NAT has already been reversed for responses. */
+		/* NAT has already been reversed for responses, so the source port is reliable. */
 		if (packet.source_port != DNS_PORT)
 			return;
 		__builtin_memcpy(record.server, packet.source, sizeof(record.server));
 	} else {
 		/*
-		 * NAT may have rewritten the query's port, and another thread may have changed the
+		 * Accept either sign of a query, because neither is reliable on its own: NAT may
+		 * have rewritten the packet's port, and another thread may have changed the
 		 * socket's destination.
 		 */
 		if (!client->is_dns_destination && packet.destination_port != DNS_PORT)

@@ -38,8 +38,11 @@ struct {
 	__type(value, u32);
 } protected_files SEC(".maps");
 
-/* A manager is init, the agent's parent, or any process outside a nested node. */
-static __always_inline bool is_agent_or_manager(void)
+/*
+ * Returns whether the current process is exempt from enforcement: the agent, its parent, init, or
+ * any process outside a nested node.
+ */
+static __always_inline bool is_exempt_process(void)
 {
 	u32 pid = current_pid();
 
@@ -59,7 +62,7 @@ SEC("lsm/task_kill")
 int BPF_PROG(deny_signal, struct task_struct *target, void *info, int sig)
 {
 	if (task_pid(target) != config_own_pid || !sig || is_harmless_signal(sig) ||
-	    is_agent_or_manager())
+	    is_exempt_process())
 		return 0;
 	report_denied(TAMPER_SIGNAL, sig, 0);
 	return -EACCES;
@@ -67,13 +70,13 @@ int BPF_PROG(deny_signal, struct task_struct *target, void *info, int sig)
 
 /*
  * Denies tracing the agent and accessing its memory or file descriptors. Opens under /proc are
- * reported here. `on_call` reports the other failed syscalls.
+ * reported here. Other denials are reported by `on_call` when the syscall fails.
  */
 SEC("lsm/ptrace_access_check")
 int BPF_PROG(deny_ptrace, struct task_struct *target, unsigned int mode)
 {
 	if (task_pid(target) != config_own_pid || !(mode & PTRACE_MODE_ATTACH) ||
-	    is_agent_or_manager())
+	    is_exempt_process())
 		return 0;
 	if (mode & PTRACE_MODE_FSCREDS)
 		report_denied(TAMPER_PROC_FILE, 0, 0);
@@ -81,19 +84,19 @@ int BPF_PROG(deny_ptrace, struct task_struct *target, unsigned int mode)
 }
 
 /*
- * Prevents other processes from opening the agent's maps. Even a read-only fd lets a process load a
- * program that writes to the map. Returns ENOENT because tools that list maps abort on any other
- * error. `on_call` reports the failed syscall.
+ * Prevents non-exempt processes from opening the agent's maps. Even a read-only fd lets a process
+ * load a program that writes to the map. Returns ENOENT because tools that list maps abort on any
+ * other error. `on_call` reports the failed syscall.
  */
 SEC("lsm/bpf_map")
 int BPF_PROG(deny_map, struct bpf_map *map)
 {
-	return is_agent_object(OWN_MAP, map->id) && !is_agent_or_manager() ? -ENOENT : 0;
+	return is_agent_object(OWN_MAP, map->id) && !is_exempt_process() ? -ENOENT : 0;
 }
 
 /*
- * Prevents other processes from opening the agent's BPF links. If a process pinned a link, these
- * programs would remain attached and lock out the agent after a restart.
+ * Prevents non-exempt processes from opening the agent's BPF links. If a process pinned a link,
+ * these programs would remain attached and lock out the agent after a restart.
  */
 SEC("lsm/bpf")
 int BPF_PROG(deny_bpf_link, int cmd, void *attr)
@@ -103,10 +106,13 @@ int BPF_PROG(deny_bpf_link, int cmd, void *attr)
 	if (cmd != BPF_LINK_GET_FD_BY_ID)
 		return 0;
 	bpf_probe_read_kernel(&id, sizeof(id), attr);
-	return is_agent_object(OWN_LINK, id) && !is_agent_or_manager() ? -ENOENT : 0;
+	return is_agent_object(OWN_LINK, id) && !is_exempt_process() ? -ENOENT : 0;
 }
 
-/* Returns whether the file or one of its ancestors is protected from the current process. */
+/*
+ * Returns whether the file or one of its ancestors is protected from the current process. If so,
+ * and `should_report` is set, also reports the denial.
+ */
 static __always_inline bool is_protected(struct dentry *dentry, bool should_report)
 {
 	u32 *fd = NULL;
@@ -118,7 +124,7 @@ static __always_inline bool is_protected(struct dentry *dentry, bool should_repo
 		dentry = BPF_CORE_READ(dentry, d_parent);
 	}
 
-	if (!fd || is_agent_or_manager())
+	if (!fd || is_exempt_process())
 		return false;
 	if (should_report)
 		report_denied(TAMPER_FILE, 0, *fd);
@@ -168,8 +174,8 @@ int BPF_PROG(deny_rename, struct inode *old_dir, struct dentry *source, struct i
 
 /*
  * Adds a file to `protected_files` when the agent calls fcntl with F_PROTECT. Success is reported
- * as EALREADY. The kernel never returns that error here, so it proves that these programs are
- * active.
+ * as EALREADY. The kernel never returns that error here, so the error proves that these programs
+ * are active.
  */
 SEC("lsm/file_fcntl")
 int BPF_PROG(protect_file, struct file *file, unsigned int cmd, unsigned long arg)

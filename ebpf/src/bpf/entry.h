@@ -112,7 +112,10 @@ static __always_inline void record_path_change(struct scratch *scratch, struct s
 	emit(sizeof(*record), scratch->call.plan.class);
 }
 
-/* Emits an additional record if either path has changed since syscall entry. */
+/*
+ * Emits an additional record if either path has changed since syscall entry, then discards the
+ * saved paths. `first` and `second` are the packed spans of the paths at exit.
+ */
 __noinline int compare_paths(u32 first, u32 second)
 {
 	struct scratch *scratch = get_scratch();

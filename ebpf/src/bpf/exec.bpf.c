@@ -52,7 +52,7 @@ __noinline int may_write(u64 cred_ptr, u64 inode_ptr)
 }
 
 #define NSEC_PER_SEC 1000000000ULL
-/* Since 6.13, the high bits hold multigrain timestamp flags. */
+/* Since 6.13, the high bits of the nanoseconds field hold multigrain timestamp flags. */
 #define NSEC_MASK 0x3fffffff
 
 static __always_inline u64 timestamp_to_ns(s64 seconds, u64 nanos)
@@ -118,7 +118,8 @@ static __always_inline void fill_executable(struct exec_record *record, struct t
 
 /*
  * Returns whether the process gained privileges through the file's setuid bit, setgid bit or
- * capabilities. If neither bit is set, a root process was already privileged before the exec.
+ * capabilities. File capabilities don't count for a root process, which was already privileged
+ * before the exec.
  */
 static __always_inline bool gained_privileges(struct linux_binprm *bprm,
 					      const struct exec_record *record)
@@ -128,7 +129,7 @@ static __always_inline bool gained_privileges(struct linux_binprm *bprm,
 	return record->exe.mode & (S_ISUID | S_ISGID) || record->task.uid;
 }
 
-static __always_inline void fill_command_line(struct exec_record *record, struct task_struct *task)
+static __always_inline void fill_args_and_env(struct exec_record *record, struct task_struct *task)
 {
 	struct mm_struct *mm = BPF_CORE_READ(task, mm);
 	u64 arguments = BPF_CORE_READ(mm, arg_start), arguments_end = BPF_CORE_READ(mm, arg_end);
@@ -159,7 +160,7 @@ static __always_inline int record_exec(struct linux_binprm *bprm)
 	fill_header(&record->header, RECORD_EXEC, CLASS_CRITICAL, NR_EXECVE, /* result */ 0);
 	fill_task(&record->task, task);
 	record->filename = to_span(append_kernel_str((u64)BPF_CORE_READ(bprm, filename)));
-	fill_command_line(record, task);
+	fill_args_and_env(record, task);
 
 	fill_executable(record, task);
 	if (gained_privileges(bprm, record))

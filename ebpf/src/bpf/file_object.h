@@ -22,8 +22,8 @@ static __always_inline bool is_write_only(struct file *file)
 }
 
 /*
- * Appends the identity of the file underlying an overlayfs file, which may have other names outside
- * the overlay. Also sets the layer flag in `path_flags`.
+ * Appends the identity of the file underlying an overlayfs file. The underlying file may have other
+ * names outside the overlay. Also sets the layer flag in `path_flags`.
  */
 __noinline u32 append_real_file(u64 inode_ptr, u32 is_write)
 {

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * io_uring requests, which bypass the syscall hooks. Each request is recorded as its equivalent
- * syscall. The arguments are copied from kernel memory on submission, and the record is emitted on
- * completion.
+ * io_uring requests, which bypass the syscall hooks. A request that has an equivalent syscall is
+ * recorded as that syscall. The arguments are copied from kernel memory on submission, and the
+ * record is emitted on completion.
  */
 #include "io_uring.h"
 
@@ -58,9 +58,9 @@ static __always_inline bool restore_request(struct scratch *scratch, struct pend
 static __always_inline void remove_request(struct pending_request *saved, u64 address)
 {
 	struct request_id id = { .ring = saved->ring, .user_data = saved->user_data };
-	u64 *indexed = bpf_map_lookup_elem(&requests_by_id, &id);
+	u64 *indexed_address = bpf_map_lookup_elem(&requests_by_id, &id);
 
-	if (indexed && *indexed == address)
+	if (indexed_address && *indexed_address == address)
 		bpf_map_delete_elem(&requests_by_id, &id);
 	if (saved->call.submission.tail_bytes > INLINE_STRINGS_BYTES)
 		bpf_map_delete_elem(&long_strings, &address);
@@ -211,7 +211,7 @@ static __always_inline struct call_row *opcode_to_row(u32 opcode)
 
 /*
  * Stores a submitted request before it's issued. The request is the tracepoint's first argument. If
- * it won't post a CQE or can't be stored, it's recorded immediately.
+ * the request won't post a CQE on success or can't be stored, it's recorded immediately.
  */
 static __always_inline int record_submission(u64 *ctx)
 {
@@ -301,14 +301,13 @@ static __always_inline int record_completion(u64 *ctx)
 
 	/*
 	 * For a multishot request, the kernel passes only `user_data` and the result, with no
-	 * request pointer. Some kernels pass them in arguments[2] and arguments[3], so try that
-	 * first.
+	 * request pointer. Some kernels pass them in `args[2]` and `args[3]`, so try that first.
 	 */
 	if (complete_request_by_id(args[0], args[2], args[3]))
 		return 0;
 	/*
-	 * Other kernels pass a pointer to both values in arguments[2]. If the read fails, it wasn't
-	 * a pointer, so don't mistake the zeroed `cqe` for a `user_data` of 0.
+	 * Other kernels pass a pointer to both values in `args[2]`. If the read fails, the argument
+	 * wasn't a pointer, so don't mistake the zeroed `cqe` for a `user_data` of 0.
 	 */
 	if (!bpf_probe_read_kernel(cqe, sizeof(cqe), (void *)args[2]))
 		complete_request_by_id(args[0], cqe[0], cqe[1]);

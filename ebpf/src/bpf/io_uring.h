@@ -71,8 +71,8 @@ struct pending_request {
 };
 
 /*
- * The application-assigned request ID, which is all that some tracepoints provide. It can't be
- * trusted: an application can reuse an ID or post completions with an arbitrary one.
+ * The application-assigned request ID. Some tracepoints identify a request only by this ID, but it
+ * can't be trusted: an application can reuse an ID or post completions with an arbitrary one.
  */
 struct request_id {
 	u64 ring;
@@ -328,7 +328,10 @@ static __always_inline u32 append_user_sockaddr(u64 request_ptr)
 	return append_user_bytes((u64)BPF_CORE_READ(sr, addr), length);
 }
 
-/* Appends a request's destination address, preferring the kernel's copy. */
+/*
+ * Appends a send request's destination address, preferring the kernel's copy. Does nothing for
+ * other opcodes.
+ */
 __noinline u32 append_request_sockaddr(u64 request_ptr)
 {
 	struct scratch *scratch = get_scratch();

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Minimal definitions of the kernel types that the programs read.
+ * Minimal definitions of the kernel types that the programs read, plus kernel constants and helpers
+ * for reading kernel memory.
  *
  * Field offsets here don't matter, because the loader relocates every access against the running
  * kernel's BTF (CO-RE). A `___suffix` marks a flavor: an alternate definition of the same type.
@@ -452,7 +453,7 @@ struct io_wq_work_list {
 };
 
 struct io_submit_state {
-	/* Requests in this batch that have completed but not been reported. Since 5.16. */
+	/* Requests in this batch that have completed but haven't been reported. Since 5.16. */
 	struct io_wq_work_list compl_reqs;
 };
 
@@ -597,7 +598,9 @@ struct io_sr_msg {
 	int len, msg_flags;
 };
 
-/* Some kernels don't copy the destination from user space until they issue the request. */
+/*
+ * For kernels that don't copy the destination address from user space until they issue the request.
+ */
 struct io_sr_msg___addressed {
 	unsigned short addr_len;
 	void *addr;
@@ -630,7 +633,8 @@ static void *(*const rdonly_cast)(u64 address, u32 type) = (void *)0x7ca57ca5;
 
 /*
  * Loads an integer from a kernel address. timespec64 is just a convenient type that starts with a
- * 64-bit integer, which makes the verifier treat the result as a scalar, as it does for the helper.
+ * 64-bit integer, which makes the verifier treat the result as a scalar, like a value read with
+ * bpf_probe_read_kernel.
  */
 #define LOAD(type, address) \
 	(*(volatile type *)rdonly_cast((u64)(address), bpf_core_type_id_kernel(struct timespec64)))
@@ -650,7 +654,7 @@ static __always_inline void read_kernel(void *target, u32 size, const void *addr
 		bpf_probe_read_kernel(target, size, address);
 }
 
-/* BPF_CORE_READ uses this macro for each step. */
+/* Make BPF_CORE_READ use `read_kernel` for each pointer dereference. */
 #undef bpf_core_read
 #define bpf_core_read(target, size, member) \
 	read_kernel(target, size, (const void *)__builtin_preserve_access_index(member))
@@ -673,7 +677,8 @@ static __always_inline struct dentry *alias_to_dentry(struct hlist_node *alias)
 
 /*
  * Converts open flags between their native values and the x86-64 values used in records and
- * filters. Arm swaps O_DIRECTORY and O_NOFOLLOW with O_DIRECT and O_LARGEFILE.
+ * filters. On Arm, the values of O_DIRECTORY and O_NOFOLLOW are swapped with those of O_DIRECT and
+ * O_LARGEFILE.
  */
 static __always_inline u64 convert_open_flags(u64 flags)
 {

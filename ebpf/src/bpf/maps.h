@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Load-time configuration, the syscall table, the ring buffers and the scratch buffers. */
+/*
+ * The sensor's shared state: load-time configuration, the syscall table, the capture scope, ring
+ * buffers, counters and scratch buffers.
+ */
 #pragma once
 
 #include "records.h"
@@ -83,7 +86,7 @@ enum filter {
 #define PLAN_JOINS_HOST 32
 /* The call connects a socket. */
 #define PLAN_CONNECTS 64
-/* If the call replaces a standard stream, skip filtering and record the file descriptors. */
+/* If the call replaces a standard stream, skip the value filter and record the file descriptors. */
 #define PLAN_DESCRIPTORS 128
 
 /* Describes how to record a syscall. Arguments are identified by position. */
@@ -97,18 +100,20 @@ struct call_plan {
 	s8 second_directory;
 	s8 second_path;
 	s8 fd;
+	/* Position of a string argument. */
 	s8 text;
 	/* Position of the socket address. The next argument is its length. */
 	s8 address;
 	/* Position of the data buffer. The next argument is its length. */
 	s8 data;
+	/* Position of the `struct msghdr` pointer. */
 	s8 message;
 	s8 open_flags;
 	s8 open_mode;
 	s8 open_how;
 	/* Native syscall number. */
 	u16 number;
-	/* 1-based index into `value_filters`, or 0 to disable filtering. */
+	/* 1-based index into `value_filters`, or 0 if the syscall has no value filter. */
 	u16 values;
 };
 
@@ -118,7 +123,8 @@ struct call_plan {
 
 /*
  * A syscall table row. The same number refers to different syscalls in the native and 32-bit ABIs.
- * `plan` describes the native syscall, and `compat` is the row index for the 32-bit one.
+ * `plan` describes the native syscall, and `compat` is the index of the row whose plan describes
+ * the 32-bit syscall.
  */
 struct call_row {
 	struct call_plan plan;
@@ -240,7 +246,10 @@ struct cgroup_account {
  */
 #define ACCOUNTS_MAX 1024
 
-/* Only updated when a ring is full or nearly full, so there's no overhead in the common case. */
+/*
+ * Keyed by cgroup ID. Only updated when a ring is full or nearly full, so there's no overhead in
+ * the common case.
+ */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, ACCOUNTS_MAX);
@@ -253,8 +262,8 @@ struct {
 /* Maximum string size. Matches PATH_MAX and Falco's limit for arguments and environment. */
 #define STRING_BYTES_MAX 4096
 /*
- * The highest tail offset at which a string can start. An exec record has six strings: filename,
- * path, working directory, arguments, environment and cgroup.
+ * The highest tail offset at which a string can start. This leaves room for an exec record's six
+ * main strings: filename, path, working directory, arguments, environment and cgroup.
  */
 #define TAIL_START_MAX (6 * STRING_BYTES_MAX)
 #define TAIL_BYTES_MAX (TAIL_START_MAX + STRING_BYTES_MAX)
@@ -264,8 +273,8 @@ struct submission {
 	u64 started_boot_ns;
 	u32 pid, tid, uid, gid;
 	/*
-	 * `struct file` pointers for the request's target file and the file that it created. Set on
-	 * completion.
+	 * `struct file` pointers for the request's target file and the file that it created. `file`
+	 * is set on submission and refreshed on completion. `created_file` is set on completion.
 	 */
 	u64 file, created_file;
 	u64 resolve;
@@ -284,7 +293,7 @@ struct call {
 	u32 header_flags;
 	/* Current message index, for sendmmsg and recvmmsg. */
 	u32 message_index;
-	/* Result of `possible_alternatives`, if the plan has a filter. */
+	/* Result of `possible_alternatives`, if the plan has a value filter. */
 	u32 alternatives;
 	u32 padding;
 	s64 result;
@@ -307,12 +316,12 @@ struct object_head {
 };
 
 /*
- * Scratch space for building a record. The fixed part is placed so that it ends at FIXED_BYTES_MAX,
- * where the tail starts, which keeps the record contiguous. The padding after the tail is only
- * there to satisfy the verifier's bounds checks.
+ * Scratch space for building a record (see records.h). The fixed part is placed so that it ends at
+ * FIXED_BYTES_MAX, where the tail starts, which keeps the record contiguous. The padding after the
+ * tail is only there to satisfy the verifier's bounds checks.
  *
- * A per-CPU buffer is only safe with preemption disabled, so all access must be wrapped in
- * WITHOUT_PREEMPTION (preemption.h).
+ * A per-CPU buffer is only safe with preemption disabled, so preemptible programs must wrap all
+ * access in WITHOUT_PREEMPTION (preemption.h).
  */
 struct scratch {
 	struct call call;

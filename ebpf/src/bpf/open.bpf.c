@@ -39,7 +39,7 @@ static __always_inline bool has_shared_fdtable(void)
 
 /*
  * Returns whether a file has exactly one reference, as a newly opened file should. Any other count
- * means that another thread raced with the open and replaced the descriptor (more than one) or
+ * suggests that another thread raced with the open and replaced the descriptor (more than one) or
  * closed it (zero).
  */
 static __always_inline bool has_one_reference(struct file *file)

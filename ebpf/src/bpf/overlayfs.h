@@ -66,9 +66,9 @@ static __always_inline struct inode *ovl_lower_inode(const struct ovl_layers *la
 }
 
 /*
- * Returns an overlayfs file's underlying inode: the lower inode for reads and the upper inode for
- * writes. After a copy-up caused by chmod, rename or link, readers still see the lower file's
- * contents, but writers never modify the lower file.
+ * Returns an overlayfs file's underlying inode: the lower inode for reads, if there is one, and the
+ * upper inode otherwise. After a copy-up caused by chmod, rename or link, readers still see the
+ * lower file's contents, but writers never modify the lower file.
  */
 static __always_inline struct inode *ovl_real_inode(const struct ovl_layers *layers, bool is_write)
 {

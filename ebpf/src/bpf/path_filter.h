@@ -11,14 +11,17 @@
 
 #include "value_filter.h"
 
-/* Must be a power of two that matches the hash width. */
+/* The table size must equal 2^(32 - TRIGRAM_HASH_SHIFT). */
 #define TRIGRAMS_MAX 4096
 #define TRIGRAM_HASH_SHIFT 20
 /* An open isn't filtered if the combined length of its paths exceeds this limit. */
 #define SCANNED_BYTES_MAX 512
 
 struct path_trigrams {
-	/* The low 32 bits are for a substring's first trigram, the high 32 for its second. */
+	/*
+	 * Masks of alternatives, indexed by trigram hash. The low 32 bits are for a substring's
+	 * first trigram, and the high 32 bits are for its second.
+	 */
 	u64 alternatives[TRIGRAMS_MAX];
 };
 
@@ -30,9 +33,9 @@ struct {
 } path_trigrams SEC(".maps");
 
 /*
- * Files referenced by rules. They're keyed by device and inode because they can also be opened
- * through other paths. Entries with device 0 hold a hash of the path instead, which also covers
- * containers and newly created files.
+ * Files named by rules. They're keyed by device and inode because they can also be opened through
+ * other paths. Entries with device 0 hold a hash of the path instead, which also covers containers
+ * and newly created files.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -47,7 +50,10 @@ static __always_inline u64 match_trigram(const struct path_trigrams *table, u32 
 	return table->alternatives[word * 0xc2b2af00U >> TRIGRAM_HASH_SHIFT];
 }
 
-/* Returns the alternatives that the tail's paths can match, or all if they can't be scanned. */
+/*
+ * Returns the alternatives that the paths in the tail can match. If the paths can't be scanned,
+ * returns all alternatives.
+ */
 __noinline int match_tail_paths(u32 trigrams)
 {
 	struct scratch *scratch = get_scratch();
@@ -84,7 +90,7 @@ __noinline int match_tail_paths(u32 trigrams)
 	return found & found >> 32;
 }
 
-/* Returns whether a rule references the file or, on overlayfs, the underlying file. */
+/* Returns whether a rule names the file or, on overlayfs, the underlying file. */
 static __always_inline bool is_named_file(struct scratch *scratch, const struct file_object *file)
 {
 	struct file_identity identity = { .device = file->device, .inode = file->inode };
@@ -107,7 +113,7 @@ static __always_inline bool has_all_paths(struct scratch *scratch, const struct 
 	if (!(file->flags & FILE_PRESENT))
 		return scratch->call.result < 0;
 	/*
-	 * If the record has both a layer and a real path, there's no NUL between them in the tail,
+	 * If the record has both `layer` and `real_path`, there's no NUL between them in the tail,
 	 * so the real path can't be scanned separately.
 	 */
 	if (record->uncertain || file->flags & FILE_ROOTLESS ||

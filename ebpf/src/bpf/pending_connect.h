@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Tracks the socket for each in-flight connect(2). The file descriptor is unreliable because
+ * Tracks the socket for each in-flight TCP connect(2). The file descriptor is unreliable because
  * another thread can replace it while the call is blocked.
  */
 #pragma once

@@ -2,8 +2,8 @@
 /*
  * PIDs as they appear in the node's /proc.
  *
- * A node can itself be a container, as with kind or LXC. In that case, its PIDs differ from the
- * kernel's global PIDs, and these functions return 0 for processes outside the node.
+ * A node can itself be a container, as with kind or LXC. The PIDs of such a nested node differ from
+ * the kernel's global PIDs, and these functions return 0 for processes outside the node.
  */
 #pragma once
 

@@ -1,16 +1,19 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Since Linux 7.0 (7.2 for syscall tracepoints), a task can be preempted while it's running one of
- * these programs. This causes two problems.
+ * Protects the sensor against preemption.
+ *
+ * Since Linux 7.0 (7.2 for syscall tracepoints), a task can be preempted while it's running a
+ * tracepoint program. This causes two problems.
  *
  * First, the next task on the CPU could overwrite the preempted task's partially built record.
  * Programs therefore disable preemption while using per-CPU buffers and counters.
  *
  * Second, the kernel skips a program on a CPU for as long as a preempted task is inside it.
  * Disabling preemption makes this rare, but the first and last instructions are still preemptible.
- * To cover the gap, each hook's main program is followed by several small standby programs. A
- * standby tail-calls the main program unless it has already run for this event, so an event is only
- * lost if the kernel skips every program on the hook. The agent counts these losses (standby.rs).
+ * To cover the gap, most hooks have a main program followed by several small standby programs. A
+ * standby tail-calls the main program unless that program has already run for this event, so an
+ * event is only lost if the kernel skips every program on the hook. The agent counts these losses
+ * (standby.rs).
  *
  * Enough busy tasks on one CPU can still tie up every `sys_exit` program. If perf events are
  * available, that hook uses a more robust main program: `perf_sys_exit` in syscall.bpf.c.
@@ -145,12 +148,15 @@ static __always_inline int run_standby(void *ctx, void *slot, u8 remaining)
 	STANDBY(program, tracepoint, 3)
 
 #else
-/* Only the DIRECT_READS build has standbys. It runs on every kernel that needs them. */
+/* Only the DIRECT_READS build has standbys. Every kernel that needs them uses that build. */
 #define claim_event(tracepoint_kind)
 #define DEFINE_STANDBYS(program, tracepoint)
 #endif
 
-/* The body of a main program on an ordinary tracepoint. `statement` records the event. */
+/*
+ * The body of a main program on an ordinary (non-syscall) tracepoint. `statement` records the
+ * event.
+ */
 #define RUN_WITH_STANDBYS(program, statement)          \
 	({                                             \
 		claim_event(TRACEPOINT_ORDINARY);      \

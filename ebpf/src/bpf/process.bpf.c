@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /* Process and thread creation and exit. */
-#include "syscall_state.h"
+#include "joined_host.h"
 #include "registers.h"
 #include "task.h"
 
@@ -85,8 +85,8 @@ static __always_inline int record_fork(u64 *ctx)
 	struct task_struct *child = NULL;
 
 	/*
-	 * The tracepoint arguments are (parent, child). Read the pointer through a helper because
-	 * global functions only accept scalars.
+	 * The tracepoint arguments are (parent, child). Read the pointer through a helper so that
+	 * the verifier treats it as a scalar, which can be passed to global functions.
 	 */
 	bpf_probe_read_kernel(&child, sizeof(child), &ctx[1]);
 	if (!scratch || !(in_scope() || (is_other_process() && starts_in_scope_cgroup(child))))
@@ -149,7 +149,7 @@ __noinline int find_reaper_pid(u64 task_ptr)
 
 /*
  * Returns whether an exiting thread's process was recently in scope. Another thread can remove the
- * process from `scope_tree` before this one reaches the tracepoint.
+ * process from `scope_tree` before the current thread reaches the tracepoint.
  */
 static __always_inline bool was_in_scope(struct task_struct *task, u32 pid)
 {

@@ -32,8 +32,8 @@ int process_iter(struct bpf_iter__task *ctx)
 	if (!task || task->pid != task->tgid || task->flags & PF_KTHREAD)
 		return 0;
 	/*
-	 * The thread group leader may exit before other threads. If no thread is alive, the process
-	 * is a zombie.
+	 * Skip zombies. Check the live thread count, because the thread group leader may exit
+	 * before the other threads.
 	 */
 	if (!BPF_CORE_READ(task, signal, live.counter))
 		return 0;

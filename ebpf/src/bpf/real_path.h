@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
  * Resolves the real path (`open_record.real_path`) of a file that was opened through a hard link,
- * bind mount or overlay. This is the file's own path in the process's root filesystem. It comes
- * from the dentry cache, so there's no need to index each container's files.
+ * bind mount or overlay. The real path is the file's original location in the process's root
+ * filesystem. It comes from the dentry cache, so there's no need to index each container's files.
  */
 #pragma once
 
@@ -57,7 +57,7 @@ static __always_inline struct inode *inode_on_fs(struct super_block *target, str
 	return NULL;
 }
 
-/* Appends a dentry's path relative to `directory`. Returns false if the walk ends early. */
+/* Appends a dentry's path relative to `directory`. Returns false if the path is incomplete. */
 __noinline int append_relative_path(u64 dentry_ptr, u64 directory)
 {
 	struct scratch *scratch = get_scratch();
@@ -80,7 +80,8 @@ __noinline int append_relative_path(u64 dentry_ptr, u64 directory)
 /*
  * Handles hard links on overlayfs, where each link can have its own inode and only the upper
  * layer's file is shared. Appends the oldest path in the upper layer and returns the overlay's root
- * inode. For any other file, appends nothing and returns `inode` unchanged.
+ * inode. For any other file, appends nothing and returns `inode` unchanged. Returns NULL if the
+ * path is incomplete.
  */
 static __always_inline struct inode *append_upper_link(struct inode *inode)
 {

@@ -98,7 +98,9 @@ struct file_object {
 	u32 flags;
 	/* NUL-terminated path components, leaf first. */
 	struct span path;
-	/* The `file_identity` of the underlying overlayfs file. Empty on other filesystems. */
+	/*
+	 * The `file_identity` of the file underlying an overlayfs file. Empty on other filesystems.
+	 */
 	struct span layer;
 };
 
@@ -203,7 +205,7 @@ struct open_record {
 	struct file_object file;
 	/* Components of the file's real path, leaf first. See real_path.h. */
 	struct span real_path;
-	/* Another thread may have replaced the descriptor before `file` was read. */
+	/* Set if another thread may have replaced the descriptor before `file` was read. */
 	u32 uncertain;
 	u32 generation;
 	u32 padding;

@@ -62,7 +62,9 @@ static __always_inline void read_compat_arguments(u64 *out, struct pt_regs *regs
 
 /* Set in thread_info.flags for 32-bit processes. */
 #define TIF_32BIT (1 << 22)
-/* Rows from this index up are reserved for syscalls that only exist in the 32-bit ABI. */
+/*
+ * Rows in `calls` from this index up are reserved for syscalls that only exist in the 32-bit ABI.
+ */
 #define FIRST_COMPAT_ONLY_ROW 512
 #define NR_ARM64_EXECVE 221
 #define NR_ARM64_EXECVEAT 281
@@ -82,8 +84,9 @@ static __always_inline u32 syscall_nr(struct pt_regs *regs)
 
 	/*
 	 * When a 64-bit process execs a 32-bit binary, the syscall returns in 32-bit mode but keeps
-	 * its 64-bit number, which means something else in the 32-bit table. Use r7 to detect this:
-	 * it holds the number for a real 32-bit syscall, but execve clears it.
+	 * its 64-bit number, which means something else in the 32-bit table. Return -1 in that
+	 * case, which r7 reveals: the register holds the number for a real 32-bit syscall, but
+	 * execve clears it.
 	 */
 	if ((nr == NR_ARM64_EXECVE || nr == NR_ARM64_EXECVEAT) && !regs->regs[7] &&
 	    in_compat_syscall())

@@ -2,7 +2,7 @@
 /*
  * Prevents a flood of opens from masking other opens in the same cgroup. When the bulk ring is
  * nearly full, the first few opens of each file use reserved space: in the critical ring if a rule
- * references the file, and in the normal ring otherwise.
+ * names the file, and in the normal ring otherwise.
  */
 #pragma once
 
@@ -30,8 +30,8 @@ struct {
 } reserve_limiters SEC(".maps");
 
 /*
- * Returns whether a rule references the path in the given span. The hash must match `path_identity`
- * in the agent.
+ * Returns whether a rule names the path in the given span. The hash must match `path_identity` in
+ * the agent.
  */
 __noinline int is_named_path(u32 path)
 {
@@ -67,9 +67,9 @@ static __always_inline bool exceeds_reserve_rate(const struct open_record *recor
 }
 
 /*
- * Picks the ring for an open when the bulk ring is nearly full. Files referenced by a rule go to
- * the critical ring, where they get a higher limit than forks and failed calls but must leave an
- * eighth free for execs. Other files can use a quarter of the normal ring.
+ * Picks the ring for an open when the bulk ring is nearly full. Files named by a rule go to the
+ * critical ring, where they get a higher limit than forks and failed calls but must leave an eighth
+ * of the ring free for execs. Other files can use a quarter of the normal ring.
  */
 __noinline u32 reserved_class(u64 file_ptr)
 {

@@ -8,9 +8,9 @@
 #include "text.h"
 
 /*
- * Returns whether the current task is in the captured cgroup subtree. The kernel's helper for this
- * isn't available on Linux 5.10, and it takes a depth that the agent can't determine on a nested
- * node.
+ * Returns whether the current task is in the captured cgroup subtree. This walks the cgroup's
+ * ancestors because the kernel's helper isn't available on Linux 5.10 and takes a depth that the
+ * agent can't determine on a nested node.
  */
 __noinline int is_in_scope_cgroup(void)
 {
@@ -116,7 +116,7 @@ u64 wakeup_limiters[CLASS_COUNT] = {};
 
 /*
  * Returns whether a ring may wake the reader. Once a ring exceeds the limit, wakeups are suppressed
- * until it goes quiet, because the reader already polls busy rings at its shortest interval.
+ * until the ring goes quiet, because the reader already polls busy rings at its shortest interval.
  */
 static __always_inline bool may_wake(u32 class)
 {
@@ -127,9 +127,9 @@ static __always_inline bool may_wake(u32 class)
 }
 
 /*
- * Returns the wakeup flags for a record. The reader is woken by the first record in an empty ring,
- * and by the record that crosses `config_wake_bytes`. Concurrent writers can both miss the
- * threshold, but the reader also polls on a timer.
+ * Returns the wakeup flags for a record. The reader is woken by the first record in an empty ring
+ * (subject to `may_wake`), and by the record that crosses `config_wake_bytes`. Concurrent writers
+ * can both miss the threshold, but the reader also polls on a timer.
  */
 static __always_inline u64 wakeup_flags(void *ring, u32 class, u32 size)
 {
@@ -194,8 +194,11 @@ static __always_inline bool is_bulk_ring_congested(void)
 	return config_fair_interval_ns && usage_exceeds(&bulk, config_fair_bytes);
 }
 
-/* Returns true if the cgroup is over its rate limit. Otherwise, charges it for one record. */
-static __always_inline bool exceeds_quota(struct cgroup_account *account)
+/*
+ * Returns true, and counts the record as rate-limited, if the cgroup is over its rate limit.
+ * Otherwise, charges the cgroup for one record.
+ */
+static __always_inline bool exceeds_cgroup_rate(struct cgroup_account *account)
 {
 	if (!account ||
 	    !exceeds_rate(&account->used_until_ns, config_fair_interval_ns, config_fair_burst_ns))
@@ -268,7 +271,7 @@ __noinline int emit(u32 fixed_bytes, u32 class)
 	header->sequence = ++counter->captured[class];
 
 	if (class == CLASS_BULK && is_bulk_ring_congested() &&
-	    exceeds_quota(get_account(bpf_get_current_cgroup_id())))
+	    exceeds_cgroup_rate(get_account(bpf_get_current_cgroup_id())))
 		counter->rate_limited++;
 	else if (full || output(class, header, size))
 		count_dropped(counter, class);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Detects tampering with the agent: signals, debuggers, and access to its memory, file descriptors,
- * BPF programs and maps.
+ * Detects tampering with the agent: signals, debuggers, resource limit changes, and access to its
+ * memory, file descriptors, BPF programs and maps.
  *
  * This is a separate object with its own ring buffer, so it works regardless of the rules and can't
  * be drowned out by a flood of captured events.
@@ -27,7 +27,7 @@ struct {
 enum unreported_reason {
 	/* Ring buffer usage was above the event's `ring_quota`. */
 	UNREPORTED_DROPPED = 0,
-	/* The event was rate-limited. */
+	/* The event exceeded the rate limit for its `rate_limit_key`. */
 	UNREPORTED_RATE_LIMITED = 1,
 	UNREPORTED_COUNT = 2,
 };
@@ -78,7 +78,7 @@ struct {
 
 /*
  * The last potentially fatal signal sent to the agent. If the map is pinned, it outlives the agent
- * and shows which process killed it.
+ * and shows which process killed the agent.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
@@ -190,7 +190,10 @@ static __always_inline int report_access(u32 action, u32 detail, s64 result,
 #define SIGURG 23
 #define SIGWINCH 28
 
-/* The agent handles SIGHUP and SIGUSR1. The other signals don't terminate or stop it. */
+/*
+ * Returns whether the agent keeps running after a signal. It handles SIGHUP and SIGUSR1, and the
+ * other signals listed here don't terminate or stop it.
+ */
 static __always_inline bool is_harmless_signal(int sig)
 {
 	switch (sig) {
@@ -453,7 +456,7 @@ static __always_inline int check_open(s64 fd, bool known_read_only)
 
 /*
  * Returns the PID of the current task's most recent tracee, which is at the head of its `ptraced`
- * list. The PID is in the node's namespace, regardless of the tracer's.
+ * list. The PID is in the node's namespace, even if the tracer is in a different one.
  */
 static __always_inline u32 newest_tracee(void)
 {
@@ -584,8 +587,8 @@ static __always_inline int check_syscall(struct pt_regs *regs, long result)
 		return 0;
 
 	/*
-	 * Don't report the agent's own syscalls. It opens its /proc/<pid>/mem at startup so that
-	 * this program can initialize `proc_mem_fops`.
+	 * Don't report the agent's own syscalls. The agent opens its /proc/<pid>/mem at startup so
+	 * that this program can initialize `proc_mem_fops`.
 	 */
 	if (current_pid() == config_own_pid)
 		return syscall == SYSCALL_OPEN ? save_proc_mem_fops(result) : 0;

@@ -29,7 +29,7 @@ enum tamper_action {
 	 * protected ancestor.
 	 */
 	TAMPER_FILE = 7,
-	/* A resource limit was set: `detail` is the resource. */
+	/* A resource limit was set. `detail` is the resource. */
 	TAMPER_PRLIMIT = 8,
 };
 
@@ -42,11 +42,13 @@ enum own_kind {
 	OWN_PARENT = 5,
 };
 
+/* One of the agent's threads or BPF objects, or its parent process. */
 struct own_object {
 	u32 kind;
 	u32 id;
 };
 
+/* The process behind a tampering event. */
 struct actor {
 	u64 started_boot_ns;
 	/* The cgroup v2 ID. */

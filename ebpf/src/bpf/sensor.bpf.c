@@ -3,8 +3,8 @@
  * Combines all event capture programs into one object with a shared set of maps.
  *
  * Start reading at `record_syscall` in syscall.bpf.c, which dispatches a completed syscall to the
- * handler in its plan. The handler builds a record (records.h) in the per-CPU scratch buffer
- * (maps.h), and `emit` (ring_buffer.h) writes it to a ring buffer.
+ * handler named in its `call_plan`. The handler builds a record (records.h) in the per-CPU scratch
+ * buffer (maps.h), and `emit` (ring_buffer.h) writes it to a ring buffer.
  *
  * Most hooks have two programs: `on_*` for BTF-enabled tracepoints and `raw_*` for raw tracepoints.
  * See preemption.h for the macros that wrap their bodies.

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Runs on every syscall exit, when the saved registers still hold the arguments. A syscall that
- * isn't captured bails out after the first map lookup.
+ * Runs on every syscall exit, when the saved registers still hold the arguments. For a syscall that
+ * isn't captured, the sensor bails out after the first map lookup.
  */
 #include "descriptors.h"
 #include "pending_connect.h"
@@ -13,7 +13,10 @@
 #define PR_SET_NAME 15
 #define PR_SET_CHILD_SUBREAPER 36
 
-/* Replaces socketcall's two arguments with the underlying call's, and returns its native row. */
+/*
+ * Replaces socketcall's two arguments with the underlying call's, and returns the index of that
+ * call's row, or COMPAT_NONE if it isn't captured.
+ */
 static __always_inline u16 unpack_socketcall(u64 *arguments)
 {
 	u32 op = arguments[0], raw[6] = {};
@@ -118,8 +121,8 @@ static __always_inline int record_syscall(struct pt_regs *regs, long result, str
 									: 0;
 
 	/*
-	 * The static filter always applies. The rule-derived filter is skipped if the call replaced
-	 * a standard stream.
+	 * The plan's fixed argument filter always applies. The value filter, which is derived from
+	 * the rules, is skipped if the call replaced a standard stream.
 	 */
 	if (!passes_filter(&scratch->call) ||
 	    (!redirects_stdio(scratch) && is_filtered_by_values(scratch)))
@@ -154,13 +157,16 @@ int BPF_PROG(on_sys_exit, struct pt_regs *regs, long result)
 
 #ifdef DIRECT_READS
 
-/* Like `self_protection`. A tail call can only reach a program of the same type. */
+/*
+ * Like `self_protection`, but holds `on_perf_call`, because a tail call can only reach a program of
+ * the same type.
+ */
 PROGRAM_SLOT(perf_self_protection);
 
 /*
- * Replaces `on_sys_exit` on kernels where it's preemptible, since perf event programs are never
- * preempted. The kernel only skips this program while a preempted task is inside a BPF map syscall,
- * which requires privileges. The `on_sys_exit` standbys run after this program to cover that case.
+ * Replaces `on_sys_exit` on kernels that can preempt it. Perf event programs are never preempted.
+ * The kernel only skips this program while a preempted task is inside a BPF map syscall, which
+ * requires privileges. The `on_sys_exit` standbys run after this program to cover that case.
  */
 SEC("tracepoint/raw_syscalls/sys_exit")
 int perf_sys_exit(struct trace_event_raw_sys_exit *ctx)

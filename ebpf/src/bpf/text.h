@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Appends strings and paths to a record's tail.
+ * Appends strings, file paths and cgroup paths to a record's tail, and selects which of a task's
+ * cgroups to record. Most `append_*` functions return a packed span (see `pack_span`).
  *
- * The functions are global (noinline) so that the verifier checks each one once instead of at every
- * call site. Pointers are passed as integers because every kernel version accepts scalar arguments
- * to global functions.
+ * Many of the functions are global (noinline) so that the verifier checks each one once instead of
+ * at every call site. Pointers are passed as integers because every kernel version accepts scalar
+ * arguments to global functions.
  */
 #pragma once
 
@@ -123,7 +124,7 @@ __noinline u32 append_user_bytes(u64 address, u64 length)
 	return pack_span(start, size, truncated);
 }
 
-/* Appends at most STRING_BYTES_MAX bytes of kernel memory. */
+/* Appends kernel memory. Appends nothing if `length` exceeds STRING_BYTES_MAX. */
 static __always_inline u32 append_kernel_bytes(const void *address, u32 length)
 {
 	struct scratch *scratch = get_scratch();
@@ -162,7 +163,7 @@ static __always_inline bool append_name(struct scratch *scratch, u32 start, cons
 
 /*
  * Fast path for `append_name` that copies a short, inline dentry name without a helper call.
- * Returns false for any other name, or if DIRECT_READS isn't defined.
+ * Returns false if the name isn't inline or doesn't fit, or if DIRECT_READS isn't defined.
  */
 static __always_inline bool append_inline_name(struct scratch *scratch, u32 start,
 					       struct dentry *dentry, const void *name)
@@ -270,8 +271,9 @@ __noinline u32 append_path(u64 dentry_ptr, u64 vfsmount_ptr)
 }
 
 /*
- * Must not be inlined into a loop. The compiler would hoist both field offsets out of the loop, and
- * the kernel rejects programs that load the offset of a nonexistent field.
+ * Returns a kernfs node's parent. Must not be inlined into a loop: the compiler would hoist both
+ * field offsets out of the loop, and the kernel rejects programs that load the offset of a
+ * nonexistent field.
  */
 __noinline u64 kernfs_parent(u64 node_ptr)
 {
@@ -298,7 +300,7 @@ static __always_inline struct cgroup *freezer_cgroup(struct css_set *cset)
 	return BPF_CORE_READ(css, cgroup);
 }
 
-/* Takes two kernfs nodes. A cgroup counts as its own descendant. */
+/* Returns whether `node` is `ancestor` or one of its descendants. Both are kernfs nodes. */
 __noinline int cgroup_is_descendant(u64 node, u64 ancestor)
 {
 	for (int step = 0; step < CGROUP_DEPTH_MAX && node; step++) {

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Path arguments as passed from user space, plus the base directory for relative paths. */
+/*
+ * Gives the handlers uniform access to the arguments, paths, files and caller of a syscall or
+ * io_uring request.
+ */
 #pragma once
 
 #include "task.h"

@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Filters out syscalls that no rule can match. A filter has up to 32 alternatives, represented as a
- * bitmask, and a rule can only match if at least one alternative holds. Lookup tables map each of
- * the syscall's values to the alternatives that remain possible. If none remain, the syscall isn't
- * recorded.
+ * Filters out syscalls that no rule can match. The rules' conditions are reduced to at most 32
+ * alternatives, each represented by one bit in a mask. A rule can only match if at least one
+ * alternative holds. Lookup tables map each of the syscall's values to the alternatives that remain
+ * possible. If none remain, the syscall isn't recorded.
  */
 #pragma once
 
-#include "syscall_state.h"
+#include "joined_host.h"
 
-/* Higher errno values are never filtered. */
+/* The size of `by_errno`. An out-of-range errno doesn't rule out any alternatives. */
 #define ERRNOS_MAX 160
 /* The size of `by_choice`. The last entry covers all larger and negative values. */
 #define CHOICES_MAX 64
@@ -44,7 +44,12 @@ struct value_filter {
 	u32 in_containers;
 	/* Alternatives that do not depend on a path. */
 	u32 without_path;
+	/*
+	 * Selects the value that indexes `by_choice`: an argument position, a CHOICE_* constant or
+	 * ARGUMENT_NONE.
+	 */
 	s8 choice;
+	/* Position of the argument that `bits` tests, or ARGUMENT_NONE. */
 	s8 bits_argument;
 	/* 1-based index into `path_trigrams`, or 0 if the filter doesn't depend on paths. */
 	u16 trigrams;
@@ -67,8 +72,9 @@ static __always_inline struct value_filter *get_filter(struct scratch *scratch)
 
 #define O_ACCMODE 3
 #define O_DIRECTORY 0200000
-/* The access mode is one-hot encoded in bits 0 through 3, which no open flag uses. */
+/* The access mode is one-hot encoded in bits 0 through 3, which no other open flag uses. */
 #define ACCESS_BITS 0xf
+/* A synthetic open flag that is set unless the call definitely opened a directory. */
 #define BIT_NOT_DIRECTORY (1U << 4)
 
 /* Returns the input for the bit tests. For opens, this includes the encoded access mode. */

@@ -2,16 +2,16 @@
 /*
  * Determines whether the current process is definitely on the host rather than in a container. A
  * process with its own mount or PID namespace might be in a container. A process in the host's
- * namespaces isn't, unless it entered them from a container with setns. `joined_host` tracks those
- * processes and their descendants.
+ * namespaces isn't, unless it entered them from a container with setns. `joined_host` tracks the
+ * processes that did, and their descendants.
  */
 #pragma once
 
 #include "user_memory.h"
 
 /*
- * PIDs that joined the host's namespaces from a container. If the map overflows, filtering of host
- * processes is disabled.
+ * PIDs that joined the host's namespaces from a container. If the map overflows, every process is
+ * treated as if it might be in a container.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -87,8 +87,8 @@ static __always_inline void mark_joined_host(u32 pid)
 }
 
 /*
- * Adds a child to `joined_host` if its parent is in the map, or if the child is in the host's
- * namespaces and its parent isn't.
+ * Adds a child to `joined_host` if it's in the host's namespaces but its parent (the current
+ * process) might belong to a container.
  */
 static __always_inline void inherit_joined_host(struct task_struct *child, u32 child_pid)
 {
