@@ -1,7 +1,7 @@
 # On a fresh Debian or Ubuntu machine:
 #   make demo    install dependencies, build, start one aggregator and one agent, show an incident
 #   make test    test every feature, with real BPF programs, clusters and a browser (uses sudo)
-# With only a compiler:
+# If you have only a compiler:
 #   make test-unit
 
 SHELL := /bin/bash
@@ -16,7 +16,7 @@ BINARIES := $(addprefix -p ,$(BINARY_NAMES))
 export TIERCEL_COMPAT_DIR ?= $(CURDIR)/.compat-data
 # Cargo profile for benchmarks and the simulation. Published results use `release`, which takes much longer to build.
 PROFILE ?= measure
-# How long to run each fuzz target. 0 only replays the existing corpus.
+# How long to run each fuzz target.
 FUZZ_SECONDS ?= 600
 # First seed and number of seeds. Each seed takes about a minute for `chaos` and a few seconds for `sim`.
 SEED ?= 1
@@ -135,7 +135,7 @@ test-kernels: ## test the agent on Debian kernels in QEMU; see dev/kernels/test.
 	@dev/setup.sh kernels
 	@dev/as-root.sh dev/kernels/test.sh
 
-test-falco-chart: ## test every value in Falco's Helm charts, and run the attacks with its DaemonSet mounts (as root)
+test-falco-chart: ## test every value in Falco's Helm charts, and run the attack tests with Falco's DaemonSet mounts (as root)
 	@dev/setup.sh test
 	$(CARGO) build --locked -p tiercel-agent -p tiercel-certs -p tiercelctl
 	PATH="$$PATH:.tools/kubernetes/bin" .tools/bin/python tests/operations/helm/leaves.py target/debug/tiercelctl .compat-data/charts/*/values.yaml
@@ -152,7 +152,7 @@ test-workloads: ## check that benign workloads on disposable hosts cause no fals
 
 ##@ Find bugs
 
-chaos: ## inject faults into a real cluster (SEED=1, SEEDS=20); fails if an alert is lost or notified twice
+chaos: ## inject faults into a real cluster (SEED=1, SEEDS=20); fails on a lost alert or a duplicate notification
 	@dev/setup.sh test
 	$(CARGO) build --locked -p tiercel-aggregator -p tiercel-certs -p tiercel-loadtest
 	target/debug/tiercel-loadtest chaos --seed $(SEED) --seeds $(SEEDS)
@@ -172,14 +172,14 @@ fuzz: ## fuzz every parser that handles external input (FUZZ_SECONDS=600 per tar
 
 ##@ Benchmarks
 
-bench: ## measure rule evaluation, system call overhead, the replicated state and searches
+bench: ## benchmark rule evaluation, syscall overhead, the replicated state machine and history search
 	@dev/setup.sh build
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-detection --bench engine
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-agent
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-aggregator --bench state
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-history --bench search
 
-bench-detection: ## score the default rules and Falco's rules against the Atomic Red Team checkout in ATOMICS (as root)
+bench-detection: ## score the built-in rules and Falco's rules against the Atomic Red Team checkout in ATOMICS (as root)
 	@: $${ATOMICS:?see dev/detection/README.md}
 	@dev/setup.sh detection
 	$(CARGO) build --locked -p tiercel-agent
@@ -196,7 +196,7 @@ bench-sensor: ## measure the agent's overhead, memory usage and startup time
 	$(CARGO) build --profile $(PROFILE) --locked -p tiercel-agent
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-loadtest --bench sensor
 
-bench-cluster: ## measure a three-member cluster's throughput, failover time and memory usage against Alertmanager
+bench-cluster: ## compare a three-member cluster's throughput, failover time and memory usage with Alertmanager's
 	@dev/setup.sh bench
 	$(CARGO) build --profile $(PROFILE) --locked -p tiercel-aggregator -p tiercel-certs -p tiercel-loadtest
 	target/$(PROFILE)/tiercel-loadtest bench

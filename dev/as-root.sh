@@ -9,7 +9,7 @@ PATH=$PATH:/usr/sbin:/sbin
 if [ "${1:-}" != --owner ]; then
   [ "$(id -u)" -ne 0 ] || exec "$@"
 
-  # Podman and others would otherwise write to the user's session as root.
+  # Hide the user's session, or tools such as Podman would write to it as root.
   unset "${!XDG_@}" DBUS_SESSION_BUS_ADDRESS
   exec sudo --preserve-env --set-home env "PATH=$PATH" "CARGO_HOME=${CARGO_HOME:-$HOME/.cargo}" \
     "RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}" "$0" --owner "$(id -u):$(id -g)" "$@"
@@ -17,7 +17,8 @@ fi
 owner=$2
 shift 2
 
-# A killed run leaves the marker behind, so the next run also fixes that run's files.
+# Only files that changed after this marker was created are chowned. A killed run leaves the marker
+# behind, so the next run also fixes the killed run's files.
 marker=$root/target/.as-root
 [ -d "$root/target" ] || install -d -o "${owner%:*}" -g "${owner#*:}" "$root/target"
 [ -e "$marker" ] || touch -d '1 second ago' "$marker"
@@ -32,7 +33,7 @@ restore_ownership() {
   rm "$marker"
 }
 trap restore_ownership EXIT
-# With a handler, the shell waits for the command to stop before it exits.
+# Trap these signals so that the shell waits for the command to exit before restoring ownership.
 trap 'exit 130' INT TERM HUP
 
 PYTHONDONTWRITEBYTECODE=1 "$@"

@@ -7,8 +7,9 @@ cd "$(dirname "$0")/.."
 tmp_dir=$(mktemp -d)
 trap 'rm -rf "$tmp_dir"' EXIT
 
-# Fetches only the file listing. The `copy` functions download blobs on demand.
-from() { # from REPOSITORY COMMIT
+# Selects the commit that the `copy` functions read from. Only its file listing is fetched here;
+# blobs are downloaded on demand.
+use_commit() { # use_commit REPOSITORY COMMIT
   echo "compat-data: $1 at $2"
   clone=$tmp_dir/clones/$2 commit=$2
   git init --quiet --bare "$clone"
@@ -31,38 +32,38 @@ copy_tree() { # copy_tree TARGET_DIRECTORY SOURCE_DIRECTORY
   git -C "$clone" archive "$commit:$2" | tar -x -C "$tmp_dir/data/$1"
 }
 
-from falcosecurity/charts 4c138561e773cb011bec62b96e943d6d2c22b8b1
+use_commit falcosecurity/charts 4c138561e773cb011bec62b96e943d6d2c22b8b1
 copy_tree charts/falco-3.0 falco
-from falcosecurity/charts 56a04dac1393854c9cc6b1a77326feca16119e04
+use_commit falcosecurity/charts 56a04dac1393854c9cc6b1a77326feca16119e04
 copy_tree charts/falco-4.21 charts/falco
-from falcosecurity/charts 53586de4fb9d8d02006131ade702b161cd7e06e3
+use_commit falcosecurity/charts 53586de4fb9d8d02006131ade702b161cd7e06e3
 copy_tree charts/falco-9.1 charts/falco
-from falcosecurity/charts fdc406f52025b39824f3e0bfef0a25ce591d69de
+use_commit falcosecurity/charts fdc406f52025b39824f3e0bfef0a25ce591d69de
 copy_tree charts/falcosidekick-0.12 charts/falcosidekick
 
-from falcosecurity/rules 6cbb113dd3fbcaf157c077414a57d2180f3e0eec # falco-rules-5.1.0
+use_commit falcosecurity/rules 6cbb113dd3fbcaf157c077414a57d2180f3e0eec # falco-rules-5.1.0
 copy rules rules falco_rules.yaml falco-{incubating,sandbox}_rules.yaml
 
-from falcosecurity/falco 58b6496f51a6c0a4639fc05c8bd7034d0dc89b09 # 0.31.1
+use_commit falcosecurity/falco 58b6496f51a6c0a4639fc05c8bd7034d0dc89b09 # 0.31.1
 copy scap/falco test/trace_files \
   {cat_write,connect_localhost,empty,open-multiple-files,ping_sendto,syscall}.scap \
   psp/{privileged,run_as_user_0_container,run_as_user_65534_container,write_tmp_test}.scap
 
-from falcosecurity/falco 670736d87ec41697fa0c5612c3040b8abd342e25 # 0.16.0
+use_commit falcosecurity/falco 670736d87ec41697fa0c5612c3040b8abd342e25 # 0.16.0
 copy_as scap/falco/empty-old.scap test/trace_files/empty.scap
 
-from falcosecurity/libs 48dfd53cd23f95720521d41b89883bbc35c8567f
+use_commit falcosecurity/libs 48dfd53cd23f95720521d41b89883bbc35c8567f
 copy scap/libs test/libsinsp_e2e/resources/captures \
   {curl_google,curl_google_comments,single_ipv6_conn,test_ipv6_client}.scap
 
-from falcosecurity/libs 267ab11e02e02d48ce0cc21a7affa6fe3a99052e # 0.17.3
+use_commit falcosecurity/libs 267ab11e02e02d48ce0cc21a7affa6fe3a99052e # 0.17.3
 copy scap/libs userspace/libsinsp/test/resources sample.scap
 
-from sysflow-telemetry/sf-collector 3c3b43273da9f560f6dfc86dff02103901572a98
+use_commit sysflow-telemetry/sf-collector 3c3b43273da9f560f6dfc86dff02103901572a98
 copy scap/sf-collector tests \
   {client-server/tcp-client-server,namespaces/setns,objectstore/ls,rename/rename,setuid/setuid}.scap
 
-from sysflow-telemetry/sf-collector ffb1962287cfbe6208feefe420c071c8951f9fed
+use_commit sysflow-telemetry/sf-collector ffb1962287cfbe6208feefe420c071c8951f9fed
 copy scap/sf-collector tests files/files.scap
 
 # Copy last, so a failed download doesn't leave partial data behind.

@@ -11,7 +11,8 @@ list_files() { # list_files DEB
   { dpkg-deb --info "$1" md5sums conffiles 2>/dev/null || true; } | sed -E 's,^[0-9a-f]{32}  ,/,'
 }
 
-# Debian's maintainer scripts apply systemd presets when they first see a unit.
+# Disables a unit with a systemd preset, which Debian's maintainer scripts apply when they first
+# install the unit.
 disable_unit() { # disable_unit system|user UNIT
   local preset=/etc/systemd/$1-preset/00-tiercel-setup.preset directory
   for directory in /etc/systemd /usr/local/lib/systemd; do
@@ -22,20 +23,20 @@ disable_unit() { # disable_unit system|user UNIT
     fi
   done
 
-  # The unit is only moving from an installed package to a new one.
+  # Leave an existing unit alone. It is just moving from an installed package to a new one.
   [ ! -e "/lib/systemd/$1/$2" ] || return 0
 
   mkdir -p "${preset%/*}" "/etc/systemd/$1"
   grep -qsFx "disable $2" "$preset" || echo "disable $2" >>"$preset"
 
-  # A package that was removed but not purged leaves its links behind.
+  # Delete dangling links left by a package that was removed but not purged.
   find "/etc/systemd/$1" -lname "*/$2" -xtype l -delete
 
   # systemd-container enables this socket with a link in /usr, which presets don't affect.
   [ "$2" != systemd-importd.socket ] || ln -sf /dev/null "/etc/systemd/$1/$2"
 }
 
-# update-rc.d adds no start links for a script that already has a link.
+# Creates stop links, because update-rc.d doesn't add start links for a script that has any links.
 disable_init_script() { # disable_init_script NAME
   rm -f /etc/rc?.d/S[0-9][0-9]"$1"
   local runlevel

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Usage: fuzz-seeds.py CORPUS CAPTURE...
 
-Splits capture files into small fuzzer seeds. Each seed contains the file header, the small metadata
-blocks and a window of consecutive events.
+Splits capture files into small fuzzer seeds. Each seed contains the file header, the first few small
+metadata blocks and a window of consecutive events.
 """
 
 import gzip
@@ -10,7 +10,7 @@ import pathlib
 import struct
 import sys
 
-WINDOWS = 24
+WINDOWS_PER_CAPTURE = 24
 WINDOW_BYTES_MAX = 6_000
 METADATA_BLOCK_BYTES_MAX = 1_500
 EVENT_BLOCK_TYPES = {0x204, 0x208, 0x216, 0x217, 0x221, 0x222}
@@ -34,7 +34,7 @@ def seeds(data):
             events.append(block)
         elif len(block) <= METADATA_BLOCK_BYTES_MAX:
             metadata.append(block)
-    for first in range(0, len(events), max(1, len(events) // WINDOWS)):
+    for first in range(0, len(events), max(1, len(events) // WINDOWS_PER_CAPTURE)):
         window, size = [], 0
         for event in events[first:]:
             size += len(event)

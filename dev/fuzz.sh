@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Usage: fuzz.sh SECONDS [TARGET...]
 # Runs each fuzz target (by default, all of them) in turn. Exits with 1 if any target crashes.
-# Corpora and crashes are stored next to the targets. Seeds come from TIERCEL_COMPAT_DIR, if set.
+# Corpora and crashes are stored next to the targets. Some corpora are seeded from the Falco test
+# data in TIERCEL_COMPAT_DIR (default: .compat-data), if that directory exists.
 set -euo pipefail
 
 readonly seconds=${1:?usage: fuzz.sh SECONDS [TARGET...]}
@@ -17,8 +18,7 @@ declare -A input_bytes_max=([condition]=4096 [config]=8192 [rule_file]=16384
 
 say() { printf 'fuzz: %s\n' "$*"; }
 
-# Adds existing files to a corpus.
-seed() { # seed TARGET CORPUS
+seed_corpus() { # seed_corpus TARGET CORPUS
   if [ "$1" = config ]; then
     cp "$root/deploy/config/aggregator.yaml" "$2"
     # Extract the documented example for each receiver type.
@@ -44,8 +44,8 @@ for target in condition config dns rule_file output scap; do
   esac
   corpus=$crate/fuzz/corpus/$target
   mkdir -p "$corpus"
-  seed "$target" "$corpus"
-  say "$target: $seconds s"
+  seed_corpus "$target" "$corpus"
+  say "running $target for $seconds s"
   (cd "$crate" &&
     cargo fuzz run "$target" -- -max_total_time="$seconds" -max_len="${input_bytes_max[$target]}" \
       -rss_limit_mb=1024 -malloc_limit_mb=512 -timeout=10 -print_final_stats=1) ||

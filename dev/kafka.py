@@ -9,7 +9,7 @@ import ctypes
 import sys
 from pathlib import Path
 
-import confluent_kafka  # Loads the bundled librdkafka, but doesn't expose the mock cluster API.
+import confluent_kafka  # Only imported to load librdkafka. The mock cluster API needs ctypes.
 
 port, partitions, *advertised = map(int, sys.argv[1:])
 library = ctypes.CDLL(next(word for word in Path("/proc/self/maps").read_text().split() if "/librdkafka" in word))
@@ -38,7 +38,7 @@ async def relay(client_reader, client_writer):
 
 
 async def main():
-    # The broker picks its own port. Proxy a fixed port so tests can restart it at the same address.
+    # The broker picks its own port. Relay from a fixed port so that the address survives a restart.
     await (await asyncio.start_server(relay, "127.0.0.1", port)).serve_forever()
 
 

@@ -60,6 +60,8 @@ run_plan() {
   done
 }
 
+# The Debian packages to install. Uppercase names are placeholders for packages whose name or
+# availability depends on the release; `plan_packages` resolves them.
 missing=()
 need() { # need COMMAND PACKAGE
   command -v "$1" >/dev/null || missing+=("$2")
@@ -268,7 +270,7 @@ libpython() {
   fi
 }
 
-# Recommended packages would add daemons such as Avahi and the Prometheus node exporter.
+# Skip recommended packages, which would add daemons such as Avahi and the Prometheus node exporter.
 readonly apt_options=(--no-install-recommends --no-remove --no-upgrade)
 
 plan_packages() {
@@ -311,11 +313,11 @@ update_package_lists() {
 }
 
 apt_install() { # apt_install PACKAGE...
-  # An existing postgresql.service would start the default cluster at the next boot.
-  local no_cluster=/etc/postgresql-common/createcluster.d/tiercel-setup.conf
+  # Don't create the default cluster, which an existing postgresql.service would start at next boot.
+  local postgresql_config=/etc/postgresql-common/createcluster.d/tiercel-setup.conf
   if [[ " $* " == *" postgresql "* ]]; then
-    as_root mkdir -p "${no_cluster%/*}"
-    echo 'create_main_cluster = false' | as_root tee "$no_cluster" >/dev/null
+    as_root mkdir -p "${postgresql_config%/*}"
+    echo 'create_main_cluster = false' | as_root tee "$postgresql_config" >/dev/null
   fi
 
   # SYSTEMD_OFFLINE makes systemctl ignore requests to start, stop or restart a service. Unlike a
@@ -326,7 +328,7 @@ apt_install() { # apt_install PACKAGE...
     -o "DPkg::Pre-Install-Pkgs::=$(printf %q "$root/dev/disable-new-services.sh")" "$@" >"$log" 2>&1 ||
     fail "apt-get failed; $log ends with:"$'\n'"$(tail "$log")"
 
-  as_root rm -f "$no_cluster"
+  as_root rm -f "$postgresql_config"
   [ ! -d /run/systemd/system ] || as_root systemctl daemon-reload
   say "any new services are disabled; to use one yourself, run 'sudo systemctl enable --now NAME'"
 }
@@ -343,7 +345,7 @@ need_rust() {
   local hint="Rust $rust_minimum or newer is required; install it from https://rustup.rs and try again"
 
   if ! command -v rustup >/dev/null; then
-    # These packages would replace an existing compiler.
+    # Install Rust from apt only if there is no compiler yet, because the packages would replace it.
     ! command -v rustc >/dev/null && command -v apt-get >/dev/null || fail "$hint"
     update_package_lists
     if ! first_package rustup >/dev/null; then
@@ -397,7 +399,7 @@ need_compat_data() {
 download_compat_data() { dev/compat-data.sh || say "the download failed; tests that need this data will be skipped"; }
 
 # An AppArmor profile, such as Ubuntu's for rsyslog, keeps a server from reading a test's
-# configuration. Profiles apply to a path, so the tests run a copy.
+# configuration. Profiles are matched by path, so the tests run a copy of the server's binary.
 copy_confined_servers() {
   local server
   for server in rsyslogd mosquitto; do
@@ -410,7 +412,7 @@ copy_confined_servers() {
 # Succeeds if the last install into DIRECTORY used the same package list.
 is_installed() { [ "$(cat "$1/installed" 2>/dev/null)" = "${*:2}" ]; } # is_installed DIRECTORY PACKAGE...
 
-# Installs tools that Debian 12 doesn't package into .tools/NAME/bin.
+# Installs conda-forge packages in .tools/NAME, for tools that have no suitable Debian 12 package.
 need_conda_packages() { # need_conda_packages NAME PACKAGE...
   ! is_installed "$tools/$1" "${@:2}" || return 0
   if ! command -v micromamba >/dev/null && [[ ${steps[*]} != *install_micromamba* ]]; then
@@ -523,7 +525,7 @@ END
 
 need_images() { # need_images NAME...
   local build=dev/hosts/build-image.sh cache=${XDG_CACHE_HOME:-~/.cache}/tiercel/images name
-  # The files in an image belong to root, so inside the checkout they would break `git clean`.
+  # Keep images outside the checkout, because their root-owned files would break `git clean`.
   if [ "$(id -u)" -ne 0 ] && [ ! -d "$tools/images" ]; then
     mkdir -p "$cache" "$tools"
     ln -sfn "$cache" "$tools/images"
@@ -602,7 +604,7 @@ case $task in
     need_qemu qemu-system-x86 qemu-system-x86_64
     if boots_arm64; then need_qemu qemu-system-arm qemu-system-aarch64; fi
     if runs_rust_tests_on_arm64; then
-      # Without systemd, nothing has registered the emulator.
+      # Without systemd, the emulator isn't registered automatically.
       arch-test arm64 >/dev/null 2>&1 || plan "a binfmt handler for arm64" as_root update-binfmts --enable qemu-aarch64
     fi
     ;;

@@ -3,7 +3,7 @@
 Prints how many tests passed, failed and were skipped. Exits with 1 if a test failed or never ran.
 
 A Rust test cannot skip itself at run time, so nextest counts a test that returns early as passed.
-Such a test prints `SKIPPED: REASON`. It counts as skipped here, even if only part of it was.
+Such a test prints `SKIPPED: REASON`. It counts as skipped here, even if part of it ran.
 """
 
 import json
@@ -14,7 +14,7 @@ from collections import Counter, defaultdict
 from pathlib import Path
 from xml.etree import ElementTree
 
-# A repository test checks that `#[ignore]` is used for nothing else.
+# A repository test checks that `#[ignore]` is only used for tests that need private data.
 IGNORED_REASON = "needs private data; see docs/reference/compatibility-data.md"
 IGNORED_OUTCOME = "failed" if os.environ.get("TIERCEL_REQUIRE_PRIVATE_TESTS") else "skipped"
 

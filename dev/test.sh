@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Usage: test.sh PROFILE [FILTER...]
 # Builds the tests as the current user, runs them as root, and reports what passed, failed and was
-# skipped. PROFILE is defined in .config/nextest.toml. Filters are passed to `cargo nextest list`.
+# skipped. PROFILE is defined in .config/nextest.toml. Filters are passed to nextest.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 readonly profile=$1 results=target/nextest/$1 cargo=${CARGO:-cargo}

@@ -29,8 +29,8 @@ declare -rA descriptions=(
   ['tiercelctl']='command-line tools for Tiercel clusters and their certificates'
 )
 
-# run BINARY ARGUMENT...: runs a binary, under QEMU if it was cross-compiled
-run() {
+# run_binary BINARY ARGUMENT...: runs a binary, under QEMU if it was cross-compiled
+run_binary() {
   if [ "$machine" = "$(uname -m)" ]; then
     "$bin_dir/$1" "${@:2}"
   else
@@ -62,8 +62,9 @@ add_system_licenses() {
   cp -r "$system/usr/share/common-licenses" "$licenses/"
 }
 
-# add_libraries DIRECTORY NAME: bundles glibc so that the binaries run on hosts without it. Unlike
-# static linking, this is safe on hosts that resolve names with their own NSS modules.
+# add_libraries DIRECTORY NAME: bundles glibc and libgcc so that the binaries don't depend on the
+# host's copies. Unlike static linking, this is safe on hosts that resolve names with their own NSS
+# modules.
 add_libraries() {
   local root=$1 directory=/usr/lib/$2 library binary loader
   for binary in "$root"/usr/bin/*; do
@@ -82,8 +83,8 @@ add_help() {
   local pages=$1/usr/share/man/man1 completions=$1/usr/share/bash-completion/completions binary
   mkdir -p "$pages" "$completions"
   for binary in "${@:2}"; do
-    run "$binary" man "$pages"
-    run "$binary" completion bash >"$completions/$binary"
+    run_binary "$binary" man "$pages"
+    run_binary "$binary" completion bash >"$completions/$binary"
   done
   gzip -9n "$pages"/*
 }
@@ -175,7 +176,7 @@ build_image() {
   ln -s busybox "$root/bin/sh"
   awk 1 "$system"/usr/share/ca-certificates/mozilla/*.crt >"$root/etc/ssl/certs/ca-certificates.crt"
   if [ "$name" = tiercel-aggregator ]; then
-    # For `time_intervals[].location`.
+    # `time_intervals[].location` needs the time zone database.
     packages+=(tzdata)
     cp -a "$system/usr/share/zoneinfo" "$root/usr/share/"
     rm -rf "$root"/usr/share/zoneinfo/{right,posix}

@@ -26,7 +26,8 @@ sysroot=$(realpath -e ".tools/glibc-$architecture/$machine-conda-linux-gnu/sysro
 # sysroot's headers, startup files and libraries first.
 export "CFLAGS_${target//-/_}=--sysroot=$sysroot -isystem $sysroot/usr/include"
 link_options=("--sysroot=$sysroot" "-B$sysroot/usr/lib64" "-L$sysroot/usr/lib64")
-# The build host's libgcc_s needs a newer glibc, but the binaries load the target host's copy.
+# The build host's libgcc_s refers to symbols from a newer glibc. They can be left undefined,
+# because the binaries load the target host's libgcc_s at run time.
 link_options+=('-Wl,--allow-shlib-undefined')
 export RUSTFLAGS="${RUSTFLAGS:-} ${link_options[*]/#/-Clink-arg=}"
 

@@ -17,8 +17,8 @@ print_licenses() {
   done
 }
 
-# Lists the crates linked into the binaries, excluding build-time dependencies.
-crates() {
+# Lists the third-party crates linked into the binaries, excluding build-time dependencies.
+list_crates() {
   local used
   used=$(cargo tree --locked --target "$target" --edges normal,no-proc-macro \
     --prefix none "${binaries[@]/#/--package=}")
@@ -36,7 +36,7 @@ echo "===== Rust standard library: MIT OR Apache-2.0
 The Rust Project Developers, https://github.com/rust-lang/rust" >"$out/crates.txt"
 # Crates published without a license file are listed with only their license name, authors and
 # repository URL.
-crates | while IFS=$'\t' read -r directory title attribution; do
+list_crates | while IFS=$'\t' read -r directory title attribution; do
   printf '\n===== %s\n%s\n' "$title" "$attribution"
   print_licenses "$directory"
 done >>"$out/crates.txt"
@@ -48,8 +48,8 @@ fi
 if [[ " ${binaries[*]} " = *' tiercel-aggregator '* ]]; then
   jq -r '.packages | to_entries[] | select(.key != "" and (.value | .dev or .devOptional | not))
     | [.key, .value.version, .value.license] | @tsv' aggregator/web/package-lock.json |
-    while read -r directory release license; do
-      printf '\n===== %s %s: %s\n' "${directory##*node_modules/}" "$release" "$license"
+    while read -r directory version license; do
+      printf '\n===== %s %s: %s\n' "${directory##*node_modules/}" "$version" "$license"
       print_licenses ".tools/web/$directory"
     done >"$out/web.txt"
 fi

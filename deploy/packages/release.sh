@@ -49,9 +49,10 @@ build_index tiercel-agent
 build_index tiercel-aggregator
 rm -r "$work"
 
-agent=$(index_digest "$out/tiercel-agent-$version-oci.tar")
-aggregator=$(index_digest "$out/tiercel-aggregator-$version-oci.tar")
-DIGESTS="$agent $aggregator" pack_chart "$out" "registry: $registry" 'architectures: [amd64, arm64]'
+agent_digest=$(index_digest "$out/tiercel-agent-$version-oci.tar")
+aggregator_digest=$(index_digest "$out/tiercel-aggregator-$version-oci.tar")
+DIGESTS="$agent_digest $aggregator_digest" \
+  pack_chart "$out" "registry: $registry" 'architectures: [amd64, arm64]'
 
 (cd "$out" && sha256sum tiercel* >SHA256SUMS)
 cosign sign-blob --yes --key "$key" "${cosign_offline_flags[@]}" \

@@ -67,14 +67,14 @@ fn main() {
 
 fn rule_sets() -> Vec<(&'static str, Vec<RuleFile>)> {
     let with_generated = |count: usize| {
-        let mut files = workload::official(workload::ALL).unwrap_or_default();
-        files.push(workload::generated(count));
+        let mut files = workload::official_rules(workload::ALL).unwrap_or_default();
+        files.push(workload::generated_rules(count));
         files
     };
     let mut sets = Vec::new();
     match (
-        workload::official(workload::STABLE),
-        workload::official(workload::ALL),
+        workload::official_rules(workload::STABLE),
+        workload::official_rules(workload::ALL),
     ) {
         (Some(stable), Some(all)) => {
             sets.push(("stable", stable));

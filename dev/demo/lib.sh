@@ -14,7 +14,7 @@ fail() {
 }
 
 # Prints the cgroup v2 mount point, if any.
-cgroup2() { awk '$3 == "cgroup2" { print $2; exit }' /proc/mounts; }
+cgroup2_mount() { awk '$3 == "cgroup2" { print $2; exit }' /proc/mounts; }
 
 # Prints a process's start time in clock ticks. Used to detect PID reuse.
 start_ticks() { sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | awk '{ print $20 }'; }
@@ -55,7 +55,7 @@ stop_all() {
   stop agent
   stop aggregator
   local cgroup
-  cgroup=$(cgroup2)
+  cgroup=$(cgroup2_mount)
   [ -z "$cgroup" ] || [ ! -d "$cgroup/$cgroup_name" ] ||
     rmdir "$cgroup/$cgroup_name" 2>/dev/null || true
 }

@@ -63,7 +63,7 @@ YAML
 # Scopes the agent to the demo's cgroup. Without cgroup v2, falls back to this script's descendants.
 choose_scope() {
   local mount
-  mount=$(cgroup2)
+  mount=$(cgroup2_mount)
   if [ -n "$mount" ] && mkdir -p "$mount/$cgroup_name" 2>/dev/null; then
     scope_cgroup=$mount/$cgroup_name
     scope="cgroup: $scope_cgroup"
@@ -117,11 +117,11 @@ attack() { # attack COMMANDS: runs them in the attack shell and waits for them t
 }
 
 # Prints the alerts for `cat /etc/shadow`, oldest first.
-alerts() {
+shadow_alerts() {
   api "/api/v1/alerts?text=/etc/shadow" |
     jq '[.alerts[] | select(.output_fields["proc.cmdline"] == "cat /etc/shadow")] | reverse'
 }
-has_outcomes() { [ "$(alerts | jq -r 'map(.outcome.kind) | join(" ")')" = "$1" ]; }
+has_outcomes() { [ "$(shadow_alerts | jq -r 'map(.outcome.kind) | join(" ")')" = "$1" ]; }
 is_notified_once() {
   [ "$(grep -c '"proc.cmdline":"cat /etc/shadow"' "$demo/log/notifications.jsonl")" = 1 ]
 }
@@ -143,7 +143,7 @@ serve_script() { # serve_script READY_FILE
     print $client "HTTP/1.0 200 OK\r\n\r\ntrue\n"' "127.0.0.1:$download_port" "$1"
 }
 
-downloads() {
+has_download_alert() {
   api "/api/v1/alerts?text=tiercel-demo" |
     jq -e '.alerts[] | select(.rule == "Downloaded file executed")'
 }
@@ -166,14 +166,15 @@ simulate_attack() {
   expect test -e "$directory/ready"
   attack "cd $directory && curl -sfo payload http://127.0.0.1:$download_port/"
   attack 'mv payload update.sh && sh update.sh'
-  expect downloads
+  expect has_download_alert
   rm -r "$directory"
 }
 
 # Prints the ID of the incident that contains the first alert.
-incident() { api "/api/v1/incidents?text=/etc/shadow" | jq -er 'first(.incidents[]).id'; }
+incident_id() { api "/api/v1/incidents?text=/etc/shadow" | jq -er 'first(.incidents[]).id'; }
 
-# Checks that the incident includes a command that didn't alert and the downloaded script's hash.
+# Checks that the incident's activity includes the downloaded script, its hash, and a command that
+# didn't trigger an alert.
 has_activity() { # has_activity ID
   api "/api/v1/incidents/$1" | jq -e '.activity
     | any(.commands[]; .command == "uname -r" and .findings == [])
@@ -185,8 +186,8 @@ login_link() { grep -om 1 'https://[^ "]*login#link=[^ "]*' "$demo/log/aggregato
 
 show_incident() {
   local link id
-  expect incident
-  id=$(incident)
+  expect incident_id
+  id=$(incident_id)
   [ -z "$scope" ] || expect has_activity "$id"
   expect login_link
   link=$(login_link)

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import yaml
 
-from machine import HERE, RuleSet, boot, is_detection
+from host import HERE, RuleSet, boot, is_detection
 
 # Only the tests at this commit have been reviewed. Any other commit could run arbitrary code.
 COMMIT = "9f85cf3e54b0cbdd6c702375c555273913eff442"
@@ -31,13 +31,13 @@ class Outcome:
     output: str
     alerts: dict
 
-    def rules(self, rule_set):
+    def matched_rules(self, rule_set):
         alerts = filter(is_detection, self.alerts[rule_set.name])
         return sorted({alert["rule"] for alert in alerts if not is_login_noise(alert)})
 
     def is_detected(self, rule_set):
         """Returns whether a rule matched the technique itself rather than a side effect."""
-        return any(rule in self.test.get("relevant_rules", []) for rule in self.rules(rule_set))
+        return any(rule in self.test.get("relevant_rules", []) for rule in self.matched_rules(rule_set))
 
 
 def is_login_noise(alert):
@@ -62,7 +62,7 @@ def render_script(test, atomics):
     arguments |= test.get("arguments", {})
 
     executor = definition["executor"]
-    commands = re.sub(r"#\{(\w+)\}", lambda name: str(arguments[name[1]]), executor["command"])
+    commands = re.sub(r"#\{(\w+)\}", lambda match: str(arguments[match[1]]), executor["command"])
     commands = re.sub(r"\$?PathToAtomicsFolder", "/srv/atomics", commands)
     return test.get("shell", executor["name"]), commands
 
@@ -73,47 +73,47 @@ def run(test, atomics, rule_sets):
     shell, commands = render_script(test, atomics)
     technique = test["id"].split("#")[0]
 
-    with boot("detection", atomics, [f"--bind-ro={atomics}:/mnt"]) as machine:
-        machine.write("/srv/test", commands)
-        machine.must_run(f"mkdir /srv/atomics; cp -r /mnt/{technique} /srv/atomics")
-        machine.must_run(test.get("prepare", "true"))
+    with boot("detection", atomics, [f"--bind-ro={atomics}:/mnt"]) as host:
+        host.write("/srv/test", commands)
+        host.must_run(f"mkdir /srv/atomics; cp -r /mnt/{technique} /srv/atomics")
+        host.must_run(test.get("prepare", "true"))
 
-        machine.start_agents(rule_sets)
-        output = machine.log_in(f"{shell} /srv/test; sleep 0.3").stdout
-        alerts = machine.stop_agents()
+        host.start_agents(rule_sets)
+        output = host.run_over_ssh(f"{shell} /srv/test; sleep 0.3").stdout
+        alerts = host.stop_agents()
 
-        requests = machine.directory / "requests"
-        machine.write("/run/requests", requests.read_text() if requests.exists() else "")
-        has_effect = machine.run(test["effect"]).returncode == 0
+        requests = host.directory / "requests"
+        host.write("/run/requests", requests.read_text() if requests.exists() else "")
+        has_effect = host.run(test["effect"]).returncode == 0
     return Outcome(test, has_effect, output, alerts)
 
 
 def print_outcome(outcome, rule_sets, is_verbose):
     verdicts = []
     for rule_set in rule_sets:
-        other = "other" if outcome.rules(rule_set) else "-"
-        verdicts.append("DETECTED" if outcome.is_detected(rule_set) else other)
+        fallback = "other" if outcome.matched_rules(rule_set) else "-"
+        verdicts.append("DETECTED" if outcome.is_detected(rule_set) else fallback)
 
     label = outcome.test["label"] if outcome.has_effect else "NO EFFECT"
     print(f"{outcome.test['id']:14} {label:15}", *(f"{verdict:14}" for verdict in verdicts), flush=True)
     if is_verbose:
-        for rule_set in filter(outcome.rules, rule_sets):
-            print(f"    {rule_set.name}: {'; '.join(outcome.rules(rule_set))}")
+        for rule_set in filter(outcome.matched_rules, rule_sets):
+            print(f"    {rule_set.name}: {'; '.join(outcome.matched_rules(rule_set))}")
     if not outcome.has_effect:
         print("    " + outcome.output[-600:].strip().replace("\n", "\n    "))
 
 
 def print_scores(outcomes, rule_sets):
     attacks = [outcome for outcome in outcomes if outcome.test["label"] == "alert"]
-    others = [outcome for outcome in outcomes if outcome.test["label"] != "alert"]
+    benign_looking = [outcome for outcome in outcomes if outcome.test["label"] != "alert"]
 
     for rule_set in rule_sets:
         missed = [outcome.test["id"] for outcome in attacks if not outcome.is_detected(rule_set)]
-        reported = [outcome.test["id"] for outcome in others if outcome.rules(rule_set)]
+        reported = [outcome.test["id"] for outcome in benign_looking if outcome.matched_rules(rule_set)]
         print(f"\n{rule_set.name}")
         print(f"  detects {len(attacks) - len(missed)} of {len(attacks)} attacks")
         print(f"  misses: {' '.join(missed)}")
-        print(f"  reports {len(reported)} of {len(others)} benign-looking tests: {' '.join(reported)}")
+        print(f"  reports {len(reported)} of {len(benign_looking)} benign-looking tests: {' '.join(reported)}")
 
 
 def main():
@@ -129,7 +129,7 @@ def main():
         sys.exit(f"{options.checkout} must be an Atomic Red Team checkout at commit {COMMIT}")
     atomics = options.checkout.resolve() / "atomics"
 
-    rule_sets = [RuleSet("default", True)]
+    rule_sets = [RuleSet("built-in", True)]
     if options.falco_rules:
         files = [options.falco_rules / name for name in FALCO_FILES]
         rule_sets += [RuleSet("falco-stable", False, files[:1]), RuleSet("falco-all", False, files)]

@@ -5,7 +5,7 @@ repeatable=no
 expected_rules=()
 prepare() { :; }
 
-# The fake internet serves the image's /var/cache/mirror here.
+# The fake internet (internet.py) serves the image's /var/cache/mirror at this URL.
 readonly mirror=http://packages.example.org/mirror
 
 # Runs `work`. A repeatable workload starts in `workdir`, a new temporary directory.
@@ -56,13 +56,13 @@ eventually() { # eventually COMMAND...
   "$@"
 }
 
-# Keeps container images off the host's root filesystem. It is an overlay, so the agent would see
-# their programs in an upper layer and report them as added to the container.
+# Keeps container images off the test host's root filesystem, which is an overlay. Otherwise the
+# agent would find an image's programs in an upper layer and report them as added to the container.
 mount_image_storage() { mount --mkdir -t tmpfs tmpfs "$1"; } # mount_image_storage DIRECTORY
 
 configure_podman() {
   mount_image_storage /var/lib/containers
-  # A test host may have no cgroup controllers, so containers get no limits.
+  # A test host may have no cgroup controllers, so disable the default PID limit.
   printf '%s\n' '[containers]' 'pids_limit = 0' '[engine]' 'cgroup_manager = "cgroupfs"' \
     'runtime = "runc"' >/etc/containers/containers.conf
   printf '%s\n' '[storage]' 'driver = "vfs"' 'graphroot = "/var/lib/containers/storage"' \

@@ -3,10 +3,11 @@
     internet.py DIRECTORY DOWNLOADS
 
 Every name resolves to the same address. The web server serves a file from DOWNLOADS if the URL
-contains that directory's name, as in /atomics/FILE, and a harmless script otherwise. Requests are
-logged to DIRECTORY/requests so tests can check the host's outbound traffic.
+contains that directory's name, as in /atomics/FILE. Other URLs return a harmless script, or 404 on
+the package mirror. Successful requests are logged to DIRECTORY/requests so tests can check the
+host's outbound traffic.
 
-The servers listen on all addresses, so they must run in their own network namespace.
+The web server listens on all addresses, so this script must run in its own network namespace.
 """
 
 import socket
@@ -43,7 +44,7 @@ class Handler(BaseHTTPRequestHandler):
         if is_download and ".." not in path and (DOWNLOADS / path).is_file():
             self.respond((DOWNLOADS / path).read_bytes())
         elif self.headers["Host"] == PACKAGE_MIRROR:
-            # apt probes for optional index files.
+            # apt probes for optional index files, so a missing file must return 404.
             self.send_error(404)
         else:
             self.respond(SCRIPT)

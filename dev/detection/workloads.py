@@ -1,6 +1,6 @@
-"""Runs benign workloads on disposable hosts and checks that the default rules stay quiet.
+"""Runs benign workloads on disposable hosts and checks that the built-in rules stay quiet.
 
-README.md describes the checks, and how to write a workload.
+README.md describes the checks and how to write a workload.
 """
 
 import argparse
@@ -15,13 +15,13 @@ from datetime import datetime, timezone
 from pathlib import Path
 
 import yaml
-from machine import HERE, REPOSITORY, RuleSet, boot, is_detection
+from host import HERE, REPOSITORY, RuleSet, boot, is_detection
 
 IMAGES = (REPOSITORY / ".tools/images").resolve()
 PRIORITIES = ["Debug", "Informational", "Notice", "Warning", "Error", "Critical", "Alert", "Emergency"]
 
-# `make test` runs these, in the small `detection-quick` image.
-QUICK = "backup build-c build-image configure keys postgresql-backup version-control web-python".split()
+# `make test` runs these workloads in the small `detection-quick` image.
+QUICK_WORKLOADS = "backup build-c build-image configure keys postgresql-backup version-control web-python".split()
 
 # A copy of `true` named like a cryptominer. Its alert proves that a quiet agent was still working.
 CONTROL_PROGRAM = "/srv/xmrig"
@@ -33,7 +33,7 @@ NESTING_OPTIONS = [
     f"--bind-ro={REPOSITORY}/dev:/mnt/dev",
     f"--bind-ro={IMAGES}:/mnt/.tools/images",
 ]
-# With cgroup v1, container runtimes would find the controllers mounted read-only.
+# Force cgroup v2. With v1, container runtimes would find the controllers mounted read-only.
 os.environ["SYSTEMD_NSPAWN_UNIFIED_HIERARCHY"] = "1"
 
 
@@ -46,12 +46,13 @@ def policies_for_critical_rules():
     return policies
 
 
+# The built-in rules without and with declarations.yaml, which declares trusted automation.
 UNDECLARED = RuleSet("undeclared", True, policies=policies_for_critical_rules())
 DECLARED = RuleSet("declared", True, [HERE / "declarations.yaml"])
 
 
 class Workload:
-    """A script in `workloads`, and its results."""
+    """A script in the `workloads` directory, and its results."""
 
     def __init__(self, file):
         self.name = file.stem
@@ -79,30 +80,30 @@ def run_on_one_host(workloads, options):
         rule_sets.append(RuleSet("custom", False, options.rules))
 
     image = "detection-quick" if options.quick else "detection"
-    with boot(image, IMAGES / image / "var/cache/mirror", NESTING_OPTIONS) as machine:
-        machine.must_run(f"cp /usr/bin/true {CONTROL_PROGRAM}")
+    with boot(image, IMAGES / image / "var/cache/mirror", NESTING_OPTIONS) as host:
+        host.must_run(f"cp /usr/bin/true {CONTROL_PROGRAM}")
         for workload in workloads:
-            machine.write(workload.path, workload.script)
-            machine.must_run(f". {workload.path}; prepare")
+            host.write(workload.path, workload.script)
+            host.must_run(f". {workload.path}; prepare")
 
-        machine.start_agents(rule_sets)
-        starts = work(machine, workloads, options.minutes)
-        collect_alerts(machine, starts)
+        host.start_agents(rule_sets)
+        starts = run_workloads(host, workloads, options.minutes)
+        collect_alerts(host, starts)
 
         for workload in workloads:
             workload.problems += check_alerts(workload)
-            workload.problems += attack(machine, workload)
+            workload.problems += check_attack(host, workload)
     return workloads
 
 
-def work(machine, workloads, minutes):
+def run_workloads(host, workloads, minutes):
     """Runs the workloads in turn, repeating them if possible. Returns (start time, workload) pairs."""
     deadline = time.monotonic() + minutes * 60
     starts = []
     while True:
         for workload in workloads:
             starts.append((now(), workload))
-            result = machine.log_in(f"bash -ec '. {workload.path}; run_work'")
+            result = host.run_over_ssh(f"bash -ec '. {workload.path}; run_work'")
             workload.runs += 1
             if result.returncode != 0:
                 workload.problems.append(f"exit status {result.returncode}: {result.stdout[-1500:]}")
@@ -112,13 +113,13 @@ def work(machine, workloads, minutes):
             return starts
 
 
-def collect_alerts(machine, starts):
+def collect_alerts(host, starts):
     """Stops the agents, and assigns each alert to the workload that was running at the time."""
     end = now()
-    machine.must_run(CONTROL_PROGRAM)
-    alerts = machine.stop_agents()
+    host.must_run(CONTROL_PROGRAM)
+    alerts = host.stop_agents()
 
-    for rule_set in machine.rule_sets:
+    for rule_set in host.rule_sets:
         rules = {alert["rule"] for alert in alerts[rule_set.name]}
         if rule_set.has_builtin_rules and CONTROL_RULE not in rules:
             raise RuntimeError(f"the {rule_set.name} agent did not report {CONTROL_PROGRAM}")
@@ -128,8 +129,8 @@ def collect_alerts(machine, starts):
             is_shutdown = alert["time"] > end and not is_detection(alert)
             if is_control or is_shutdown:
                 continue
-            started = (workload for start, workload in reversed(starts) if start <= alert["time"])
-            next(started, starts[0][1]).alerts[rule_set.name].append(alert)
+            candidates = (workload for start, workload in reversed(starts) if start <= alert["time"])
+            next(candidates, starts[0][1]).alerts[rule_set.name].append(alert)
 
 
 def now():
@@ -155,16 +156,16 @@ def any_above(priority, alerts):
     return any(alert["priority"] not in tolerated for alert in alerts)
 
 
-def attack(machine, workload):
+def check_attack(host, workload):
     """Runs a workload's attack, if it has one. Returns a problem for each missing alert."""
-    expected = machine.run(f'. {workload.path}; printf "%s\\n" "${{expected_rules[@]}}"').stdout.splitlines()
+    expected = host.run(f'. {workload.path}; printf "%s\\n" "${{expected_rules[@]}}"').stdout.splitlines()
     if not any(expected):
         return []
 
-    machine.must_run("rm -f /run/agent-*/alerts")
-    machine.start_agents([DECLARED])
-    output = machine.log_in(f"bash -c '. {workload.path}; attack'").stdout
-    rules = {alert["rule"] for alert in machine.stop_agents()[DECLARED.name]}
+    host.must_run("rm -f /run/agent-*/alerts")
+    host.start_agents([DECLARED])
+    output = host.run_over_ssh(f"bash -c '. {workload.path}; attack'").stdout
+    rules = {alert["rule"] for alert in host.stop_agents()[DECLARED.name]}
     return [
         f"the attack triggered {sorted(rules)} instead of `{rule}`: {output[-500:]}"
         for rule in expected
@@ -193,17 +194,17 @@ def main():
     subset = parser.add_mutually_exclusive_group()
     subset.add_argument("--only", nargs="+", choices=files, metavar="NAME", help="run these workloads")
     subset.add_argument("--quick", action="store_true", help="run the subset that `make test` runs")
-    parser.add_argument("--minutes", type=int, default=0, help="loop the repeatable workloads this long")
+    parser.add_argument("--minutes", type=int, default=0, help="loop repeatable workloads for this long")
     parser.add_argument("--rules", nargs="+", type=Path, metavar="FILE", help="also count these rules' alerts")
     parser.add_argument("--verbose", action="store_true", help="print examples of tolerated alerts")
     options = parser.parse_args()
 
-    names = QUICK if options.quick else options.only or files
+    names = QUICK_WORKLOADS if options.quick else options.only or files
     workloads = [Workload(files[name]) for name in names]
     groups = [[workload for workload in workloads if workload.is_repeatable]]
     groups += [[workload] for workload in workloads if not workload.is_repeatable]
 
-    # The default action would leave the hosts running.
+    # Exit cleanly on SIGTERM. The signal's default action would leave the hosts running.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     with ThreadPoolExecutor(max_workers=3) as pool:
         for group in pool.map(lambda group: run_on_one_host(group, options), filter(None, groups)):

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-BLOCK = re.compile(r"^```(\w*) ?(\S*).*?\n(.*?)^```$", re.M | re.S)
+CODE_BLOCK = re.compile(r"^```(\w*) ?(\S*).*?\n(.*?)^```$", re.M | re.S)
 COMMAND = re.compile(r"(?:^|[|;(] *|-- )(tiercelctl|tiercel-(?:agent|aggregator|certs)) ([^|;#()\n]*)", re.M)
 BLOCK_TAGS = ["", "test", "test-hosts", "test-packages", "test-images", "test-release", "test-cluster"]
 FILES = subprocess.check_output(["git", "ls-files", "--cached", "--others", "--exclude-standard"], cwd=ROOT, text=True).splitlines()
@@ -33,12 +33,15 @@ def command_errors(code):
 
 
 def anchors(file):
-    headings = re.findall("^#+ (.*)", BLOCK.sub("", file.read_text()), re.M)
+    headings = re.findall("^#+ (.*)", CODE_BLOCK.sub("", file.read_text()), re.M)
     return [re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings]
 
 
 def is_source_path(code, file):
-    """A slash isn't enough: in the manual, it also appears in workload names, CIDRs and paths on a node."""
+    """Returns whether a code span in `file` looks like a path in this repository.
+
+    A slash isn't enough: in the manual, slashes also appear in workload names, CIDRs and paths on a node.
+    """
     if not re.fullmatch(r"[\w.][\w./*-]*", code):
         return False
     is_for_developers = file.name == "ARCHITECTURE.md" or file.parent.name == "decisions"
@@ -46,22 +49,22 @@ def is_source_path(code, file):
     return is_in_directory or re.fullmatch(r"\w.*\.(rs|c|h|py|sh|tsx)", code)
 
 
-def exists(path):
-    """Leading directories can be omitted, as in `loader.rs`."""
+def source_path_exists(path):
+    """Looks for `path` in the repository. Leading directories can be omitted, as in `loader.rs`."""
     return any(fnmatch.fnmatch(f"/{file}/", f"*/{path.rstrip('/')}/*") for file in FILES)
 
 
-def errors(file):
-    for language, tag, code in BLOCK.findall(file.read_text()):
+def page_errors(file):
+    for language, tag, code in CODE_BLOCK.findall(file.read_text()):
         if tag not in BLOCK_TAGS:
             yield f"unknown code block tag: {tag}"
         if language == "sh" and subprocess.run(["bash", "-n"], input=code, text=True).returncode:
             yield f"invalid shell syntax: {code}"
         yield from command_errors(code)
-    prose = BLOCK.sub("", file.read_text())
+    prose = CODE_BLOCK.sub("", file.read_text())
     for code in re.findall("`([^`]+)`", prose):
         yield from command_errors(" ".join(code.split()))
-        if is_source_path(code, file) and not exists(code):
+        if is_source_path(code, file) and not source_path_exists(code):
             yield f"no such source path: {code}"
     for path, anchor in re.findall(r"\]\(([\w./-]*)(?:#([\w-]+))?\)", prose):
         target = file.parent / (path or file.name)
@@ -69,8 +72,8 @@ def errors(file):
             yield f"broken link: {path}#{anchor}"
 
 
-contents = ROOT / "docs/SUMMARY.md"
+summary = ROOT / "docs/SUMMARY.md"
 chapters = [file.removeprefix("docs/") for file in FILES if re.fullmatch(r"docs/(?!decisions/|SUMMARY).*\.md", file)]
-failures = [f"{file}: missing from SUMMARY.md" for file in chapters if f"({file})" not in contents.read_text()]
-failures += [f"{file}: {error}" for file in FILES if file.endswith(".md") for error in errors(ROOT / file)]
+failures = [f"{file}: missing from SUMMARY.md" for file in chapters if f"({file})" not in summary.read_text()]
+failures += [f"{file}: {error}" for file in FILES if file.endswith(".md") for error in page_errors(ROOT / file)]
 sys.exit("\n".join(failures) or None)

@@ -33,16 +33,16 @@ def cell(text):
     return "`".join(part if index % 2 else part.replace("<", "&lt;") for index, part in enumerate(parts))
 
 
-def table(heading, rows):
-    lines = ["| " + " | ".join(row) + " |" for row in [heading, *rows]]
-    return "\n".join([lines[0], "|" + "---|" * len(heading), *lines[1:]])
+def table(header, rows):
+    lines = ["| " + " | ".join(row) + " |" for row in [header, *rows]]
+    return "\n".join([lines[0], "|" + "---|" * len(header), *lines[1:]])
 
 
 class Schema:
     """The JSON schema of a configuration file."""
 
-    def __init__(self, program):
-        self.root = json.loads((ROOT / f"deploy/config/{program}.schema.json").read_text())
+    def __init__(self, daemon):
+        self.root = json.loads((ROOT / f"deploy/config/{daemon}.schema.json").read_text())
 
     def resolve(self, schema):
         """Follows `$ref`s and drops the `null` alternative from optional keys."""
@@ -55,7 +55,7 @@ class Schema:
         alternatives = [variant for variant in schema.get("anyOf", []) if variant.get("type") != "null"]
         return {**self.resolve(alternatives[0]), **siblings} if len(alternatives) == 1 else schema
 
-    def type_of(self, schema):
+    def type_name(self, schema):
         choices = schema.get("enum") or [variant["const"] for variant in schema.get("oneOf", []) if "const" in variant]
         if choices:
             return ", ".join(f"`{choice}`" for choice in choices if choice is not None)
@@ -66,33 +66,35 @@ class Schema:
 
     def rows(self, path, schema, ancestors=()):
         schema = self.resolve(schema)
-        yield [f"`{path}`", self.type_of(schema), description_cell(path, schema.get("description"))]
+        yield [f"`{path}`", self.type_name(schema), description_cell(path, schema.get("description"))]
 
-        # Receivers have their own page, and routes are recursive.
+        # Descend into list items, except for receivers, which have their own page.
         if "items" in schema and path != "receivers":
             path, schema = f"{path}[]", self.resolve(schema["items"])
+        # Stop at recursive types, such as routes.
         if schema.get("name") and schema["name"] in ancestors:
             return
         for key, child in schema.get("properties", {}).items():
             yield from self.rows(f"{path}.{key}", child, (*ancestors, schema.get("name")))
 
 
-def configuration(program):
-    schema = Schema(program)
-    example_key = "MEMBER__NAME" if program == "aggregator" else "NODE__NAME"
-    yield f"# {program.capitalize()} configuration"
+def configuration(daemon):
+    schema = Schema(daemon)
+    example_key = "MEMBER__NAME" if daemon == "aggregator" else "NODE__NAME"
+    yield f"# {daemon.capitalize()} configuration"
     yield (
-        f"The default file is `/etc/tiercel/{program}.yaml`. You can also set any key with an environment variable, such as "
-        f"`TIERCEL_{program.upper()}__{example_key}`. See also [Change the configuration](../tasks/configuration.md)."
+        f"The default file is `/etc/tiercel/{daemon}.yaml`. You can also set any key with an environment variable, such as "
+        f"`TIERCEL_{daemon.upper()}__{example_key}`. See also [Change the configuration](../tasks/configuration.md)."
     )
-    if program == "aggregator":
+    if daemon == "aggregator":
         yield "For each receiver type's options, see [Receivers](receivers.md)."
     for key, section in schema.root["properties"].items():
         yield f"## {key}"
         yield table(["Key", "Type", "Description"], schema.rows(key, section))
 
 
-def command_and_subcommands(command):
+def walk_commands(command):
+    """Yields the name, description, usage and option rows of a command and, recursively, its subcommands."""
     text = subprocess.check_output([*command, "-h"], text=True, env={"PATH": os.environ["PATH"]})
     about, _, rest = text.partition("Usage: ")
     usage, *sections = rest.split("\n\n")
@@ -109,38 +111,40 @@ def command_and_subcommands(command):
             for entry in entries:
                 option, *help_text = re.split(r"\s{2,}", entry, maxsplit=1)
                 help_text = "".join(help_text)
+                # Check that the option has a description besides clap's annotations.
                 description_cell(f"{name} {option}", re.sub(r"\[(default|env|possible values):[^]]*\]", "", help_text))
                 rows.append([f"`{cell(option).replace('&lt;', '<')}`", cell(help_text)])
 
     yield name, description_cell(name, about), usage, rows
     for subcommand in subcommands:
-        yield from command_and_subcommands([*command, subcommand])
+        yield from walk_commands([*command, subcommand])
 
 
 def commands():
     yield "# Commands"
     yield "This information is also available with `--help`. Global options are listed once, under each binary."
-    for program in BINARIES:
-        common = None
-        for name, about, usage, rows in command_and_subcommands([program]):
-            yield f"{'##' if name == program else '###'} {name}"
+    for binary in BINARIES:
+        global_options = None
+        for name, about, usage, rows in walk_commands([binary]):
+            yield f"{'##' if name == binary else '###'} {name}"
             yield about
             yield "```text\n" + re.sub(r"\n +", "\n", usage.strip()) + "\n```"
-            rows = [row for row in rows if "--help" not in row[0] and row not in (common or [])]
-            common = rows if common is None else common
+            rows = [row for row in rows if "--help" not in row[0] and row not in (global_options or [])]
+            global_options = rows if global_options is None else global_options
             if rows:
                 yield table(["Argument", "Description"], rows)
 
 
 STRING_LITERAL = r'"((?:[^"\\]|\\.|\\\n)*)"'
 METRIC = r'"((?:tiercel_a(?:gent|ggregator)|falcosecurity|falco|alertmanager|process)_[a-z0-9_]*[a-z0-9])"'
+# Matches the code between a metric's name and its description.
 # A list of names can share a description, as in `["a", "b"].map(|name| counter(name, "Text."))`.
 BEFORE_DESCRIPTION = r',\s*(?:(?:"\w+",\s*)*\]\s*\.map\(\|name\|[\s{]*\w+\(\s*name,\s*|description: )?'
 
 
 def find_metrics(directory):
     """Extracts metrics from the source. Help text is next to the name or in the nearest `description` variable."""
-    found = {}
+    descriptions = {}
     for file in sorted((ROOT / directory).rglob("*.rs")):
         source = re.split(r"#\[cfg\(test\)\]\nmod tests \{", file.read_text())[0]
         if "test" in str(file.relative_to(ROOT)) or not re.search(r"\b(counter|gauge|histogram)(_with|!)?\(", source):
@@ -155,8 +159,8 @@ def find_metrics(directory):
                 description = min(variables, key=lambda variable: abs(variable.start() - name.start()))[1]
             else:
                 description = ""
-            found[name[1]] = found.get(name[1]) or re.sub(r"\\\n\s*", "", description)
-    return [[f"`{name}`", description_cell(name, text)] for name, text in sorted(found.items())]
+            descriptions[name[1]] = descriptions.get(name[1]) or re.sub(r"\\\n\s*", "", description)
+    return [[f"`{name}`", description_cell(name, text)] for name, text in sorted(descriptions.items())]
 
 
 def metrics():

@@ -20,7 +20,7 @@ release=trixie
 variant=minbase
 packages=(systemd-sysv dbus)
 customize() { :; }
-# shellcheck disable=SC1090 # one of the images
+# shellcheck disable=SC1090 # the path is chosen at run time
 source "./$name.sh"
 
 recipe=$(declare -p release variant packages && declare -f)

@@ -17,7 +17,7 @@ DIRECTORY identifies one network of hosts and holds its state. All commands requ
   run HOST COMMAND...       run a command as root, outside of any login or service
   pid HOST                  print the PID of the host's systemd, as seen from this machine
   gateway COMMAND...        run a local command on the gateway, 10.77.0.1
-  serve NAME COMMAND...     do the same in the background, logging to DIRECTORY/log/NAME.log
+  serve NAME COMMAND...     like gateway, but in the background, logging to DIRECTORY/log/NAME.log
   login SSH_ARGUMENT...     run ssh on the gateway, with the key DIRECTORY/keys/login
   destroy                   kill everything, and remove the network and the directory
 TEXT
@@ -26,7 +26,7 @@ TEXT
 readonly gateway_address=10.77.0.1
 # Atomic Red Team's tests expect this name.
 readonly interface=ens33
-# Several hosts may boot concurrently, possibly during a build.
+# The timeout is generous because several hosts may boot concurrently, possibly during a build.
 readonly timeout_seconds=180
 
 fail() {
@@ -54,7 +54,7 @@ add() { # add HOST IMAGE ADDRESS
   local host=$directory/hosts/$1 image=$repository/.tools/images/$2 namespace=$network-$1
   [ -e "$image.recipe" ] || fail "the image is missing; run 'dev/hosts/build-image.sh $2'"
 
-  # Changes to the image stay in memory.
+  # Keep the host's writes in memory, so that the image is never modified.
   mkdir "$host"
   mount -t tmpfs tmpfs "$host"
   mkdir -m 755 "$host"/{upper,work,root}
@@ -138,7 +138,7 @@ spawn() { # spawn NAME COMMAND...
   ) </dev/null >>"$directory/log/$1.log" 2>&1 &
 }
 
-# Kills the processes in a cgroup and removes it. Fails until all of them have exited.
+# Kills the processes in a cgroup and removes it. Fails if any of them hasn't exited yet.
 remove_cgroup() { # remove_cgroup PATH
   local hierarchy
   for hierarchy in $(cgroup_hierarchies); do

@@ -3,13 +3,13 @@
 readonly mirror=http://deb.debian.org
 readonly keyring=/usr/share/keyrings/debian-archive-keyring.gpg
 
-# The scenarios need only these packages, which work without their maintainer scripts.
+# Most scenarios need only these packages, which work without their maintainer scripts.
 readonly small_packages=base-files,bash,busybox-static,coreutils,dash,diffutils,grep,jq,libgcc-s1,mount,runc,sed,util-linux
-# The Rust tests execute these programs.
+# The `rust-tests` scenario needs these packages.
 readonly full_packages=busybox-static,curl,python3,gcc,libc6-dev,runc,jq,iproute2,procps,netbase,netcat-openbsd,ncat,socat,libnss-extrausers
 
 # Runs an apt command with private package lists, leaving the system's lists untouched.
-with_lists() { APT_CONFIG=$cache/apt/config "$@"; }
+with_private_lists() { APT_CONFIG=$cache/apt/config "$@"; }
 
 # Updates the package lists if they are more than 12 hours old.
 update_lists() {
@@ -32,8 +32,8 @@ APT::Sandbox::User "root";
 APT::Architectures { "amd64"; "arm64"; };
 END
 
-  with_lists apt-get update -qq --error-on=any
-  with_lists apt-cache search --names-only '^linux-image-[0-9]' | cut -d ' ' -f 1 |
+  with_private_lists apt-get update -qq --error-on=any
+  with_private_lists apt-cache search --names-only '^linux-image-[0-9]' | cut -d ' ' -f 1 |
     sed 's/^linux-image-//' | sort --version-sort >"$apt/releases"
   touch "$apt/updated"
 }
@@ -61,14 +61,14 @@ fetch_kernel() { # fetch_kernel RELEASE
 
   # Newer kernels are split into two packages.
   local packages=("linux-image-$release:$arch")
-  if with_lists apt-cache show "linux-modules-$release:$arch" &>/dev/null; then
+  if with_private_lists apt-cache show "linux-modules-$release:$arch" &>/dev/null; then
     packages=("linux-binary-$release:$arch" "linux-modules-$release:$arch")
   fi
 
   rm -rf "$unpacked"
   mkdir -p "$unpacked/usr/lib"
   ln -s usr/lib "$unpacked/lib"
-  (cd "$unpacked" && with_lists apt-get download -qq "${packages[@]}")
+  (cd "$unpacked" && with_private_lists apt-get download -qq "${packages[@]}")
   for package in "$unpacked"/*.deb; do
     dpkg-deb --fsys-tarfile "$package" | tar -x --keep-directory-symlink -C "$unpacked"
   done

@@ -9,7 +9,7 @@ cargo_output_dir() { # cargo_output_dir ARCH PROFILE
 tool_prefix() { if [ "$1" = arm64 ]; then echo aarch64-linux-gnu-; fi; }
 
 # Prints the agent's path, building the agent first unless a prebuilt binary was supplied.
-find_agent() { # find_agent ARCH
+find_or_build_agent() { # find_or_build_agent ARCH
   local directory=${TIERCEL_BIN_DIR:-} profile=${PROFILE:-measure}
   if [ "$1" = arm64 ]; then
     [ -z "$directory" ] || [ -n "${TIERCEL_ARM64_BIN_DIR:-}" ] ||
@@ -51,13 +51,13 @@ install_rust_tests() { # install_rust_tests ARCH ROOT
 
   mkdir -p "$root$PWD/node-agent" "$root/compat"
   cp -r --parents detection/rules dev/demo/demo.tcap "$root$PWD"
-  local official=${TIERCEL_COMPAT_DIR:-.compat-data}/rules
-  [ ! -d "$official" ] || cp -r "$official" "$root/compat/"
+  local falco_rules=${TIERCEL_COMPAT_DIR:-.compat-data}/rules
+  [ ! -d "$falco_rules" ] || cp -r "$falco_rules" "$root/compat/"
 }
 
 make_disk() { # make_disk small|full ARCH DISK
   local size=$1 arch=$2 disk=$3 root=$3.root agent
-  agent=$(find_agent "$arch")
+  agent=$(find_or_build_agent "$arch")
 
   cp -a --link "$cache/root-$size-$arch" "$root"
   mkdir -p "$root"/{dev,proc,sys,run,tmp,host/etc,host/run,var/lib/tiercel}

@@ -26,7 +26,7 @@ static void pin_to_current_cpu(void)
 		err(1, "failed to set CPU affinity");
 }
 
-// Forks a child that opens a file in a loop until its parent exits, and waits for it to start.
+// Forks a child and waits for it to start. The child opens a file in a loop until its parent exits.
 static void spawn_open_loop(void)
 {
 	int started[2];

@@ -65,8 +65,8 @@ default_cpus() { # default_cpus SCENARIO
 variants() { # variants SCENARIO
   case $1 in
     preemption | hostile) echo "${PREEMPT:-lazy full lazy-perf full-perf}" ;;
-    # On Linux 7.3 without perf events, three agents sharing one emulated CPU occasionally report a
-    # drop. See docs/reference/kernels.md for this limitation.
+    # Allow perf events. Without them, three agents sharing one emulated CPU occasionally report a
+    # drop on Linux 7.3. See docs/reference/kernels.md for this limitation.
     nested) echo with-perf ;;
     cgroups) echo "${LAYOUTS:-v1 hybrid v2}" ;;
     *) echo default ;;
@@ -104,12 +104,12 @@ prepare() { # prepare SCENARIO RELEASE
 }
 
 boot() { # boot SCENARIO RELEASE CPUS VARIANT
-  local scenario=$1 release=$2 cpus=$3 variant=$4 arch=${2##*-} files
-  files=$(output_prefix "$@")
+  local scenario=$1 release=$2 cpus=$3 variant=$4 arch=${2##*-} prefix
+  prefix=$(output_prefix "$@")
 
   local qemu=(qemu-system-x86_64) console=ttyS0
   if [ "$arch" = arm64 ]; then
-    # The core used in Graviton2 and Ampere Altra. It also runs 32-bit programs.
+    # Emulate the core used in Graviton2 and Ampere Altra. It also runs 32-bit programs.
     qemu=(qemu-system-aarch64 -machine virt -cpu neoverse-n1)
     console=ttyAMA0
   fi
@@ -132,21 +132,21 @@ boot() { # boot SCENARIO RELEASE CPUS VARIANT
       -display none -serial stdio -no-reboot -nic none \
       -drive "file=$work/$(root_size "$scenario")-$arch.disk,format=raw,if=virtio,snapshot=on" \
       -kernel "$cache/$release/vmlinuz" -initrd "$cache/$release/initrd" -append "$parameters" \
-      </dev/null >"$files.log" 2>&1 || true
-  } 2>"$files.time"
+      </dev/null >"$prefix.log" 2>&1 || true
+  } 2>"$prefix.time"
 
-  printf '\nkernels: %s\n%s\n' "${files##*/}" \
-    "$(tr -d '\r' <"$files.log" | grep -a -E '^(guest:|SKIPPED|test .*FAILED)' | cut -c 1-240)"
+  printf '\nkernels: %s\n%s\n' "${prefix##*/}" \
+    "$(tr -d '\r' <"$prefix.log" | grep -a -E '^(guest:|SKIPPED|test .*FAILED)' | cut -c 1-240)"
 }
 
 # Prints a boot's summary row. Returns nonzero unless the boot passed.
 summarize() { # summarize SCENARIO RELEASE CPUS VARIANT
-  local files result=passed elapsed user system
-  files=$(output_prefix "$@")
-  read -r elapsed user system <"$files.time"
+  local prefix result=passed elapsed user system
+  prefix=$(output_prefix "$@")
+  read -r elapsed user system <"$prefix.time"
 
-  grep -a -q '^guest: finished' "$files.log" || result=UNFINISHED
-  ! grep -a -q '^guest: FAILED' "$files.log" || result=FAILED
+  grep -a -q '^guest: finished' "$prefix.log" || result=UNFINISHED
+  ! grep -a -q '^guest: FAILED' "$prefix.log" || result=FAILED
   print_row "$@" "$elapsed" $((user + system)) "$result"
   [ "$result" = passed ]
 }
@@ -167,7 +167,7 @@ trap 'rm -rf "$work"/*.disk*' EXIT
   for line in "${boots[@]}"; do prepare $line; done
 } 9>"$cache/lock"
 
-say "${#boots[@]} boots; console logs: $work"
+say "VMs to boot: ${#boots[@]}; console logs: $work"
 for line in "${boots[@]}"; do
   while [ "$(jobs -pr | wc -l)" -ge "${JOBS:-2}" ]; do wait -n || true; done
   boot $line &

@@ -9,11 +9,11 @@ set -euo pipefail
 
 readonly state_dir=/tmp/tiercel-kubernetes network=tiercel-kubernetes
 if [ -n "${IPV6:-}" ]; then
-  readonly outside=fd00:213::1 node=fd00:213::2 link=(126 nodad) pods=fd00:214::/64 \
-  services=fd00:96::/112 any=::
+  readonly outside=fd00:213::1 node=fd00:213::2 link=(126 nodad) pod_cidr=fd00:214::/64 \
+  service_cidr=fd00:96::/112 any=::
 else
-  readonly outside=10.213.0.1 node=10.213.0.2 link=(30) pods=10.214.0.0/24 \
-  services=10.96.0.0/16 any=0.0.0.0
+  readonly outside=10.213.0.1 node=10.213.0.2 link=(30) pod_cidr=10.214.0.0/24 \
+  service_cidr=10.96.0.0/16 any=0.0.0.0
 fi
 tools=$(realpath "$(dirname "$0")/../../.tools/cluster")
 export PATH=$tools/bin:$PATH KUBECONFIG=$state_dir/admin.conf \
@@ -21,7 +21,7 @@ export PATH=$tools/bin:$PATH KUBECONFIG=$state_dir/admin.conf \
 
 inside() { nsenter --net="/run/netns/$network" "$@"; }
 
-run() { # run NAME COMMAND...: runs COMMAND in the background
+spawn() { # spawn NAME COMMAND...: runs COMMAND in the background
   local name=$1
   shift
   (exec setsid nsenter --net="/run/netns/$network" "$@") >"$state_dir/$name.log" 2>&1 &
@@ -64,7 +64,7 @@ apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 kubernetesVersion: $(kubelet --version | cut -d' ' -f2)
 certificatesDir: $state_dir/pki
-networking: {serviceSubnet: "$services"}
+networking: {serviceSubnet: "$service_cidr"}
 EOF
   kubeadm init phase certs all --config "$state_dir/kubeadm.yaml" >"$state_dir/kubeadm.log" 2>&1
   kubeadm init phase kubeconfig all --config "$state_dir/kubeadm.yaml" --kubeconfig-dir "$state_dir" \
@@ -73,7 +73,7 @@ EOF
   cat >"$state_dir/cni/bridge.conflist" <<EOF
 {"cniVersion": "0.4.0", "name": "pods", "plugins": [
   {"type": "bridge", "bridge": "pods", "isGateway": true, "ipMasq": true, "hairpinMode": true,
-   "ipam": {"type": "host-local", "ranges": [[{"subnet": "$pods"}]], "routes": [{"dst": "$any/0"}], "dataDir": "$state_dir/addresses"}},
+   "ipam": {"type": "host-local", "ranges": [[{"subnet": "$pod_cidr"}]], "routes": [{"dst": "$any/0"}], "dataDir": "$state_dir/addresses"}},
   {"type": "portmap", "capabilities": {"portMappings": true}}]}
 EOF
   cat >"$state_dir/containerd.toml" <<EOF
@@ -121,10 +121,10 @@ EOF
 
 start_control_plane() {
   local pki=$state_dir/pki
-  run etcd etcd --data-dir "$state_dir/etcd" --unsafe-no-fsync
-  run apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$node" \
+  spawn etcd etcd --data-dir "$state_dir/etcd" --unsafe-no-fsync
+  spawn apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$node" \
     --secure-port 6443 \
-    --allow-privileged --authorization-mode Node,RBAC --service-cluster-ip-range "$services" \
+    --allow-privileged --authorization-mode Node,RBAC --service-cluster-ip-range "$service_cidr" \
     --client-ca-file "$pki/ca.crt" --tls-cert-file "$pki/apiserver.crt" \
     --tls-private-key-file "$pki/apiserver.key" \
     --kubelet-client-certificate "$pki/apiserver-kubelet-client.crt" \
@@ -137,22 +137,22 @@ start_control_plane() {
   # The API server reads pod logs using a client certificate in this group.
   kubectl create clusterrolebinding api-server --clusterrole cluster-admin \
     --group kubeadm:cluster-admins >/dev/null
-  run controller-manager kube-controller-manager --kubeconfig "$state_dir/controller-manager.conf" \
+  spawn controller-manager kube-controller-manager --kubeconfig "$state_dir/controller-manager.conf" \
     --leader-elect=false \
     --use-service-account-credentials --root-ca-file "$pki/ca.crt" \
     --service-account-private-key-file "$pki/sa.key"
-  run scheduler kube-scheduler --kubeconfig "$state_dir/scheduler.conf" --leader-elect=false
-  run dns coredns -conf "$state_dir/Corefile"
+  spawn scheduler kube-scheduler --kubeconfig "$state_dir/scheduler.conf" --leader-elect=false
+  spawn dns coredns -conf "$state_dir/Corefile"
 }
 
 # The kubelet and pods write to these directories and sysctls. Mount over them to protect the host.
-readonly isolate='
+readonly isolation_script='
   for directory in /var/lib /var/log /run/netns /run/falco; do mount --mkdir -t tmpfs tmpfs $directory; done
   for setting in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops kernel/keys/root_max{keys,bytes}; do
     cp /proc/sys/$setting /var/lib/ && mount --bind /var/lib/${setting##*/} /proc/sys/$setting
   done
   mount --make-rshared /
-  # Agents capture only descendants of containerd, so this child process simulates a host user.
+  # Simulate a host user. The loop starts here because agents capture only containerd descendants.
   mkfifo '$state_dir'/read-shadow
   while read -r <'$state_dir'/read-shadow; do cat /etc/shadow >/dev/null; done &
   echo $! >'$state_dir'/user.pid
@@ -160,22 +160,22 @@ readonly isolate='
 
 # The test agents capture only containerd's descendants. Its shims daemonize, so containerd must be
 # a subreaper to remain their ancestor. Otherwise a restarted agent would miss running pods.
-as_subreaper='
+subreaper_script='
 import ctypes, os, sys
 PR_SET_CHILD_SUBREAPER = 36
 ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 os.execvp(sys.argv[1], sys.argv[1:])'
 
 start_node() {
-  run containerd unshare --mount bash -ec "$isolate" - /usr/bin/python3 -c "$as_subreaper" \
-    containerd --config "$state_dir/containerd.toml"
+  spawn containerd unshare --mount bash -ec "$isolation_script" - \
+    /usr/bin/python3 -c "$subreaper_script" containerd --config "$state_dir/containerd.toml"
   wait_until containerd ctr version
-  pause_image
-  run kubelet nsenter --mount --target "$(cat "$state_dir/containerd.pid")" \
+  build_pause_image
+  spawn kubelet nsenter --mount --target "$(cat "$state_dir/containerd.pid")" \
     kubelet --config "$state_dir/kubelet.yaml" --kubeconfig "$state_dir/kubelet.conf" \
     --root-dir "$state_dir/kubelet" \
     --hostname-override node-1 --node-ip "$node"
-  run proxy kube-proxy --kubeconfig "$state_dir/admin.conf" --hostname-override node-1 \
+  spawn proxy kube-proxy --kubeconfig "$state_dir/admin.conf" --hostname-override node-1 \
     --proxy-mode iptables --bind-address "$any" \
     --conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 \
     --conntrack-tcp-timeout-close-wait 0
@@ -183,7 +183,7 @@ start_node() {
 }
 
 # Builds the image for the pause container that every pod needs.
-pause_image() {
+build_pause_image() {
   printf 'int pause(void);\nint main(void) { for (;;) pause(); }\n' |
     cc -static -x c -o "$state_dir/pause" -
   tar -C "$state_dir" -c pause |

@@ -6,8 +6,8 @@ set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 rules=$(realpath -qe "${TIERCEL_COMPAT_DIR:-$root/.compat-data}") || true
 export TEST_FILES="$root/detection/rules $rules"
-# One attack uses runc without a daemon. The agent needs runc's state files, and some hosts deny
-# access to /proc/1/root.
+# One attack uses runc without a daemon, so the agent needs runc's state files. Mount them, because
+# some hosts don't let the agent read them through /proc/1/root.
 export MORE_MOUNTS=/run/runc
 mkdir -p $MORE_MOUNTS
 cd "$(dirname "$3")/.."

@@ -60,35 +60,35 @@ query_is() {
 browse() { on_node node "$root/dev/kubernetes/log-in.mjs" "$@"; }
 
 # Counts the /etc/shadow alerts in the logs of the pods matching SELECTOR.
-count_printed() { # count_printed SELECTOR OPTION...
+count_logged_alerts() { # count_logged_alerts SELECTOR OPTION...
   kubectl -n falco logs --tail 1000 --selector "$@" | grep -c '^{.*"Read sensitive file untrusted"'
 }
 
 test_integrations() {
   step "collect logs by Falco's label and container name, and post to falcosidekick's Service"
-  follow falco-kubernetes 'logs --selector' | grep -c 'Read sensitive file untrusted'
-  [ "$(count_printed app.kubernetes.io/name=falco --container falco)" = 1 ]
-  [ "$(count_printed app.kubernetes.io/instance=falco --all-containers)" = 1 ]
+  run_docs falco-kubernetes 'logs --selector' | grep -c 'Read sensitive file untrusted'
+  [ "$(count_logged_alerts app.kubernetes.io/name=falco --container falco)" = 1 ]
+  [ "$(count_logged_alerts app.kubernetes.io/instance=falco --all-containers)" = 1 ]
 
   local namespace=falco
-  start_shell falco sender
+  start_shell_pod falco sender
   echo '{"rule": "From another sender", "priority": "Notice"}' |
     kubectl -n falco exec -i sender -- sh -c 'wget -qO- --post-data "$(cat)" http://falco-falcosidekick:2801/'
-  expect falco_shows 'From another sender' alerts list
+  expect falco_ctl_prints 'From another sender' alerts list
   kubectl -n falco delete pod sender
 }
 
 test_guide() {
   step 'follow a Falco installation guide'
   local name address method=/falco.version.service/version \
-    events='sum(falco_events{rule="Read sensitive file untrusted"})'
-  local call=(--header 'content-type: application/grpc' --data-binary @empty-message --include)
+    events_query='sum(falco_events{rule="Read sensitive file untrusted"})'
+  local grpc_options=(--header 'content-type: application/grpc' --data-binary @empty-message --include)
   openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt 2>/dev/null
   for name in server client; do
     openssl req -newkey rsa:2048 -nodes -subj /CN=localhost -keyout $name.key |
       openssl x509 -req -CA ca.crt -CAkey ca.key -out $name.crt
   done 2>/dev/null
-  follow falco-kubernetes 'helm install falco'
+  run_docs falco-kubernetes 'helm install falco'
   kubectl -n falco patch svc falco-falcosidekick-ui \
     --patch '{"spec":{"type":"NodePort","ports":[{"nodePort":32000,"port":2802,"protocol":"TCP","targetPort":2802}]}}'
   kubectl -n falco get svc falco-falcosidekick-ui -o json | jq -e '.spec.ports | length == 1'
@@ -96,23 +96,23 @@ test_guide() {
   expect agent_has_logged 'trigger="pull"'
   read_shadow
   expect query_is 'count(up == 1)' 4
-  expect query_is "$events" 1
+  expect query_is "$events_query" 1
   test_integrations
   PASSWORD=admin NEW_PASSWORD=$(openssl rand -hex 12) browse "http://$node:32000" \
     'Read sensitive file untrusted'
   expect kubectl -n falco exec falco-aggregator-1 -- tiercelctl cluster doctor
   expect kubectl -n falco exec falco-aggregator-1 -- tiercelctl cluster transfer-leadership
   sleep 5
-  query_is "$events" 1
+  query_is "$events_query" 1
   kubectl -n falco exec falco-aggregator-1 -- tiercelctl --server 'https://[::1]:2802' cluster wait
 
   head -c 5 /dev/zero >empty-message
   address=$(kubectl -n falco get endpointslices --selector kubernetes.io/service-name=falco-grpc \
     -o 'jsonpath={..endpoints[0].addresses[0]}')
-  fetch "https://$address:5060$method" "${call[@]}" --cert client.crt --key client.key |
+  fetch "https://$address:5060$method" "${grpc_options[@]}" --cert client.crt --key client.key |
     grep -ao 'grpc-status: 0'
   fetch --http2-prior-knowledge --unix-socket "/proc/$CONTAINERD_PID/root/run/falco/falco.sock" \
-    "http://localhost$method" "${call[@]}" | grep -ao 'grpc-status: 0'
+    "http://localhost$method" "${grpc_options[@]}" | grep -ao 'grpc-status: 0'
   helm uninstall falco -n falco
   kubectl delete namespace falco
 }
@@ -146,30 +146,30 @@ END
   command helm install falco ./falco -n falco --create-namespace --values values.yaml
   kubectl -n falco create secret generic chat --from-literal=SLACK_WEBHOOKURL=http://127.0.0.1:9/
   rm -rf "/proc/$CONTAINERD_PID/root/var/lib/tiercel/falco-falco"
-  dpkg-deb --extract "$root"/target/packages/tiercelctl_*.deb programs
-  PATH=$PWD/programs/usr/bin:$PATH follow falco-kubernetes 'config preview'
-  follow falco-kubernetes 'helm upgrade falco'
+  dpkg-deb --extract "$root"/target/packages/tiercelctl_*.deb package
+  PATH=$PWD/package/usr/bin:$PATH run_docs falco-kubernetes 'config preview'
+  run_docs falco-kubernetes 'helm upgrade falco'
   expect agent_has_logged 'trigger="pull"'
   read_shadow
   expect agent_has_logged tuned=yes
   kubectl -n falco get pod falco-aggregator-1 | grep Pending
 
-  step 'add aggregator volumes, then check for alert delivery and manifest drift'
+  step 'add aggregator volumes, then check that alerts arrive and the manifest has not drifted'
   expect_failure 'Change the volumes' helm upgrade falco deploy/helm/tiercel -n falco --reuse-values \
     --set aggregator.persistence.storageClassName=directory
   class=directory run_doc_blocks \
     <(sed -E 's/(-n|namespace|upgrade) tiercel\b/\1 falco/g' "$root/docs/tasks/chart-members.md") \
     test-cluster 'class:-fast'
-  expect falco_shows tuned=yes alerts list --output json
-  falco_shows slack receiver list
-  follow falco-kubernetes 'receiver list'
-  falco_shows warning: cluster doctor | tee warnings
+  expect falco_ctl_prints tuned=yes alerts list --output json
+  falco_ctl_prints slack receiver list
+  run_docs falco-kubernetes 'receiver list'
+  falco_ctl_prints warning: cluster doctor | tee warnings
   cut -d: -f3 warnings | sort -u |
     diff - <(printf ' %s\n' falco.httpOutput image.pullPolicy teams)
   helm get manifest falco -n falco |
-    kubectl diff --server-side --field-manager helm -f - >difference || [ $? = 1 ]
-  # Helm adds its own annotations and label, which Argo CD would not.
-  ! grep '^[-+] ' difference | grep -v -e meta.helm.sh -e annotations: -e generation: || exit 1
+    kubectl diff --server-side --field-manager helm -f - >manifest.diff || [ $? = 1 ]
+  # Ignore the metadata that Helm adds on installation. Argo CD wouldn't add it.
+  ! grep '^[-+] ' manifest.diff | grep -v -e meta.helm.sh -e annotations: -e generation: || exit 1
 
   step 'log in through Traefik'
   serve traefik --providers.kubernetesingress --global.checknewversion=false \
@@ -183,7 +183,7 @@ END
   helm uninstall falco -n falco
 }
 
-falco_shows() {
+falco_ctl_prints() {
   { kubectl -n falco exec falco-aggregator-1 -- tiercelctl "${@:2}" || true; } | grep -F "$1"
 }
 

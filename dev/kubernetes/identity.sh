@@ -5,9 +5,9 @@
 
 in_stand_in() { kubectl -n "$namespace" exec stand-in -- sh -ec "$1"; }
 
-# Passes the content as an argument, because piping it to `kubectl exec -i` has been seen to produce
-# an empty file.
-write_in_stand_in() {
+# Writes stdin to a file in the pod. The content is passed as an argument, because piping it to
+# `kubectl exec -i` sometimes produces an empty file.
+write_to_stand_in() {
   kubectl -n "$namespace" exec stand-in -- sh -ec 'echo "$1" >"$2"' sh "$(cat)" "$1"
 }
 
@@ -42,7 +42,7 @@ agent_token() { pod_token "agent-$1" tiercel-agent tiercel; }
 join_as() {
   local files=/tmp/$1 server=tiercel.$namespace.svc:2802
   in_stand_in "rm -rf $files; mkdir $files; echo '$token' >$files/token"
-  write_in_stand_in "$files/agent.yaml" <<END
+  write_to_stand_in "$files/agent.yaml" <<END
 node: {name: $1}
 capture: {source: none}
 kubernetes_audit: {webhook: {listen: "127.0.0.1:9765"}}
@@ -103,7 +103,7 @@ test_revoked_node() {
   start_agent node-3
 
   # The running agent automatically tries to rejoin.
-  compromised=node-3 follow chart 'revoke agent'
+  compromised=node-3 run_docs chart 'revoke agent'
   expect in_stand_in "grep 'node may predate the revocation' /tmp/log"
   expect is_disconnected node-3
   kill_agent
@@ -120,9 +120,9 @@ test_identity() {
   helm install tiercel deploy/helm/tiercel -n "$namespace" --create-namespace --wait
   expect is_connected node-1
 
-  start_shell "$namespace" stand-in
+  start_shell_pod "$namespace" stand-in
   kubectl -n "$namespace" get secret tiercel-agent -o 'jsonpath={.data.ca\.crt}' | base64 -d |
-    write_in_stand_in /tmp/ca.crt
+    write_to_stand_in /tmp/ca.crt
   create_node node-2
   create_node node-3
 

@@ -1,8 +1,8 @@
 # Tests response actions with the Helm chart. Sourced by test.sh.
 
-# ticks POD FILE: prints the size of a file that grows while the pod is making progress. Reads the
-# file from the node, because exec doesn't work in a paused container.
-ticks() {
+# file_size POD FILE: prints the size of a file in the pod's /tmp. Reads the file from the node,
+# because exec doesn't work in a paused container.
+file_size() {
   local pid
   pid=$(pgrep --oldest --full "name-of-pod $1\$")
   stat --format %s "/proc/$pid/root/tmp/$2"
@@ -10,13 +10,13 @@ ticks() {
 
 is_growing() { # is_growing POD FILE
   local before
-  before=$(ticks "$@") && sleep 3 && [ "$(ticks "$@")" != "$before" ]
+  before=$(file_size "$@") && sleep 3 && [ "$(file_size "$@")" != "$before" ]
 }
 
 is_stalled() { sleep 2 && ! is_growing "$@"; }
 
-# start_script POD SCRIPT: starts a pod in the $victims namespace
-start_script() {
+# start_victim POD SCRIPT: starts a pod in the $victims namespace
+start_victim() {
   kubectl -n "$victims" run "$1" --image "$(agent_image)" --restart Never --command -- \
     sh -c "$2" name-of-pod "$1"
   kubectl -n "$victims" wait --for condition=Ready "pod/$1" --timeout 3m
@@ -35,12 +35,12 @@ respond() {
 
 # Kills the named processes in the agent pod, which shares the node's PID namespace.
 kill_in_agent() { # kill_in_agent NAME...
-  local pod name
-  pod=$(kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent \
+  local container_id name
+  container_id=$(kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent \
     -o 'jsonpath={..containerStatuses[0].containerID}')
   for name in "$@"; do
     for pid in $(pgrep --exact "$name"); do
-      if grep -q "${pod##*/}" "/proc/$pid/cgroup"; then echo "$pid"; fi
+      if grep -q "${container_id##*/}" "/proc/$pid/cgroup"; then echo "$pid"; fi
     done
   done | xargs kill -KILL
 }
@@ -56,9 +56,9 @@ test_response() {
   kubectl create namespace "$victims"
   expect kubectl -n "$victims" get serviceaccount default
 
-  start_script peer "sleep 999 | nc -l -p 7 >/tmp/received & $tick >/tmp/runs; true"
+  start_victim peer "sleep 999 | nc -l -p 7 >/tmp/received & $tick >/tmp/runs; true"
   address=$(kubectl -n "$victims" get pod peer -o 'jsonpath={.status.podIP}')
-  start_script shop "$tick | nc $address 7 & echo >/etc/shadow; cat /etc/shadow; $tick >/tmp/runs; true"
+  start_victim shop "$tick | nc $address 7 & echo >/etc/shadow; cat /etc/shadow; $tick >/tmp/runs; true"
   expect is_growing peer received
   expect victim_incident
   incident=$(victim_incident)

@@ -3,7 +3,8 @@
 #   test-agent.sh falco-pod-agent.sh|confined-agent.sh [NEXTEST-ARGUMENT...]
 set -euo pipefail
 cd "$(dirname "$0")"
-# The benign workloads start their own agent in a test host.
+# Skip most self-protection tests. Also skip the benign workloads, which start their own agent on a
+# test host.
 TIERCEL_TEST_AGENT=$PWD/$1 exec cargo nextest run --locked --no-fail-fast --success-output never \
   --retries 0 -p tiercel-tests \
   --test attacks --test-threads 1 \

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests the Helm chart by running the commands from the docs. Arguments are passed to `helm
-# install`.
+# Tests the Helm chart by running the commands from the docs. Any arguments are passed on to
+# `helm install`.
 #
 # If KUBECONFIG is set, runs in that cluster's tiercel-test namespace and deletes the namespace
 # afterward. Otherwise, starts a local cluster with the images from `make packages`, and also runs
@@ -28,8 +28,8 @@ helm() {
   fi
 }
 
-# follow CHAPTER [TEXT [SED_SCRIPT]]: runs a chapter's commands in the test namespace
-follow() {
+# run_docs CHAPTER [TEXT [SED_SCRIPT]]: runs a chapter's commands in the test namespace
+run_docs() {
   run_doc_blocks <(sed -E "s/(-n|namespace) tiercel\b/\1 $namespace/; ${3:-}" "$root"/docs/*/"$1.md") \
     test-cluster "${2:-}"
 }
@@ -68,16 +68,16 @@ agent_image() {
     -o 'jsonpath={.items[0].spec.template.spec.containers[0].image}'
 }
 
-# start_shell NAMESPACE POD [OPTION...]: starts a pod to run test commands in
-start_shell() {
+# start_shell_pod NAMESPACE POD [OPTION...]: starts a pod to run test commands in
+start_shell_pod() {
   expect kubectl -n "$1" get serviceaccount default
   kubectl -n "$1" run "$2" --image "$(agent_image)" "${@:3}" --command -- \
     sh -c 'trap exit TERM; sleep 3600 & wait'
   kubectl -n "$1" wait --for condition=Ready "pod/$2" --timeout 3m
 }
 
-# alert POD: reads /etc/shadow in a new pod and waits for the notification
-alert() {
+# trigger_alert POD: reads /etc/shadow in a new pod and waits for the notification
+trigger_alert() {
   kubectl -n "$namespace" run "$1" --image "$(agent_image)" --restart Never --command -- \
     sh -c "echo >/etc/shadow; cat /etc/shadow; sleep 5"
   expect is_notified "$1"
@@ -85,13 +85,13 @@ alert() {
 
 test_installation() {
   step 'install, then check notifications before and after restarting all aggregators'
-  follow chart 'kubectl label'
-  follow kubernetes 'helm install tiercel'
-  alert first
+  run_docs chart 'kubectl label'
+  run_docs kubernetes 'helm install tiercel'
+  trigger_alert first
   kubectl -n "$namespace" rollout restart statefulset/tiercel-aggregator
   kubectl -n "$namespace" rollout status statefulset/tiercel-aggregator --timeout 10m
-  alert second
-  follow kubernetes 'alerts list'
+  trigger_alert second
+  run_docs kubernetes 'alerts list'
 }
 
 has_owner() { ctl alerts list --output json | grep "\"k8smeta.workload.name\": *\"$1\""; }
@@ -108,13 +108,13 @@ test_owners() {
   kubectl -n "$namespace" delete deployment/shop cronjob/report
 }
 
-nodes_with_agents() {
+agents_are_scheduled_on() {
   kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent \
     -o 'jsonpath={..matchFields[0].values[0]}' |
     xargs -n 1 | sort | xargs | grep -x "$1"
 }
 
-test_nodes() {
+test_scheduling() {
   step 'schedule agents on tainted nodes, but not on Windows, Fargate or unsupported architectures'
   local name os architecture compute
   while read -r name os architecture compute; do
@@ -127,29 +127,30 @@ mainframe linux s390x ec2
 fargate linux amd64 fargate
 tainted linux amd64 ec2
 END
-  expect nodes_with_agents 'node-1 tainted'
+  expect agents_are_scheduled_on 'node-1 tainted'
   [ "$(kubectl -n "$namespace" get daemonset tiercel-agent \
     -o 'jsonpath={.status.desiredNumberScheduled}')" = 2 ]
   kubectl delete nodes --selector test=nodes
-  expect nodes_with_agents node-1
+  expect agents_are_scheduled_on node-1
 }
 
-test_changes() {
+test_maintenance() {
   step 'configure, back up and upgrade'
   echo https://localhost:9/ >slack-url
-  follow kubernetes 'customRules:'
-  follow kubernetes 'reset-then-reuse-values'
+  run_docs kubernetes 'customRules:'
+  run_docs kubernetes 'reset-then-reuse-values'
   expect list_contains rules 'Shell in the shop'
   expect list_contains receiver chat
   ctl cluster wait
-  follow chart-members 'cluster backup'
+  run_docs chart-members 'cluster backup'
   [ -s tiercel.backup ]
-  follow upgrading
+  run_docs upgrading
 }
 
 doctor_reports() { { ctl cluster doctor || true; } | grep -F "$1"; }
 
-# Ignores other warnings, because nothing is listening at the receiver's URL.
+# Succeeds if `cluster doctor` doesn't print the given text. Other warnings are expected, because
+# nothing is listening at the receiver's URL.
 doctor_omits() {
   ctl cluster doctor >doctor.txt || true
   grep quorum: doctor.txt && ! grep -F "$1" doctor.txt
@@ -163,7 +164,7 @@ test_missing_secret() {
   expect ctl cluster wait
   expect doctor_reports slack-url
 
-  # A write needs a quorum, which must include one of the restarted members.
+  # Check that writes work. They need a quorum, which must include one of the restarted members.
   ctl user add without-secret
 
   kubectl -n "$namespace" create secret generic tiercel-receivers --from-file=slack-url
@@ -191,13 +192,13 @@ test_scrapers() {
   local target monitoring=$namespace-monitoring
   local targets=("tiercel.$namespace.svc:2801" "tiercel-agent.$namespace.svc:8765")
   kubectl create namespace "$monitoring"
-  start_shell "$monitoring" prometheus --labels app.kubernetes.io/name=prometheus
-  start_shell "$namespace" unrelated
+  start_shell_pod "$monitoring" prometheus --labels app.kubernetes.io/name=prometheus
+  start_shell_pod "$namespace" unrelated
   for target in "${targets[@]}"; do expect can_read_metrics "$namespace" unrelated "$target"; done
 
-  follow chart 'scrapers:'
+  run_docs chart 'scrapers:'
   sed -i "s/name: monitoring/name: $monitoring/" scrapers.yaml
-  follow chart 'values scrapers.yaml'
+  run_docs chart 'values scrapers.yaml'
   if enforces_policies; then
     for target in "${targets[@]}"; do expect cannot_read_metrics "$namespace" unrelated "$target"; done
   else
@@ -225,7 +226,7 @@ test_lost_volume() {
   replace_pods tiercel-aggregator-1
   expect ctl cluster wait
   expect ctl cluster transfer-leadership tiercel-aggregator-1
-  alert third
+  trigger_alert third
   ctl cluster status
 }
 
@@ -236,20 +237,20 @@ test_members() {
     --set aggregator.replicas=1 --wait
   ctl user add before-backup
   for replicas in 3 5; do
-    follow chart-members 'replicas:-5'
+    run_docs chart-members 'replicas:-5'
     expect has_voters $replicas
   done
   expect_failure 'remove members' helm upgrade tiercel deploy/helm/tiercel -n "$namespace" --reuse-values \
     --set aggregator.replicas=3
   step 'scale down to three'
-  replicas=3 follow chart-members 'replicas:-3'
+  replicas=3 run_docs chart-members 'replicas:-3'
   expect has_voters 3
 
   step 'restore a backup'
-  follow chart-members 'cluster backup'
+  run_docs chart-members 'cluster backup'
   ctl user add after-backup
-  follow chart-members 'continue_with()'
-  follow chart-members 'restore backup'
+  run_docs chart-members 'continue_with()'
+  run_docs chart-members 'restore backup'
   expect has_voters 3
   list_contains user before-backup
   ! list_contains user after-backup || exit 1
@@ -258,14 +259,14 @@ test_members() {
   ctl user add before-loss
   kubectl -n "$namespace" delete pvc data-tiercel-aggregator-{1,3} --wait=false
   replace_pods tiercel-aggregator-{1,3}
-  follow chart-members 'force-new-cluster'
+  run_docs chart-members 'force-new-cluster'
   expect has_voters 3
   list_contains user before-loss
 
   step 'scale down to one'
-  replicas=1 removed='3 2' follow chart-members 'replicas:-3'
+  replicas=1 removed='3 2' run_docs chart-members 'replicas:-3'
   expect has_voters 1
-  alert last
+  trigger_alert last
   uninstall
 }
 
@@ -282,7 +283,7 @@ test_release() {
   run_doc_blocks "$root/docs/tasks/releases.md" test-release 'cosign verify --key'
   helm install tiercel tiercel@*.tgz -n "$namespace" --create-namespace \
     --set "images.registry=$REGISTRY" --wait "${install_arguments[@]}"
-  alert released
+  trigger_alert released
   kubectl -n "$namespace" get pods -o 'jsonpath={..image}' | xargs -n 1 | grep @ | sort -u |
     diff - <(grep -v /charts/ <<<"$published")
 }
@@ -327,7 +328,7 @@ in_existing_cluster() {
   test_installation
   test_owners
   test_lost_volume
-  test_changes
+  test_maintenance
   test_missing_secret
   test_scrapers
 }
@@ -341,23 +342,23 @@ in_new_cluster() {
   trap '[ $? = 0 ] || show_pods; kill $(jobs -p) 2>/dev/null || true; "$root/dev/kubernetes/cluster.sh" stop; rm -rf "$tmp_dir"' EXIT
   environment=$("$root/dev/kubernetes/cluster.sh" start)
   source "$environment"
-  # Agents capture only the pods, not the rest of this machine.
+  # Limit capture to the pods, excluding the rest of this machine.
   install_arguments+=(--set "agent.config.capture.scope.process_tree=$CONTAINERD_PID")
   if ! can_grant_sys_resource; then
     capabilities=$(sed -n 's/^ *add: \[\(.*\), SYS_RESOURCE\]$/\1/p' "$root/deploy/helm/tiercel/values.yaml")
     install_arguments+=(--set "agent.securityContext.capabilities.add={${capabilities// /}}")
   fi
-  (cd "$root/target/packages" && follow air-gapped)
+  (cd "$root/target/packages" && run_docs air-gapped)
   for test in ${TESTS:-tutorial chart identity members response falco}; do "test_$test"; done
 }
 
 test_chart() {
   kubectl create namespace "$namespace"
   test_installation
-  test_nodes
+  test_scheduling
   test_owners
   test_lost_volume
-  test_changes
+  test_maintenance
   test_missing_secret
   test_scrapers
   test_privileges

@@ -3,11 +3,11 @@
 
 readonly expected_rules='Shell in the shop|Tiercel internal: rules changed'
 
-has_chat() { kubectl -n "$namespace" exec "$1" -- tiercelctl receiver list | grep '^chat .* ok '; }
+is_chat_healthy() { kubectl -n "$namespace" exec "$1" -- tiercelctl receiver list | grep '^chat .* ok '; }
 is_in_chat() { grep -F '"receiver": "slack"' received.jsonl | grep -F "$1"; }
 
 # The node is the local machine. If even root can't access /proc/1/root, the agent can't query the
-# host's name service and correctly reports that component as unhealthy.
+# host's name service and correctly reports the `name_service` component as unhealthy.
 ignored_component=none
 [ -r /proc/1/root/ ] || ignored_component=name_service
 
@@ -33,29 +33,29 @@ test_tutorial() {
   touch received.jsonl
   serve python3 "$root/dev/lab/server.py" received.jsonl /dev/null
   local chat_server=$!
-  follow kubernetes 'helm install tiercel'
-  follow kubernetes 'get pods'
-  follow kubernetes 'reset-password' | sed 's/#link=.*/#link=SECRET/'
+  run_docs kubernetes 'helm install tiercel'
+  run_docs kubernetes 'get pods'
+  run_docs kubernetes 'reset-password' | sed 's/#link=.*/#link=SECRET/'
 
   echo "http://$node/slack" >slack-url
-  follow kubernetes 'customRules:'
-  follow kubernetes 'reset-then-reuse-values'
+  run_docs kubernetes 'customRules:'
+  run_docs kubernetes 'reset-then-reuse-values'
   expect list_contains rules 'Shell in the shop'
-  for number in 1 2 3; do expect has_chat "tiercel-aggregator-$number"; done
-  follow kubernetes 'receiver test'
+  for number in 1 2 3; do expect is_chat_healthy "tiercel-aggregator-$number"; done
+  run_docs kubernetes 'receiver test'
 
   # This cluster can't pull images, so use the agent image, which also includes BusyBox.
-  follow kubernetes 'create namespace shop'
+  run_docs kubernetes 'create namespace shop'
   expect kubectl -n shop get serviceaccount default
-  follow kubernetes 'run intruder' "s|--image=busybox|--image=$(agent_image)|"
+  run_docs kubernetes 'run intruder' "s|--image=busybox|--image=$(agent_image)|"
   expect is_in_chat 'Shell in the shop'
-  follow kubernetes 'alerts list'
+  run_docs kubernetes 'alerts list'
   check_quiet
 
   step 'restart all pods'
   replace_pods --selector app.kubernetes.io/instance=tiercel
-  # The cluster takes a minute to report a missing agent or a degraded component.
   expect ctl cluster wait
+  # The cluster takes a minute to report a missing agent or a degraded component.
   sleep 75
   check_quiet
 

@@ -34,7 +34,7 @@ scenario() { # scenario NAME...
   local name
   for name in "$@"; do
     [ -e "$scripts/scenarios/$name.sh" ] || fail "unknown scenario '$name'"
-    # shellcheck disable=SC1090 # one of the scenarios
+    # shellcheck disable=SC1090 # the path is chosen at run time
     (source "$scripts/scenarios/$name.sh") </dev/null
   done
   settle
@@ -58,7 +58,7 @@ web() { # web [PORT]
 }
 
 # Prints an alert with its scenario name and process ancestry, starting at the alerting process.
-recorded_alert() { # recorded_alert SCENARIO ALERT
+print_alert_record() { # print_alert_record SCENARIO ALERT
   local id
   id=$(jq --raw-output '.id | @uri' <<<"$2")
   api "/api/v1/alerts/$id/process-tree" |
@@ -73,14 +73,14 @@ recorded_alert() { # recorded_alert SCENARIO ALERT
 }
 
 record() { # record FILE
-  local name alert known
+  local name alert count_before
   trap down EXIT
   up
   for name in $(scenario_names); do
-    known=$(alerts | wc -l)
+    count_before=$(alerts | wc -l)
     scenario "$name" >/dev/null
-    alerts | tail -n "+$((known + 1))" | while read -r alert; do
-      recorded_alert "$name" "$alert"
+    alerts | tail -n "+$((count_before + 1))" | while read -r alert; do
+      print_alert_record "$name" "$alert"
     done
   done >"$lab/recorded.jsonl"
   cp "$lab/recorded.jsonl" "$1"

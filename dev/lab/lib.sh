@@ -31,7 +31,8 @@ outside() { # outside COMMAND...
     TIERCEL_CERT="$lab/certs/client-admin.pem" TIERCEL_KEY="$lab/certs/client-admin.key" "$@"
 }
 
-# Prints the path to a host's root directory. The host's agent can't see access from outside.
+# Prints the path to a host's root directory. Accesses through this path come from outside the
+# host, so its agent doesn't see them.
 host_root() { echo "/proc/$(test_hosts pid "$1")/root"; } # host_root HOST
 
 on() { test_hosts run "$@"; } # on HOST COMMAND...

@@ -13,12 +13,12 @@ up() {
   add_outside_addresses
   start_servers
 
-  local host starting=()
+  local host index pids=()
   for host in "${hosts[@]}"; do
     start_host "$host" &
-    starting+=($!)
+    pids+=($!)
   done
-  for host in "${!starting[@]}"; do wait "${starting[$host]}"; done
+  for index in "${!pids[@]}"; do wait "${pids[$index]}"; done
 
   expect are_agents_connected
   say "The lab is running: ${hosts[*]}. Its files are in $lab."
@@ -75,7 +75,7 @@ start_host() { # start_host HOST
   expect agent_status "$1" /readyz
 }
 
-# Copies the files that `host/provision.sh` installs to a host.
+# Copies `host/provision.sh` to a host, along with the files that it installs.
 copy_files() { # copy_files HOST
   local files host
   files=$(host_root "$1")/root/lab

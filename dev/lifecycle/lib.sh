@@ -15,38 +15,38 @@ run() {
   }
 }
 
-# PIDs by name. All are child processes of this shell, so a PID is not reused before `wait`.
-declare -A running=()
+# The PIDs of the background processes, by name.
+declare -A pids=()
 
 start() { # start NAME COMMAND: runs a command in the background, like a service manager
   printf '\n$ %s &\n' "$2"
   mkdir -p "$1"
   # shellcheck disable=SC2086 # word splitting is intended
   $2 >>"$1/log" 2>&1 &
-  running[$1]=$!
+  pids[$1]=$!
 }
 
 stop() { # stop NAME: sends SIGTERM and waits
-  printf '\n$ kill %s   # %s\n' "${running[$1]}" "$1"
-  kill "${running[$1]}"
+  printf '\n$ kill %s   # %s\n' "${pids[$1]}" "$1"
+  kill "${pids[$1]}"
   wait_for_exit "$1" 0
 }
 
 kill_member() { # kill_member NUMBER: sends SIGKILL and waits
-  printf '\n$ kill -KILL %s   # aggregator-%s\n' "${running["aggregator-$1"]}" "$1"
-  kill -KILL "${running["aggregator-$1"]}"
+  printf '\n$ kill -KILL %s   # aggregator-%s\n' "${pids["aggregator-$1"]}" "$1"
+  kill -KILL "${pids["aggregator-$1"]}"
   wait_for_exit "aggregator-$1" 137
 }
 
 wait_for_exit() { # wait_for_exit NAME CODE: fails if the process exits with any other code
   local code=0
-  wait "${running[$1]}" 2>/dev/null || code=$?
-  unset "running[$1]"
+  wait "${pids[$1]}" 2>/dev/null || code=$?
+  unset "pids[$1]"
   [ "$code" = "$2" ] || fail "$1 exited with $code, expected $2: $(tail -n 3 "$1/log")"
 }
 
 stop_all() {
-  [ ${#running[@]} -eq 0 ] || kill -KILL "${running[@]}" 2>/dev/null || true
+  [ ${#pids[@]} -eq 0 ] || kill -KILL "${pids[@]}" 2>/dev/null || true
   wait 2>/dev/null
 }
 
@@ -76,25 +76,27 @@ write_audit_log() {
   done >>web-1/audit.log
 }
 
-written() { jq -r .objectRef.name web-1/audit.log | sort; }
-notified() {
+audited_secrets() { jq -r .objectRef.name web-1/audit.log | sort; }
+notified_secrets() {
   jq -r 'select(.rule == "Secret read") | .output_fields["ka.target.name"]' notifications.jsonl |
     sort
 }
-notified_unmarked() {
+# Like `notified_secrets`, but omits notifications that are marked as possible duplicates.
+unmarked_secrets() {
   jq -r 'select(.rule == "Secret read" and (.tiercel.possible_duplicate | not)) | .output_fields["ka.target.name"]' \
     notifications.jsonl | sort
 }
-are_all_notified() { [ -z "$(comm -23 <(written) <(notified | uniq))" ]; }
+are_all_notified() { [ -z "$(comm -23 <(audited_secrets) <(notified_secrets | uniq))" ]; }
 
-# Aggregators reload changed certificates within ten seconds. Agents read theirs on every connection.
-reloads() { grep -cE 'certificates .*identity=' "aggregator-$1/log" || true; }
+# Prints how many times a member has reloaded its certificates, which it does within ten seconds of
+# a change. There is no need to wait for agents, which read theirs on every connection.
+reload_count() { grep -cE 'certificates .*identity=' "aggregator-$1/log" || true; }
 
 # have_reloaded COUNT...: succeeds once members 2 to 4 have each exceeded the given reload count
 have_reloaded() {
   local number=2 before
   for before in "$@"; do
-    [ "$(reloads $number)" -gt "$before" ] || return 1
+    [ "$(reload_count $number)" -gt "$before" ] || return 1
     number=$((number + 1))
   done
 }
@@ -107,16 +109,16 @@ leader() {
 # Compares the audit events with the notifications.
 check_notifications() {
   step "10. Results"
-  kill "${running[writer]}"
-  wait "${running[writer]}" || true
-  unset "running[writer]"
+  kill "${pids[writer]}"
+  wait "${pids[writer]}" || true
+  unset "pids[writer]"
   wait_until 60 are_all_notified || true
   local events notifications missing duplicates unmarked
-  events=$(written | wc -l)
-  notifications=$(notified | uniq | wc -l)
-  missing=$(comm -23 <(written) <(notified | uniq) | wc -l)
-  duplicates=$(notified | uniq -d | wc -l)
-  unmarked=$(notified_unmarked | uniq -d | wc -l)
+  events=$(audited_secrets | wc -l)
+  notifications=$(notified_secrets | uniq | wc -l)
+  missing=$(comm -23 <(audited_secrets) <(notified_secrets | uniq) | wc -l)
+  duplicates=$(notified_secrets | uniq -d | wc -l)
+  unmarked=$(unmarked_secrets | uniq -d | wc -l)
   run "curl -s http://$network.100:8765/metrics | grep -E '^tiercel_agent_alerts_(acked_)?total'"
   run "tiercelctl cluster status | sed -n '/^COUNTER/,$ p'"
   printf '\naudit events   %5d\nnotifications  %5d\nlost           %5d\nduplicates     %5d, %d not marked as possible duplicates\n' \

@@ -10,22 +10,22 @@ set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 directory=${TIERCEL_LIFECYCLE_DIR:-$root/.lifecycle}
-new=${TIERCEL_BIN_DIR:-$root/target/debug}
-old=${TIERCEL_OLD_BIN_DIR:-$new}
+new_bin_dir=${TIERCEL_BIN_DIR:-$root/target/debug}
+old_bin_dir=${TIERCEL_OLD_BIN_DIR:-$new_bin_dir}
 source "$root/dev/shell.sh"
 source "$root/dev/lifecycle/lib.sh"
 
-[ -x "$new/tiercel-aggregator" ] || fail "no binaries in $new; run 'make lifecycle'"
+[ -x "$new_bin_dir/tiercel-aggregator" ] || fail "no binaries in $new_bin_dir; run 'make lifecycle'"
 rm -rf "$directory"
 mkdir -p "$directory"/{old,new}
 cd "$directory"
-ln -s "$old"/tiercel-aggregator old/
-ln -s "$new"/tiercel-aggregator new/
-PATH=$new:$PATH
+ln -s "$old_bin_dir"/tiercel-aggregator old/
+ln -s "$new_bin_dir"/tiercel-aggregator new/
+PATH=$new_bin_dir:$PATH
 trap stop_all EXIT
 network=$(free_network)
 
-configure() { # configure NUMBER CLUSTER: writes a member's aggregator.yaml
+configure() { # configure NUMBER EXTRA_YAML: writes a member's aggregator.yaml
   local address=$network.$1
   mkdir -p "aggregator-$1"
   cat >"aggregator-$1/aggregator.yaml" <<YAML
@@ -58,7 +58,7 @@ bootstrap() {
   cp ca/ca.pem web-1/
   cp ca/ca.pem ada/
 
-  note "All three share the same member list. The cluster bootstraps once they are all running."
+  note "All three aggregators share the same member list. The cluster bootstraps once they are all running."
   local members="" number
   for number in 1 2 3; do
     members+=$'\n'"    - {id: $number, raft: \"$network.$number:5051\", ingest: \"$network.$number:5050\"}"
@@ -104,7 +104,7 @@ YAML
   wait_until 60 curl -sf "http://$network.100:8765/readyz" ||
     fail "agent is not ready: $(tail -n 3 web-1/log)"
   write_audit_log &
-  running[writer]=$!
+  pids[writer]=$!
   wait_until 60 test -s notifications.jsonl || fail "no notification within 60 s"
   run "tiercelctl alerts list --limit 3"
 }
@@ -158,27 +158,27 @@ restore() {
 }
 
 trust() { # trust FILES: installs CA certificates on every machine
-  local before=("$(reloads 2)" "$(reloads 3)" "$(reloads 4)")
+  local before=("$(reload_count 2)" "$(reload_count 3)" "$(reload_count 4)")
   run "cat $1 > trusted.pem"
-  run "for node in aggregator-{2,3,4} web-1 ada; do install trusted.pem \$node/ca.pem; done"
+  run "for host in aggregator-{2,3,4} web-1 ada; do install trusted.pem \$host/ca.pem; done"
   wait_until 60 have_reloaded "${before[@]}" ||
     fail "the aggregators did not reload the CA certificates"
 }
 
 replace_ca() {
   step "7. Replace the CA"
-  note "First trust both CAs. Running processes reload the file within ten seconds."
+  note "First, trust both CAs. Running processes reload the file within ten seconds."
   run "tiercel-certs init --dir ca-2 --trust-domain example.org"
   trust "ca-2/ca.pem ca/ca.pem"
   note "Then renew each certificate with the new CA."
-  local certificate before=("$(reloads 2)" "$(reloads 3)" "$(reloads 4)")
+  local certificate before=("$(reload_count 2)" "$(reload_count 3)" "$(reload_count 4)")
   for certificate in aggregator-{2,3,4}/aggregator-?.pem web-1/agent-web-1.pem \
     ada/client-ada.pem; do
     run "tiercel-certs renew $certificate --dir ca-2"
   done
   wait_until 60 have_reloaded "${before[@]}" ||
     fail "the aggregators did not reload their certificates"
-  note "Finally remove the old CA."
+  note "Finally, remove the old CA."
   trust "ca-2/ca.pem"
   run "tiercelctl cluster wait"
 }
@@ -196,7 +196,7 @@ change_address() {
 upgrade() {
   step "9. Upgrade one member at a time"
   run "old/tiercel-aggregator --version; new/tiercel-aggregator --version"
-  [ "$old" != "$new" ] ||
+  [ "$old_bin_dir" != "$new_bin_dir" ] ||
     note "Both are the same build; set TIERCEL_OLD_BIN_DIR to upgrade from an earlier version."
   local number
   for number in 2 3 4; do

@@ -13,7 +13,7 @@ bin_dir=$(realpath "${TIERCEL_BIN_DIR:-$root/target/debug}")
 mount -t tmpfs tmpfs /run
 mount --mkdir --bind "$bin_dir" "$tmp_dir/bin"
 cd "$tmp_dir"
-declare -A host_pids aggregators
+declare -A host_pids aggregator_pids
 
 fail() {
   echo "$*" >&2
@@ -47,12 +47,12 @@ start() { # start NUMBER
   on "$1" setpriv --reuid tiercel --regid tiercel --init-groups \
     sh -c 'echo $$; exec tiercel-aggregator run' >"$1.out" 2>>"$1.log" &
   expect on "$1" tiercelctl cluster status
-  aggregators[$1]=$(head -n 1 "$1.out")
+  aggregator_pids[$1]=$(head -n 1 "$1.out")
 }
 
 stop() { # stop NUMBER
-  kill "${aggregators[$1]}"
-  expect test ! -e "/proc/${aggregators[$1]}"
+  kill "${aggregator_pids[$1]}"
+  expect test ! -e "/proc/${aggregator_pids[$1]}"
 }
 
 is_config_managed() { on 1 tiercelctl config show --output json | grep '"from_files":false'; }
@@ -98,21 +98,21 @@ expect_failure 'with --replace' add_webhook 1 http://10.0.0.254:9/ pager --prior
 add_webhook 1 http://10.0.0.254/second-secret pager --replace
 
 step 'an interrupted join leaves no key behind'
-command=$(on 1 tiercelctl cluster add 10.0.0.3)
+join_command=$(on 1 tiercelctl cluster add 10.0.0.3)
 on 3 ip rule add dport 5051 prohibit
-expect_failure interrupted on 3 sh -c "${command/tiercel-aggregator/timeout 5 tiercel-aggregator}"
+expect_failure interrupted on 3 sh -c "${join_command/tiercel-aggregator/timeout 5 tiercel-aggregator}"
 on 3 ip rule delete dport 5051 prohibit
 on 3 test ! -e /etc/tiercel/certs/ca.key
 on 1 tiercelctl cluster remove 10.0.0.3
-expect_failure 'unknown, used or expired' on 3 sh -c "$command"
+expect_failure 'unknown, used or expired' on 3 sh -c "$join_command"
 
 step 'two members join, and each token works once'
 for number in 2 3; do
-  command=$(on 1 tiercelctl cluster add 10.0.0.$number)
-  on $number sh -c "$command"
+  join_command=$(on 1 tiercelctl cluster add 10.0.0.$number)
+  on $number sh -c "$join_command"
   start $number
   on $number tiercelctl cluster promote 10.0.0.$number --wait --timeout 1m
-  [ $number = 3 ] || expect_failure 'unknown, used or expired' on 3 sh -c "$command"
+  [ $number = 3 ] || expect_failure 'unknown, used or expired' on 3 sh -c "$join_command"
 done
 on 1 tiercelctl cluster audit | grep -F 'fetch cluster keys'
 
@@ -131,9 +131,9 @@ expect on 1 tiercelctl cluster doctor
 step 'concurrently added receivers are all saved'
 for number in 1 2 3; do
   wait_until 60 add_webhook $number http://10.0.0.254/ "parallel-$number" --no-test &
-  additions+=($!)
+  pids+=($!)
 done
-for addition in "${additions[@]}"; do wait "$addition"; done
+for pid in "${pids[@]}"; do wait "$pid"; done
 on 1 tiercelctl config show >config.yaml
 [ "$(grep -c 'name: parallel-' config.yaml)" = 3 ] || fail 'a receiver was lost'
 

@@ -29,7 +29,7 @@ inside sh -c 'dpkg --install /root/tiercel-agent_*.deb' || fail 'failed to insta
 warnings=$(inside systemd-analyze verify tiercel-agent.service 2>&1) || fail "$warnings"
 ! grep tiercel-agent <<<"$warnings" || fail 'the unit has settings that systemd does not support'
 
-say 'detect'
+say 'detect a sensitive file read'
 limit_capture
 echo 'outputs: {stdout: {enabled: true}}' >"$root/etc/tiercel/agent.yaml"
 inside systemctl start tiercel-agent

@@ -21,7 +21,7 @@ declare -rA image_binaries=(['tiercel-agent']='tiercel-agent tiercelctl'
 assert_equal() { # assert_equal SUBJECT EXPECTED ACTUAL
   [ "$2" = "$3" ] || fail "$1: expected '$2', got '$3'"
 }
-contains() { grep -qF -- "$2" "$1" || fail "$1 does not contain '$2'"; }
+assert_contains() { grep -qF -- "$2" "$1" || fail "$1 does not contain '$2'"; }
 
 helm() { command helm "$@" --plain-http; }
 verify() { cosign verify --key "${2:-cosign.pub}" --insecure-ignore-tlog "$1"; }
@@ -39,7 +39,7 @@ start_registry() {
   wait_until 30 curl --fail "http://${REGISTRY%/*}/v2/"
 }
 
-test_files() (
+test_checksums() (
   step 'checksums and their signature'
   cp -rs "$release" files
   cd files
@@ -76,41 +76,43 @@ test_registry() {
 # check_binaries DIRECTORY NAME ARCHITECTURE BINARY...
 # Checks an unpacked image or archive. Both bundle their own libraries.
 check_binaries() {
-  local directory=$1 licenses=$1/usr/share/licenses/$2 architecture=$3 program
+  local directory=$1 licenses=$1/usr/share/licenses/$2 architecture=$3 binary
   assert_equal "binaries in $directory" "${*:4}" \
     "$(find "$directory/usr/bin" -type f -printf '%f\n' | LC_ALL=C sort | xargs)"
   assert_equal "ELF machine type in $directory" "${elf_machines[$architecture]}" \
     "$(find "$directory" -type f -executable -exec readelf --file-header {} + |
       sed -n 's/^ *Machine: *//p' | sort -u)"
   cp "$(command -v "qemu-${machines[$architecture]}-static")" "$directory/qemu"
-  for program in "${@:4}"; do chroot "$directory" /qemu "/usr/bin/$program" --version; done
+  for binary in "${@:4}"; do chroot "$directory" /qemu "/usr/bin/$binary" --version; done
 
   cmp "$root/LICENSE" "$licenses/LICENSE"
-  contains "$licenses/crates.txt" '===== ring '
-  contains "$licenses/crates.txt" 'Tokio Contributors'
-  contains "$licenses/libc6/copyright" 'GNU C Library'
-  contains "$licenses/libgcc-s1/copyright" 'GCC RUNTIME LIBRARY EXCEPTION'
-  contains "$licenses/common-licenses/LGPL-2.1" 'GNU LESSER GENERAL PUBLIC LICENSE'
+  assert_contains "$licenses/crates.txt" '===== ring '
+  assert_contains "$licenses/crates.txt" 'Tokio Contributors'
+  assert_contains "$licenses/libc6/copyright" 'GNU C Library'
+  assert_contains "$licenses/libgcc-s1/copyright" 'GCC RUNTIME LIBRARY EXCEPTION'
+  assert_contains "$licenses/common-licenses/LGPL-2.1" 'GNU LESSER GENERAL PUBLIC LICENSE'
   case $2 in
     tiercel-agent) diff -r "$root/ebpf/LICENSES" "$licenses/ebpf" ;;
     tiercel-aggregator)
-      contains "$licenses/web.txt" 'Jason Miller' # The author of Preact.
-      contains "$licenses/web.txt" 'SIL OPEN FONT LICENSE'
+      assert_contains "$licenses/web.txt" 'Jason Miller' # The author of Preact.
+      assert_contains "$licenses/web.txt" 'SIL OPEN FONT LICENSE'
       ;;
   esac
 }
 
-# check_sbom FILE PROGRAM...
+# check_sbom FILE BINARY...
 check_sbom() {
-  local program package
+  local binary package
   jq -r '.packages[] | "\(.externalRefs[]? | select(.referenceType == "purl") | .referenceLocator | sub("@.*"; "")) \(.sourceInfo // "" | sub(".* "; ""))"' \
     "$1" >"${1##*/}.txt"
-  for program in "${@:2}"; do
+  for binary in "${@:2}"; do
     for package in tiercel-cli clap; do
-      contains "${1##*/}.txt" "pkg:cargo/$package /usr/bin/$program"
+      assert_contains "${1##*/}.txt" "pkg:cargo/$package /usr/bin/$binary"
     done
   done
-  for package in libc6 busybox-static; do contains "${1##*/}.txt" "pkg:deb/debian/$package "; done
+  for package in libc6 busybox-static; do
+    assert_contains "${1##*/}.txt" "pkg:deb/debian/$package "
+  done
 }
 
 # shellcheck disable=SC2086 # word splitting is intended
@@ -130,8 +132,8 @@ test_image() { # test_image NAME ARCHITECTURE
     xargs -I{} tar -C "$directory" -xf "$directory.layers/{}"
   check_binaries "$directory" "$1" "$2" ${image_binaries[$1]}
   chroot "$directory" /qemu /bin/sh -c 'exit 0'
-  contains "$directory/usr/share/licenses/$1/busybox-static/copyright" 'Erik Andersen'
-  contains "$directory/usr/share/licenses/$1/common-licenses/GPL-2" 'GNU GENERAL PUBLIC LICENSE'
+  assert_contains "$directory/usr/share/licenses/$1/busybox-static/copyright" 'Erik Andersen'
+  assert_contains "$directory/usr/share/licenses/$1/common-licenses/GPL-2" 'GNU GENERAL PUBLIC LICENSE'
   if [ "$1" = tiercel-agent ] && [ -n "${RULES:-}" ]; then
     assert_equal rules "$(cd "$root" && cd "$RULES" && sha256sum -- *.yaml)" \
       "$(cd "$directory/usr/share/tiercel/rules" && sha256sum -- *)"
@@ -168,9 +170,9 @@ test_package() { # test_package NAME ARCHITECTURE
 
 # Installs, upgrades and removes a package in a chroot where the systemd commands are stubs that
 # record their arguments.
-test_scripts() { # test_scripts deb|rpm NAME
+test_maintainer_scripts() { # test_maintainer_scripts deb|rpm NAME
   step "$2 $1 maintainer scripts"
-  local host=$tmp_dir/host architecture command install remove users=
+  local host=$tmp_dir/host architecture command install remove sysusers_call=
   architecture=$(dpkg --print-architecture)
   mkdir -p "$host"/{bin,run/systemd/system,var/lib/dpkg}
   cp "$(find "$root/.tools/system/$architecture" -type f -path '*/bin/busybox')" "$host/bin/sh"
@@ -186,7 +188,7 @@ test_scripts() { # test_scripts deb|rpm NAME
       --replacepkgs "$release/$2-$version-1.${machines[$architecture]}.rpm")
     remove=(rpm --root "$host" --erase "$2")
   fi
-  calls() {
+  record_calls() {
     "$@" >log 2>&1 || {
       cat log >&2
       echo failed
@@ -194,18 +196,20 @@ test_scripts() { # test_scripts deb|rpm NAME
     uniq "$host/calls" | paste -sd ';'
     rm "$host/calls"
   }
-  [ "$2" != tiercel-aggregator ] || users="systemd-sysusers $2.conf;"
+  [ "$2" != tiercel-aggregator ] || sysusers_call="systemd-sysusers $2.conf;"
 
-  assert_equal installation "${users}systemctl daemon-reload;systemctl try-restart $2.service" \
-    "$(calls "${install[@]}")"
-  [[ "$(calls "${install[@]}")" = *"try-restart $2.service" ]] ||
+  assert_equal installation \
+    "${sysusers_call}systemctl daemon-reload;systemctl try-restart $2.service" \
+    "$(record_calls "${install[@]}")"
+  [[ "$(record_calls "${install[@]}")" = *"try-restart $2.service" ]] ||
     fail 'the upgrade did not end with a restart'
-  # The maintainer scripts treat a missing executable like one that the agent has write-protected.
+  # Simulate an executable that the agent has write-protected by deleting it. The maintainer scripts
+  # check only whether it is writable.
   rm "$host/usr/bin/$2"
-  [[ "$(calls "${install[@]}")" = *"systemctl stop $2.service;"*"systemctl start $2.service" ]] ||
+  [[ "$(record_calls "${install[@]}")" = *"systemctl stop $2.service;"*"systemctl start $2.service" ]] ||
     fail 'the upgrade did not stop and start a service whose executable is write-protected'
   assert_equal removal "systemctl disable --now $2.service;systemctl daemon-reload" \
-    "$(calls "${remove[@]}")"
+    "$(record_calls "${remove[@]}")"
   assert_equal 'leftover files' '' "$(find "$host" -path "$host/usr/*tiercel*")"
   rm -r "$host"
 }
@@ -234,14 +238,14 @@ cd "$tmp_dir"
 export HOME=$tmp_dir COSIGN_KEY=$tmp_dir/cosign.key COSIGN_PASSWORD=
 start_registry
 cosign generate-key-pair 2>/dev/null
-test_files
+test_checksums
 test_registry
 for architecture in amd64 arm64; do
   for name in tiercel-agent tiercel-aggregator; do test_image $name $architecture; done
   for name in tiercel-agent tiercel-aggregator tiercelctl; do test_package $name $architecture; done
 done
 for format in deb rpm; do
-  for name in tiercel-agent tiercel-aggregator; do test_scripts $format $name; done
+  for name in tiercel-agent tiercel-aggregator; do test_maintainer_scripts $format $name; done
 done
 test_tampering
 step passed

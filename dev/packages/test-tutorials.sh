@@ -39,9 +39,9 @@ as_root() { # as_root MACHINE SCRIPT
   test_hosts login "root@$(machine_address "$1")" "set -eo pipefail; exec 2>&1; $2"
 }
 
-# follow MACHINE TEXT [SED_SCRIPT]: runs the tutorial's code blocks that contain TEXT. SED_SCRIPT
+# run_docs MACHINE TEXT [SED_SCRIPT]: runs the tutorial's code blocks that contain TEXT. SED_SCRIPT
 # fills in the placeholders. The output is saved to $lab/output and printed with secrets redacted.
-follow() {
+run_docs() {
   local commands
   commands=$(extract_doc_blocks "docs/tutorials/$tutorial.md" test-hosts "$2" | sed "${3:-}")
   as_root "$1" "$commands" | tee "$lab/output" |
@@ -52,9 +52,9 @@ printed_token() { grep -oP '(--token|^echo) \K\S+' "$lab/output"; }
 ctl() { on aggregator-1 tiercelctl "$@"; }
 is_in_chat() { grep -F '"receiver": "slack"' "$lab/received.jsonl" | grep -F "$1"; }
 
-are_agents_healthy() { # are_agents_healthy NUMBER
-  ctl agents list --output json | jq --exit-status --slurp --argjson number "$1" \
-    'length == $number and all(.state == "connected" and all(.components[]; .state == "ok"))'
+are_agents_healthy() { # are_agents_healthy COUNT
+  ctl agents list --output json | jq --exit-status --slurp --argjson count "$1" \
+    'length == $count and all(.state == "connected" and all(.components[]; .state == "ok"))'
 }
 
 check_quiet() {
@@ -83,54 +83,54 @@ on_all_machines boot
 
 tutorial=hosts
 step 'install the packages'
-for machine in "${aggregators[@]}"; do follow "$machine" 'apt install ./tiercel-aggregator' >/dev/null; done
-for machine in web-1 web-2 aggregator-{1,2}; do follow "$machine" 'apt install ./tiercel-agent' >/dev/null; done
+for machine in "${aggregators[@]}"; do run_docs "$machine" 'apt install ./tiercel-aggregator' >/dev/null; done
+for machine in web-1 web-2 aggregator-{1,2}; do run_docs "$machine" 'apt install ./tiercel-agent' >/dev/null; done
 
 step 'get the first chat notification in four commands'
-follow aggregator-1 'tiercel-aggregator init'
+run_docs aggregator-1 'tiercel-aggregator init'
 token=$(printed_token)
 # Two aggregator hosts also run agents, which must not mistake the following commands for an attack.
-for machine in web-1 aggregator-{1,2}; do follow "$machine" 'tiercel-agent join' "s|TOKEN|$token|"; done
-# `join` returns only when the agent is ready.
+for machine in web-1 aggregator-{1,2}; do run_docs "$machine" 'tiercel-agent join' "s|TOKEN|$token|"; done
+# Don't retry: `join` must not return until the agent is ready.
 on aggregator-2 curl --silent --fail --output /dev/null http://127.0.0.1:8765/readyz
 eventually are_agents_healthy 3
-echo "http://$gateway/slack" | follow aggregator-1 'receiver add'
+echo "http://$gateway/slack" | run_docs aggregator-1 'receiver add'
 is_in_chat 'Test alert for receiver chat' >/dev/null
-follow web-1 'cat /etc/shadow'
+run_docs web-1 'cat /etc/shadow'
 eventually is_in_chat 'cat /etc/shadow'
-follow aggregator-1 'incidents queue'
+run_docs aggregator-1 'incidents queue'
 
 step 'scale to three members in four more commands'
 for machine in aggregator-{2,3}; do
-  follow aggregator-1 'cluster add' "s/aggregator-2/$machine/"
-  follow "$machine" 'tiercel-aggregator join' "s|TOKEN|$(printed_token)|"
+  run_docs aggregator-1 'cluster add' "s/aggregator-2/$machine/"
+  run_docs "$machine" 'tiercel-aggregator join' "s|TOKEN|$(printed_token)|"
 done
-follow aggregator-3 'cluster doctor'
+run_docs aggregator-3 'cluster doctor'
 
 tutorial=first-rule
 step 'deploy a rule without editing files on the node'
-follow aggregator-1 'rules keygen'
+run_docs aggregator-1 'rules keygen'
 public_key=$(tail -n 1 "$lab/output")
-follow aggregator-1 'token create'
-follow web-2 'tiercel-agent join' "s|TOKEN|$(printed_token)|; s|PUBLIC_KEY|$public_key|"
+run_docs aggregator-1 'token create'
+run_docs web-2 'tiercel-agent join' "s|TOKEN|$(printed_token)|; s|PUBLIC_KEY|$public_key|"
 eventually are_agents_healthy 4
-follow aggregator-1 '- rule:'
-follow aggregator-1 'rules push'
-follow web-2 'cat /srv'
+run_docs aggregator-1 '- rule:'
+run_docs aggregator-1 'rules push'
+run_docs web-2 'cat /srv'
 eventually is_in_chat 'Payment key read'
 check_quiet
 
 tutorial=incidents
 step 'investigate the first incident'
-follow aggregator-1 'incidents queue'
-follow aggregator-1 'incidents list'
+run_docs aggregator-1 'incidents queue'
+run_docs aggregator-1 'incidents list'
 incident=$(awk '/web-1, login by root/ { print $1 }' "$lab/output")
-follow aggregator-1 'incidents show' "s|\bID\b|$incident|"
+run_docs aggregator-1 'incidents show' "s|\bID\b|$incident|"
 grep -q 'cat /etc/shadow' "$lab/output"
-follow aggregator-1 'activity search' 's|HASH|/etc/shadow|'
+run_docs aggregator-1 'activity search' 's|HASH|/etc/shadow|'
 grep -q '^web-1 ' "$lab/output"
 for text in 'incidents acknowledge' 'incidents resolve'; do
-  follow aggregator-1 "$text" "s|\bID\b|$incident|"
+  run_docs aggregator-1 "$text" "s|\bID\b|$incident|"
 done
 
 step 'reboot all hosts'
@@ -145,7 +145,8 @@ check_quiet
 
 step 'notifications continue while the first member is down'
 on aggregator-1 systemctl stop tiercel-aggregator
-# web-1's incident is resolved, so this starts a new thread. A reply could take five minutes.
+# web-1's incident is resolved, so this alert starts a new chat thread. A reply in an existing
+# thread could be delayed by five minutes.
 as_root web-1 'tac /etc/shadow >/dev/null'
 eventually is_in_chat 'tac /etc/shadow'
 step passed

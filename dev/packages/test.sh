@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Tests the packages in target/packages in a minimal Debian 12 container with systemd: installs
 # them, enrolls the host, reads a sensitive file, upgrades the agent with alerts still in its spool,
-# restores a backup, and uninstalls everything.
+# restores a backup, and uninstalls everything. Then checks that the archives work too.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source dev/shell.sh
 source dev/packages/container.sh
 
-# follow CHAPTER [TEXT]: runs a chapter's commands in the container, with `ssh` stubbed to run its
+# run_docs CHAPTER [TEXT]: runs a chapter's commands in the container, with `ssh` stubbed to run its
 # command locally
-follow() {
+run_docs() {
   local commands
   commands=$(extract_doc_blocks docs/*/"$1.md" test-packages "${2:-}")
   inside bash -eo pipefail -c "cd /root; ssh() { \"\${@:2}\"; }; $commands"
@@ -20,7 +20,7 @@ has_alert() { inside tiercelctl alerts list --rule 'Sensitive file read*' | grep
 [ -e target/packages/SHA256SUMS ] || fail "no packages; run 'make packages'"
 start debian-12 target/packages/*
 say 'install'
-follow air-gapped
+run_docs air-gapped
 inside sh -c 'apt install /root/tiercel*.deb'
 inside tiercel-aggregator init --address aggregator-1.example.org >/dev/null
 expect inside tiercelctl agents list
@@ -35,7 +35,8 @@ token=$(inside tiercelctl agents token create | sed -n 's/.*--token //p')
 expect_failure 'Forbidden: unknown, used, revoked or expired agent token; ' inside tiercel-agent join --server aggregator-1.example.org:2802 \
   --token "unknown:${token#*:}"
 
-# The service reads only /etc/tiercel/agent.yaml, so systemd skips it after this command.
+# The service reads only /etc/tiercel/agent.yaml, so systemd doesn't start it after a join that uses
+# a different config file.
 cat >"$root/root/elsewhere.yaml" <<'END'
 node: {name: elsewhere}
 uplink:
@@ -48,27 +49,27 @@ expect_failure 'the service is not running' inside tiercel-agent join --config /
 inside tiercel-agent join --server wrong.example.org:2802 --token "$token" | grep 'not joined yet'
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
 inside systemd-run --quiet --wait -p StandardOutput=null tac /etc/shadow
-follow install 'token create'
+run_docs install 'token create'
 expect has_alert 'tac /etc/shadow'
 inside tiercel-agent join --server aggregator-1.example.org:2802 --token "$token" |
   grep 'the token was not used'
 expect_failure 'another cluster' inside tiercel-agent join --server aggregator-1.example.org:2802 \
   --token "${token%%:*}:b3RoZXI="
 expect inside sh -c 'tiercelctl agents list | grep -q connected'
-# The agent's score includes 0.2 for CAP_NET_ADMIN, which it drops after startup, and 0.2 for
-# omitting RestrictSUIDSGID, which would block openat2.
+# The agent's exposure score includes 0.2 for CAP_NET_ADMIN, which it drops after startup, and 0.2
+# for omitting RestrictSUIDSGID, which would block openat2.
 inside systemd-analyze security --threshold=34 tiercel-agent | tail -n 1 ||
   fail 'the agent exposure score exceeds 3.4'
 inside systemd-analyze security --threshold=20 tiercel-aggregator | tail -n 1 ||
   fail 'the aggregator exposure score exceeds 2.0'
 
-say 'detect'
+say 'detect a sensitive file read'
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
 inside systemd-run --quiet --wait -p StandardOutput=null cat /etc/shadow
 expect has_alert 'cat /etc/shadow'
 inside test -S /run/falco/falco.sock
 inside systemctl reload tiercel-agent
-follow sizing
+run_docs sizing
 
 say 'upgrade with alerts still in the spool'
 inside systemctl stop tiercel-aggregator
@@ -78,8 +79,8 @@ inside systemctl start tiercel-aggregator
 expect has_alert 'head -n 1 /etc/shadow'
 
 say 'upgrade the aggregator, back up and restore'
-follow upgrading
-follow backup
+run_docs upgrading
+run_docs backup
 # List incidents rather than findings: findings come from the history, which manual backups omit.
 inside tiercelctl incidents list --output json | grep -c 'Sensitive file read'
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
@@ -92,12 +93,12 @@ leftovers=$(inside find / -xdev -name '*tiercel*' -not -path '/root/*' -not -pat
   -not -path '/proc/*')
 [ -z "$leftovers" ] || fail "leftover files: $leftovers"
 
-say 'install from archives, and run them in an empty chroot'
-follow install 'tar -C'
+say 'install from archives, and run the binaries in an empty chroot'
+run_docs install 'tar -C'
 inside tiercel-agent doctor
 mkdir "$root/empty"
 for archive in target/packages/*-linux-*.tar.gz; do tar -C "$root/empty" -xzf "$archive"; done
-for program in "$root"/empty/usr/bin/*; do
-  chroot "$root/empty" "/usr/bin/${program##*/}" --version
+for binary in "$root"/empty/usr/bin/*; do
+  chroot "$root/empty" "/usr/bin/${binary##*/}" --version
 done
 say 'passed'

@@ -181,16 +181,16 @@ struct Rules {
 /// Returns the official rules that are enabled by default, all official rules, and all official
 /// rules padded with generated ones.
 fn rule_sets() -> anyhow::Result<Vec<Rules>> {
-    let official = workload::official(workload::ALL);
+    let official = workload::official_rules(workload::ALL);
     if official.is_none() {
         tiercel_skip::skip("official rules: not found in TIERCEL_COMPAT_DIR");
     }
     let with_generated = |count: usize| {
         let mut files = official.clone().unwrap_or_default();
-        files.push(workload::generated(count));
+        files.push(workload::generated_rules(count));
         files
     };
-    let stable = workload::official(workload::STABLE);
+    let stable = workload::official_rules(workload::STABLE);
     let files = [
         stable,
         official.clone(),
@@ -267,7 +267,7 @@ fn measure_evaluation(source: &str, events: &[Event], Rules { enabled, set }: &R
 /// ratios are medians across rounds.
 fn measure_additions(recording: &Path) -> anyhow::Result<()> {
     let sigma = rules::read_with_sigma(&[data_directory().join("correlation/sigmahq")]);
-    let (Some(official), Ok(sigma)) = (workload::official(workload::ALL), sigma) else {
+    let (Some(official), Ok(sigma)) = (workload::official_rules(workload::ALL), sigma) else {
         tiercel_skip::skip("correlations and Sigma rules: no rules in TIERCEL_COMPAT_DIR");
         return Ok(());
     };

@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
 # Usage: run.sh [MUTANT...]
 # Each patch in this directory introduces a known bug. This script applies each one to a copy of the
-# source tree and runs the test named in the patch. Exits with 1 if a mutant survives or a test
-# fails on unmodified code.
+# source tree and runs the test named in the patch. Exits with 1 if a mutant goes undetected or a
+# test fails on unmodified code.
 set -euo pipefail
 
 readonly here=$(cd "$(dirname "$0")" && pwd)
 readonly root=$(cd "$here/../.." && pwd)
 readonly copy=$root/target/mutants
 readonly log=$copy.log
-# Seeds to try before a mutant counts as undetected.
+# The number of seeds to try before a mutant counts as undetected.
 readonly seeds=${SEEDS:-300}
-# Seeds that must pass without a mutant.
+# The number of seeds that must pass without a mutant.
 readonly baseline_seeds=10
 export CARGO_TARGET_DIR=$root/target
 source "$here/../support/copy-sources.sh"
@@ -42,12 +42,12 @@ apply_patch() { (cd "$copy" && patch --silent -p1 "${@:2}" <"$here/$1.patch"); }
 
 [ $# -gt 0 ] || set -- $(cd "$here" && printf '%s\n' *.patch | sed 's/\.patch$//')
 undetected=0
-checked=' '
+checked_tests=' '
 copy_sources
 copy_openraft
 for mutant in "$@"; do
   read -r package target test < <(sed -n 's/^Test: //p' "$here/$mutant.patch")
-  if [[ $checked != *" $test "* ]]; then
+  if [[ $checked_tests != *" $test "* ]]; then
     say "running $test without a mutant"
     build "$package" "$target"
     passes "$package" "$target" "$test" "$baseline_seeds" || {
@@ -55,7 +55,7 @@ for mutant in "$@"; do
       tail -40 "$log" >&2
       exit 1
     }
-    checked+="$test "
+    checked_tests+="$test "
   fi
 done
 printf '%-26s %-76s %s\n' mutant 'detected by' seed
@@ -74,6 +74,6 @@ for mutant in "$@"; do
 done
 rm -rf "$copy"
 [ "$undetected" -eq 0 ] || {
-  say "$undetected not detected"
+  say "undetected mutants: $undetected"
   exit 1
 }

@@ -184,8 +184,9 @@ fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
     println!("notifications pending in the backup: {}", summary.pending);
     if summary.pending > 0 {
         println!(
-            "they were dead-lettered; once the cluster is running, resend them with `tiercelctl \
-             dead-letters resend --reason restored`, or `discard` them"
+            "pending notifications were dead-lettered; once the cluster is running, resend them \
+             with `tiercelctl dead-letters resend --reason restored` or discard them with \
+             `tiercelctl dead-letters discard --reason restored`"
         );
     }
 

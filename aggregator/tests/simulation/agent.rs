@@ -359,7 +359,9 @@ impl Process<'_> {
             Command::Send(lane) => self.send(lane, now),
             Command::SendHeartbeat => self.send_heartbeat(now),
             Command::Ack { stream, through } => self.machine.spool.ack(stream, through),
-            Command::Expect { stream, sequence } => self.check_expected_sequence(stream, sequence),
+            Command::RewindToExpected { stream, sequence } => {
+                self.check_expected_sequence(stream, sequence)
+            }
             Command::Rewind(lane) => self.machine.spool.rewind(lane),
         }
     }

@@ -1,6 +1,6 @@
 # Creates, uses and removes a user account.
 repeatable=yes
-# The default rules deliberately report the new account and its password.
+# The built-in rules deliberately report the new account and its password.
 tolerated=Notice
 alerts_max=2
 

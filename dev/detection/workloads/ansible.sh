@@ -30,7 +30,7 @@ work() {
     ansible-playbook --inventory server, --user ansible /srv/play.yml'
 }
 
-# The attacker switches to the `ansible` user, then runs a script named after the tool.
+# The attacker switches to the `ansible` user, then runs a script named `ansible`.
 expected_rules=('Sensitive file read by unexpected program' 'SSH authorized keys changed')
 attack() {
   runuser -u ansible -- sudo cat /etc/shadow >/dev/null

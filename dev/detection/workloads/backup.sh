@@ -11,7 +11,7 @@ work() {
   (cd mirror && sha256sum --quiet -c ./*.sum)
   mkdir restored && tar -C restored -xzf mirror/3.tar.gz && diff -r data restored/data
   rm mirror/1.*
-  # Exclude sensitive files, because archiving them triggers a default rule. Exit code 1 just means
+  # Exclude sensitive files, because archiving them triggers a built-in rule. Exit code 1 just means
   # that /etc changed while tar was reading it.
   tar -czf etc.tar.gz --warning=no-file-changed --exclude=shadow* --exclude=gshadow* --exclude=opasswd --exclude=sudoers* \
     --exclude=ssl --exclude='ssh_host_*_key' -C / etc || [ $? = 1 ]

@@ -2,7 +2,7 @@
 # upgrades and shutdown.
 repeatable=yes
 
-# The guest is nested in the test host, so that the agents see its whole boot and shutdown.
+# Nest the guest inside the test host, so that the agents see it boot and shut down.
 test_hosts() { /mnt/dev/hosts/hosts.sh /srv/guests "$@"; }
 inside() { test_hosts run guest "$@"; }
 

@@ -1,4 +1,4 @@
-# Uses SQLite and Redis.
+# Writes to SQLite and Redis databases, and dumps both to disk.
 repeatable=yes
 
 work() {

@@ -1,4 +1,4 @@
-# Creates, uses and inspects SSH keys and a certificate.
+# Creates and inspects an SSH key and a certificate, then encrypts and decrypts a file.
 repeatable=yes
 
 work() {

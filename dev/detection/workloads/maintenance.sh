@@ -1,7 +1,7 @@
 # Runs the daily system maintenance jobs.
 repeatable=yes
 
-# These jobs aren't part of stock Debian, and their tools have their own workloads.
+# Remove jobs that aren't part of stock Debian. Other workloads cover these tools.
 prepare() { rm /etc/cron.daily/{00logwatch,debsums,etckeeper,rkhunter}; }
 
 work() {

@@ -1,4 +1,4 @@
-# nginx with unprivileged workers under load, with a reload and a log rotation.
+# Puts nginx under load, then reloads it and rotates its access log. The workers are unprivileged.
 repeatable=yes
 
 work() {

@@ -3,16 +3,16 @@
 tolerated=Warning
 
 sql() { (cd / && runuser -u postgres -- psql --quiet --no-align --tuples-only --command "$1"); }
-archived() { sql 'select archived_count from pg_stat_archiver'; }
+archived_count() { sql 'select archived_count from pg_stat_archiver'; }
 
 archive_with() { # archive_with COMMAND
   local before
-  before=$(archived)
+  before=$(archived_count)
   sql "alter system set archive_command = '$1'"
   sql 'select pg_reload_conf()'
   sql "select pg_logical_emit_message(false, 'test', '')"
   sql 'select pg_switch_wal()'
-  eventually eval '[ "$(archived)" -gt "$before" ]'
+  eventually eval '[ "$(archived_count)" -gt "$before" ]'
 }
 
 prepare() {

@@ -4,7 +4,7 @@ packages+=(
   busybox-static gcc git libc6-dev make podman postgresql python3 rsync runc
 )
 
-# Workloads start the other services that they need.
+# Disables cron jobs and all other services. Each workload starts the services that it needs.
 enable_only() { # enable_only SERVICE...
   rm -rf /etc/systemd/system/*.wants /etc/cron.d/*
   systemctl enable --quiet "$@"

@@ -1,7 +1,10 @@
 # Shared scenario helpers: assertions, agent control, containers and alert comparison.
 #
-# A scenario declares each alert it expects as "RULE|CONTAINER ID|COMMAND LINE". After the agent
-# stops, the actual alerts must match exactly.
+# A scenario declares its alerts with `expect_alert`. After the agent stops, the actual alerts must
+# match exactly, apart from any declared with `allow_alert`.
+#
+# A "marked open" is an attempt by the marked-opens helper to open a numbered path under /marked.
+# Each attempt triggers one alert, so lost and duplicated events can be counted.
 
 # Path prefix for the agent's result files. Each nested node has its own.
 results=/results/${NODE:-host}
@@ -11,30 +14,31 @@ readonly signal_rule='Tiercel internal: signal sent to agent'
 readonly drop_rule='Tiercel internal: syscall event drop'
 
 say() { echo "guest: ${NODE:+node $NODE: }$*"; }
-failed() { echo "guest: FAILED: ${NODE:+node $NODE: }$*"; }
+fail_check() { echo "guest: FAILED: ${NODE:+node $NODE: }$*"; }
 
-# Fails a check and exits, for when the remaining checks would be meaningless.
+# Fails a check and exits, for when the remaining checks would be meaningless. As with `check`, the
+# message describes what should have happened.
 abort() {
-  failed "$*"
+  fail_check "$*"
   exit 1
 }
 
 check() { # check DESCRIPTION COMMAND...
-  if "${@:2}"; then say "ok: $1"; else failed "$1"; fi
+  if "${@:2}"; then say "ok: $1"; else fail_check "$1"; fi
 }
 
 # Prints the first few lines of stdin as context for a check.
 show() { head -n 8 | sed "s/^/guest:     ${1:-}/"; }
 
 # Sleeps for a second without spawning a process. Under emulation, every exec keeps the agents busy.
-pause() { read -r -t 1 -u "$idle_fd" || true; }
+sleep_1s() { read -r -t 1 -u "$idle_fd" || true; }
 exec {idle_fd}<> <(:)
 
 wait_until() { # wait_until SECONDS COMMAND...
   local deadline=$((SECONDS + $1))
   until "${@:2}"; do
     [ "$SECONDS" -lt "$deadline" ] || return 1
-    pause
+    sleep_1s
   done
 }
 
@@ -59,8 +63,8 @@ exec_agent() { # exec_agent ARGUMENT...
 # Runs `doctor`, and writes its output to $results.doctor.log.
 doctor() { (exec_agent doctor) &>"$results.doctor.log"; }
 
-get() { busybox wget -q -O - "http://127.0.0.1:8765$1" 2>/dev/null; }
-is_ready() { get /readyz >/dev/null; }
+agent_get() { busybox wget -q -O - "http://127.0.0.1:8765$1" 2>/dev/null; }
+is_ready() { agent_get /readyz >/dev/null; }
 # 0x223D is port 8765, and 0x0A is TCP_LISTEN.
 is_listening() { [[ $(</proc/net/tcp) == *':223D 00000000:0000 0A'* ]]; }
 has_exited() { [ ! -e "/proc/$agent" ]; }
@@ -79,18 +83,20 @@ start_agent() {
     return
   fi
 
-  failed "/readyz returns 200"
+  fail_check "/readyz returns 200"
   grep -v INFO "$results.log" | show
   ! has_exited || abort "the agent keeps running"
 }
 
 # Prints the total number of dropped events across all classes.
 count_drops() {
-  get /metrics | busybox awk '/^tiercel_agent_events_dropped_total/ { sum += $2; found = 1 }
+  agent_get /metrics | busybox awk '/^tiercel_agent_events_dropped_total/ { sum += $2; found = 1 }
     END { print found ? sum : "unknown" }'
 }
 
-count_skipped_runs() { get /metrics | busybox awk '/^tiercel_agent_bpf_runs_skipped_total/ { print $2 }'; }
+count_skipped_runs() {
+  agent_get /metrics | busybox awk '/^tiercel_agent_bpf_runs_skipped_total/ { print $2 }'
+}
 
 check_no_drops() {
   local drops
@@ -106,10 +112,14 @@ stop_agent() {
 
 ## Alerts
 
-expect() { echo "$1|$2|$3" >>"$results.expected"; } # expect RULE CONTAINER-ID COMMAND-LINE
+expect_alert() { # expect_alert RULE CONTAINER-ID COMMAND-LINE
+  echo "$1|$2|$3" >>"$results.expected"
+}
 
 # Allows an alert to occur any number of times.
-allow() { echo "$1|$2|$3" >>"$results.allowed"; } # allow RULE CONTAINER-ID COMMAND-LINE
+allow_alert() { # allow_alert RULE CONTAINER-ID COMMAND-LINE
+  echo "$1|$2|$3" >>"$results.allowed"
+}
 
 count_alerts() { grep -c -F "$1" "$results.alerts"; } # count_alerts TEXT
 
@@ -119,9 +129,9 @@ has_alerts() { [ "$(count_alerts "$2")" -ge "$1" ]; } # has_alerts COUNT TEXT
 # evaluated in order, so a marked open serves as a sentinel.
 wait_for_backlog() { # wait_for_backlog NAME
   local prefix=/marked/after-$1/
-  expect 'Marked open' host "marked-opens $prefix 1 0 opens ${prefix}1"
+  expect_alert 'Marked open' host "marked-opens $prefix 1 0 opens ${prefix}1"
   marked-opens "$prefix" 1 0
-  wait_until 240 has_alerts 1 "file=$prefix" || failed "the agent clears its event backlog"
+  wait_until 240 has_alerts 1 "file=$prefix" || fail_check "the agent clears its event backlog"
 }
 
 wait_for_expected_alerts() { wait_until 30 has_alerts "$(wc -l <"$results.expected")" '"rule":'; }
@@ -132,12 +142,12 @@ compare_alerts() {
   jq -r --arg signal "$signal_rule" 'select(.rule != $signal) | .output_fields as $fields
     | "\(.rule)|\($fields["container.id"])|\($fields["proc.cmdline"])"
       + if .rule == "Marked open" then " opens \($fields["fd.name"])" else "" end' \
-    "$results.alerts" >"$results.seen" || failed "the alerts are valid JSON"
+    "$results.alerts" >"$results.actual" || fail_check "the alerts are valid JSON"
 
-  sort -o "$results.seen" "$results.seen"
+  sort -o "$results.actual" "$results.actual"
   sort -o "$results.expected" "$results.expected"
-  comm -23 "$results.expected" "$results.seen" >"$results.missing"
-  comm -13 "$results.expected" "$results.seen" | grep -v -x -F -f "$results.allowed" >"$results.unexpected"
+  comm -23 "$results.expected" "$results.actual" >"$results.missing"
+  comm -13 "$results.expected" "$results.actual" | grep -v -x -F -f "$results.allowed" >"$results.unexpected"
 }
 
 check_no_unexpected_alerts() {
@@ -194,7 +204,7 @@ END
 # Runs a container to completion and writes its output to /containers/ID/output.
 run_container() { # run_container ID
   runc run --bundle "/containers/$1" "$1" </dev/null &>"/containers/$1/output" && return
-  failed "container ${1:0:12} runs"
+  fail_check "container ${1:0:12} runs"
   show <"/containers/$1/output"
 }
 
@@ -210,12 +220,13 @@ require_preemption_mode() {
 
 allows_perf_events() { [[ $VARIANT == *-perf ]]; }
 
-# The agent must hook syscalls with a perf event if allowed, or else log how to allow perf events.
+# Checks that the agent hooks syscalls with a perf event if the kernel allows it. Otherwise, the
+# agent must fall back to tp_btf and log how to allow perf events.
 check_syscall_hook() {
   local state=tp_btf
   ! allows_perf_events || state=perf_event
   check "the syscall hook is $state" \
-    grep -q -x -F "tiercel_agent_hook_state{hook=\"sys_exit\",state=\"$state\"} 1" <(get /metrics)
+    grep -q -x -F "tiercel_agent_hook_state{hook=\"sys_exit\",state=\"$state\"} 1" <(agent_get /metrics)
   allows_perf_events || check "the agent logs how to allow perf events" grep -q perf_event_paranoid "$results.log"
 }
 
@@ -225,7 +236,7 @@ open_marked_paths() { # open_marked_paths RUN COUNT LOOPS
   local command="marked-opens $prefix $2 $3"
   seq -f "Marked open|host|$command opens $prefix%.0f" "$2" >>"$results.expected"
 
-  setpriv --reuid=nobody --regid=nogroup --clear-groups $command || failed "marked-opens runs"
+  setpriv --reuid=nobody --regid=nogroup --clear-groups $command || fail_check "marked-opens runs"
   wait_for_backlog "$1"
   wait_until 5 has_alerts "$2" "file=$prefix"
 }

@@ -1,4 +1,5 @@
-# Steps that run inside a nested node. Each node's name is a hex digit.
+# Steps that run inside a node of the `nested` scenario. Node names are hex digits, so that they can
+# be used in container IDs.
 
 node_id() { container_id "${1}001"; }
 agent_id() { container_id "${1}002"; }
@@ -28,11 +29,11 @@ set_up_node() {
 }
 
 attack_node() {
-  expect "$shadow_rule" host "bash /guest/older-process.sh $NODE"
+  expect_alert "$shadow_rule" host "bash /guest/older-process.sh $NODE"
   echo >"$results.attack"
   wait "$older_pid"
 
-  expect "$shadow_rule" "${inner:0:12}" 'cat /etc/shadow'
+  expect_alert "$shadow_rule" "${inner:0:12}" 'cat /etc/shadow'
   run_container "$inner"
 }
 

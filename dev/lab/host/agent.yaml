@@ -1,4 +1,4 @@
-# The agent uses the default rules and sees only its own host's PID namespace.
+# The agent uses the built-in rules and sees only its own host's PID namespace.
 uplink:
   aggregators: ["aggregator:5050"]
   server_name: localhost

@@ -1,7 +1,8 @@
-# A 30-command intrusion in which only a few commands alert. An attacker logs in to app-1 from
-# client C with the pipeline's key, explores the host, steals a key, exfiltrates data, and leaves an
-# implant that runs for ten minutes. Client D runs the same binary on db-1 under a different name,
-# without triggering an alert. The implant is a copy of `sleep`, padded to give it a unique hash.
+# A 30-command intrusion in which only a few commands trigger alerts. An attacker logs in to app-1
+# from client C as the `deploy` user, explores the host, steals a key, exfiltrates data, and leaves
+# an implant that runs for ten minutes. Client D runs the same binary on db-1 under a different
+# name, without triggering an alert. The implant is a copy of `sleep`, padded to give it a unique
+# hash.
 
 client=${attacker_client:-C} user=${attacker_user:-deploy}
 

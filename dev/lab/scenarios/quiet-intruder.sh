@@ -1,5 +1,5 @@
 # An intrusion that triggers nothing above warning priority. An attacker logs in to web-1 from
-# client D with the pipeline's key, collects secrets, adds an SSH key and clears the shell history.
+# client D as the `deploy` user, collects secrets, adds an SSH key and clears the shell history.
 
 client=${attacker_client:-D} user=${attacker_user:-deploy}
 

@@ -1,5 +1,6 @@
-# An attacker logs in to app-1 from client C with Alice's key and runs the same commands she used to
-# add a colleague. The attacker then simulates a rootkit by creating an empty preload file.
+# An attacker logs in to app-1 from client C with Alice's key and runs the same commands that she
+# uses to add a colleague in `administration`. The attacker then simulates a rootkit by creating an
+# empty preload file, and wipes the login records.
 
 client=${attacker_client:-C} user=${attacker_user:-alice}
 

@@ -3,16 +3,18 @@
 # directory, in new mount and PID namespaces.
 mkdir -p pod
 mount -t tmpfs tmpfs pod
-share() {
+bind_into_pod() {
   # arm64 has no /lib64.
   [ "$1" != /lib64 ] || [ -e /lib64 ] || return 0
   mkdir -p "pod$2"
   mount --rbind "$1" "pod$2"
 }
 for directory in /usr /bin /lib /lib64 /sys /dev "$(dirname "$1")" ${TEST_FILES:-}; do
-  share "$directory" "$directory"
+  bind_into_pod "$directory" "$directory"
 done
-for directory in /proc /etc ${MORE_MOUNTS:-}; do share "$directory" "/host$directory"; done
+for directory in /proc /etc ${MORE_MOUNTS:-}; do
+  bind_into_pod "$directory" "/host$directory"
+done
 mkdir -p "pod$PWD" pod/etc pod/proc pod/old
 mount --bind . "pod$PWD"
 mount -t proc proc pod/proc

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use tiercel_disk::{Durability, write_atomically};
 
 /// The maximum number of member addresses to accept. This leaves plenty of headroom, because a
-/// cluster has at most five members.
+/// cluster rarely has more than five members.
 const MEMBERS_MAX: usize = 16;
 
 /// A file in the spool directory with one address per line.

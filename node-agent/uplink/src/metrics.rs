@@ -102,7 +102,7 @@ pub struct UplinkMetrics {
     recovered: Counter,
     spooled: Counter,
     acked: Counter,
-    dropped: [Counter; SkipReason::ALL.len()],
+    dropped: [Counter; SkipReason::EXPORTED.len()],
     pending: Gauge,
     write_errors: Counter,
     disk_bytes: Gauge,

@@ -33,7 +33,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
 /// The maximum number of member addresses to accept. This leaves plenty of headroom, because a
-/// cluster has at most five members.
+/// cluster rarely has more than five members.
 const MEMBERS_MAX: usize = 16;
 
 /// How often the agent sends a heartbeat.

@@ -18,7 +18,7 @@ def helm(values, *arguments, verb="template", chart=CHART, release="falco"):
     return subprocess.run(command, input=values if isinstance(values, str) else yaml.safe_dump(values), capture_output=True, text=True)
 
 
-def convert(*arguments, text=None):
+def import_falco_values(*arguments, text=None):
     command = [sys.argv[1], "config", "import", "falco-values", *arguments]
     result = subprocess.run(command, input=text, capture_output=True, text=True)
     assert result.returncode == 0, result.stderr
@@ -33,12 +33,12 @@ def preview(values):
     return json.loads(result.stdout), result.returncode == 0
 
 
-def install(values, *arguments, variables={}, chart=CHART, release="falco"):
+def render(values, *arguments, variables={}, chart=CHART, release="falco"):
     """Returns the rendered objects keyed by `KIND/NAME`, plus each daemon's configuration. If Helm fails, returns only `error`."""
-    rendered = helm(values, *arguments, chart=chart, release=release)
-    if rendered.returncode:
-        return {"error": rendered.stderr}
-    objects = {f"{obj['kind']}/{obj['metadata']['name']}": obj for obj in yaml.load_all(rendered.stdout, yaml.CSafeLoader) if obj}
+    result = helm(values, *arguments, chart=chart, release=release)
+    if result.returncode:
+        return {"error": result.stderr}
+    objects = {f"{obj['kind']}/{obj['metadata']['name']}": obj for obj in yaml.load_all(result.stdout, yaml.CSafeLoader) if obj}
     for daemon in ["agent", "aggregator"]:
         name = next(key for key in objects if key.startswith("ConfigMap/") and key.endswith(f"-{daemon}")).split("/")[1]
         text = objects[f"ConfigMap/{name}"]["data"][f"{daemon}.yaml"]
@@ -49,7 +49,7 @@ def install(values, *arguments, variables={}, chart=CHART, release="falco"):
                 for key, value in variables.items() if daemon == "aggregator" else []:
                     Path(directory, "variables", key).write_text(value)
                 options = [f"--daemon={daemon}", f"--variables={directory}/variables", f"--base={directory}/base", f"--output-dir={directory}"]
-                convert("-", *options, text=base64.b64decode(secret["data"]["values.yaml"]).decode())
+                import_falco_values("-", *options, text=base64.b64decode(secret["data"]["values.yaml"]).decode())
                 text = Path(directory, f"{daemon}.yaml").read_text()
                 for file in Path(directory).glob("*-*"):
                     text = text.replace(str(file), f"FILE_WITH_{file.read_text().encode().hex()}")

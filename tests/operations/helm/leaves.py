@@ -1,5 +1,7 @@
 """Checks that changing any value in Falco's charts either has an effect or produces a note.
 
+Values listed in ignored-values.txt are skipped.
+
 Usage: leaves.py TIERCELCTL VALUES_FILE...
 """
 
@@ -11,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import yaml
-from chart import install
+from chart import render
 
 lines = Path(__file__).with_name("ignored-values.txt").read_text().splitlines()
 IGNORED_PATTERNS = [word for line in lines if not line.startswith("#") for word in line.split()]
@@ -59,30 +61,30 @@ failures = []
 for file in sys.argv[2:]:
     defaults = yaml.safe_load(Path(file).read_text())
     if "webui" in defaults:
-        # Outputs are covered by the falcosidekick import test.
+        # This is falcosidekick's chart. Skip its outputs (`config`), which the falcosidekick import test covers.
         defaults = {"falcosidekick": {**defaults, "enabled": True, "config": {}}}
-    names = {".".join(path): (path, value) for path, value in leaves(defaults)}
-    notes = install(defaults)["aggregator"]["notes"]
+    leaves_by_name = {".".join(path): (path, value) for path, value in leaves(defaults)}
+    notes = render(defaults)["aggregator"]["notes"]
     failures += [f"{file}: unexpected note for a default value: {note}" for note in notes]
 
     def is_silently_dropped(name):
-        path, value = names[name]
+        path, value = leaves_by_name[name]
         base = defaults
         for toggle in TOGGLES:
-            if name.startswith(toggle.rsplit(".", 1)[0] + ".") and name != toggle and toggle in names:
+            if name.startswith(toggle.rsplit(".", 1)[0] + ".") and name != toggle and toggle in leaves_by_name:
                 base = with_value(base, toggle.split("."), True)
         if name.startswith("falco.http_output."):
             base = with_value(base, ["falco", "http_output", "url"], "http://logs")
         if name.endswith(".nodePort"):
             base = with_value(base, [*path[:-1], "type"], "NodePort")
-        before = cache.get(str(base)) or cache.setdefault(str(base), normalize(install(base)))
-        return normalize(install(with_value(base, path, mutate(name, value)))) == before
+        before = cache.get(str(base)) or cache.setdefault(str(base), normalize(render(base)))
+        return normalize(render(with_value(base, path, mutate(name, value)))) == before
 
     cache = {}
-    tested = [name for name in names if not any(fnmatch.fnmatchcase(name, pattern) for pattern in IGNORED_PATTERNS)]
+    names = [name for name in leaves_by_name if not any(fnmatch.fnmatchcase(name, pattern) for pattern in IGNORED_PATTERNS)]
     with ThreadPoolExecutor(2) as pool:
-        dropped = [name for name, result in zip(tested, pool.map(is_silently_dropped, tested)) if result]
-    print(f"{file}: {len(names)} values, {len(names) - len(tested)} ignored, {len(dropped)} silently dropped")
+        dropped = [name for name, result in zip(names, pool.map(is_silently_dropped, names)) if result]
+    print(f"{file}: {len(leaves_by_name)} values, {len(leaves_by_name) - len(names)} ignored, {len(dropped)} silently dropped")
     failures += [f"{file}: {name}" for name in dropped]
 print(*failures, sep="\n")
 sys.exit(bool(failures))

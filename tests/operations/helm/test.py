@@ -16,11 +16,11 @@ from pathlib import Path
 import jsonschema
 import kubernetes_validate
 import yaml
-from chart import CHART, convert, helm, install, preview, root
+from chart import CHART, helm, import_falco_values, preview, render, root
 
-VERSIONS = ["1.30", "1.31", "1.32", "1.33", "1.34"]
-# Optional APIs whose objects aren't covered by the Kubernetes schemas.
-APIS = ["monitoring.coreos.com/v1", "gateway.networking.k8s.io/v1", "security.openshift.io/v1"]
+KUBERNETES_VERSIONS = ["1.30", "1.31", "1.32", "1.33", "1.34"]
+# The Kubernetes schemas don't cover these APIs.
+OPTIONAL_APIS = ["monitoring.coreos.com/v1", "gateway.networking.k8s.io/v1", "security.openshift.io/v1"]
 CLUSTER_SCOPED_KINDS = ["ClusterRole", "ClusterRoleBinding", "PriorityClass", "SecurityContextConstraints"]
 FALCO_KEYS = {"falco", "falcosidekick", "driver", "responseActions", "nameOverride"}
 
@@ -41,12 +41,12 @@ checked = set()
 failures = []
 
 
-def read(name):
+def read_yaml(name):
     return yaml.safe_load(Path(__file__).with_name(name).read_text())
 
 
 def validate(name, values, versions, *arguments, chart=CHART):
-    for key, document in install(values, f"--kube-version={versions[0]}", *arguments, chart=chart).items():
+    for key, document in render(values, f"--kube-version={versions[0]}", *arguments, chart=chart).items():
         text = str([document, versions])
         if text in checked:
             continue
@@ -58,7 +58,7 @@ def validate(name, values, versions, *arguments, chart=CHART):
                 validators[key].validate(document)
             elif document["metadata"].get("namespace") != (None if document["kind"] in CLUSTER_SCOPED_KINDS else "falco"):
                 failures.append(f"{name}: {key} has the wrong namespace")
-            elif document["apiVersion"] not in APIS:
+            elif document["apiVersion"] not in OPTIONAL_APIS:
                 for version in versions:
                     kubernetes_validate.validate(document, version, strict=True)
         except (jsonschema.ValidationError, kubernetes_validate.ValidationError) as error:
@@ -101,41 +101,41 @@ def check_preview(values, objects):
 
 def check_installations(cases):
     for name, values in cases.items():
-        validate(name, values, VERSIONS)
+        validate(name, values, KUBERNETES_VERSIONS)
         has_falco_values = values and "agent" not in values
-        if has_falco_values and invariants(direct := install(values)) != invariants(converted := install(convert("-", text=json.dumps(values)))):
+        if has_falco_values and invariants(direct := render(values)) != invariants(converted := render(import_falco_values("-", text=json.dumps(values)))):
             failures.append(f"{name}: the chart and tiercelctl differ:\n{invariants(direct)}\n{invariants(converted)}")
-    validate("with optional APIs", cases["defaults"], VERSIONS, *[f"--api-versions={api}" for api in APIS])
+    validate("with optional APIs", cases["defaults"], KUBERNETES_VERSIONS, *[f"--api-versions={api}" for api in OPTIONAL_APIS])
     subprocess.run(["helm", "lint", "--strict", "--quiet", CHART], check=True)
 
-    for case in read("effects.yaml"):
+    for case in read_yaml("effects.yaml"):
         values = case.pop("values")
-        objects = install(values, *case.pop("arguments", []), variables=case.pop("variables", {}), release=case.pop("release", "falco"))
+        objects = render(values, *case.pop("arguments", []), variables=case.pop("variables", {}), release=case.pop("release", "falco"))
         if values.keys() & FALCO_KEYS:
             check_preview(values, objects)
         for key, expected in case.items():
-            found = objects["error"] if "error" in objects else to_flow_yaml(objects.get(key))
+            actual = objects["error"] if "error" in objects else to_flow_yaml(objects.get(key))
             for text in expected:
-                if (text.removeprefix("not ") in found) == text.startswith("not ") or ("error" in objects) != (key == "error"):
-                    failures.append(f"{key}: expected `{text}` in {found}")
+                if (text.removeprefix("not ") in actual) == text.startswith("not ") or ("error" in objects) != (key == "error"):
+                    failures.append(f"{key}: expected `{text}` in {actual}")
 
-    agent_values = install(cases["alerts to Slack and Alertmanager"])["Secret/falco-agent-falco"]["data"]["values.yaml"]
+    agent_values = render(cases["alerts to Slack and Alertmanager"])["Secret/falco-agent-falco"]["data"]["values.yaml"]
     assert b"hooks.slack.com" not in base64.b64decode(agent_values), "receiver secrets leaked to agents"
     assert helm(cases["gRPC with certificates"]).stdout == helm(cases["gRPC with certificates"]).stdout, "rendering must be deterministic for Argo CD"
     assert (CHART / "defaults.yaml").read_text() == (CHART / "values.yaml").read_text(), "copy values.yaml to defaults.yaml"
 
 
 def check_reused_values(cases):
-    # --reuse-values takes its defaults from the installed chart. Test our first version, and Falco's chart, which has none of our
-    # values.
+    # --reuse-values takes its defaults from the installed chart. Simulate upgrades from the first version of our chart
+    # and from Falco's chart, which has none of our values.
     for defaults in [Path(__file__).with_name("first-defaults.yaml").read_text(), "tty: false"]:
         with tempfile.TemporaryDirectory() as directory:
             chart = shutil.copytree(CHART, Path(directory, "tiercel"))
             (chart / "values.yaml").write_text(defaults)
             for name, values in cases.items():
                 overrides = "--set=monitoring.prometheusRule.enabled=true,aggregator.persistence.size=1Gi,agent.podLabels.team=a,images.tag=a"
-                validate(f"{name}, with --reuse-values", values, VERSIONS[-1:], overrides, chart=chart)
-                if "images" not in defaults and install(values, overrides, chart=chart) != install({"tty": False, **values}, overrides):
+                validate(f"{name}, with --reuse-values", values, KUBERNETES_VERSIONS[-1:], overrides, chart=chart)
+                if "images" not in defaults and render(values, overrides, chart=chart) != render({"tty": False, **values}, overrides):
                     failures.append(f"{name}: --reuse-values renders different objects")
 
     # Releases that predate `agent.securityContext` have every top-level section but are missing this nested key.
@@ -145,11 +145,11 @@ def check_reused_values(cases):
         del defaults["agent"]["securityContext"]
         (chart / "values.yaml").write_text(yaml.safe_dump(defaults))
         for values in [{}, {"agent": {"securityContext": {"capabilities": {"add": ["SYS_ADMIN"]}}}}]:
-            if install(values, chart=chart) != install(values):
+            if render(values, chart=chart) != render(values):
                 failures.append(f"{values}: --reuse-values renders a different security context")
 
 
 check = {"install": check_installations, "reuse-values": check_reused_values}[sys.argv[2]]
-check(read("values.yaml"))
+check(read_yaml("values.yaml"))
 print(f"{len(checked)} manifests", *failures, sep="\n")
 sys.exit(bool(failures))

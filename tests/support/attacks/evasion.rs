@@ -57,14 +57,18 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "renamed-parent",
         "Process masquerading as a trusted program",
-        "technique read_as dnf",
+        "technique read_shadow_as dnf",
     ),
     step(
         "renamed-to-runtime",
         SENSITIVE_READ,
-        "technique read_as runc",
+        "technique read_shadow_as runc",
     ),
-    step("renamed-to-login", SENSITIVE_READ, "technique read_as sshd"),
+    step(
+        "renamed-to-login",
+        SENSITIVE_READ,
+        "technique read_shadow_as sshd",
+    ),
     step(
         "kernel-thread",
         "Process masquerading as a trusted program",
@@ -78,17 +82,17 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "setuid-fchmodat2",
         "Setuid bit set on a file",
-        "technique setuid_by fchmodat2",
+        "technique setuid_via fchmodat2",
     ),
     step(
         "setuid-open",
         "Setuid bit set on a file",
-        "technique setuid_by open",
+        "technique setuid_via open",
     ),
     step(
         "setuid-mknod",
         "Setuid bit set on a file",
-        "technique setuid_by mknod",
+        "technique setuid_via mknod",
     ),
     step(
         "link-dots",

@@ -315,7 +315,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "capabilities",
         "Capabilities set on a file",
-        "touch capable; technique give_capability capable",
+        "touch capable; technique set_capability capable",
     ),
     step(
         "setuid-search",

@@ -1,6 +1,6 @@
 # Helpers for attack steps.
 
-# The steps wait for their processes, so a short delay is enough.
+# The delay between steps, in seconds. It can be short because the steps wait for their processes.
 SETTLE=0.05
 
 # technique NAME ARGUMENT...: calls a function in techniques.py.

@@ -12,18 +12,18 @@
 
 /* Rounds of interference before the first open, enough to fill the ring buffer. */
 #define WARMUP_ROUNDS 200000
-/* Warmup timeout. Under emulation, the alarm would fire before the rounds finish. */
+/* Cuts the warmup short under emulation, where it would otherwise outlast the 60-second alarm. */
 #define WARMUP_SECONDS_MAX 20
 
 static _Atomic long rounds;
-static char **others;
+static char **other_files;
 static int other_count, decoy, next_fd, should_replace;
 
 static void *interfere(void *unused)
 {
 	for (;; rounds++) {
 		if (other_count)
-			close(open(others[rounds % other_count], O_RDONLY));
+			close(open(other_files[rounds % other_count], O_RDONLY));
 		else if (!should_replace)
 			close(next_fd);
 		else if (fcntl(next_fd, F_GETFD) >= 0)
@@ -37,7 +37,7 @@ int main(int argc, char **argv)
 
 	alarm(60);
 	should_replace = !strcmp(argv[1], "replace");
-	others = argv + 4;
+	other_files = argv + 4;
 	other_count = argc - 4;
 	decoy = open("/dev/null", O_RDONLY);
 	/* Find the lowest free descriptor, which the next open will return. */

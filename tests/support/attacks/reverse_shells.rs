@@ -12,57 +12,57 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "dup",
         REDIRECTED,
-        "technique remote 'technique shell_by dup'",
+        "technique remote 'technique shell_via dup'",
     ),
     step(
         "dup2",
         REDIRECTED,
-        "technique remote 'technique shell_by dup2'",
+        "technique remote 'technique shell_via dup2'",
     ),
     step(
         "dup3",
         REDIRECTED,
-        "technique remote 'technique shell_by dup3'",
+        "technique remote 'technique shell_via dup3'",
     ),
     step(
         "fcntl",
         REDIRECTED,
-        "technique remote 'technique shell_by fcntl'",
+        "technique remote 'technique shell_via fcntl'",
     ),
     step(
         "fcntl-cloexec",
         REDIRECTED,
-        "technique remote 'technique shell_by fcntl_cloexec'",
+        "technique remote 'technique shell_via fcntl_cloexec'",
     ),
     step(
         "socket",
         ATTACHED,
-        "technique remote 'technique shell_by socket'",
+        "technique remote 'technique shell_via socket'",
     ),
     step(
         "accept",
         ATTACHED,
-        "technique remote 'technique shell_by accept'",
+        "technique remote 'technique shell_via accept'",
     ),
     step(
         "pidfd-getfd",
         ATTACHED,
-        "technique remote 'technique shell_by pidfd_getfd'",
+        "technique remote 'technique shell_via pidfd_getfd'",
     ),
     step(
         "scm-rights",
         ATTACHED,
-        "technique remote 'technique shell_by scm_rights'",
+        "technique remote 'technique shell_via scm_rights'",
     ),
     step(
         "io-uring",
         ATTACHED,
-        "technique remote 'technique shell_by io_uring'",
+        "technique remote 'technique shell_via io_uring'",
     ),
     step(
         "socketpair",
         NO_TERMINAL,
-        "technique remote 'technique shell_by socketpair'",
+        "technique remote 'technique shell_via socketpair'",
     ),
     step(
         "dev-tcp",

@@ -12,31 +12,32 @@ IS_ARM64 = os.uname().machine == 'aarch64'
 UNSHARE, MOUNT, LINKAT, RENAMEAT2, FANOTIFY_INIT, BPF = (97, 40, 37, 276, 262, 280) if IS_ARM64 else (272, 165, 265, 316, 300, 321)
 
 
-def call(*arguments):
+def syscall(*arguments):
     result = libc.syscall(*[ctypes.c_long(arg) if isinstance(arg, int) else arg for arg in arguments])
     if result < 0:
         raise OSError(ctypes.get_errno(), f'system call {arguments[0]} failed')
     return result
 
 
-def ring():
+def setup_io_uring():
     """Returns a function that submits one io_uring request."""
     parameters = (ctypes.c_uint32 * 30)()
-    descriptor = call(425, 1, parameters)
+    descriptor = syscall(425, 1, parameters)  # io_uring_setup
     tail = parameters[11]
     queue, entries = mmap.mmap(descriptor, tail + 4), mmap.mmap(descriptor, 64, offset=0x10000000)
 
     def submit(operation, flags, fd, offset, address):
         struct.pack_into('BBHiQQ', entries, 0, operation, flags, 0, fd, offset, address)
         struct.pack_into('I', queue, tail, 1)
-        call(426, descriptor, 1, 0, 0, 0, 0)
+        syscall(426, descriptor, 1, 0, 0, 0, 0)  # io_uring_enter
     return submit
 
 
 def open_silently(path, flags=0):
+    """Opens a file with an io_uring request that posts no completion on success."""
     openat, skip_success = 18, 64
     path = ctypes.create_string_buffer(path.encode())
-    ring()(openat, skip_success | int(flags), AT_FDCWD, 0, ctypes.addressof(path))
+    setup_io_uring()(openat, skip_success | int(flags), AT_FDCWD, 0, ctypes.addressof(path))
 
 
 def remote(script):
@@ -45,7 +46,7 @@ def remote(script):
 
 def serve_at(host, port, script):
     """Runs a script in a network namespace where $HOST:$PORT sends `exit` to the first client."""
-    call(UNSHARE, 0x40000000)  # CLONE_NEWNET
+    syscall(UNSHARE, 0x40000000)  # CLONE_NEWNET
     os.system(f'ip addr add {host}/32 dev lo; ip link set lo up')
     server = socket.create_server((host, int(port)))
     if not os.fork():
@@ -57,15 +58,15 @@ def serve_at(host, port, script):
     os.wait()
 
 
-def shell_by(method):
+def shell_via(method):
     """Starts a shell with a socket as stdin, by closing fd 0 so the next new descriptor reuses it."""
     fd = socket.create_connection(REMOTE).detach()
     left, right = socket.socketpair()
     server = socket.create_server((REMOTE[0], 0))
     client = socket.create_connection(server.getsockname())
-    pidfd, submit = os.pidfd_open(os.getpid()), ring()
-    # The redirection rule needs both streams. Redirect stdout first, so the method under test
-    # triggers it.
+    pidfd, submit = os.pidfd_open(os.getpid()), setup_io_uring()
+    # The redirection rule only matches once both stdin and stdout are redirected. Redirect stdout
+    # first, so that the method under test triggers the rule.
     if method.startswith(('dup', 'fcntl')):
         os.dup2(fd, 1)
     os.close(0)
@@ -80,7 +81,7 @@ def shell_by(method):
     elif method == 'accept':
         server.accept()[0].detach()
     elif method == 'pidfd_getfd':
-        call(438, pidfd, fd, 0)
+        syscall(438, pidfd, fd, 0)
     elif method == 'scm_rights':
         socket.send_fds(left, [b'x'], [fd])
         socket.recv_fds(right, 1, 1)
@@ -98,36 +99,37 @@ def fast_open():
 
 
 def multipath():
-    """Falls back to TCP on kernels without MPTCP."""
+    """Connects over MPTCP, or over TCP if the kernel doesn't support MPTCP."""
     socket.socket(proto=262 if os.path.exists('/proc/sys/net/mptcp') else 0).connect(REMOTE)
 
 
 def link_unnamed(path):
+    """Creates a file with O_TMPFILE, then links it at `path`."""
     try:
         fd = os.open('/', os.O_TMPFILE | os.O_WRONLY)
     except OSError as error:
         # overlayfs doesn't support O_TMPFILE before Linux 6.10.
         if error.errno != errno.EOPNOTSUPP:
             raise
-        call(MOUNT, b'none', os.path.dirname(path).encode(), b'tmpfs', 0, None)
+        syscall(MOUNT, b'none', os.path.dirname(path).encode(), b'tmpfs', 0, None)
         fd = os.open(os.path.dirname(path), os.O_TMPFILE | os.O_WRONLY)
-    call(LINKAT, fd, b'', AT_FDCWD, path.encode(), 0x1000)  # AT_EMPTY_PATH
+    syscall(LINKAT, fd, b'', AT_FDCWD, path.encode(), 0x1000)  # AT_EMPTY_PATH
 
 
 def exchange(first, second):
-    call(RENAMEAT2, AT_FDCWD, first.encode(), AT_FDCWD, second.encode(), 2)  # RENAME_EXCHANGE
+    syscall(RENAMEAT2, AT_FDCWD, first.encode(), AT_FDCWD, second.encode(), 2)  # RENAME_EXCHANGE
 
 
 def creat(path):
-    """arm64 has no creat syscall, so fall back to libc, which uses openat."""
-    assert (libc.creat(path.encode(), 0o755) if IS_ARM64 else call(85, path.encode(), 0o755)) >= 0
+    """Calls creat(2). arm64 has no such syscall, so it uses the libc wrapper around openat."""
+    assert (libc.creat(path.encode(), 0o755) if IS_ARM64 else syscall(85, path.encode(), 0o755)) >= 0
 
 
 def fanotify():
-    call(FANOTIFY_INIT, 0, 0)
+    syscall(FANOTIFY_INIT, 0, 0)
 
 
-def give_capability(path):
+def set_capability(path):
     """Equivalent to `setcap cap_setuid+ep`."""
     revision_2_effective, cap_setuid = 0x02000001, 1 << 7
     os.setxattr(path, 'security.capability', struct.pack('<5I', revision_2_effective, cap_setuid, 0, 0, 0))
@@ -138,7 +140,7 @@ def load_bpf():
     code = ctypes.create_string_buffer(struct.pack('<QQ', 0xb7, 0x95))
     license_name = ctypes.create_string_buffer(b'GPL')
     attributes = struct.pack('IIQQ', 1, 2, ctypes.addressof(code), ctypes.addressof(license_name))
-    call(BPF, 5, attributes, len(attributes))  # BPF_PROG_LOAD
+    syscall(BPF, 5, attributes, len(attributes))  # BPF_PROG_LOAD
 
 
 def write_executable(fd):
@@ -149,6 +151,7 @@ def write_executable(fd):
 
 
 def load_memfd():
+    """Runs an executable from a memfd by passing it to the dynamic loader."""
     loader = '/lib/ld-linux-aarch64.so.1' if IS_ARM64 else '/lib64/ld-linux-x86-64.so.2'
     os.execl(loader, 'x', write_executable(os.memfd_create('x')))
 
@@ -157,12 +160,13 @@ def run_unnamed():
     os.execl(write_executable(os.open('.', os.O_TMPFILE | os.O_WRONLY, 0o700)), 'x')
 
 
-def read_as(name):
+def read_shadow_as(name):
+    """Renames this process to `name`, then opens /etc/shadow in a child."""
     libc.prctl(15, name.encode())  # PR_SET_NAME
     os.wait() if os.fork() else open('/etc/shadow')
 
 
-def setuid_by(method):
+def setuid_via(method):
     """Creates an empty setuid file. Falls back to fchmodat on kernels without fchmodat2."""
     if method == 'open':
         os.open(method, os.O_CREAT, 0o4755)

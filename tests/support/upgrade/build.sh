@@ -7,23 +7,23 @@ set -euo pipefail
 readonly here=$(cd "$(dirname "$0")" && pwd)
 readonly root=$(cd "$here/../../.." && pwd)
 readonly copy=$root/target/upgrade
-readonly program=$root/target/debug/tiercel-aggregator-next
+readonly binary=$root/target/debug/tiercel-aggregator-next
 source "$here/../copy-sources.sh"
 
-# These are inherited when a test runs this script. Changing them makes Cargo rebuild `ring` and its
-# dependents, both now and in the next build.
+# When a test runs this script, these variables leak in from Cargo. Leaving them set would make
+# Cargo rebuild `ring` and its dependents, both now and in the next build.
 unset CARGO_MANIFEST_DIR "${!CARGO_PKG_@}"
 
 # Cargo always rebuilds a fresh copy, so hash the sources and skip the build if they are unchanged.
-sources=$(cd "$root" && git ls-files -z --cached --others --exclude-standard \
+source_hash=$(cd "$root" && git ls-files -z --cached --others --exclude-standard \
   Cargo.lock aggregator detection proto libs tests/support/upgrade | xargs -0 sha256sum 2>/dev/null |
   sha256sum)
-if [ ! -x "$program" ] || [ "$sources" != "$(cat "$program.sources" 2>/dev/null)" ]; then
+if [ ! -x "$binary" ] || [ "$source_hash" != "$(cat "$binary.sources" 2>/dev/null)" ]; then
   copy_sources
   patch --silent -d "$copy" -p1 <"$here/next-format.patch"
   (cd "$copy" && CARGO_TARGET_DIR=$root/target cargo build --quiet --bin tiercel-aggregator-next) \
     >&2
   rm -rf "$copy"
-  echo "$sources" >"$program.sources"
+  echo "$source_hash" >"$binary.sources"
 fi
-echo "$program"
+echo "$binary"

@@ -37,8 +37,8 @@ pub(crate) async fn by_id(
             "run `tiercelctl alerts list --ids` to find the ID",
         )
     })?;
-    let hint = "history.retention_time or retention_size may have removed it; \
-                search with GET /api/v1/alerts";
+    let hint = "the alert may have expired (see history.retention_time and \
+                history.retention_size); list the available alerts with GET /api/v1/alerts";
     find(api, principal, id, hint).await
 }
 

@@ -1,6 +1,6 @@
 """Usage: server.py PORT
 
-Serves an in-process ClickHouse over its HTTP interface.
+A test server that emulates ClickHouse's HTTP interface on top of chDB, an in-process ClickHouse.
 """
 
 import sys

@@ -103,8 +103,8 @@ impl State {
         Some(AlertOutcome::Muted { by })
     }
 
-    /// Flags the incident as having an alert that no notification lists. Ignores repeats and alerts
-    /// that don't need triage.
+    /// Flags the incident as having an alert that wasn't included in any notification. Ignores
+    /// repeats and alerts below `Warning` priority.
     pub(super) fn flag_unreported(&mut self, triaged: &TriagedAlert<'_>) {
         if !triaged.is_repeat() && triaged.alert.priority.is_at_least(Priority::Warning) {
             self.incidents.mark_unreported(triaged.incident);

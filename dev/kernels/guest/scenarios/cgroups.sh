@@ -11,7 +11,7 @@ mount_v1_controllers() {
 
 # Runs a container that reads the shadow file and prints its cgroups, which must match the pattern.
 attack_in_container() { # attack_in_container ID PATTERN
-  expect "$shadow_rule" "${1:0:12}" 'cat /etc/shadow /proc/self/cgroup'
+  expect_alert "$shadow_rule" "${1:0:12}" 'cat /etc/shadow /proc/self/cgroup'
   run_container "$1"
   check "the container is in cgroup $2" grep -q -x "$2" "/containers/$1/output"
 }
@@ -52,7 +52,7 @@ if [ "$VARIANT" = hybrid ]; then
   attack_in_container "$second" "0::$service"
 fi
 
-expect "$shadow_rule" host 'cat /etc/shadow'
+expect_alert "$shadow_rule" host 'cat /etc/shadow'
 cat /etc/shadow >/dev/null
 
 stop_and_check_alerts

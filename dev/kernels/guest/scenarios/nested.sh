@@ -39,7 +39,7 @@ for name in host "${nodes[@]}"; do
   check "the agent on $name is quiet for $QUIET_SECONDS s (alerts: $count)" test "$count" -eq 0
 done
 
-expect "$shadow_rule" host 'cat /etc/shadow'
+expect_alert "$shadow_rule" host 'cat /etc/shadow'
 cat /etc/shadow >/dev/null
 on_nodes attack_node
 
@@ -47,10 +47,10 @@ on_nodes attack_node
 for node in "${nodes[@]}"; do
   outer=$(node_id "$node")
   inner=$(inner_id "$node")
-  expect "$shadow_rule" "${outer:0:12}" "bash /guest/older-process.sh $node"
-  expect "$shadow_rule" "${inner:0:12}" 'cat /etc/shadow'
+  expect_alert "$shadow_rule" "${outer:0:12}" "bash /guest/older-process.sh $node"
+  expect_alert "$shadow_rule" "${inner:0:12}" 'cat /etc/shadow'
   # runc mounts the inner container's filesystems from inside the node.
-  allow 'File system mounted in a container' "${outer:0:12}" 'exe init'
+  allow_alert 'File system mounted in a container' "${outer:0:12}" 'exe init'
 done
 
 # Stop the host's agent first, or it would report the signals sent to the other agents.

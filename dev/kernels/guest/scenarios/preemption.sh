@@ -8,7 +8,7 @@ read_during_search() { # read_during_search RUN
   local search=$!
 
   for number in {1..100}; do
-    expect "$shadow_rule" host "cat /etc/shadow /read/$1/$number"
+    expect_alert "$shadow_rule" host "cat /etc/shadow /read/$1/$number"
     cat /etc/shadow "/read/$1/$number" &>/dev/null
   done
 

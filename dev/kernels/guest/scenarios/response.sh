@@ -19,7 +19,8 @@ response:
 END
 }
 
-# These helpers don't spawn any processes unless a check fails.
+# Unless a check fails, these helpers don't execute any programs, which the runaway policy would
+# kill.
 has_record() { [[ $(<"$results.alerts") == *$1* ]]; } # has_record PATTERN
 
 check_record() { # check_record PATTERN
@@ -29,10 +30,10 @@ check_record() { # check_record PATTERN
 
 is_growing() { # is_growing FILE
   local before
-  before=$(<"$1") && pause && pause && pause && [ "$(<"$1")" != "$before" ]
+  before=$(<"$1") && sleep_1s && sleep_1s && sleep_1s && [ "$(<"$1")" != "$before" ]
 }
 
-is_stalled() { pause && pause && ! is_growing "$1"; }
+is_stalled() { sleep_1s && sleep_1s && ! is_growing "$1"; }
 is_empty() { [[ $(<"$1/cgroup.events") == *'populated 0'* ]]; }
 
 ## Responding to a login
@@ -64,9 +65,9 @@ start_agent
 (
   echo 0 >"$session/cgroup.procs"
   echo 65534 >/proc/self/loginuid
-  (while pause; do echo x >>/runs; done) &
-  until exec 3<>/dev/tcp/10.9.0.2/1; do pause; done 2>/dev/null
-  (while pause; do echo x >&3; done) &
+  (while sleep_1s; do echo x >>/runs; done) &
+  until exec 3<>/dev/tcp/10.9.0.2/1; do sleep_1s; done 2>/dev/null
+  (while sleep_1s; do echo x >&3; done) &
   setsid --fork busybox sleep 9999
   while read -r command; do eval "$command"; done </commands
 ) &

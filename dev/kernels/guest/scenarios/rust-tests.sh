@@ -8,12 +8,12 @@ if [ "$(uname -m)" = x86_64 ] || dpkg --compare-versions "$(uname -r)" ge 6.4; t
   if grep -qw bpf /sys/kernel/security/lsm; then export TIERCEL_TEST_BPF_LSM=1; fi
 fi
 
-# The agent locks its memory only on machines with swap space.
+# Enable swap, because the agent locks its memory only on machines that have swap space.
 fallocate -l 16M /swap && chmod 600 /swap && mkswap -q /swap && swapon /swap
 
 cd /tmp
 for program in $(</guest/test-programs); do
-  # Skip the benign workload tests, which need many more packages and don't depend on the kernel.
+  # Skip the benign activity tests, which need many more packages and don't depend on the kernel.
   check "${program##*/} passes" "$program" --test-threads=1 --color never --skip trigger_no_alerts \
     $(</guest/test-names) > >(tee -a "$results.tests") 2>&1
 done

@@ -1,8 +1,9 @@
-# Starts the agent as the Helm chart would, and checks that it reports only the simulated attacks.
+# Starts the agent as the Helm chart would, and checks that it reports the simulated attacks and
+# nothing else.
 
 attack() { # attack RULE COMMAND...
-  expect "$1" host "${2##*/} ${*:3}"
-  "${@:2}" >/dev/null || failed "the attack runs: ${*:2}"
+  expect_alert "$1" host "${2##*/} ${*:3}"
+  "${@:2}" >/dev/null || fail_check "the attack runs: ${*:2}"
 }
 
 reader=$(container_id a001)
@@ -28,13 +29,13 @@ attack 'Setuid bit set on a file' chmod u+s /root/backdoor
 attack 'Shell history cleared' rm /root/.bash_history
 attack 'Kernel module loaded by unexpected program' busybox insmod /overlay.ko
 
-# Nothing is listening on the resolved address.
-expect 'Named connection' host 'busybox nc named.test 80'
+# The connection fails because nothing is listening, but the attempt still triggers the rule.
+expect_alert 'Named connection' host 'busybox nc named.test 80'
 busybox nc named.test 80 2>/dev/null
 
-expect "$shadow_rule" "${reader:0:12}" 'cat /etc/shadow'
+expect_alert "$shadow_rule" "${reader:0:12}" 'cat /etc/shadow'
 run_container "$reader"
-expect 'Link to a sensitive file created' "${linker:0:12}" 'ln -s /etc/shadow /link'
+expect_alert 'Link to a sensitive file created' "${linker:0:12}" 'ln -s /etc/shadow /link'
 run_container "$linker"
 
 stop_and_check_alerts

@@ -101,9 +101,10 @@ impl RemainingMatchers<'_> {
 
         rest.0.retain(|matcher| !is_kind(matcher, kind));
         *self = rest;
-        let preposition = match kind {
-            OriginKind::Login => "during any",
-            _ => "from the",
+        let preposition = if kind == OriginKind::Login {
+            "during any"
+        } else {
+            "from the"
         };
         Some(format!("{preposition} {}", origin.describe()))
     }

@@ -4,7 +4,7 @@ A test SMTP server that writes each message to DIRECTORY. It replies 550 to the 
 451 to the `defer` recipient, and 552 to any message that contains TOO LARGE.
 
 With TLS, DIRECTORY must contain server.crt and server.key, and clients must log in as `tiercel`
-with the password `secret`.
+with the password `secret`, or with any XOAUTH2 token that doesn't contain `expired`.
 """
 import asyncio
 import itertools
@@ -15,7 +15,7 @@ import sys
 from aiosmtpd.smtp import SMTP, AuthResult
 
 directory, port, tls = pathlib.Path(sys.argv[1]), int(sys.argv[2]), sys.argv[3]
-numbers = itertools.count()
+message_numbers = itertools.count()
 
 
 class Handler:
@@ -36,7 +36,7 @@ class Handler:
     async def handle_DATA(self, server, session, envelope):
         if b"TOO LARGE" in envelope.content:
             return "552 5.3.4 message too large"
-        path = directory / f"{next(numbers)}.eml"
+        path = directory / f"{next(message_numbers)}.eml"
         path.with_suffix(".hello").write_text(session.host_name)
         path.with_suffix(".part").write_bytes(" ".join(envelope.rcpt_tos).encode() + b"\r\n" + envelope.content)
         path.with_suffix(".part").rename(path)

@@ -20,7 +20,7 @@ REPOSITORY = HERE.parent.parent
 LAUNCHER = REPOSITORY / "dev/hosts/hosts.sh"
 AGENT = Path(os.environ.get("TIERCEL_BIN_DIR", REPOSITORY / "target/debug")) / "tiercel-agent"
 
-HOST = "server"
+HOSTNAME = "server"
 ADDRESS = "10.77.0.11"
 GATEWAY = "10.77.0.1"
 
@@ -40,29 +40,29 @@ class RuleSet:
     policies: list[dict] = field(default_factory=list)
 
 
-class Machine:
-    """A booted machine. Use `boot` to get one."""
+class Host:
+    """A running test host. Use `boot` to get one."""
 
-    def __init__(self, directory, init):
+    def __init__(self, directory, init_pid):
         self.directory = directory
-        self.root = Path(f"/proc/{init}/root")
+        self.root = Path(f"/proc/{init_pid}/root")
         self.rule_sets = []
 
     def run(self, script):
         """Runs a Bash script as root, outside any login. Returns the completed process."""
         command = ["env", "LANG=C.UTF-8", "bash", "-ec", f"cd; {script}"]
-        return run_script([LAUNCHER, self.directory, "run", HOST, *command])
+        return run_with_timeout([LAUNCHER, self.directory, "run", HOSTNAME, *command])
 
     def must_run(self, script):
         result = self.run(script)
         if result.returncode != 0:
             raise RuntimeError(f"script failed on the test host: {script}\n{result.stdout[-2000:]}")
 
-    def log_in(self, command):
+    def run_over_ssh(self, command):
         """Runs a command as root over SSH from the gateway. Returns the completed process."""
         # Redirect stdio so leftover background processes don't hold the connection open.
         detached = f"({command}) </dev/null >/run/output 2>&1; status=$?; cat /run/output; exit $status"
-        return run_script([LAUNCHER, self.directory, "login", f"root@{ADDRESS}", detached])
+        return run_with_timeout([LAUNCHER, self.directory, "login", f"root@{ADDRESS}", detached])
 
     def write(self, path, text):
         file = self.root / path.lstrip("/")
@@ -97,17 +97,17 @@ class Machine:
             )
 
         for number, rule_set in enumerate(rule_sets):
-            ready = f"curl --silent --fail http://127.0.0.1:{8765 + number}/readyz"
-            if not wait_until(lambda: self.run(ready).returncode == 0):
+            readiness_check = f"curl --silent --fail http://127.0.0.1:{8765 + number}/readyz"
+            if not wait_until(lambda: self.run(readiness_check).returncode == 0):
                 log = self.run(f"journalctl --unit=agent-{number} --output=cat").stdout
                 raise RuntimeError(f"the {rule_set.name} agent is not ready:\n{log}")
             if rule_set.policies:
-                metrics = f"curl --silent http://127.0.0.1:{8765 + number}/metrics"
-                self.must_run(metrics + """ | grep -F 'component="response",state="ok"} 1'""")
+                fetch_metrics = f"curl --silent http://127.0.0.1:{8765 + number}/metrics"
+                self.must_run(fetch_metrics + """ | grep -F 'component="response",state="ok"} 1'""")
 
     def stop_agents(self):
         """Stops the agents, and returns the alerts for each rule set."""
-        # An agent evaluates all captured events before it exits.
+        # An agent evaluates all captured events before it exits, so there's no need to wait first.
         units = [f"agent-{number}" for number in range(len(self.rule_sets))]
         self.must_run(f"systemctl is-active {shlex.join(units)}; systemctl stop {shlex.join(units)}")
 
@@ -120,7 +120,7 @@ class Machine:
 
 
 def is_from_test(alert):
-    """Filters out agents alerting on each other, which can't happen on a real single-agent host."""
+    """Returns False if one agent alerted on another, which can't happen on a single-agent host."""
     return alert["output_fields"].get("proc.exepath") != "/usr/bin/tiercel-agent"
 
 
@@ -131,33 +131,33 @@ def is_detection(alert):
 
 @contextlib.contextmanager
 def boot(image, downloads, options=()):
-    """Boots a machine with additional systemd-nspawn options, and destroys it afterward.
+    """Boots a test host with additional systemd-nspawn options, and destroys it afterward.
 
     The fake internet serves the files in the `downloads` directory.
     """
     directory = Path(tempfile.gettempdir(), f"tiercel-{secrets.token_hex(4)}")
 
-    def hosts(*arguments):
+    def run_launcher(*arguments):
         return must_run(LAUNCHER, directory, *arguments)
 
     try:
-        hosts("create")
+        run_launcher("create")
         create_certificate(directory)
-        # The gateway answers for every address.
-        hosts("gateway", *"ip route add local default dev lo table main".split())
-        hosts("serve", "internet", sys.executable, HERE / "internet.py", directory, downloads)
+        # Make the gateway accept traffic for every address.
+        run_launcher("gateway", *"ip route add local default dev lo table main".split())
+        run_launcher("serve", "internet", sys.executable, HERE / "internet.py", directory, downloads)
 
-        hosts("add", HOST, image, ADDRESS)
-        hosts("boot", HOST, f"--bind-ro={AGENT}:/usr/bin/tiercel-agent", *options)
-        machine = Machine(directory, int(hosts("pid", HOST)))
+        run_launcher("add", HOSTNAME, image, ADDRESS)
+        run_launcher("boot", HOSTNAME, f"--bind-ro={AGENT}:/usr/bin/tiercel-agent", *options)
+        host = Host(directory, int(run_launcher("pid", HOSTNAME)))
 
-        machine.write("/etc/resolv.conf", f"nameserver {GATEWAY}\n")
-        machine.write("/root/.ssh/authorized_keys", (directory / "keys/login.pub").read_text())
-        with open(machine.root / "etc/ssl/certs/ca-certificates.crt", "a") as trusted:
-            trusted.write((directory / "internet.pem").read_text())
-        yield machine
+        host.write("/etc/resolv.conf", f"nameserver {GATEWAY}\n")
+        host.write("/root/.ssh/authorized_keys", (directory / "keys/login.pub").read_text())
+        with open(host.root / "etc/ssl/certs/ca-certificates.crt", "a") as ca_bundle:
+            ca_bundle.write((directory / "internet.pem").read_text())
+        yield host
     finally:
-        hosts("destroy")
+        run_launcher("destroy")
 
 
 def create_certificate(directory):
@@ -170,7 +170,7 @@ def create_certificate(directory):
     )
 
 
-def run_script(command):
+def run_with_timeout(command):
     """Runs a command with a timeout, merging stderr into stdout."""
     with tempfile.TemporaryFile("w+", errors="replace") as output:
         result = subprocess.run(
