@@ -40,12 +40,17 @@ function headline({ members, voters, quorum }: HealthReport, status: Status | nu
 
   const reachable = members.filter((member) => member.voter && member.reachable).length;
   const tolerated = Math.max(0, reachable - quorum);
-  const toleratedText = ["no", "one", "two", "three"][tolerated] ?? String(tolerated);
-  const failures = tolerated === 1 ? "member failure" : "member failures";
 
-  if (reachable < voters)
-    return `${plural(voters - reachable, "member")} unavailable, can tolerate ${toleratedText} more ${failures}`;
-  return `Cluster healthy, can tolerate ${toleratedText} ${failures}`;
+  if (reachable === voters) {
+    return tolerated === 0
+      ? "The cluster is healthy but can't tolerate a member failure"
+      : `The cluster is healthy and can tolerate ${plural(tolerated, "member failure")}`;
+  }
+
+  const unavailable = `${plural(voters - reachable, "member")} unavailable`;
+  return tolerated === 0
+    ? `${unavailable}; the cluster can't tolerate another failure`
+    : `${unavailable}; the cluster can tolerate ${plural(tolerated, "more failure")}`;
 }
 
 /** The member table and cluster warnings. Members that haven't joined yet are listed last. */
