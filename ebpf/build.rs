@@ -17,7 +17,7 @@ const OBJECTS: [&str; 5] = [
 /// relocations we use.
 const CLANG_VERSIONS: [u32; 10] = [21, 20, 19, 18, 17, 16, 15, 14, 13, 12];
 const INSTALL_HINT: &str =
-    "on Debian and Ubuntu: apt-get install clang llvm libbpf-dev linux-libc-dev";
+    "on Debian or Ubuntu, run `apt-get install clang llvm libbpf-dev linux-libc-dev`";
 
 fn main() -> anyhow::Result<()> {
     println!("cargo::rerun-if-changed=src/bpf");

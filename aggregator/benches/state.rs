@@ -155,8 +155,8 @@ fn alert(number: u64) -> StoredAlert {
     let body = Bytes::from(v1::Alert::from(&alert).encode_to_vec());
 
     StoredAlert {
-        // An odd factor keeps the fingerprints distinct, and the product is distributed like a
-        // hash.
+        // Multiplying by a large odd constant keeps the fingerprints distinct and spreads them out
+        // like real hashes.
         fingerprint: Fingerprint(
             u128::from(number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835),
         ),

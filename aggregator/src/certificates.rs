@@ -79,8 +79,9 @@ impl CertificateRenewer {
     }
 }
 
-/// Keeps the `renewal`, `agent_ca` and `http_input` components up to date until `stop` is canceled.
-/// Must be called inside a tokio runtime.
+/// Periodically renews the certificate if it is due, and updates the `renewal`, `agent_ca` and
+/// `http_input` health components. Runs until `stop` is canceled. Must be called inside a tokio
+/// runtime.
 pub(crate) fn start(
     cluster: Cluster,
     credentials: Credentials,

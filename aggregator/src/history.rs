@@ -1,5 +1,7 @@
-//! Keeps this member's history complete by copying missing alerts from its peers and comparing its
-//! history with theirs.
+//! Keeps this member's alert history complete by copying missing alerts from its peers.
+//!
+//! The repair task runs in rounds. Each round copies some missing alerts, or compares one block of
+//! the history with the peers' copies. A pass is the series of rounds that compares every block.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +18,8 @@ use tracing::{info, warn};
 const COMPONENT: &str = "history_replica";
 const ACTIVITY_COMPONENT: &str = "activity";
 
-/// Copy rate limit, which leaves disk and network bandwidth for the log. Copying a full history of
-/// the default size takes about a minute.
+/// Copy rate limit, which leaves disk and network bandwidth for the Raft log. Copying a full
+/// history of the default size takes about a minute.
 const COPY_BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 
 /// Delay after comparing each block with peers, which limits the check to about 2 MB/s.
@@ -69,8 +71,8 @@ impl Members for Peers {
     }
 }
 
-/// Repairs and checks the history until `stop` is canceled. Each pass compares every block with the
-/// other members, with `check_interval` between passes. Must be called inside a tokio runtime.
+/// Repairs and checks the history until `stop` is canceled, waiting `check_interval` between
+/// passes. Must be called inside a tokio runtime.
 pub fn start(
     cluster: Cluster,
     replica: Replica<impl Members + 'static>,
@@ -81,7 +83,7 @@ pub fn start(
         cluster,
         replica,
         check_interval,
-        check_at: Instant::now(),
+        next_pass_at: Instant::now(),
         passes: Passes::default(),
         last_repair: RepairOutcome::Complete,
     };
@@ -135,8 +137,7 @@ struct RepairTask<M> {
     cluster: Cluster,
     replica: Replica<M>,
     check_interval: Duration,
-    /// When the next pass starts.
-    check_at: Instant,
+    next_pass_at: Instant,
     passes: Passes,
     last_repair: RepairOutcome,
 }
@@ -191,11 +192,11 @@ impl<M: Members> RepairTask<M> {
         };
 
         // Copying takes priority, so compare blocks only if this round copied nothing.
-        if !matches!(repair, RepairOutcome::Copied { .. }) && Instant::now() >= self.check_at {
+        if !matches!(repair, RepairOutcome::Copied { .. }) && Instant::now() >= self.next_pass_at {
             let has_more_blocks = self.replica.check_next(&mut self.passes.current).await?;
             if !has_more_blocks {
                 let next_pass_delay = self.passes.finish(self.check_interval);
-                self.check_at = Instant::now() + next_pass_delay;
+                self.next_pass_at = Instant::now() + next_pass_delay;
             }
             if repair_problem.is_none() {
                 delay = CHECK_DELAY;
@@ -274,9 +275,9 @@ impl Passes {
         }
     }
 
-    /// Describes any difference between the histories. If there is no difference, reports the first
-    /// of `members` that was unreachable in two consecutive passes.
-    fn problem(&self, members: &[u64]) -> Option<String> {
+    /// Describes any difference between the histories. If there is none, reports the first member
+    /// in `member_ids` that was unreachable in two consecutive passes.
+    fn problem(&self, member_ids: &[u64]) -> Option<String> {
         let hint = "stop the member that differs from the others, move its `history` directory aside, \
              and restart it";
         let current = self.current.difference.as_ref();
@@ -284,7 +285,7 @@ impl Passes {
             return Some(format!("{difference}; {hint}"));
         }
 
-        let (reason, _) = members
+        let (reason, _) = member_ids
             .iter()
             .filter_map(|member_id| self.unreachable_members.get(member_id))
             .find(|(_, is_repeated)| *is_repeated)?;

@@ -1,4 +1,4 @@
-//! Reports actor liveness to the health model.
+//! Reports actor progress, so that health checks can detect a stuck actor.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Lets any member send a request to any agent.
 //!
-//! Each agent has a single stream to one member. A request is broadcast to all members, and each
-//! member relays it to the target agents connected there. Requests bypass Raft, and nothing is
-//! stored.
+//! Each agent is connected to one member. A query, which is a request plus a list of target agents,
+//! is broadcast to all members. Each member relays the request to the targets that are connected to
+//! it. Queries bypass Raft, and nothing is stored.
 //!
 //! Overflow policy: if an agent is slow, has too many pending requests or returns too much data,
 //! its response is replaced with an error. One agent can't delay the result past the deadline or
@@ -54,7 +54,8 @@ enum MemberError {
 #[derive(Debug, Clone)]
 pub struct AgentRequests {
     cluster: Cluster,
-    /// Each agent's streams, oldest first. Older streams are usually about to time out.
+    /// Each agent's channels, oldest first. An agent that just reconnected has more than one, until
+    /// its old stream times out.
     channels: Arc<Mutex<HashMap<Text, Vec<Arc<Channel>>>>>,
 }
 

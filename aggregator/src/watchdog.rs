@@ -1,6 +1,6 @@
-//! Sends a periodic notification to an external dead man's switch. The watchdog is delivered like
-//! any other notification, so it stops if there's no leader, no quorum or no connection to the
-//! receiver.
+//! Sends the watchdog, a periodic notification to an external dead man's switch. The watchdog is
+//! delivered like any other notification, so it stops if there's no leader, no quorum or no
+//! connection to the receiver.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,8 @@ use crate::ingest::Parser;
 
 const RULE: &str = "Tiercel internal: watchdog";
 
-/// How often to check whether a notification is due, since leadership can change at any time.
+/// How often to check whether a notification is due. The task polls because this member can become
+/// the leader at any time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sends watchdog notifications while this member is the leader, until `stop` is canceled. Must be

@@ -38,13 +38,13 @@ pub struct Ca {
 impl Ca {
     /// Creates a CA with a new ECDSA P-256 key and a self-signed certificate.
     pub fn create(trust_domain: &str, validity: Validity) -> Result<Self, CertsError> {
-        let params = params_for(format!("Tiercel CA of {trust_domain}"), validity);
+        let params = base_params(format!("Tiercel CA of {trust_domain}"), validity);
         Self::self_signed(params, KeyPair::generate()?, trust_domain, validity)
     }
 
     /// Creates the intermediate CA that aggregators use to enroll agents, and writes `agent-ca.pem`
-    /// and `agent-ca.key`. It can only issue agent certificates, so a stolen key doesn't compromise
-    /// the cluster.
+    /// and `agent-ca.key`. The agent CA can only issue agent certificates, so a stolen key doesn't
+    /// compromise the cluster.
     pub fn create_agent_ca(
         &self,
         dir: &Path,
@@ -53,7 +53,7 @@ impl Ca {
         let trust_domain = &self.trust_domain;
         let key = KeyPair::generate()?;
 
-        let mut params = params_for(format!("Tiercel agent CA of {trust_domain}"), validity);
+        let mut params = base_params(format!("Tiercel agent CA of {trust_domain}"), validity);
 
         // The role in this URI is what limits the CA to agents.
         params.subject_alt_names = vec![SanType::URI(
@@ -131,9 +131,12 @@ impl Ca {
         })
     }
 
-    /// Imports a CA created by another tool. If its certificate is unusable, reissues it with the
-    /// same name and key and also returns the reason. Previously issued certificates remain valid.
-    /// `trust_domain` defaults to the one in the CA certificate.
+    /// Imports a CA, which may have been created by another tool. `trust_domain` defaults to the
+    /// one in the CA certificate.
+    ///
+    /// If Tiercel can't use the certificate as is, this reissues it with the same name and key, so
+    /// that previously issued certificates remain valid. The second return value is then the reason
+    /// for reissuing it.
     pub fn import(
         files: &KeyPairFiles,
         trust_domain: Option<&str>,
@@ -177,7 +180,8 @@ impl Ca {
                 source,
             })?;
 
-        // During a CA rotation, the file also contains the other root certificate.
+        // During a CA rotation, the file contains both the old and the new root certificate. Keep
+        // only this CA's certificate.
         let is_root = certificate.subject() == certificate.issuer();
         let certificate_pem = if is_root && certified_key.cert.len() > 1 {
             crate::token::to_pem(&STANDARD.encode(&certified_key.cert[0]))
@@ -215,7 +219,7 @@ impl Ca {
     }
 }
 
-pub(crate) fn params_for(name: String, validity: Validity) -> CertificateParams {
+pub(crate) fn base_params(common_name: String, validity: Validity) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.not_before = validity.not_before.into();
     params.not_after = validity.not_after.into();
@@ -223,7 +227,9 @@ pub(crate) fn params_for(name: String, validity: Validity) -> CertificateParams 
     params
         .distinguished_name
         .push(DnType::OrganizationName, "Tiercel");
-    params.distinguished_name.push(DnType::CommonName, name);
+    params
+        .distinguished_name
+        .push(DnType::CommonName, common_name);
     params
 }
 

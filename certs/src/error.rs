@@ -13,7 +13,7 @@ pub enum CertsError {
     #[error("no CA in {}: {} does not exist; create a CA with `tiercel-certs init --dir {}`", dir.display(), path.display(), dir.display())]
     NoCa {
         dir: PathBuf,
-        /// Missing file.
+        /// The missing file.
         path: PathBuf,
     },
     /// The file could not be read.
@@ -42,7 +42,7 @@ pub enum CertsError {
     /// The certificate or key could not be created.
     #[error("failed to create certificate: {0}")]
     Generate(#[from] rcgen::Error),
-    /// The name is not valid in a certificate.
+    /// The peer name or trust domain is invalid.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error("invalid DNS name `{name}`")]

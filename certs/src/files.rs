@@ -148,8 +148,8 @@ fn resolve(path: &Path) -> Result<PathBuf, CertsError> {
     }
 }
 
-/// Replaces a file atomically, keeping its owner and mode. Otherwise a renewal by root would leave
-/// a service unable to read its own key.
+/// Replaces a file atomically. The owner and mode are preserved so that a service can still read
+/// its key after root renews the certificate.
 fn replace_file(path: &Path, text: &str, default_mode: u32) -> Result<(), CertsError> {
     let mut file = AtomicFile::create(path, Durability::Synced)
         .map_err(|source| write_error(&path.with_added_extension(TEMPORARY_EXTENSION), source))?;

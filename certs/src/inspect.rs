@@ -112,10 +112,14 @@ impl Inspection {
         line("issuer", &self.issuer);
         line("role", &role);
         line("names", &names.join(", "));
-        line("not before", &date(self.not_before));
+        line("not before", &format_time(self.not_before));
         line(
             "not after",
-            &format_args!("{} ({})", date(self.not_after), self.format_time_left(now)),
+            &format_args!(
+                "{} ({})",
+                format_time(self.not_after),
+                self.format_time_left(now)
+            ),
         );
         text
     }
@@ -135,7 +139,7 @@ fn format_days(days: i64) -> String {
     format!("{days} {unit}")
 }
 
-fn date(time: SystemTime) -> String {
+fn format_time(time: SystemTime) -> String {
     jiff::Timestamp::try_from(time)
         .map_or_else(|_| "out of range".to_owned(), |time| format!("{time:.0}"))
 }

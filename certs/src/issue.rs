@@ -9,7 +9,7 @@ use rcgen::{
 };
 use tiercel_tls::{ClientRole, Identity, Role, TlsFiles};
 
-use crate::ca::{Ca, params_for};
+use crate::ca::{Ca, base_params};
 use crate::error::CertsError;
 use crate::files::{self, KeyPairFiles};
 use crate::validity::Validity;
@@ -83,8 +83,9 @@ impl Ca {
         })
     }
 
-    /// Issues a certificate for a [`SigningRequest`] and appends this CA's certificate. The signing
-    /// request only proves possession of the key. Any names in it are ignored.
+    /// Issues a certificate for the key in a PEM-encoded [`SigningRequest`], and appends this CA's
+    /// certificate to form a chain. The identity and names come from `request`; any names in the
+    /// signing request are ignored.
     pub fn sign(&self, request: &Request, signing_request: &str) -> Result<String, CertsError> {
         let key = CertificateSigningRequestParams::from_pem(signing_request)?.public_key;
         let certificate = self
@@ -100,10 +101,10 @@ impl Ca {
     ) -> Result<CertificateParams, CertsError> {
         let identity = Identity::new(self.trust_domain(), request.role, &request.name)?
             .with_client_role(client_role);
-        let mut params = params_for(request.name.clone(), request.validity);
+        let mut params = base_params(request.name.clone(), request.validity);
         params.subject_alt_names = alternative_names(&identity, request)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = purposes(request.role);
+        params.extended_key_usages = extended_key_usages(request.role);
         params.use_authority_key_identifier_extension = true;
         Ok(params)
     }
@@ -128,7 +129,7 @@ impl SigningRequest {
         })
     }
 
-    /// Writes the key and certificate as a unit. The two paths may be the same.
+    /// Writes the key and certificate as a unit. They may share one file.
     pub fn save(&self, certificate_pem: &str, files: &TlsFiles) -> Result<(), CertsError> {
         let files = KeyPairFiles {
             certificate: files.certificate.clone(),
@@ -170,8 +171,8 @@ fn alternative_names(identity: &Identity, request: &Request) -> Result<Vec<SanTy
 }
 
 fn validate_dns_name(name: &str) -> Result<&str, CertsError> {
-    // Using an IP address as a DNS name would make clients fail with a misleading hostname
-    // mismatch.
+    // Also reject IP addresses. Using one as a DNS name would make clients fail with a misleading
+    // hostname mismatch.
     let is_invalid =
         rustls_pki_types::DnsName::try_from(name).is_err() || name.parse::<IpAddr>().is_ok();
     if is_invalid {
@@ -184,7 +185,7 @@ fn validate_dns_name(name: &str) -> Result<&str, CertsError> {
 }
 
 /// Cluster members act as both servers and clients. Agents and API clients are only clients.
-fn purposes(role: Role) -> Vec<ExtendedKeyUsagePurpose> {
+fn extended_key_usages(role: Role) -> Vec<ExtendedKeyUsagePurpose> {
     match role {
         Role::Agent | Role::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],
         Role::Aggregator => vec![

@@ -24,16 +24,18 @@ const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Release name. The Secrets are named NAME-ca, NAME-aggregator and NAME-agent.
-    name: String,
-    /// Installation name. Peers from other installations are rejected.
+    /// Helm release name. The Secrets are named RELEASE-ca, RELEASE-aggregator and RELEASE-agent.
+    release: String,
+    /// Trust domain that identifies this installation. Certificates from other trust domains are
+    /// rejected.
     #[arg(long, default_value = DEFAULT_TRUST_DOMAIN)]
     trust_domain: String,
-    /// Number of aggregators. Their pods are NAME-aggregator-1 and so on.
+    /// Number of aggregators. Their pods are named RELEASE-aggregator-1, RELEASE-aggregator-2 and
+    /// so on.
     #[arg(long, default_value_t = 3)]
     replicas: u32,
     /// DNS name shared by all aggregators; can be repeated.
-    #[arg(long = "dns", value_name = "NAME")]
+    #[arg(long = "dns", value_name = "DNS_NAME")]
     dns_names: Vec<String>,
 }
 
@@ -41,8 +43,8 @@ impl Arguments {
     /// Returns each aggregator's pod name and DNS names.
     fn aggregators(&self) -> impl Iterator<Item = (String, Vec<String>)> {
         (1..=self.replicas).map(|number| {
-            let pod = format!("{}-aggregator-{number}", self.name);
-            let pod_dns_name = format!("{pod}.{}-aggregator", self.name);
+            let pod = format!("{}-aggregator-{number}", self.release);
+            let pod_dns_name = format!("{pod}.{}-aggregator", self.release);
             (
                 pod,
                 [std::slice::from_ref(&pod_dns_name), &self.dns_names].concat(),
@@ -57,8 +59,8 @@ type SecretData = BTreeMap<String, String>;
 /// Creates any missing Secrets, and renews certificates that expire soon or are missing a DNS name.
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Result<()> {
-    let Arguments { name, .. } = arguments;
-    let secrets = Secrets::in_cluster()?;
+    let Arguments { release, .. } = arguments;
+    let secrets = SecretsClient::in_cluster()?;
 
     // The directory holds the CA key and is removed when this function returns.
     let temp_dir = tempfile::tempdir().context("failed to create a temporary directory")?;
@@ -82,15 +84,15 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
         .read(&format!("{name}-aggregator"))
         .await?
         .unwrap_or_default();
-    let aggregator = renew(stored.clone(), &ca, arguments, directory, now)?;
-    if aggregator != stored {
+    let aggregator_data = renew(stored.clone(), &ca, arguments, directory, now)?;
+    if aggregator_data != stored {
         secrets
-            .write(&format!("{name}-aggregator"), &aggregator)
+            .write(&format!("{name}-aggregator"), &aggregator_data)
             .await?;
     }
 
     // Agents need only the CA certificate, because they enroll with their service account tokens.
-    let agent_data: SecretData = aggregator
+    let agent_data: SecretData = aggregator_data
         .get_key_value("ca.crt")
         .into_iter()
         .map(|(file, text)| (file.clone(), text.clone()))
@@ -243,7 +245,7 @@ fn write_file(directory: &Path, name: &str, data: &SecretData) -> anyhow::Result
 }
 
 /// A client for the Secrets in this pod's namespace.
-struct Secrets(HttpClient);
+struct SecretsClient(HttpClient);
 
 /// The subset of a Secret that we use.
 #[derive(Deserialize)]
@@ -252,7 +254,7 @@ struct Secret {
     data: SecretData,
 }
 
-impl Secrets {
+impl SecretsClient {
     fn in_cluster() -> anyhow::Result<Self> {
         let file = |name| Path::new(SERVICE_ACCOUNT_DIR).join(name);
         let namespace =
@@ -289,8 +291,8 @@ impl Secrets {
         })?))
     }
 
-    /// Creates or replaces a Secret using server-side apply. Unlike with POST, RBAC can restrict an
-    /// apply to specific Secret names.
+    /// Creates or replaces a Secret. This uses server-side apply instead of POST so that RBAC can
+    /// restrict access to specific Secret names.
     async fn write(&self, name: &str, data: &SecretData) -> anyhow::Result<()> {
         let data: BTreeMap<_, _> = data
             .iter()
@@ -327,7 +329,7 @@ mod tests {
         let arguments = |replicas, dns_names: &[&str]| {
             let dns_names = dns_names.iter().map(|name| (*name).to_owned()).collect();
             Arguments {
-                name: "t".to_owned(),
+                release: "t".to_owned(),
                 trust_domain: "example.org".to_owned(),
                 replicas,
                 dns_names,

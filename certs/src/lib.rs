@@ -1,11 +1,11 @@
-//! Tiercel's PKI: creates the CA, and issues, renews and inspects certificates.
+//! Tiercel's PKI library. It creates the CA, and issues, renews and inspects certificates.
 //!
 //! An installation has one CA and one trust domain, which is stored as a SAN URI in the CA
 //! certificate. Issued certificates have the SAN URI `spiffe://<trust domain>/<role>/<name>`, which
 //! `tiercel_tls` reads.
 //!
-//! Start with [`Ca`]. It is created, saved and loaded in `ca.rs`, and issues a certificate for a
-//! [`Request`] in `issue.rs`. [`inspect()`] and [`renew()`] work on existing files. The
+//! Start with [`Ca`]. `ca.rs` creates, saves and loads the CA, and `issue.rs` uses it to issue a
+//! certificate for a [`Request`]. [`inspect()`] and [`renew()`] work on existing files. The
 //! `tiercel-certs` binary exposes all of this, and aggregators use the library to enroll agents.
 
 mod ca;

@@ -22,10 +22,11 @@ use tiercel_cli::Generate;
 use tiercel_proto::error::Chain;
 use tiercel_tls::{ClientRole, Role};
 
-/// The maximum validity period: 100 years, which is within the date format's range.
+/// The maximum validity period: 100 years. The limit keeps expiration dates within the range that a
+/// certificate can represent.
 const DAYS_MAX: i64 = 36_500;
 
-/// Create a CA, and issue, renew and inspect agent, aggregator and client certificates.
+/// Create a CA and manage certificates for agents, aggregators and API clients.
 #[derive(Debug, Parser)]
 #[command(name = "tiercel-certs", version, after_help = EXAMPLES)]
 struct Cli {
@@ -53,8 +54,8 @@ enum Command {
         /// Output directory; created if needed.
         #[arg(long)]
         dir: PathBuf,
-        /// Installation name. Peers from other installations are rejected [default: taken from
-        /// --ca-cert, or tiercel].
+        /// Trust domain that identifies this installation. Certificates from other trust domains
+        /// are rejected [default: taken from --ca-cert, or tiercel].
         #[arg(long)]
         trust_domain: Option<String>,
         /// Existing CA certificate to import instead of creating a new CA.
@@ -69,18 +70,19 @@ enum Command {
     },
     /// Issue a certificate and write it to ROLE-NAME.pem and ROLE-NAME.key.
     Issue {
-        /// Peer role.
+        /// Role of the certificate holder.
         role: RoleArgument,
-        /// Peer name. For an agent, use the node name.
+        /// Name of the certificate holder. For an agent, use the node name.
         name: String,
-        /// Client role: viewer, analyst, responder or admin [default: viewer].
-        #[arg(long = "role", value_name = "ROLE")]
+        /// API permissions for a client certificate: viewer, analyst, responder or admin [default:
+        /// viewer].
+        #[arg(long = "role", value_name = "CLIENT_ROLE")]
         client_role: Option<ClientRole>,
         /// CA directory.
         #[arg(long)]
         dir: PathBuf,
         /// DNS name to include; can be repeated. Aggregator certificates always include localhost.
-        #[arg(long = "dns", value_name = "NAME")]
+        #[arg(long = "dns", value_name = "DNS_NAME")]
         dns_names: Vec<String>,
         /// IP address to include; can be repeated. Aggregator certificates always include 127.0.0.1
         /// and ::1.
@@ -93,7 +95,7 @@ enum Command {
         #[arg(long)]
         out: Option<PathBuf>,
     },
-    /// Replace a certificate and its key with new ones for the same identity and names.
+    /// Replace a certificate and its key, keeping the identity, DNS names and IP addresses.
     Renew {
         /// Certificate file. The key file must have the same name, with a .key extension.
         #[arg(value_name = "FILE")]
@@ -105,7 +107,7 @@ enum Command {
         #[arg(long, default_value_t = CERTIFICATE_DAYS, value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
         days: u32,
         /// Additional DNS name; can be repeated.
-        #[arg(long = "dns", value_name = "NAME")]
+        #[arg(long = "dns", value_name = "DNS_NAME")]
         dns_names: Vec<String>,
         /// Additional IP address; can be repeated.
         #[arg(long = "ip", value_name = "ADDR")]

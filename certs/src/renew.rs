@@ -17,8 +17,8 @@ pub struct Names {
     pub addresses: Vec<IpAddr>,
 }
 
-/// Replaces `certificate` and the `.key` file next to it with new ones for the same identity and
-/// names, plus `additional` names.
+/// Replaces `certificate` and the `.key` file next to it. The new certificate has the same
+/// identity, DNS names and IP addresses, plus the names and addresses in `additional`.
 pub fn renew(
     ca: &Ca,
     certificate: &Path,

@@ -1,4 +1,4 @@
-//! Agent join tokens, in the form `SECRET:CA`. `CA` holds the CA certificates, which the host uses
+//! Agent join tokens, in the form `SECRET:CA`. `CA` holds the CA certificates, which the agent uses
 //! to verify an aggregator before sending the secret.
 
 use std::path::Path;
@@ -21,8 +21,8 @@ pub fn token_with_ca(secret: &str, ca_file: &Path) -> Result<String, CertsError>
     Ok(format!("{secret}:{}", certificates.join(",")))
 }
 
-/// Returns the certificates in a PEM file, formatted as by [`split_token`]. Everything else is
-/// dropped, because the file might also contain a key.
+/// Returns the certificates in a PEM file, in the same format that [`split_token`] returns.
+/// Everything else is dropped, because the file might also contain a key.
 pub fn ca_certificates(ca_file: &Path) -> Result<String, CertsError> {
     let token = token_with_ca("", ca_file)?;
     Ok(split_token(&token).1.unwrap_or_default())

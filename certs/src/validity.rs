@@ -25,8 +25,8 @@ impl Validity {
         }
     }
 
-    /// Returns a period that is valid now and for the next `days` days according to both clocks, in
-    /// case one of them is wrong.
+    /// Returns a period that covers the next `days` days according to two clocks, in case one of
+    /// them is wrong. `first` and `second` are the current time on each clock.
     pub fn days_on_both_clocks(first: SystemTime, second: SystemTime, days: u32) -> Self {
         Self {
             not_before: Self::days(first.min(second), days).not_before,

@@ -391,8 +391,8 @@ fn imports_existing_ca() {
             SUCCESS,
             "wrote pki/aggregator-one.pem",
         );
-        // `openssl` can still issue certificates with the old files, and the imported CA verifies
-        // certificates from both tools.
+        // `openssl` can still issue certificates with the original CA files. Those certificates and
+        // the ones from `tiercel-certs` all verify against the imported CA.
         shell(
             "openssl req -newkey rsa:2048 -nodes -keyout old.key -subj /CN=old -out old.csr
             openssl x509 -req -in old.csr -CA ca.crt -CAkey ca.key -set_serial 7 -out old.crt

@@ -114,8 +114,8 @@ enum Command {
 }
 
 impl Cli {
-    /// Runs the subcommand. Groups that have offline commands take `connection` and create a client
-    /// only when they need one.
+    /// Runs the subcommand. Command groups that include offline commands take `connection` and
+    /// create a client only when they need one.
     pub(crate) async fn run(&self) -> anyhow::Result<()> {
         let connection = &self.connection.clone().with_member_defaults();
         let client = || Client::new(connection);

@@ -1,4 +1,4 @@
-//! Output as a table, JSON or YAML.
+//! Prints command output as a table, JSON or YAML.
 
 use std::io::{self, Write};
 
@@ -56,7 +56,7 @@ impl Output {
         lines.iter().try_for_each(|line| self.line(line))
     }
 
-    /// Prints a JSON document on one line, or a YAML document.
+    /// Prints `document` as YAML if that format is selected, or as a single line of JSON otherwise.
     pub(crate) fn data(&mut self, document: &impl Serialize) -> io::Result<()> {
         if self.format == Format::Yaml {
             self.line("---")?;
@@ -96,7 +96,7 @@ impl Output {
         let lines = if self.is_wide() {
             table.lines()
         } else {
-            table.without_wide().lines()
+            table.without_wide_columns().lines()
         };
         Ok(self.lines(&lines)?)
     }

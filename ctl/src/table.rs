@@ -17,14 +17,14 @@ impl Table {
     }
 
     /// Adds columns that are shown only with `--output wide`.
-    pub(crate) fn with_wide(mut self, header: &[&str]) -> Self {
+    pub(crate) fn with_wide_columns(mut self, header: &[&str]) -> Self {
         self.narrow_columns = self.rows[0].len();
         self.rows[0].extend(header.iter().map(|text| (*text).to_owned()));
         self
     }
 
-    /// Removes the columns added by [`Self::with_wide`].
-    pub(crate) fn without_wide(mut self) -> Self {
+    /// Removes the columns added by [`Self::with_wide_columns`].
+    pub(crate) fn without_wide_columns(mut self) -> Self {
         for row in &mut self.rows {
             row.truncate(self.narrow_columns);
         }
@@ -77,9 +77,9 @@ mod tests {
         table.row(&["longer", "22"]);
         assert_eq!(table.lines(), ["NAME    N", "é       1", "longer  22"]);
 
-        let mut table = Table::new(&["NAME"]).with_wide(&["TARGET"]);
+        let mut table = Table::new(&["NAME"]).with_wide_columns(&["TARGET"]);
         table.row(&["a", "b"]);
         assert_eq!(table.lines(), ["NAME  TARGET", "a     b"]);
-        assert_eq!(table.without_wide().lines(), ["NAME", "a"]);
+        assert_eq!(table.without_wide_columns().lines(), ["NAME", "a"]);
     }
 }

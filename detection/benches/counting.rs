@@ -13,7 +13,7 @@ pub(crate) fn allocations() -> u64 {
     ALLOCATIONS.get()
 }
 
-fn count() {
+fn count_allocation() {
     ALLOCATIONS.set(ALLOCATIONS.get() + 1);
 }
 
@@ -25,7 +25,7 @@ pub(crate) struct CountingAllocator;
 // allocate.
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count();
+        count_allocation();
         // SAFETY: the caller upholds the `GlobalAlloc` contract, which is all that `System`
         // requires.
         unsafe { System.alloc(layout) }
@@ -38,7 +38,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        count();
+        count_allocation();
         // SAFETY: see `dealloc`.
         unsafe { System.realloc(pointer, layout, size) }
     }

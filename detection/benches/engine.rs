@@ -1,8 +1,8 @@
 //! Measures single-core event throughput for rule sets of different sizes.
 //!
-//! Run with `cargo bench -p tiercel-detection --bench engine`. Append a name, such as `-- all`, to
-//! measure a single rule set. The official rules are read from `TIERCEL_COMPAT_DIR` (or
-//! `.compat-data`). If they are missing, only generated rules are measured.
+//! Run with `cargo bench -p tiercel-detection --bench engine`. To measure only some rule sets,
+//! append their name, as in `-- stable`. Falco's official rules are read from `TIERCEL_COMPAT_DIR`
+//! (or `.compat-data`). If they are missing, only generated rules are measured.
 
 #![expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 

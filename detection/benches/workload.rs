@@ -151,7 +151,7 @@ fn event(kind: EventKind, process: Arc<Process>, result: i64) -> Event {
         context: EventContext::default(),
         dns: None,
         path_aliases: Vec::new(),
-        details: None,
+        capture_details: None,
     }
 }
 
@@ -336,9 +336,9 @@ pub(crate) fn official_rules(names: &[&str]) -> Option<Vec<RuleFile>> {
     names.iter().map(read).collect()
 }
 
-/// The official files whose rules are enabled by default.
+/// The file with Falco's stable rules, which Falco loads by default.
 pub(crate) const STABLE: &[&str] = &["falco_rules.yaml"];
-/// All official files.
+/// All of Falco's official rule files.
 pub(crate) const ALL: &[&str] = &[
     "falco_rules.yaml",
     "falco-incubating_rules.yaml",

@@ -1,7 +1,7 @@
 //! Events written as field maps, such as `{"evt.type": "openat", "proc.name": "cat"}`.
 //!
-//! Used by rule examples, `rules eval` and tests. Only the listed fields are set; none are derived
-//! from other fields.
+//! Field maps are used by rule examples, the `rules eval` command and tests. Only the listed fields
+//! are set; none are derived from other fields.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -56,7 +56,8 @@ pub struct Examples {
     pub quiet: Vec<Example>,
 }
 
-/// A sequence of example events. For a plain rule, there is exactly one event.
+/// The events in one example. A correlation's example is a sequence of events, and any other rule's
+/// example is a single event.
 #[derive(Debug, Clone)]
 pub struct Example(pub(crate) Vec<RepeatedEvent>);
 
@@ -64,7 +65,8 @@ pub struct Example(pub(crate) Vec<RepeatedEvent>);
 pub(crate) struct RepeatedEvent {
     /// A JSON object of fields.
     pub(crate) json: String,
-    /// The number of repetitions. `$n` is replaced with the 1-based repetition number.
+    /// The number of repetitions. If this is set, `$n` in `json` is replaced with the 1-based
+    /// repetition number.
     pub(crate) repeat: Option<u64>,
     /// The time since the previous event.
     pub(crate) after: Duration,
@@ -80,7 +82,8 @@ impl RepeatedEvent {
 }
 
 impl Example {
-    /// Returns the timestamped events. Skips invalid events, which the loader reports.
+    /// Returns the timestamped events. Skips invalid events, since they are reported when the rules
+    /// are loaded.
     pub(crate) fn events(&self) -> impl Iterator<Item = FieldMap> {
         let events = self.0.iter().flat_map(|repeated| {
             let valid = repeated.events().flatten();
@@ -192,8 +195,8 @@ impl Fields for FieldMap {
 
 /// Converts a JSON value to the field's type.
 fn to_typed_value(field: &FieldRef, value: &Json) -> Result<Value<'static>, ExampleError> {
-    let kind = field.value_type().unwrap_or(FieldType::Text);
-    let expected = match kind {
+    let field_type = field.value_type().unwrap_or(FieldType::Text);
+    let expected = match field_type {
         FieldType::Text | FieldType::Dynamic | FieldType::Bytes => "text",
         FieldType::Signed | FieldType::Double => "a number",
         FieldType::Unsigned
@@ -204,7 +207,7 @@ fn to_typed_value(field: &FieldRef, value: &Json) -> Result<Value<'static>, Exam
         FieldType::Address | FieldType::Network => "an IP address",
     };
 
-    let from_text = scalar_to_string(value).and_then(|text| Value::owned(text).convert(kind));
+    let from_text = scalar_to_string(value).and_then(|text| Value::owned(text).convert(field_type));
     let typed = from_text.or_else(|| parse_hex(value).filter(|_| expected == "text"));
     typed.ok_or_else(|| ExampleError::Value {
         field: field.to_string(),

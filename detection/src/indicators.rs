@@ -1,8 +1,8 @@
-//! Indicator of compromise (IoC) lists: addresses, networks, domains and hashes.
+//! Indicator of compromise (IoC) lists: addresses, networks, domains and file hashes.
 //!
-//! A feed can have a million entries, far too many for a list in a rule file. An indicator list
-//! therefore stores only a sorted array of 64-bit hashes. With a million entries, the false
-//! positive rate is one in 10^13 lookups.
+//! A threat feed can have a million entries, far too many for a list in a rule file. An indicator
+//! list therefore hashes each entry to a 64-bit key and stores only a sorted array of keys. With a
+//! million entries, the false positive rate is one in 10^13 lookups.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -36,7 +36,7 @@ pub struct IndicatorList {
     name: Text,
     /// The [`Indicator::key`] of every entry, sorted.
     keys: Vec<u64>,
-    /// The distinct prefix lengths in the list.
+    /// The distinct prefix lengths of the list's networks.
     prefix_lengths: BTreeSet<u8>,
     has_hashes: bool,
 }
@@ -204,7 +204,7 @@ impl IndicatorList {
     }
 
     /// Returns the entry that matches `name` or one of its parent domains.
-    fn find_name(&self, name: &str) -> Option<String> {
+    fn find_domain(&self, name: &str) -> Option<String> {
         let mut domains = std::iter::successors(Some(name), |name| Some(name.split_once('.')?.1));
         let found = domains.find(|domain| self.contains(Indicator::Domain(domain)))?;
         Some(found.to_owned())
@@ -236,7 +236,8 @@ impl IndicatorList {
 pub struct Indicators(pub Vec<Arc<IndicatorList>>);
 
 impl Indicators {
-    /// Returns whether any list contains hashes, in which case programs must be hashed on exec.
+    /// Returns whether any list contains file hashes, in which case programs must be hashed on
+    /// exec.
     pub fn has_hashes(&self) -> bool {
         self.0.iter().any(|list| list.has_hashes)
     }
@@ -254,7 +255,7 @@ impl Indicators {
         if let Some(message) = &event.dns {
             return self.search(|list| {
                 let mut addresses = message.addresses.iter();
-                list.find_name(&message.name)
+                list.find_domain(&message.name)
                     .or_else(|| addresses.find_map(|address| list.find_address(*address)))
             });
         }
@@ -262,7 +263,7 @@ impl Indicators {
         if let Some(socket) = event.fd.as_ref().and_then(|fd| fd.socket.as_ref()) {
             return self.search(|list| {
                 list.find_address(socket.remote?.address)
-                    .or_else(|| list.find_name(socket.remote_name.as_ref()?))
+                    .or_else(|| list.find_domain(socket.remote_name.as_ref()?))
             });
         }
 
@@ -308,7 +309,7 @@ mod tests {
             ("evil.test.example", None),
             ("test", None),
         ] {
-            assert_eq!(list.find_name(name).as_deref(), entry, "{name}");
+            assert_eq!(list.find_domain(name).as_deref(), entry, "{name}");
         }
     }
 
@@ -344,7 +345,7 @@ mod tests {
         );
         assert_eq!(list.entry_count(), 3);
         for name in ["a.test", "b.test", "c.test"] {
-            assert!(list.find_name(name).is_some(), "{name}");
+            assert!(list.find_domain(name).is_some(), "{name}");
         }
     }
 

@@ -33,11 +33,12 @@ pub struct Format {
 enum Token {
     Text(String),
     Value {
-        /// The key in `output_fields`.
+        /// The key in the alert's `output_fields`.
         key: Text,
         source: Source,
         width: Option<usize>,
-        /// The transformer's input fields, which are also included in `output_fields`.
+        /// If `source` is a transformer such as `toupper(proc.name)`, its input fields, which are
+        /// also included in `output_fields`.
         fields: Vec<(Text, FieldRef)>,
     },
     /// A caller-supplied value that isn't an event field, such as `step1.fd.name`.
@@ -263,7 +264,7 @@ fn parse_value(text: &str) -> Result<(Token, usize), Option<String>> {
     let mut fields = Vec::new();
     source.visit_fields(&mut |field| fields.push((Text::from(field.to_string()), field.clone())));
     let token = Token::Value {
-        key: key(&operand).into(),
+        key: operand_key(&operand).into(),
         source,
         width,
         fields,
@@ -290,7 +291,7 @@ fn parse_field(text: &str, width: Option<usize>) -> Result<(Token, usize), Optio
 
 /// Returns the `output_fields` key for a transformed value: the expression without spaces or
 /// quotes.
-fn key(operand: &Operand) -> String {
+fn operand_key(operand: &Operand) -> String {
     match operand {
         Operand::Field(field) => field.to_string(),
         Operand::Transformer(transformer) => transformer_key(transformer),

@@ -40,7 +40,7 @@ The built-in rules initially missed a search for `.aws/credentials`, which has s
 connection before it becomes interactive. One of the four benign event-generator tests raises a notice.
 
 `make test-workloads` runs 45 routine workloads using real tools such as Ansible, certbot, restic and PostgreSQL. None of them
-raises an error, and none raises a warning once you [declare your automation](../tasks/automation.md).
+raises an Error alert, and none raises a Warning alert once you [declare your automation](../tasks/automation.md).
 
 Other software can still cause false positives. The following weren't tested, but the rule conditions suggest that they will: Galera state
 transfers, WAL-G run through `envdir`, kube-proxy with IPVS, `lxc-attach`, vsftpd in a container, EC2 Instance Connect, and SSSD with Kerberos.
@@ -51,7 +51,7 @@ If you see a false positive, [add an exception](../tasks/writing-rules.md#disabl
 The following table is generated from the [MITRE ATT&CK](https://attack.mitre.org) tags on the built-in rules. Correlations are shown in
 *italics*. A tag means that the rule detects one way of using the technique, not every way.
 
-A few Linux techniques have no built-in rule, even though two of SigmaHQ, Elastic and Falco cover them. System calls don't reveal clipboard
+A few Linux techniques have no built-in rule, even though two of the three rule sets from SigmaHQ, Elastic and Falco cover them. System calls don't reveal clipboard
 access (T1115) or whether a remote login is legitimate (T1133). They show what happens after an exploit, but not the exploit itself
 (T1203, T1212), and they can't distinguish abuse of native APIs (T1106) or remote support tools (T1219) from normal use. There's also
 no rule for generated or fast-changing DNS names (T1568).

@@ -2,8 +2,10 @@
 //! (`src/bpf/maps.h`).
 //!
 //! A record is a fixed-size struct followed by a variable-length tail, and a [`Span`] points into
-//! the tail. The C side uses the same names. `tests/layout.rs` checks every size and offset against
-//! the compiled object's BTF.
+//! the tail. Each record has a priority class (`CLASS_*`), which selects its ring buffer.
+//!
+//! The C side uses the same names. `tests/layout.rs` checks every size and offset against the
+//! compiled object's BTF.
 
 /// A struct's size and field offsets, for checking against the C definition.
 #[derive(Debug, Clone, Copy)]
@@ -470,7 +472,8 @@ structures! {
         dropped: [u64; 3],
         /// Bulk records that exceeded their cgroup's rate limit.
         rate_limited: u64,
-        /// Processes that didn't fit in the scope map.
+        /// Processes that aren't captured because `scope_tree`, the map of PIDs to capture, was
+        /// full.
         untracked: u64,
         /// Calls filtered out because no rule can match them: `[by value, by path]`.
         filtered: [u64; 2],
@@ -479,7 +482,7 @@ structures! {
         reruns: u64,
     }
 
-    /// A bitmask test on an argument, used in a [`ValueFilter`].
+    /// A bitmask test on an argument, used to narrow down a [`ValueFilter`]'s alternatives.
     BitTest = "bit_test", 8 bytes {
         /// If the argument has any of these bits set, all alternatives remain possible.
         any: u32,
@@ -498,9 +501,10 @@ structures! {
 
     /// Lookup tables that decide whether any rule can match a syscall.
     ///
-    /// Rule conditions are reduced to a few alternatives, each represented by one bit. Each table
-    /// maps one of the call's values to a mask of the alternatives that remain possible. If the
-    /// masks have no bit in common, the call isn't recorded.
+    /// The rules for the syscall are reduced to a condition of the form `A or B or ...`. Each
+    /// operand of the `or` is called an *alternative* and is represented by one bit. Each table
+    /// maps a property of the call, such as its errno, to a mask of the alternatives that can still
+    /// match. If the resulting masks have no bit in common, the call isn't recorded.
     ValueFilter = "value_filter", 1072 bytes {
         /// Possible alternatives by errno, with 0 for success. An out-of-range errno allows all
         /// alternatives.

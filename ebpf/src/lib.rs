@@ -10,9 +10,9 @@
 //! variant for all supported kernels, and a faster variant for Linux 6.2 and later.
 //!
 //! The [`abi`] and [`self_protection`] modules mirror the C structs in Rust: the records that the
-//! programs write to ring buffers, and the map values that the agent uses to control them. A test
-//! checks that the layouts match. Records use x86-64 syscall numbers and open flags even on arm64,
-//! so capture files and later pipeline stages are architecture-independent.
+//! programs write to ring buffers, and the map values that the agent uses to control the programs.
+//! A test checks that the layouts match. Records use x86-64 syscall numbers and open flags even on
+//! arm64, so capture files and later pipeline stages are architecture-independent.
 //!
 //! Start with [`abi::RecordHeader`], the header of every record, and [`abi::CallPlan`], which
 //! describes how a syscall is recorded. On the C side, start with `src/bpf/syscall.bpf.c`.
@@ -24,13 +24,13 @@
 //! - One file per event family, such as `open.bpf.c`, fills in the record. Paths and addresses come
 //!   from kernel objects (`file_object.h`), and raw arguments from user memory (`user_memory.h`).
 //!   `real_path.h` resolves files that were opened through a hard link or mount.
-//! - `ring_buffer.h` numbers the record and writes it to its class's ring buffer, or counts it as
-//!   dropped. `reserve.h` prevents a flood of opens from masking other opens.
+//! - `ring_buffer.h` assigns the record a sequence number and writes it to one of the ring buffers,
+//!   or counts it as dropped. `reserve.h` prevents a flood of opens from masking other opens.
 //! - `io_uring.bpf.c` records io_uring requests as their equivalent syscalls, and `dns.bpf.c`
 //!   captures DNS packets on the root cgroup.
 //! - `preemption.h` prevents corrupt and lost records on kernels that preempt BPF programs.
 //! - `pids.h` translates PIDs when the node is itself a container.
-//! - `kernel.h` reads kernel memory, using plain loads instead of helper calls in the faster
+//! - `kernel.h` reads kernel memory, using direct loads instead of helper calls in the faster
 //!   variant.
 
 #[macro_use]

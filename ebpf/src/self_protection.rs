@@ -36,8 +36,8 @@ structures! {
         result: i64,
         /// One of `TAMPER_*`.
         action: u32,
-        /// Depends on `action`: the signal number, ptrace request, bpf command or rlimit resource,
-        /// or 1 for write access.
+        /// Depends on `action`: the signal number, the ptrace request, the bpf command, the rlimit
+        /// resource, or a flag that is 1 for write access.
         detail: u32,
         /// The BPF object ID or file descriptor. For a signal, 1 if the kernel sent it.
         object: u32,

@@ -2,12 +2,14 @@
 //! are reported but not checked against thresholds.
 //!
 //! Run with `make bench-sensor`. Requires root, a kernel with BTF, and an agent built with the same
-//! profile. Set `TIERCEL_BENCH_BASELINE` to another agent build to compare against it.
+//! Cargo profile as the benchmark. To compare against another agent build, set
+//! `TIERCEL_BENCH_BASELINE` to its path.
 //!
-//! To reduce noise, variants are interleaved, workloads are measured in CPU time, and the agent
-//! monitors only the workloads. The last rows of the output come from the kernel's BPF program
-//! statistics, which are less noisy still. The `empty` rows time a no-op BPF program, to show the
-//! cost of collecting those statistics.
+//! The benchmark compares several *variants*, each of which is an agent binary with a set of rules.
+//! To reduce noise, the variants take turns over several rounds, workloads are measured in CPU
+//! time, and the agent monitors only the workloads. The last rows of the output come from the
+//! kernel's BPF program statistics, which are even less noisy. The `empty` rows time a no-op BPF
+//! program, to show the cost of collecting those statistics.
 
 #![cfg_attr(
     not(target_arch = "x86_64"),
@@ -31,7 +33,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use tiercel_tests::harness::{
     Agent, AgentSetup, EventCounts, Scope, Scratch, StaticProgram, binary, builtin_rules_dir,
-    connect_loop, cpu_time_ns, exec_loop, idle_processes, missing_kernel_support, official_rules,
+    connect_loop, cpu_time_ns, exec_loop, falco_rule_files, idle_processes, missing_kernel_support,
     open_loop, peak_resident_mib, resident_mib, skip, watch_for,
 };
 
@@ -44,10 +46,10 @@ const RUNS: u32 = 5;
 const WORKLOAD_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of idle processes in the last memory measurement.
 const IDLE_PROCESSES: u64 = 10_000;
-/// The number of latency samples per round, and the delay before each one, which lets the agent go
-/// idle.
-const ALERTS: usize = 100;
-const ALERT_DELAY: Duration = Duration::from_millis(23);
+/// The number of latency samples per round, and the delay before each sample, which lets the agent
+/// go idle.
+const LATENCY_SAMPLES: usize = 100;
+const LATENCY_SAMPLE_DELAY: Duration = Duration::from_millis(23);
 
 /// A rule that every variant loads. On its own, it shows what the hooks cost when there are no file
 /// or socket rules.
@@ -80,7 +82,7 @@ const FALCO_RESULTS: [(&str, &str); 10] = [
 /// A program that repeats an operation.
 struct Workload {
     name: &'static str,
-    count: u64,
+    iterations: u64,
     path: PathBuf,
 }
 
@@ -126,13 +128,15 @@ fn main() -> anyhow::Result<()> {
 
 /// Writes the programs whose slowdown is measured. The first four repeat one operation in a loop.
 fn workloads(scratch: &Scratch) -> anyhow::Result<Vec<Workload>> {
-    let write = |name: &'static str, count, program: StaticProgram| {
+    let write = |name: &'static str, iterations, program: StaticProgram| {
         let path = scratch.join(&name.replace([' ', '/'], "-"));
-        program
-            .write(&path)
-            .map(|()| Workload { name, count, path })
+        program.write(&path).map(|()| Workload {
+            name,
+            iterations,
+            path,
+        })
     };
-    let script = scratch.join("everyday");
+    let script = scratch.join("mixed-workload");
     fs::write(&script, MIXED_WORKLOAD_SCRIPT)?;
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
     let [opens, execs, connections] = [30_000, 400, 2_500];
@@ -151,7 +155,7 @@ fn workloads(scratch: &Scratch) -> anyhow::Result<Vec<Workload>> {
         write("connect", connections, connect_loop(connections)?)?,
         Workload {
             name: "compile, search, pack",
-            count: 1,
+            iterations: 1,
             path: script,
         },
     ])
@@ -170,12 +174,12 @@ fn variants(scratch: &Scratch) -> anyhow::Result<Vec<Variant>> {
         variant("one exec rule", &agent, &[]),
         variant("built-in rules", &agent, &[builtin_rules_dir()]),
     ];
-    match official_rules() {
+    match falco_rule_files() {
         Some(rules) => variants.push(variant("official rules", &agent, &rules)),
         None => skip("official rules", "TIERCEL_COMPAT_DIR has no `rules`"),
     }
     if let Some(baseline) = std::env::var_os("TIERCEL_BENCH_BASELINE") {
-        let rules = official_rules().unwrap_or_else(|| vec![builtin_rules_dir()]);
+        let rules = falco_rule_files().unwrap_or_else(|| vec![builtin_rules_dir()]);
         variants.push(variant("baseline, same rules", baseline.as_ref(), &rules));
     }
     Ok(variants)
@@ -191,7 +195,7 @@ impl Bench {
             .collect::<anyhow::Result<Vec<_>>>()?;
         let setup = AgentSetup {
             rules: variant.rules.clone(),
-            scope: self.scope.section(),
+            scope: self.scope.config_section(),
             uplink: None,
         };
         let started = Instant::now();
@@ -212,7 +216,7 @@ impl Bench {
             let agent_ns = (cpu_time_ns(pid)? - before) / f64::from(RUNS);
             round.push((
                 format!("{}\t  without agent, µs", workload.name),
-                bare_ns / workload.count as f64 / 1e3,
+                bare_ns / workload.iterations as f64 / 1e3,
             ));
             round.push((
                 format!("{}\t  agent CPU, % of the above", workload.name),
@@ -225,8 +229,11 @@ impl Bench {
         let others = [
             ("startup, s", startup_time.as_secs_f64()),
             ("idle CPU, %", idle_percent),
-            ("exec to alert p50, ms", latencies[ALERTS / 2]),
-            ("exec to alert p99, ms", latencies[ALERTS * 99 / 100 - 1]),
+            ("exec to alert p50, ms", latencies[LATENCY_SAMPLES / 2]),
+            (
+                "exec to alert p99, ms",
+                latencies[LATENCY_SAMPLES * 99 / 100 - 1],
+            ),
             ("memory idle, MiB", idle_mib),
             ("memory after workloads, MiB", resident_mib(pid)?),
             ("memory peak, MiB", peak_resident_mib(pid)?),
@@ -249,7 +256,7 @@ impl Bench {
         );
         for workload in &self.workloads[..4] {
             round.extend(
-                self.program_ns(workload)?
+                self.bpf_program_times_ns(workload)?
                     .into_iter()
                     .map(|(name, ns)| (format!("{}: {name}, ns", workload.name), ns)),
             );
@@ -259,16 +266,16 @@ impl Bench {
 
     /// Returns each BPF program's time per workload operation in the fastest run. The time for an
     /// open includes the matching close.
-    fn program_ns(&self, workload: &Workload) -> anyhow::Result<BTreeMap<String, f64>> {
+    fn bpf_program_times_ns(&self, workload: &Workload) -> anyhow::Result<BTreeMap<String, f64>> {
         let mut fastest = BTreeMap::new();
         for _ in 0..RUNS * 2 {
-            let before = program_statistics();
+            let before = bpf_program_statistics();
             self.run(workload)?;
-            for (name, (runs, time)) in program_statistics() {
+            for (name, (runs, time)) in bpf_program_statistics() {
                 let (runs_before, time_before) = before.get(&name).copied().unwrap_or_default();
-                if runs - runs_before >= workload.count {
+                if runs - runs_before >= workload.iterations {
                     let ns = fastest.entry(name).or_insert(f64::INFINITY);
-                    *ns = ns.min((time - time_before) as f64 / workload.count as f64);
+                    *ns = ns.min((time - time_before) as f64 / workload.iterations as f64);
                 }
             }
         }
@@ -306,7 +313,8 @@ impl Bench {
             .spawn()
     }
 
-    /// Returns the sorted latencies from an event's timestamp until its alert appears in the file.
+    /// Returns the sorted latencies from an event's timestamp until its alert appears in the
+    /// agent's alerts file.
     fn latencies_ms(&self, agent: &Agent) -> anyhow::Result<Vec<f64>> {
         let marker = self.scratch.join("marker");
         StaticProgram::default().write(&marker)?;
@@ -315,8 +323,8 @@ impl Bench {
         let mut alerts = BufReader::new(File::open(agent.alerts_file())?);
         std::io::copy(&mut alerts, &mut std::io::sink())?;
         let mut latencies = Vec::new();
-        for _ in 0..ALERTS {
-            sleep(ALERT_DELAY);
+        for _ in 0..LATENCY_SAMPLES {
+            sleep(LATENCY_SAMPLE_DELAY);
             let mut program = self.start(&marker)?;
             let deadline = Instant::now() + WORKLOAD_TIMEOUT;
             let mut line = String::new();
@@ -361,7 +369,7 @@ impl Bench {
 }
 
 /// Returns the run count and total run time in nanoseconds, keyed by BPF program name.
-fn program_statistics() -> BTreeMap<String, (u64, u128)> {
+fn bpf_program_statistics() -> BTreeMap<String, (u64, u128)> {
     let mut totals = BTreeMap::<_, (u64, u128)>::new();
     for program in aya::programs::loaded_programs().flatten() {
         let sum = totals

@@ -1,13 +1,14 @@
-//! Benchmarks detection on real events: single-core evaluation by rule count, each stage from
-//! record to alert, and capture file replay.
+//! Benchmarks detection on real events. Measures how evaluation time grows with the number of
+//! rules, what each stage between a raw record and an alert costs, and how fast capture files are
+//! replayed.
 //!
 //! Run `cargo bench -p tiercel-agent --bench evaluation`. Pass `additions` to measure only the cost
-//! of correlations and Sigma rules.
+//! of adding correlations and Sigma rules.
 //!
-//! The rules are Falco's official rules from `TIERCEL_COMPAT_DIR`, padded with generated rules to
-//! each row's rule count. Events come from the capture file in `TIERCEL_BENCH_RECORDING`, a fresh
-//! recording (as root) or the demo capture, plus the Falco and sysdig captures in
-//! `TIERCEL_COMPAT_DIR`.
+//! The rules are Falco's official rules from `TIERCEL_COMPAT_DIR`; the larger rule sets are padded
+//! with generated rules. Events come from the capture file in `TIERCEL_BENCH_RECORDING`. If that
+//! variable is unset, the benchmark records a new file when run as root and uses the demo capture
+//! otherwise. It also uses the Falco and sysdig captures in `TIERCEL_COMPAT_DIR`.
 //!
 //! Results are the best of several rounds. Except for replays, they measure CPU time, which is
 //! largely unaffected by other processes.
@@ -54,16 +55,16 @@ const ROUND_TIME_MIN: Duration = Duration::from_millis(150);
 /// Rounds per measurement. The best one is reported.
 const ROUNDS: u32 = 5;
 
-/// Rounds for comparing one and two cores. It takes more rounds to get at least one without
-/// contention from other processes.
+/// Rounds for comparing one and two cores. This needs extra rounds, so that at least one of them is
+/// free of contention from other processes.
 const SCALING_ROUNDS: u32 = 7;
 
 /// Rounds for measuring the overhead of correlations and Sigma rules, which is only a few percent.
 const ADDITIONS_ROUNDS: u32 = 21;
 
-/// SigmaHQ rules that match on every iteration of the workload. The cost of their alerts gets its
-/// own row.
-const SIGMA_MATCHES: [&str; 3] = [
+/// SigmaHQ rules that match on every iteration of [`WORKLOAD`]. The cost of their alerts is
+/// reported separately.
+const MATCHING_SIGMA_RULES: [&str; 3] = [
     "Chmod Targeting Sensitive Directories",
     "File Deletion",
     "Local System Accounts Discovery - Linux",
@@ -222,7 +223,7 @@ fn measure_evaluation(source: &str, events: &[Event], Rules { enabled, set }: &R
     let mut unmatched = Vec::new();
     let mut evaluated = 0_u64;
     let mut filtered = 0_u64;
-    let mut fired = 0_usize;
+    let mut alert_count = 0_usize;
 
     // The first pass counts alerts and events that the kernel would filter out, and collects the
     // events that match no rule.
@@ -233,7 +234,7 @@ fn measure_evaluation(source: &str, events: &[Event], Rules { enabled, set }: &R
         if alerts.is_empty() {
             unmatched.push(event);
         }
-        fired += alerts.len();
+        alert_count += alerts.len();
         alerts.clear();
     }
 
@@ -256,7 +257,7 @@ fn measure_evaluation(source: &str, events: &[Event], Rules { enabled, set }: &R
         alerts.clear();
     });
     println!(
-        "{source:<10} {enabled:>6} {evaluated:>9} {ns:>9.1} {:>12.0} {allocations:>16.3} {:>12.1} % {fired:>8}",
+        "{source:<10} {enabled:>6} {evaluated:>9} {ns:>9.1} {:>12.0} {allocations:>16.3} {:>12.1} % {alert_count:>8}",
         1e9 / ns,
         filtered as f64 * 100.0 / evaluated as f64
     );
@@ -283,13 +284,13 @@ fn measure_additions(recording: &Path) -> anyhow::Result<()> {
     for (base, official) in [("official", &official[..]), ("built-in", &[])] {
         let mut rows = Vec::new();
 
-        // Mute the Sigma rules that the workload matches, so that only the last row includes the
-        // cost of alerts.
-        for (name, has_correlations, sigma, muted) in [
+        // Disable the Sigma rules that match the workload in all but the last row, so that only
+        // that row includes the cost of their alerts.
+        for (name, has_correlations, sigma, disabled_sigma) in [
             ("", false, &[][..], &[][..]),
             (" + correlations", true, &[], &[]),
-            (" + Sigma", false, &sigma, &SIGMA_MATCHES),
-            (" + both", true, &sigma, &SIGMA_MATCHES),
+            (" + Sigma", false, &sigma, &MATCHING_SIGMA_RULES),
+            (" + both", true, &sigma, &MATCHING_SIGMA_RULES),
             (" + both, with alerts", true, &sigma, &[]),
         ] {
             // The built-in rules are always loaded, because they contain the correlations. Disable
@@ -307,7 +308,7 @@ fn measure_additions(recording: &Path) -> anyhow::Result<()> {
                 .iter()
                 .filter(should_disable)
                 .map(|rule| &*rule.name)
-                .chain(muted.iter().copied());
+                .chain(disabled_sigma.iter().copied());
             let overrides = disabled
                 .map(|name| RuleOverride {
                     selector: Selector::Name(name.to_owned()),
@@ -438,15 +439,15 @@ fn write_long_scap(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
     Ok(Some(path))
 }
 
-/// Measures a full replay and the speedup from a second core. The configurations are interleaved so
-/// that background load affects them equally. Two independent replays give the upper bound for the
-/// speedup on this machine.
+/// Measures a full replay and the speedup from a second core. The one-core and two-core runs are
+/// interleaved so that background load affects them equally. Two independent replays in parallel
+/// give the upper bound for the speedup on this machine.
 fn measure_scaling(file: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
     let rate = |cores: &[usize]| on_cores(cores, || replay_rate(file, set.clone()));
-    let [mut one, mut two, mut independent] = [0.0_f64; 3];
+    let [mut one_core, mut two_cores, mut independent] = [0.0_f64; 3];
     for _ in 0..SCALING_ROUNDS {
-        one = one.max(rate(&[0])?);
-        two = two.max(rate(&[0, 1])?);
+        one_core = one_core.max(rate(&[0])?);
+        two_cores = two_cores.max(rate(&[0, 1])?);
         let [first, second] = thread::scope(|scope| {
             let threads = [0, 1].map(|core| scope.spawn(move || rate(&[core])));
             threads.map(|handle| handle.join().expect("a panic aborts the process"))
@@ -458,9 +459,9 @@ fn measure_scaling(file: &Path, Rules { enabled, set }: &Rules) -> anyhow::Resul
         file.extension().unwrap_or_default().display()
     );
     println!(
-        "{name:<22} {one:>10.0} /s {two:>10.0} /s {:>7.2} {:>21.2}",
-        two / one,
-        independent / one
+        "{name:<22} {one_core:>10.0} /s {two_cores:>10.0} /s {:>7.2} {:>21.2}",
+        two_cores / one_core,
+        independent / one_core
     );
     Ok(())
 }

@@ -1,7 +1,9 @@
 //! Measures the BPF programs' overhead on monitored processes, in nanoseconds of CPU time per
-//! syscall. It compares a baseline without the programs to syscalls that no rule needs, syscalls
-//! filtered by value or path, and captured syscalls. The variants are interleaved, and the best
-//! round is reported.
+//! syscall.
+//!
+//! Each workload runs without the programs as a baseline, and then with its syscalls not needed by
+//! any rule, filtered by value, filtered by path, and captured. Every round runs all of these
+//! variants, and the best time for each is reported.
 //!
 //! Run `cargo bench -p tiercel-agent --bench kernel_cost` as root on a kernel with BTF.
 
@@ -17,9 +19,9 @@ use nix::sys::time::TimeValLike;
 use tiercel_agent_capture::{KernelOptions, KernelSource, OpenError, RequiredSyscalls, Source};
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
-/// The environment variable that marks the worker process. The syscalls come from a separate
-/// process because the sensor ignores its own.
-const WORKER: &str = "TIERCEL_BENCH_WORKER";
+/// Set in the worker process, which makes the syscalls. A separate process is needed because the
+/// BPF programs ignore the process that loaded them.
+const WORKER_ENV_VAR: &str = "TIERCEL_BENCH_WORKER";
 /// Number of rounds: enough to get one undisturbed round on a busy machine, within a few seconds.
 const ROUNDS: usize = 5;
 
@@ -78,7 +80,7 @@ impl Workload {
     }
 }
 
-/// The sensor configuration under test.
+/// The capture configuration under test.
 #[derive(Debug, Clone, Copy)]
 enum Variant {
     Baseline,
@@ -115,7 +117,8 @@ impl Variant {
     }
 }
 
-/// Returns the syscalls and filters required by a file open rule with `condition`.
+/// Returns the syscalls and filters required by a rule that matches `condition` when a file is
+/// opened.
 fn required_by(condition: &str) -> RequiredSyscalls {
     let condition = format!("evt.type in (open, openat) and {condition}");
     let text = format!("- {{rule: r, desc: x, priority: INFO, output: x, condition: {condition}}}");
@@ -139,7 +142,7 @@ struct Worker {
 impl Worker {
     fn start() -> io::Result<Self> {
         let mut process = Command::new(env::current_exe()?)
-            .env(WORKER, "1")
+            .env(WORKER_ENV_VAR, "1")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
@@ -246,7 +249,7 @@ fn print(best: &Times) {
 }
 
 fn main() -> ExitCode {
-    if env::var_os(WORKER).is_some() {
+    if env::var_os(WORKER_ENV_VAR).is_some() {
         return run_worker().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     let result = Worker::start().map_err(Into::into).and_then(|mut worker| {

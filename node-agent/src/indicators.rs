@@ -1,7 +1,9 @@
-//! Loads indicator lists from files and reloads them when they change.
+//! Loads indicator lists (IP addresses, networks, domains and hashes) from files and reloads them
+//! when they change.
 //!
-//! The job that downloads a feed can fail partway through or save an error page, so a list keeps
-//! its previous entries if its file is unreadable or has no valid lines.
+//! The files are often threat feeds that an external job downloads. That job can fail partway
+//! through or save an error page, so a list keeps its previous entries if its file is unreadable or
+//! has no valid lines.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -42,16 +44,17 @@ pub struct IndicatorFiles {
 #[derive(Debug, Default)]
 struct ListFile {
     /// The version that was last read.
-    version: Option<Version>,
+    version: Option<FileVersion>,
     list: Option<Arc<IndicatorList>>,
     problem: Option<String>,
 }
 
-/// Inode number, size and ctime (seconds and nanoseconds).
+/// The metadata used to detect that a file changed: inode number, size and ctime (seconds and
+/// nanoseconds).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Version(u64, u64, i64, i64);
+struct FileVersion(u64, u64, i64, i64);
 
-impl From<&Metadata> for Version {
+impl From<&Metadata> for FileVersion {
     fn from(metadata: &Metadata) -> Self {
         Self(
             metadata.ino(),
@@ -222,7 +225,7 @@ fn set_size_gauge(path: &Path, entries: usize) {
 
 /// Returns `path` if it's a file, or the files in it if it's a directory. Skips hidden files, which
 /// a download or an editor may still be writing.
-fn files_at(path: &Path) -> io::Result<Vec<(PathBuf, Version)>> {
+fn files_at(path: &Path) -> io::Result<Vec<(PathBuf, FileVersion)>> {
     let metadata = match fs::metadata(path) {
         Err(error)
             if error.kind() == io::ErrorKind::NotFound && path == Path::new(DEFAULT_INDICATORS) =>
@@ -232,18 +235,19 @@ fn files_at(path: &Path) -> io::Result<Vec<(PathBuf, Version)>> {
         result => result?,
     };
     if metadata.is_file() {
-        return Ok(vec![(path.to_owned(), Version::from(&metadata))]);
+        return Ok(vec![(path.to_owned(), FileVersion::from(&metadata))]);
     }
 
     let mut files = Vec::new();
     for entry in fs::read_dir(path)? {
         let entry = entry?;
-        // ConfigMap files are symlinks, which `fs::metadata` follows.
+        // Files from a Kubernetes ConfigMap are symlinks, so use `fs::metadata`, which follows
+        // them.
         if !entry.file_name().as_encoded_bytes().starts_with(b".")
             && let Ok(metadata) = fs::metadata(entry.path())
             && metadata.is_file()
         {
-            files.push((entry.path(), Version::from(&metadata)));
+            files.push((entry.path(), FileVersion::from(&metadata)));
         }
     }
     Ok(files)

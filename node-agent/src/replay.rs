@@ -13,7 +13,8 @@ use crate::detect::Detector;
 use crate::input::Input;
 use crate::scap;
 
-/// Maximum number of `.tcap` batches in flight. The reader blocks when all of them are full.
+/// Maximum number of event batches in flight between the reader thread and the evaluating thread.
+/// The reader blocks at this limit.
 const BATCHES_MAX: usize = 8;
 
 /// The result of a replay.
@@ -148,28 +149,27 @@ fn read_ahead<T: Send>(
 mod tests {
     use super::*;
 
-    /// Feeds `[1]`, `[2]`, ... through `read_ahead`, failing the read at batch `last_read` and the
-    /// evaluation at batch `last_evaluated`.
+    /// Feeds the batches `[1]`, `[2]`, ... through `read_ahead` until reading or evaluation fails.
     #[track_caller]
-    fn check(last_read: usize, last_evaluated: usize, expected: &str) {
+    fn check(read_fails_at: usize, evaluation_fails_at: usize, expected_error: &str) {
         for threads in [1, 2] {
             let mut number = 0;
             let read = |batch: &mut Vec<usize>| {
                 number += 1;
                 *batch = vec![number];
-                anyhow::ensure!(number < last_read, "corrupt");
+                anyhow::ensure!(number < read_fails_at, "corrupt");
                 Ok(true)
             };
             let mut evaluated = Vec::new();
             let result = read_ahead(NonZeroUsize::new(threads).unwrap(), read, |batch| {
                 evaluated.extend_from_slice(batch);
-                anyhow::ensure!(evaluated.len() < last_evaluated, "closed");
+                anyhow::ensure!(evaluated.len() < evaluation_fails_at, "closed");
                 Ok(())
             });
-            assert_eq!(result.unwrap_err().to_string(), expected);
+            assert_eq!(result.unwrap_err().to_string(), expected_error);
             assert_eq!(
                 evaluated,
-                (1..=last_read.min(last_evaluated)).collect::<Vec<_>>()
+                (1..=read_fails_at.min(evaluation_fails_at)).collect::<Vec<_>>()
             );
         }
     }

@@ -9,10 +9,10 @@ use tiercel_agent_capture::kernel_event::{
 use tiercel_agent_enrich::{Enricher, HostRecording, Options, ScannedProcess, Snapshot};
 
 /// The process count on a large node.
-const PROCESSES: u32 = 10_000;
+const PROCESS_COUNT: u32 = 10_000;
 
-/// The whole agent should need at most 60 MiB with [`PROCESSES`] processes. This limit gives the
-/// process table a third of that.
+/// The whole agent should need at most 60 MiB with [`PROCESS_COUNT`] processes. This limit gives
+/// the process table a third of that.
 const BYTES_PER_PROCESS_MAX: usize = 2_000;
 
 static ALLOCATED_BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -60,7 +60,7 @@ fn kernel_event(pid: u32, data: KernelEventData) -> KernelEvent {
         started_boot_ns: start_time_ns(pid),
         uid: 0,
         gid: 0,
-        entry: EntryPoint::Syscall,
+        entry_point: EntryPoint::Syscall,
         data,
     }
 }
@@ -118,7 +118,7 @@ fn bytes_per_observed_process() -> usize {
     let before = ALLOCATED_BYTES.load(Ordering::Relaxed);
 
     // PID 1 is the parent. Syscalls 56, 59 and 257 are `clone`, `execve` and `openat`.
-    for pid in 2..PROCESSES + 2 {
+    for pid in 2..PROCESS_COUNT + 2 {
         let child = worker(pid);
         let fork = Fork {
             syscall: 56,
@@ -144,14 +144,14 @@ fn bytes_per_observed_process() -> usize {
             pid,
             KernelEventData::Open(Open {
                 syscall: 257,
-                given: "/x".into(),
+                raw_path: "/x".into(),
                 ..Open::default()
             }),
         ));
     }
 
-    assert_eq!(enricher.counters().processes, u64::from(PROCESSES) + 1);
-    (ALLOCATED_BYTES.load(Ordering::Relaxed) - before) / PROCESSES as usize
+    assert_eq!(enricher.counters().processes, u64::from(PROCESS_COUNT) + 1);
+    (ALLOCATED_BYTES.load(Ordering::Relaxed) - before) / PROCESS_COUNT as usize
 }
 
 /// Measures the enricher's memory per process when it is populated from a `/proc` scan.
@@ -180,18 +180,19 @@ fn bytes_per_scanned_process() -> usize {
 
     // PIDs start at 2 because the snapshot adds PID 1.
     let before = ALLOCATED_BYTES.load(Ordering::Relaxed);
-    let snapshot = snapshot((2..PROCESSES + 2).map(scanned).collect());
+    let snapshot = snapshot((2..PROCESS_COUNT + 2).map(scanned).collect());
     let enricher = Enricher::new(
         &snapshot,
         Box::new(HostRecording::default()),
         Options::default(),
     );
     drop(snapshot);
-    assert_eq!(enricher.counters().processes, u64::from(PROCESSES) + 1);
-    (ALLOCATED_BYTES.load(Ordering::Relaxed) - before) / PROCESSES as usize
+    assert_eq!(enricher.counters().processes, u64::from(PROCESS_COUNT) + 1);
+    (ALLOCATED_BYTES.load(Ordering::Relaxed) - before) / PROCESS_COUNT as usize
 }
 
-/// All measurements are in one test, because the allocator would also count concurrent tests.
+/// Both measurements are in one test, because the allocator would also count allocations made by
+/// tests running concurrently.
 #[test]
 fn ten_thousand_processes_fit_memory_budget() {
     let (observed, scanned) = (bytes_per_observed_process(), bytes_per_scanned_process());

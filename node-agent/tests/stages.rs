@@ -87,8 +87,8 @@ impl Source for NumberedEvents {
     }
 }
 
-/// A source that is only read when its file descriptor becomes readable, because its poll interval
-/// is an hour.
+/// A source that wakes the capture actor through a file descriptor. Its poll interval is an hour,
+/// so polling never happens during a test.
 struct WakingSource {
     produced: Arc<AtomicU64>,
     read: u64,
@@ -136,7 +136,7 @@ fn kernel_event(sequence: u64) -> KernelEvent {
         started_boot_ns: 0,
         uid: 0,
         gid: 0,
-        entry: EntryPoint::Syscall,
+        entry_point: EntryPoint::Syscall,
         data: KernelEventData::Exit(Exit::default()),
     }
 }
@@ -181,8 +181,8 @@ impl Handler<DropCounts> for SlowDetector {
     }
 }
 
-/// Connects a source to a slow detector and runs `work`.
-fn with_stages<W, F>(source: impl Source + 'static, work: W)
+/// Connects `source` to a slow detector through the capture actor, and runs `test`.
+fn with_stages<W, F>(source: impl Source + 'static, test: W)
 where
     W: FnOnce(Addr<CaptureActor>, Received, ShutdownSignal) -> F,
     F: Future<Output = ()>,
@@ -197,7 +197,7 @@ where
         .start();
         let (batches, drops) = (detector.clone().recipient(), detector.clone().recipient());
         let capture = CaptureActor::new(Box::new(source), batches, drops, failure).start();
-        work(capture, received, shutdown_signal).await;
+        test(capture, received, shutdown_signal).await;
     });
 }
 

@@ -92,7 +92,7 @@ impl SigningKey {
         )
     }
 
-    /// Adds the public key to a bundle, compresses it and signs it.
+    /// Adds the public key to a bundle, then compresses and signs the bundle.
     pub fn sign(&self, bundle: Bundle) -> Result<SignedBundle, BundleError> {
         let encoded = Bundle {
             public_key: self.public_key().to_bytes(),

@@ -112,11 +112,11 @@ impl TryFrom<v1::Alert> for Alert {
                 number: message.priority,
             })?;
 
-        let named = message
+        let named_fields = message
             .fields
             .into_iter()
             .filter(|field| !field.name.is_empty());
-        let mut fields: Vec<(Text, FieldValue)> = named
+        let mut fields: Vec<(Text, FieldValue)> = named_fields
             .map(|field| {
                 (
                     field.name.into(),
@@ -151,18 +151,18 @@ impl From<v1::FieldValue> for FieldValue {
     }
 }
 
-/// Converts a field value. Lists nested more than `depth` levels deep become missing values.
-fn convert_value(value: Option<v1::FieldValue>, depth: usize) -> FieldValue {
+/// Converts a field value. Lists nested more than `depth_max` levels deep become missing values.
+fn convert_value(value: Option<v1::FieldValue>, depth_max: usize) -> FieldValue {
     match value.and_then(|value| value.kind) {
         Some(Kind::Boolean(value)) => FieldValue::Bool(value),
         Some(Kind::Signed(value)) => FieldValue::Signed(value),
         Some(Kind::Unsigned(value)) => FieldValue::Unsigned(value),
         Some(Kind::Float(value)) => FieldValue::Float(value),
         Some(Kind::Text(value)) => FieldValue::Text(value.into()),
-        Some(Kind::List(list)) if depth > 0 => FieldValue::List(
+        Some(Kind::List(list)) if depth_max > 0 => FieldValue::List(
             list.values
                 .into_iter()
-                .map(|value| convert_value(Some(value), depth - 1))
+                .map(|value| convert_value(Some(value), depth_max - 1))
                 .collect(),
         ),
         Some(Kind::List(_) | Kind::Missing(_)) | None => FieldValue::Missing,

@@ -1,9 +1,12 @@
-//! Alert IDs. An ID consists of a spool ID, generation, lane and sequence number, which correspond
-//! to Kafka's producer ID, epoch, partition and sequence.
+//! Alert IDs, and the [`Envelope`] that pairs an alert with its ID.
 //!
-//! The agent generates a new spool ID every time it starts, so IDs are never reused, no matter what
-//! happens to its disk. This lets the cluster count each alert exactly once by tracking a single
-//! integer per lane.
+//! An agent queues alerts in an on-disk spool, which has one lane per priority class. An alert ID
+//! consists of a spool ID, generation, lane and sequence number, which correspond to Kafka's
+//! producer ID, epoch, partition and sequence.
+//!
+//! The agent generates a new spool ID every time it starts, so alert IDs are never reused, no
+//! matter what happens to the agent's disk. This lets the cluster count each alert exactly once by
+//! tracking a single sequence number per lane.
 
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
@@ -53,8 +56,8 @@ impl FromStr for SpoolId {
         let invalid = || ParseIdError::Spool {
             text: text.to_owned(),
         };
-        let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
-        if text.len() != 32 || !text.bytes().all(is_digit) {
+        let is_lowercase_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
+        if text.len() != 32 || !text.bytes().all(is_lowercase_hex) {
             return Err(invalid());
         }
 
@@ -229,7 +232,8 @@ fn parse_base62(text: &str) -> Option<u128> {
     })
 }
 
-/// Accepts only the form that `Display` produces, so that each ID has exactly one string form.
+/// Parses a decimal number. Accepts only the form that `Display` produces, so that each ID has
+/// exactly one string form.
 fn parse_canonical<N: FromStr + ToString>(text: &str) -> Option<N> {
     text.parse::<N>()
         .ok()

@@ -135,16 +135,16 @@ pub struct Chain<'a>(pub &'a (dyn Error + 'static));
 
 impl fmt::Display for Chain<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut printed = self.0.to_string();
-        formatter.write_str(&printed)?;
+        let mut previous_text = self.0.to_string();
+        formatter.write_str(&previous_text)?;
         let mut source = self.0.source();
         while let Some(cause) = source {
             let text = cause.to_string();
             // Some wrappers already include their cause's message.
-            if !printed.ends_with(&text) {
+            if !previous_text.ends_with(&text) {
                 write!(formatter, ": {text}")?;
             }
-            printed = text;
+            previous_text = text;
             source = cause.source();
         }
         Ok(())

@@ -58,8 +58,8 @@ impl OriginFields {
         }
     }
 
-    /// Returns a placeholder alert that contains only this origin, for code that expects an alert:
-    /// incident lookup, scope checks and the history.
+    /// Returns a placeholder alert that contains only this origin. Used for incident lookup, scope
+    /// checks and the alert history, which all operate on alerts.
     pub fn to_alert(&self, hostname: &str) -> Alert {
         let fields = self.fields.iter();
         Alert {
@@ -164,8 +164,8 @@ pub fn is_sha256(text: &str) -> bool {
 }
 
 /// Returns whether `path` is in a directory where packages install programs. The hash of such a
-/// program is unlikely to identify an intrusion. This is only a hint that the program is harmless,
-/// because root can put any file there.
+/// program is unlikely to identify an intrusion. The location doesn't prove that the program is
+/// harmless, because root can put any file there.
 pub fn is_system_program(path: &str) -> bool {
     SYSTEM_DIRECTORIES
         .iter()
@@ -179,15 +179,16 @@ pub fn urls(command_line: &str) -> impl Iterator<Item = &str> {
         let separator = word.find("://")?;
 
         // The scheme may follow an option name, as in `--url=http://`.
-        let before = word[..separator].trim_end_matches(|ch: char| ch.is_ascii_alphabetic());
+        let before_scheme = word[..separator].trim_end_matches(|ch: char| ch.is_ascii_alphabetic());
         let has_host = word.len() > separator + "://".len();
-        let is_known = URL_SCHEMES.contains(&&word[before.len()..separator]);
-        (is_known && has_host).then(|| word[before.len()..].trim_end_matches('&'))
+        let is_known_scheme = URL_SCHEMES.contains(&&word[before_scheme.len()..separator]);
+        (is_known_scheme && has_host).then(|| word[before_scheme.len()..].trim_end_matches('&'))
     })
 }
 
-/// Returns whether `path` is a well-known location for passwords, private keys or tokens. The agent
-/// calls this for every captured open, so it checks the filename first.
+/// Returns whether `path` is a well-known location for passwords, private keys or tokens. The
+/// filename is checked first for speed, because the agent calls this function for every captured
+/// `open` syscall.
 pub fn is_secret_file(path: &str) -> bool {
     let Some((directory, name)) = path.rsplit_once('/') else {
         return false;

@@ -1,8 +1,9 @@
-//! Types for response actions, shared by agents and the cluster.
+//! Types for response actions, such as killing a process, shared by agents and the cluster.
 //!
-//! A [`Record`] is attached to an alert that describes it ([`v1::Alert::response`]), so it is
-//! spooled, acked and deduplicated like any alert. Local outputs, the history and archives get the
-//! description; the incident log gets the record. Nothing ever parses the description.
+//! An agent reports the outcome of each requested action in a [`Record`]. The record is attached to
+//! an alert ([`v1::Alert::response`]), so it is spooled, acked and deduplicated along with that
+//! alert. The alert's text is a human-readable description of the record and is never parsed. Local
+//! outputs, the history and archives get the alert; the incident log gets the structured record.
 
 use std::fmt;
 
@@ -13,8 +14,8 @@ use tiercel_alert::{FieldValue, Text};
 use crate::journal::truncate_with_ellipsis;
 use crate::v1::{self, response_record};
 
-/// Size limits for a record's strings, which are needed because every member keeps records in
-/// memory.
+/// Size limits for a record's strings. The limits are needed because every cluster member keeps
+/// records in memory.
 const NAME_BYTES_MAX: usize = 128;
 const TEXT_BYTES_MAX: usize = 600;
 
@@ -170,7 +171,8 @@ impl From<v1::Requester> for Requester {
     }
 }
 
-/// A node's decision on one request. Strings that don't apply are empty.
+/// The outcome of one requested action, as reported by the agent. Strings that don't apply are
+/// empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// The request ID. Undo and expiry records reuse the ID of the original action.
@@ -182,7 +184,7 @@ pub struct Record {
     /// Why no action was taken, or additional details about the action.
     pub detail: String,
     pub requester: Requester,
-    /// The number of decisions that this record represents. The agent coalesces repeated decisions
+    /// The number of requests that this record represents. The agent coalesces repeated outcomes
     /// into one record.
     pub count: u64,
 }

@@ -19,9 +19,9 @@ pub const NAME_BYTES_MAX: usize = 1 << 10;
 /// fields also describe the process that triggered the alert.
 const PROCESSES_MAX: usize = 9;
 const PROCESS_TEXT_BYTES_MAX: usize = 512;
-const TREE_BYTES_MAX: usize = 64;
+const TREE_ID_BYTES_MAX: usize = 64;
 
-/// Field that lists what was truncated.
+/// The output field that lists which parts of the alert were truncated.
 pub const TRUNCATED_FIELD: &str = "tiercel.truncated";
 
 /// Maximum number of names in [`TRUNCATED_FIELD`].
@@ -38,8 +38,8 @@ const ELLIPSIS: &str = "…";
 
 impl v1::Alert {
     /// Truncates overlong names and process details, then shortens the longest values until the
-    /// encoded alert fits in [`ALERT_BYTES_MAX`]. Lists the truncated names and values in
-    /// [`TRUNCATED_FIELD`].
+    /// encoded alert fits in [`ALERT_BYTES_MAX`]. Adds a [`TRUNCATED_FIELD`] that names the
+    /// truncated fields.
     pub fn truncate(&mut self) {
         let mut truncated = Vec::new();
         self.truncate_names(&mut truncated);
@@ -93,7 +93,7 @@ impl v1::Alert {
             ] {
                 truncate_text(text, PROCESS_TEXT_BYTES_MAX);
             }
-            truncate_text(&mut process.tree, TREE_BYTES_MAX);
+            truncate_text(&mut process.tree, TREE_ID_BYTES_MAX);
         }
     }
 
@@ -116,9 +116,9 @@ impl v1::Alert {
     }
 }
 
-/// Returns the limit for the encoded alert. Space for [`TRUNCATED_FIELD`] is reserved only once
-/// something has been truncated. Otherwise, an alert just below the limit would be truncated to
-/// make room for a field that it does not need.
+/// Returns the size limit for the encoded alert. Space for [`TRUNCATED_FIELD`] is reserved only
+/// after something has been truncated. If it were always reserved, an alert just below the limit
+/// would be truncated to make room for a field that it does not need.
 fn alert_bytes_max(truncated: &[String]) -> usize {
     if truncated.is_empty() {
         ALERT_BYTES_MAX
@@ -218,7 +218,7 @@ mod tests {
     /// Asserts that the truncated alert fits, keeps its rule and priority, and lists the expected
     /// parts as truncated.
     #[track_caller]
-    fn check(mut message: v1::Alert, truncated: &str) {
+    fn check(mut message: v1::Alert, expected_truncated: &str) {
         message.truncate();
         assert!(
             message.encoded_len() <= ALERT_BYTES_MAX,
@@ -236,7 +236,7 @@ mod tests {
                 .field(TRUNCATED_FIELD)
                 .map(ToString::to_string)
                 .unwrap_or_default(),
-            truncated
+            expected_truncated
         );
     }
 

@@ -10,7 +10,7 @@ use crate::v1;
 const TEXT_TAG: u32 = 6;
 
 /// The protobuf tag of `fields` in [`v1::Alert`].
-const FIELD_TAG: u32 = 7;
+const FIELDS_TAG: u32 = 7;
 
 /// A borrowed view of an encoded [`v1::Alert`]. Doesn't include the alert's processes.
 #[derive(Debug, Clone, PartialEq)]
@@ -45,22 +45,22 @@ impl<'a> AlertView<'a> {
         let mut tags = Vec::new();
 
         // These protobuf tags must match `Alert` in `alert.proto`.
-        visit(bytes, |tag, integer, bytes| {
+        visit_message(bytes, |tag, varint, bytes| {
             match tag {
-                1 => time = integer,
-                2 => rule = text(bytes)?,
-                3 => priority = integer,
-                4 => source = text(bytes)?,
-                5 => hostname = text(bytes)?,
-                6 => output = text(bytes)?,
-                FIELD_TAG => {
+                1 => time = varint,
+                2 => rule = decode_text(bytes)?,
+                3 => priority = varint,
+                4 => source = decode_text(bytes)?,
+                5 => hostname = decode_text(bytes)?,
+                6 => output = decode_text(bytes)?,
+                FIELDS_TAG => {
                     let [name, encoded_value] = split_field(bytes)?;
-                    let field = (text(name)?, decode_value(encoded_value)?);
+                    let field = (decode_text(name)?, decode_value(encoded_value)?);
                     if !name.is_empty() {
                         fields.push(field);
                     }
                 }
-                8 => tags.push(text(bytes)?),
+                8 => tags.push(decode_text(bytes)?),
                 _ => {}
             }
             Some(())
@@ -98,8 +98,8 @@ pub fn visit_fields<'a, T>(
     select: impl Fn(&[u8]) -> Option<T>,
     mut visitor: impl FnMut(T, ValueView<'a>),
 ) {
-    visit(bytes, |tag, _, field| {
-        if tag == FIELD_TAG {
+    visit_message(bytes, |tag, _, field| {
+        if tag == FIELDS_TAG {
             let [name, encoded_value] = split_field(field)?;
             if let Some(selected) = select(name) {
                 visitor(selected, decode_value(encoded_value)?);
@@ -112,16 +112,16 @@ pub fn visit_fields<'a, T>(
 /// Calls `visitor` with the PID and start time of every process in an encoded
 /// [`v1::AlertProcesses`]. Stops at the first invalid process.
 pub fn visit_processes(bytes: &[u8], mut visitor: impl FnMut([u64; 2])) {
-    visit(bytes, |_, _, process| {
+    visit_message(bytes, |_, _, process| {
         // Tag 1 is the PID, and tag 2 is the start time.
-        let mut numbers = [0; 2];
-        visit(process, |tag, number, _| {
-            if let Some(slot) = numbers.get_mut(tag as usize - 1) {
-                *slot = number;
+        let mut pid_and_start_time = [0; 2];
+        visit_message(process, |tag, varint, _| {
+            if let Some(slot) = pid_and_start_time.get_mut(tag as usize - 1) {
+                *slot = varint;
             }
             Some(())
         })?;
-        visitor(numbers);
+        visitor(pid_and_start_time);
         Some(())
     });
 }
@@ -130,7 +130,7 @@ pub fn visit_processes(bytes: &[u8], mut visitor: impl FnMut([u64; 2])) {
 fn split_field(bytes: &[u8]) -> Option<[&[u8]; 2]> {
     // Tag 1 is the name, and tag 2 is the value. Missing parts are left empty.
     let mut parts = [&bytes[..0]; 2];
-    visit(bytes, |tag, _, bytes| {
+    visit_message(bytes, |tag, _, bytes| {
         if let Some(part) = parts.get_mut(tag as usize - 1) {
             *part = bytes;
         }
@@ -143,9 +143,9 @@ fn split_field(bytes: &[u8]) -> Option<[&[u8]; 2]> {
 fn decode_value(encoded_value: &[u8]) -> Option<ValueView<'_>> {
     // Borrow strings and decode everything else. As with any protobuf oneof, the last variant wins.
     let mut borrowed_text = None;
-    visit(encoded_value, |tag, _, bytes| {
+    visit_message(encoded_value, |tag, _, bytes| {
         borrowed_text = if tag == TEXT_TAG {
-            Some(text(bytes)?)
+            Some(decode_text(bytes)?)
         } else {
             None
         };
@@ -158,25 +158,26 @@ fn decode_value(encoded_value: &[u8]) -> Option<ValueView<'_>> {
     })
 }
 
-fn text(bytes: &[u8]) -> Option<&str> {
+fn decode_text(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok()
 }
 
-/// Calls `visitor` for every field in a message, passing the tag (at least 1) and either the varint
-/// value or the raw bytes. Returns `None` if the message is invalid or `visitor` returns `None`.
-fn visit<'a>(
+/// Calls `visitor` for every protobuf field in a message, passing the tag (at least 1), the varint
+/// value and the raw bytes. The bytes are empty for a varint field, and the varint value is 0 for
+/// any other field. Returns `None` if the message is invalid or `visitor` returns `None`.
+fn visit_message<'a>(
     mut message: &'a [u8],
     mut visitor: impl FnMut(u32, u64, &'a [u8]) -> Option<()>,
 ) -> Option<()> {
     while !message.is_empty() {
         let (tag, wire_type) = decode_key(&mut message).ok()?;
-        let (number, length) = match wire_type {
+        let (varint, length) = match wire_type {
             WireType::Varint => (decode_varint(&mut message).ok()?, 0),
             WireType::LengthDelimited => (0, decode_varint(&mut message).ok()?.try_into().ok()?),
             WireType::SixtyFourBit => (0, 8),
             WireType::ThirtyTwoBit | WireType::StartGroup | WireType::EndGroup => return None,
         };
-        visitor(tag, number, message.split_off(..length)?)?;
+        visitor(tag, varint, message.split_off(..length)?)?;
     }
     Some(())
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use tiercel_tests::attacks::{ALIASES, PRELUDE};
 use tiercel_tests::harness::workloads::attack_steps::{AttackTest, step_rules};
-use tiercel_tests::harness::{Scratch, missing_kernel_support, official_rules, skip};
+use tiercel_tests::harness::{Scratch, falco_rule_files, missing_kernel_support, skip};
 
 /// Falco's rule doesn't cover `open_by_handle_at`. This rule is loaded last, so it only matches
 /// when Falco's doesn't.
@@ -17,7 +17,8 @@ const HANDLE_RULE: &str = r"
   priority: WARNING
 ";
 
-/// Steps that resemble the attacks but don't read a sensitive file.
+/// The name and script of each step that resembles a read through an alias but doesn't read a
+/// sensitive file.
 const HARMLESS: &[(&str, &str)] = &[
     (
         "harmless-symlink",
@@ -46,7 +47,7 @@ fn reads_through_other_paths_are_reported() {
     if let Some(reason) = missing_kernel_support() {
         return skip(TEST, &reason);
     }
-    let Some(official) = official_rules() else {
+    let Some(falco_rules) = falco_rule_files() else {
         return skip(
             TEST,
             "Falco rule files not found; set TIERCEL_COMPAT_DIR to a directory containing rules/",
@@ -54,7 +55,7 @@ fn reads_through_other_paths_are_reported() {
     };
 
     let rule_matching = "first";
-    let test = AttackTest::start("aliases", official, HANDLE_RULE, rule_matching).unwrap();
+    let test = AttackTest::start("aliases", falco_rules, HANDLE_RULE, rule_matching).unwrap();
     let alerts = test
         .run([PRELUDE].iter().chain(ALIASES).chain(HARMLESS).copied())
         .unwrap();
@@ -115,10 +116,10 @@ fn file_that_briefly_reuses_a_watched_inode_is_not_reported() {
     let rule_matching = "first";
     let test = AttackTest::start(TEST, Vec::new(), &rule, rule_matching).unwrap();
 
-    // `take FILE` creates files until one gets `secret`'s inode, then renames it to FILE.
-    // `free FILE` removes FILE at the start of a second, because ext4 without a journal only reuses
-    // a freshly freed inode within the same second. The agent is stopped throughout, so it sees the
-    // events only afterward.
+    // `take FILE` creates files until one gets `secret`'s inode, then renames that file to FILE.
+    // `free FILE` removes FILE just after the clock ticks over to a new second, because ext4
+    // without a journal only reuses a freshly freed inode within the same second. The agent is
+    // stopped throughout, so it sees the events only afterward.
     let script = format!(
         r#"cd {}; inode=$(stat -c %i secret); agent={}
         take() {{ for i in {{1..200}}; do : > $1$i; [ $(stat -c %i $1$i) != $inode ] || {{ mv $1$i $1; return; }}; done; false; }}

@@ -23,7 +23,7 @@ use tiercel_tests::harness::{
 
 const TOOL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Reported for the first process of a container with all capabilities.
+/// The rule that matches the first process of a container with all capabilities.
 const PRIVILEGED_CONTAINER: &str = "Privileged container started";
 
 /// This rule is disabled by default.
@@ -92,8 +92,8 @@ fn process_names_fit_in_15_bytes() {
         .collect();
 
     // Map each list name to its items.
-    let lists = Regex::new(r"(?s)- list: (\w+)\n  items: \[(.*?)\]\n").unwrap();
-    let lists: HashMap<&str, &str> = lists
+    let list_regex = Regex::new(r"(?s)- list: (\w+)\n  items: \[(.*?)\]\n").unwrap();
+    let lists: HashMap<&str, &str> = list_regex
         .captures_iter(&text)
         .map(|list| list.extract())
         .map(|(_, [name, items])| (name, items))
@@ -101,9 +101,9 @@ fn process_names_fit_in_15_bytes() {
 
     // Collect the names that `proc.name`, `proc.pname` and `proc.aname` are compared against,
     // expanding lists.
-    let comparison = Regex::new(r"proc\.a?p?name in \(([^)]*)\)").unwrap();
+    let comparison_regex = Regex::new(r"proc\.a?p?name in \(([^)]*)\)").unwrap();
     let mut names: Vec<&str> = Vec::new();
-    for captures in comparison.captures_iter(&text) {
+    for captures in comparison_regex.captures_iter(&text) {
         for word in captures.get(1).unwrap().as_str().split(',').map(str::trim) {
             names.extend(
                 lists
@@ -113,8 +113,8 @@ fn process_names_fit_in_15_bytes() {
         }
     }
 
-    // Skip the names of nested lists, which may be longer. The 500-name minimum is only a sanity
-    // check that the regexes still match the files.
+    // Skip the names of nested lists, which may exceed 15 bytes. The 500-name minimum is only a
+    // sanity check that the regexes still match the files.
     let trimmed = names
         .iter()
         .map(|name| name.trim_matches(|ch: char| ch.is_whitespace() || "'\"".contains(ch)));
@@ -153,10 +153,10 @@ fn syscall_rules_are_covered_by_attack_steps() {
     let text: String = contents
         .filter(|text| !text.contains("source: k8s_audit"))
         .collect();
-    let names = Regex::new(r"(?m)^- (?:rule|correlation): (.*)$").unwrap();
-    let rules = names
+    let name_regex = Regex::new(r"(?m)^- (?:rule|correlation): (.*)$").unwrap();
+    let rules = name_regex
         .captures_iter(&text)
-        .map(|name| name.extract::<1>().1[0]);
+        .map(|captures| captures.extract::<1>().1[0]);
 
     let without_a_step: BTreeSet<&str> =
         rules.filter(|rule| !covered_rules.contains(rule)).collect();
@@ -170,7 +170,7 @@ fn step_names_are_unique_within_a_suite() {
     for suite in Suite::value_variants() {
         let mut names = BTreeSet::new();
         for step in suite.steps() {
-            let name = step.script().0.to_owned();
+            let name = step.name_and_script().0.to_owned();
             assert!(
                 names.insert(name.clone()),
                 "duplicate step {name} in {suite:?}"
@@ -251,8 +251,8 @@ fn attacks_in_a_container_are_reported() {
 
 #[test]
 fn path_change_during_syscall_is_reported_when_enabled() {
-    // The second thread's syscall blocks in the kernel for as long as Python holds a lease on the
-    // file.
+    // The main thread holds a lease on the file, so the second thread's `truncate` syscall blocks
+    // in the kernel. The main thread then overwrites the path and releases the lease.
     const RACE: &str = r#"touch calm; python3 -c "
 import ctypes, fcntl, os, signal, threading
 leased = os.open('calm', os.O_RDONLY)

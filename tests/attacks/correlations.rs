@@ -1,4 +1,4 @@
-//! Tests correlations and their keys against a real agent.
+//! Tests correlation rules, and the fields that they group events by, against a real agent.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -31,8 +31,9 @@ const RULES: &str = "
   priority: INFO
 ";
 
-/// Runs each step in its own directory. Scripts can use `$AGENT` (the agent's PID), `$RULES` (its
-/// rule file) and `$ALERTS` (its alert file).
+/// Runs each named script in its own directory and returns the alerts, or `None` if the test is
+/// skipped. Scripts can use `$AGENT` (the agent's PID), `$RULES` (its rule file) and `$ALERTS` (its
+/// alert file).
 #[track_caller]
 fn run(name: &str, steps: &[(&str, &str)]) -> Option<Vec<Value>> {
     if let Some(reason) = missing_kernel_support() {
@@ -81,18 +82,19 @@ fn step_is_not_shadowed_by_a_rule_and_survives_reload() {
     );
 }
 
-/// An event from a UID with no account waits for its username lookup, and later events are
-/// evaluated in the meantime. Correlations must still see the events in their original order.
+/// The agent delays an event from a UID with no account while it looks up the username, and
+/// evaluates later events in the meantime. Correlations must still see the events in their original
+/// order.
 #[test]
 fn delayed_event_is_correlated_in_order() {
-    let opens = |user, early, late| {
+    let open_script = |user, early, late| {
         format!(
             "python3 -c \"import os; os.seteuid({user}); open('{early}', 'w'); os.seteuid(0); open('{late}', 'w')\"; sleep 2"
         )
     };
     let steps = [
-        ("pair", opens(54_321, "first", "second")),
-        ("reversed", opens(54_322, "second", "first")),
+        ("pair", open_script(54_321, "first", "second")),
+        ("reversed", open_script(54_322, "second", "first")),
     ];
     let Some(alerts) = run(
         "delayed",
@@ -124,8 +126,9 @@ pub(crate) fn reuses_inodes(test: &str) -> bool {
     filesystem.starts_with(b"ext")
 }
 
-/// The `reused` step triggers `First` to confirm that an inode was actually reused. It must not
-/// trigger `Run`, because the executed file shares only its inode number with the download.
+/// The `reused` script triggers `First` to confirm that an inode was actually reused. It must not
+/// trigger `Run`, because the executed file shares only its inode number with the deleted
+/// `download` file.
 #[test]
 fn file_key_follows_renames_but_not_inode_reuse() {
     if !reuses_inodes("file-key") {

@@ -1,5 +1,5 @@
-//! Self-protection tests. Tampering with the agent triggers an alert that identifies the process,
-//! regardless of which rules are loaded. Benign access doesn't.
+//! Self-protection tests. Tampering with the agent triggers an alert that identifies the attacking
+//! process, regardless of which rules are loaded. Benign access triggers no alert.
 
 #![expect(
     clippy::unwrap_used,
@@ -13,7 +13,9 @@ use std::time::Duration;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
-use tiercel_tests::attacks::agent::{self as attacks, ACCESSED, BPF, SIGNAL};
+use tiercel_tests::attacks::agent::{
+    self as attacks, BPF_ACCESS_RULE, PROCESS_ACCESS_RULE, SIGNAL_RULE,
+};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Pki, Scratch, free_address, missing_kernel_support, run_with_timeout, skip,
     wait_for,
@@ -38,7 +40,7 @@ const NEVER_MATCHES: &str = "
   priority: DEBUG
 ";
 
-/// A rule that needs system calls and io_uring requests.
+/// A rule that makes the agent capture syscalls and io_uring requests.
 const READ_HOSTS: &str = "
 - rule: Read hosts
   desc: test
@@ -57,8 +59,8 @@ impl Setup {
         Self::with_config(test, |_| ())
     }
 
-    /// Starts an agent with the journal disabled, so that only its rules determine whether it
-    /// captures syscalls. The journal always needs some syscalls.
+    /// Starts an agent with the journal disabled, so that only the rules determine whether the
+    /// agent captures syscalls. With the journal enabled, some syscalls are always captured.
     fn without_journal(test: &str) -> Option<Self> {
         Self::with_config(test, |config| {
             config["journal"] = json!({ "enabled": false })
@@ -104,19 +106,25 @@ impl Setup {
     }
 
     /// Reloads the agent with new rules and waits for the syscall hooks to be attached or detached.
-    fn change_rules(&self, rules: &str, need_syscalls: bool) {
+    fn reload_rules(&self, rules: &str, need_syscalls: bool) {
         self.scratch.write("rule.yaml", rules).unwrap();
-        self.shell("kill -HUP $AGENT");
-        let hook = format!(
+        self.run_shell("kill -HUP $AGENT");
+        let hook_metric = format!(
             "tiercel_agent_hook_state{{hook=\"io_uring_complete\",state=\"tp_btf\"}} {}",
             u8::from(need_syscalls)
         );
-        let changed = || self.agent.metrics().ok()?.contains(&hook).then_some(());
+        let changed = || {
+            self.agent
+                .metrics()
+                .ok()?
+                .contains(&hook_metric)
+                .then_some(())
+        };
         wait_for("the new rules", ALERT_TIMEOUT, changed).unwrap();
     }
 
     /// Returns the number of BPF programs that the agent has attached to `sys_exit`.
-    fn sys_exit_programs(&self) -> usize {
+    fn count_sys_exit_programs(&self) -> usize {
         let descriptors = std::fs::read_dir(format!("/proc/{}/fdinfo", self.pid())).unwrap();
         // File descriptors may be closed while we iterate.
         let fd_infos =
@@ -139,11 +147,11 @@ impl Setup {
     }
 
     /// Runs a Python program against the agent and returns the program's PID.
-    fn python(&self, program: &str) -> u64 {
+    fn run_python(&self, program: &str) -> u64 {
         attacks::run_python(&self.agent, program).unwrap()
     }
 
-    fn shell(&self, script: &str) {
+    fn run_shell(&self, script: &str) {
         let mut command = Command::new("sh");
         let output = run_with_timeout(
             command
@@ -182,7 +190,7 @@ fn accesses_to_the_agent_are_reported() {
     for alert in report
         .alerts
         .iter()
-        .filter(|alert| alert["rule"] == ACCESSED || alert["rule"] == SIGNAL)
+        .filter(|alert| alert["rule"] == PROCESS_ACCESS_RULE || alert["rule"] == SIGNAL_RULE)
     {
         let fields = &alert["output_fields"];
         assert!(
@@ -197,12 +205,12 @@ fn accesses_to_the_agent_are_reported() {
     }
 
     // Even the signal that terminates the agent is reported.
-    setup.shell("kill -TERM $AGENT");
+    setup.run_shell("kill -TERM $AGENT");
     wait_for("the agent to exit", ALERT_TIMEOUT, || {
         (!setup.agent.is_running()).then_some(())
     })
     .unwrap();
-    let last = setup.wait_for_alert(SIGNAL, "sent SIGTERM to the agent");
+    let last = setup.wait_for_alert(SIGNAL_RULE, "sent SIGTERM to the agent");
     assert_eq!(last["priority"], "Critical");
 }
 
@@ -214,15 +222,15 @@ fn benign_accesses_trigger_no_alert() {
 
     // These are all harmless: `/proc` reads, signals that don't stop the agent, and syscalls that
     // don't target it (Python calls `bpf` and reads its own memory).
-    setup.shell("ps -ef > /dev/null; cat /proc/$AGENT/status /proc/$AGENT/environ /proc/$AGENT/maps > /dev/null");
-    setup.shell(
+    setup.run_shell("ps -ef > /dev/null; cat /proc/$AGENT/status /proc/$AGENT/environ /proc/$AGENT/maps > /dev/null");
+    setup.run_shell(
         "ls -l /proc/$AGENT/fd /proc/$AGENT/task > /dev/null; kill -0 $AGENT; kill -HUP $AGENT; kill -USR1 $AGENT",
     );
-    setup.python("call(BPF, 0, words(), 128); assert call(READ_MEMORY, os.getpid(), None, 0, None, 0, 0) == 0");
+    setup.run_python("call(BPF, 0, words(), 128); assert call(READ_MEMORY, os.getpid(), None, 0, None, 0, 0) == 0");
 
     // Opening the agent's memory is an attack. Alerts arrive in order, so this alert proves that
     // the harmless events were processed.
-    setup.python("open(f'/proc/{agent}/mem', 'rb')");
+    setup.run_python("open(f'/proc/{agent}/mem', 'rb')");
     wait_for("the last alert", ALERT_TIMEOUT, || {
         (!setup.internal_alerts().is_empty()).then_some(())
     })
@@ -237,7 +245,7 @@ fn benign_accesses_trigger_no_alert() {
     // This test is the agent's parent and is allowed to stop it, so the SIGTERM is only a notice.
     assert_eq!(
         (&alerts[1]["rule"], &alerts[1]["priority"]),
-        (&json!(SIGNAL), &json!("Notice")),
+        (&json!(SIGNAL_RULE), &json!("Notice")),
         "{outputs:#?}"
     );
 }
@@ -251,14 +259,14 @@ fn without_syscalls_only_signals_are_reported() {
         return;
     };
     // Alerts arrive in order, so an alert for the open would precede the SIGSTOP alert.
-    setup.python("open(f'/proc/{agent}/mem', 'r+b'); os.kill(agent, 19); os.kill(agent, 18)");
-    setup.wait_for_alert(SIGNAL, "sent SIGSTOP");
+    setup.run_python("open(f'/proc/{agent}/mem', 'r+b'); os.kill(agent, 19); os.kill(agent, 18)");
+    setup.wait_for_alert(SIGNAL_RULE, "sent SIGSTOP");
     let rules: Vec<_> = setup
         .internal_alerts()
         .iter()
         .map(|alert| alert["rule"].clone())
         .collect();
-    assert!(rules.iter().all(|rule| rule == SIGNAL), "{rules:?}");
+    assert!(rules.iter().all(|rule| rule == SIGNAL_RULE), "{rules:?}");
 }
 
 #[test]
@@ -275,9 +283,9 @@ fn rules_and_self_protection_share_one_perf_event() {
     check_shared_program("rules_and_self_protection_share_one_perf_event", "tracefs");
 }
 
-/// Starts an agent with `filesystem` mounted in place of tracefs. Checks that it uses a single
-/// `sys_exit` program (plus any standbys) and reports tampering, whether or not its rules need
-/// syscalls.
+/// Starts an agent with `filesystem` mounted in place of tracefs. Checks that the agent uses a
+/// single `sys_exit` program (not counting standby programs) and reports tampering, whether or not
+/// its rules need syscalls.
 fn check_shared_program(test: &str, filesystem: &str) {
     if missing_kernel_support().is_none() {
         mount_privately(filesystem, "/sys/kernel/tracing");
@@ -287,7 +295,8 @@ fn check_shared_program(test: &str, filesystem: &str) {
     };
 
     // On kernels that can preempt the `sys_exit` program, the agent also attaches three standby
-    // programs. Only those kernels have the symbol below.
+    // programs, which record an event if the kernel skips the main program. Only those kernels have
+    // the symbol below.
     let symbols = std::fs::read_to_string("/proc/kallsyms").unwrap();
     let is_preemptible = symbols.contains(" trace_call_bpf_faultable\n");
     let standbys = if is_preemptible { 3 } else { 0 };
@@ -297,15 +306,15 @@ fn check_shared_program(test: &str, filesystem: &str) {
         (READ_HOSTS, true),
         (NEVER_MATCHES, false),
     ] {
-        setup.change_rules(rules, need_syscalls);
+        setup.reload_rules(rules, need_syscalls);
         assert_eq!(
-            setup.sys_exit_programs(),
+            setup.count_sys_exit_programs(),
             1 + standbys,
             "each program adds overhead to every system call"
         );
-        let attacker = setup.python("open(f'/proc/{agent}/mem', 'rb')");
+        let attacker = setup.run_python("open(f'/proc/{agent}/mem', 'rb')");
         let matches = |alert: &Value| {
-            alert["rule"] == ACCESSED && alert["output_fields"]["proc.pid"] == attacker
+            alert["rule"] == PROCESS_ACCESS_RULE && alert["output_fields"]["proc.pid"] == attacker
         };
         wait_for("the alert", ALERT_TIMEOUT, || {
             setup.internal_alerts().iter().any(matches).then_some(())
@@ -356,7 +365,7 @@ fn changes_to_agent_files_are_reported() {
         ),
     ];
     for (script, program, action, file, priority) in changes {
-        setup.shell(&script);
+        setup.run_shell(&script);
         let alert = setup.wait_for_alert(FILES_MODIFIED, &format!("{action} "));
         let fields = &alert["output_fields"];
         assert_eq!(
@@ -386,7 +395,7 @@ fn sigkill_is_reported_after_restart() {
 
     // A killed agent can't report anything, so the next run reports the monitoring gap and the
     // shell that sent the signal.
-    setup.shell("kill -KILL $AGENT");
+    setup.run_shell("kill -KILL $AGENT");
     wait_for("the agent to exit", ALERT_TIMEOUT, || {
         (!setup.agent.is_running()).then_some(())
     })
@@ -402,8 +411,8 @@ fn sigkill_is_reported_after_restart() {
     // the new run has written its startup alerts.
     setup.agent.terminate().unwrap();
     setup.agent.restart().unwrap();
-    setup.shell("kill -STOP $AGENT; kill -CONT $AGENT");
-    setup.wait_for_alert(SIGNAL, "sent SIGSTOP");
+    setup.run_shell("kill -STOP $AGENT; kill -CONT $AGENT");
+    setup.wait_for_alert(SIGNAL_RULE, "sent SIGSTOP");
     let count = setup
         .internal_alerts()
         .iter()
@@ -480,10 +489,10 @@ fn agent_works_with_reduced_privileges() {
     // `READ_HOSTS` needs the io_uring hooks, which the agent must be able to attach with reduced
     // privileges.
     let need_syscalls = true;
-    setup.change_rules(READ_HOSTS, need_syscalls);
+    setup.reload_rules(READ_HOSTS, need_syscalls);
 
     // The agent can still inspect another user's process. UID 65534 is `nobody`.
-    setup.shell("cd /tmp; setpriv --reuid 65534 --clear-groups cat /etc/hosts > /dev/null");
+    setup.run_shell("cd /tmp; setpriv --reuid 65534 --clear-groups cat /etc/hosts > /dev/null");
     let alert = setup.wait_for_alert("Read hosts", "read");
     let fields = &alert["output_fields"];
     assert_eq!(
@@ -523,7 +532,7 @@ fn output_program_has_the_initial_privileges() {
 
     // The signal triggers an alert, which runs the program. The program must have the same
     // capabilities as this test, which started the agent.
-    setup.shell("kill -STOP $AGENT; kill -CONT $AGENT");
+    setup.run_shell("kill -STOP $AGENT; kill -CONT $AGENT");
     let status = wait_for("the program to run", ALERT_TIMEOUT, || {
         std::fs::read_to_string(&status_file).ok()
     })
@@ -541,36 +550,40 @@ fn output_program_has_the_initial_privileges() {
 /// Each entry is (Python expression that must fail, expected rule, expected substring of the
 /// alert).
 const DENIED_ACCESSES: &[(&str, &str, &str)] = &[
-    ("os.kill(agent, 9)", SIGNAL, "sent SIGKILL"),
-    ("call(TGKILL, agent, agent, 19)", SIGNAL, "sent SIGSTOP"),
+    ("os.kill(agent, 9)", SIGNAL_RULE, "sent SIGKILL"),
+    (
+        "call(TGKILL, agent, agent, 19)",
+        SIGNAL_RULE,
+        "sent SIGSTOP",
+    ),
     (
         "call(424, os.pidfd_open(agent), 15, 0, 0)",
-        SIGNAL,
+        SIGNAL_RULE,
         "sent SIGTERM",
     ),
     (
         "call(PTRACE, 0x4206, agent, 0, 0)",
-        ACCESSED,
+        PROCESS_ACCESS_RULE,
         "attached a debugger",
     ),
     (
         "open(f'/proc/{agent}/mem', 'rb')",
-        ACCESSED,
+        PROCESS_ACCESS_RULE,
         "a debugging file",
     ),
     (
         "call(438, os.pidfd_open(agent), 2, 0)",
-        ACCESSED,
+        PROCESS_ACCESS_RULE,
         "copied the agent's file descriptor",
     ),
     (
         "max(call(BPF, 14, words(id), 128) for id in ids('map_id'))",
-        BPF,
+        BPF_ACCESS_RULE,
         "opened the agent's BPF map",
     ),
     (
         "max(call(BPF, 30, words(id), 128) for id in ids('link_id'))",
-        BPF,
+        BPF_ACCESS_RULE,
         "opened the agent's BPF link",
     ),
     ("open('rule.yaml', 'a')", FILES_MODIFIED, "rule.yaml"),
@@ -623,8 +636,8 @@ fn enforcement_denies_accesses_except_by_the_parent() {
             "{}",
             setup.agent.daemon().log_tail()
         );
-        setup.python("open(f'/proc/{agent}/mem', 'rb')");
-        setup.wait_for_alert(ACCESSED, "mem for reading.");
+        setup.run_python("open(f'/proc/{agent}/mem', 'rb')");
+        setup.wait_for_alert(PROCESS_ACCESS_RULE, "mem for reading.");
         return skip(
             test,
             "this kernel doesn't support BPF LSM; run this test with `make test-kernels \
@@ -635,12 +648,12 @@ fn enforcement_denies_accesses_except_by_the_parent() {
     // Harmless operations still work: writing another file, reading the rules, and sending signal 0
     // or SIGHUP.
     let chdir = format!("os.chdir('{}')", setup.scratch.join("").display());
-    setup.python(&format!(
+    setup.run_python(&format!(
         "{chdir}; open('other', 'w'); open('rule.yaml'); os.kill(agent, 0); os.kill(agent, 1)"
     ));
 
     // The rule file is not writable. The Debian package uses the same check to detect enforcement.
-    setup.shell(&format!(
+    setup.run_shell(&format!(
         "[ ! -w {} ]",
         setup.scratch.join("rule.yaml").display()
     ));
@@ -648,7 +661,7 @@ fn enforcement_denies_accesses_except_by_the_parent() {
     // Each attack must return -1 or raise `PermissionError`, and its alert must state that the
     // kernel denied it.
     for (access, rule, text) in DENIED_ACCESSES {
-        let attacker = setup.python(&format!(
+        let attacker = setup.run_python(&format!(
             "{chdir}\ntry: assert {access} == -1\nexcept PermissionError: pass"
         ));
         let by_attacker = |alert: &Value| alert["output_fields"]["proc.pid"] == attacker;
@@ -665,7 +678,8 @@ fn enforcement_denies_accesses_except_by_the_parent() {
         );
     }
 
-    // As the parent, this test is allowed to stop the agent, which lifts the file protection.
+    // As the agent's parent, this test is allowed to stop it. Once the agent has stopped, its files
+    // are no longer protected.
     setup.agent.terminate().unwrap();
-    setup.shell(&format!("rm {}", setup.scratch.join("rule.yaml").display()));
+    setup.run_shell(&format!("rm {}", setup.scratch.join("rule.yaml").display()));
 }

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use tiercel_tests::harness::{
     Agent, AgentSetup, EventCounts, Scope, Scratch, StaticProgram, connect_loop, exec_loop,
-    missing_kernel_support, official_rules, open_loop, skip, wait_for,
+    falco_rule_files, missing_kernel_support, open_loop, skip, wait_for,
 };
 
 /// Never matches, but makes the agent capture the workloads' syscalls.
@@ -40,10 +40,12 @@ struct Workload {
     /// How many times the program repeats its operation.
     count: u64,
     program: StaticProgram,
-    /// The expected number of events in the rare class, which here means everything except opens.
-    rare: u64,
-    /// The expected number of events in the bulk class, which here means opens.
-    bulk: u64,
+    /// The expected number of events in the agent's two low-volume classes, critical and normal. In
+    /// these workloads, that's everything except opens.
+    rare_events: u64,
+    /// The expected number of events in the agent's bulk class. In these workloads, that's only
+    /// opens.
+    bulk_events: u64,
 }
 
 #[test]
@@ -65,14 +67,14 @@ fn every_call_is_received_or_counted_as_dropped() {
     }
 
     let mut rules = vec![scratch.write("00-counted.yaml", COUNTED_RULE).unwrap()];
-    match official_rules() {
+    match falco_rule_files() {
         Some(official) => rules.extend(official),
         None => skip(NAME, "Falco's rules are missing; run `make compat-data`"),
     }
     println!("{} rule files", rules.len());
     let setup = AgentSetup {
         rules,
-        scope: scope.section(),
+        scope: scope.config_section(),
         uplink: None,
     };
     let agent = Agent::start(&scratch.join("agent"), &setup).unwrap();
@@ -90,22 +92,22 @@ fn workloads(scratch: &Scratch) -> [Workload; 3] {
         [100_000, 300, 2_000]
     };
 
-    // The program's own exit counts as one rare event.
+    // Each `rare_events` count includes the program's own exit.
     [
         Workload {
             name: "opens",
             count: opens,
             program: open_loop(opens, "/dev/null"),
-            rare: 1,
-            bulk: opens,
+            rare_events: 1,
+            bulk_events: opens,
         },
         // Each iteration produces three events: fork, exec and exit.
         Workload {
             name: "execs",
             count: execs,
             program: exec_loop(execs, &scratch.join("nothing")).unwrap(),
-            rare: 3 * execs + 1,
-            bulk: 0,
+            rare_events: 3 * execs + 1,
+            bulk_events: 0,
         },
         // Each connection produces three events: socket, connect and accept4. The other four are
         // the listener's socket, bind and listen, plus the exit.
@@ -113,8 +115,8 @@ fn workloads(scratch: &Scratch) -> [Workload; 3] {
             name: "connections",
             count: connections,
             program: connect_loop(connections).unwrap(),
-            rare: 3 * connections + 4,
-            bulk: 0,
+            rare_events: 3 * connections + 4,
+            bulk_events: 0,
         },
     ]
 }
@@ -125,8 +127,8 @@ fn check_workload(workload: Workload, agent: &Agent, scope: &Scope, scratch: &Sc
         name,
         count,
         program,
-        rare,
-        bulk,
+        rare_events,
+        bulk_events,
     } = workload;
     let path = scratch.join(name);
     program.write(&path).unwrap();
@@ -152,19 +154,19 @@ fn check_workload(workload: Workload, agent: &Agent, scope: &Scope, scratch: &Sc
     );
 
     assert_eq!(
-        counts.captured_rare + counts.captured_bulk,
-        rare + bulk,
+        counts.captured_non_bulk + counts.captured_bulk,
+        rare_events + bulk_events,
         "{name}: captured events"
     );
-    // Up to 1% of the opens may be counted in another class, because a few spill into another ring
-    // buffer's reserve when the bulk ring buffer is nearly full.
+    // Up to 1% of the opens may not be counted as bulk events. When the bulk ring buffer is nearly
+    // full, a few opens spill into space reserved in another ring buffer.
     assert!(
-        (bulk - bulk / 100..=bulk).contains(&counts.captured_bulk),
+        (bulk_events - bulk_events / 100..=bulk_events).contains(&counts.captured_bulk),
         "{name}: bulk events"
     );
     assert_eq!(
         counts.received + counts.dropped(),
-        rare + bulk,
+        rare_events + bulk_events,
         "{name}: received and dropped events"
     );
     assert_eq!(

@@ -1,6 +1,6 @@
-//! Checks that attack steps on a real kernel trigger the same alerts as Falco 0.44.1 does with the
-//! same rule files, both on the host and in a container. The expected results were recorded from
-//! Falco.
+//! Runs attack steps on a real kernel, on the host and in a container, and checks that Tiercel
+//! raises the same alerts as Falco 0.44.1 with the same rule files. The expected results were
+//! recorded from Falco.
 
 #![expect(
     clippy::unwrap_used,
@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use regex::Regex;
 use serde_json::Value;
 use tiercel_tests::harness::workloads::attack_steps::{AttackTest, step_rules};
-use tiercel_tests::harness::{Agent, missing_kernel_support, official_rules, skip};
+use tiercel_tests::harness::{Agent, falco_rule_files, missing_kernel_support, skip};
 
 /// An attack step and the rules it should trigger on the host and in a container. Each list is
 /// sorted by name and has one entry per alert.
@@ -260,7 +260,7 @@ fn rules_or_skip(test: &str) -> Option<Vec<PathBuf>> {
         skip(test, &reason);
         return None;
     }
-    let rules = official_rules();
+    let rules = falco_rule_files();
     if rules.is_none() {
         skip(
             test,
@@ -274,7 +274,7 @@ fn rules_or_skip(test: &str) -> Option<Vec<PathBuf>> {
 /// `known_differences`, which must still differ.
 fn assert_expected_rules(
     alerts: &[Value],
-    title: &str,
+    environment: &str,
     expected: fn(&Step) -> &'static [&'static str],
     known_differences: &[(&str, &str)],
 ) {
@@ -295,14 +295,14 @@ fn assert_expected_rules(
         )
         .unwrap();
     }
-    println!("{title}:\n{table}");
+    println!("{environment}:\n{table}");
     for (name, reason) in known_differences {
         println!("known difference: {name}: {reason}");
     }
     let known: Vec<&str> = known_differences.iter().map(|(name, _)| *name).collect();
     assert_eq!(
         differences, known,
-        "unexpected differences ({title}):\n{table}"
+        "unexpected differences ({environment}):\n{table}"
     );
 }
 

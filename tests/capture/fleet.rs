@@ -15,8 +15,8 @@ use tiercel_tls::{Role, TlsFiles};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The last rule never matches. It makes the agent capture opens under `.ssh`, as the built-in
-/// rules would.
+/// The `Files` rule never matches. Its purpose is to make the agent capture file opens under
+/// `.ssh`, as the built-in rules would.
 const RULES: &str = "
 - {rule: Alarm, desc: d, condition: evt.type = execve and proc.args startswith alarm, output: o %proc.cmdline, priority: WARNING}
 - {rule: Implant, desc: d, condition: evt.type = execve and proc.name = implant, output: o %proc.cmdline, priority: CRITICAL}
@@ -49,7 +49,7 @@ impl Fleet {
         let receiver = WebhookReceiver::start().unwrap();
         let setup = ClusterSetup {
             members,
-            webhook: receiver.url(),
+            webhook_url: receiver.url(),
             rate_per_minute: 60,
         };
 
@@ -79,7 +79,7 @@ impl Fleet {
         let identity = self.pki.issue(Role::Agent, name).unwrap();
         let setup = AgentSetup {
             rules: vec![self.scratch.write("rules.yaml", RULES).unwrap()],
-            scope: scope.section(),
+            scope: scope.config_section(),
             uplink: Some((vec![self.cluster.ingest_addresses()[member]], identity)),
         };
         let agent = Agent::start_with(&self.scratch.join(name), &setup, |config| {
@@ -88,8 +88,8 @@ impl Fleet {
         })
         .unwrap();
 
-        let is_listed = || self.cluster.get(0, &format!("/api/v1/agents/{name}")).ok();
-        wait_for(name, TIMEOUT, is_listed).unwrap();
+        let get_agent = || self.cluster.get(0, &format!("/api/v1/agents/{name}")).ok();
+        wait_for(name, TIMEOUT, get_agent).unwrap();
         Node { agent, scope }
     }
 

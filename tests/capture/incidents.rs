@@ -65,11 +65,12 @@ fn logins_from_one_address_share_an_incident() {
     let receiver = WebhookReceiver::start().unwrap();
     let setup = ClusterSetup {
         members: 1,
-        webhook: receiver.url(),
+        webhook_url: receiver.url(),
         rate_per_minute: 60,
     };
 
-    // Each notification body contains only the rule's advice.
+    // Each notification body contains only the advice ("What to do: ...") from the rule's
+    // description.
     let settings = json!({"receivers": [{"name": "hook", "webhook": {"url": receiver.url(), "body": "{{ advice }}"}}]});
     let cluster =
         Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
@@ -82,14 +83,14 @@ fn logins_from_one_address_share_an_incident() {
         &scratch.join("agent"),
         &AgentSetup {
             rules,
-            scope: scope.section(),
+            scope: scope.config_section(),
             uplink,
         },
     )
     .unwrap();
 
-    // The advice comes from the rule's description, so wait until the cluster has received the
-    // rules.
+    // The cluster needs the rule's description to render the advice, so wait until it has received
+    // the rules.
     wait_for("the rules", TIMEOUT, || {
         cluster
             .get(0, "/api/v1/rules/Step")

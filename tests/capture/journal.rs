@@ -31,7 +31,7 @@ impl Fleet {
         // A command that triggered an alert is listed before its journal entry arrives. Only the
         // journal entry sets `program`.
         let is_match = |entry: &Value| entry["command"] == command && entry["program"] != "";
-        let has_command = || {
+        let details_with_command = || {
             details().filter(|incident| {
                 incident["activity"]["commands"]
                     .as_array()
@@ -40,7 +40,7 @@ impl Fleet {
                     .any(is_match)
             })
         };
-        wait_for(command, TIMEOUT, has_command)
+        wait_for(command, TIMEOUT, details_with_command)
             .unwrap_or_else(|_| panic!("{command}: {:#?}", details()))
     }
 
@@ -54,12 +54,12 @@ impl Fleet {
                 .ok()
         };
 
-        // Agents rate-limit searches.
-        let is_found = || {
+        // Wait between attempts, because agents rate-limit searches.
+        let matching_result = || {
             std::thread::sleep(Duration::from_millis(300));
             search().filter(|result| result["summary"].as_str().unwrap().starts_with(summary))
         };
-        wait_for(summary, TIMEOUT, is_found)
+        wait_for(summary, TIMEOUT, matching_result)
             .unwrap_or_else(|_| panic!("{summary}: {:#?}", search()))
     }
 }
@@ -105,7 +105,7 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
     fleet.run(&database, "install program renamed; ./renamed 0.2");
 
     // The twentieth command, `true alarm`, is the first to trigger an alert. The implant holds a
-    // connection open, and exits after 300 seconds in case the test fails to kill it.
+    // connection open. If the test fails to kill the implant, it exits after 300 seconds.
     let filler_commands =
         |numbers: std::ops::Range<u32>| numbers.map(|number| format!("sleep 0.0{number}"));
     let mut expected = Vec::from_iter(filler_commands(10..24));
@@ -203,8 +203,8 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
 
     // The password doesn't appear in the journal or the activity. Use a journal search to check
     // this, because it also reads the compressed journal files.
-    fleet.search_until("deploy:***", "on 1 host");
-    fleet.search_until(PASSWORD, "not found; 2 of 2");
+    fleet.search_until("deploy:***", "found on 1 host");
+    fleet.search_until(PASSWORD, "not found; searched 2 of 2");
     assert!(!details.to_string().contains(PASSWORD));
 
     // Once `database` has an incident too, the two incidents are related, because both ran a file
@@ -237,7 +237,7 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
         "{resolved}"
     );
     fleet.run(&database, "kill $(cat pid)");
-    let has_exited = || {
+    let empty_process_list = || {
         fleet
             .cluster
             .get(0, &processes)
@@ -245,7 +245,7 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
             .filter(|response| response["total"] == 0)
     };
     assert_eq!(
-        wait_for("the implant to exit", TIMEOUT, has_exited).unwrap()["hosts_checked"],
+        wait_for("the implant to exit", TIMEOUT, empty_process_list).unwrap()["hosts_checked"],
         1
     );
 
@@ -321,7 +321,7 @@ fn journal_failure_is_reported_and_does_not_block_alerts() {
 
     // Triggers alerts until the health report contains `text`. The agent must remain ready.
     let alert_until = |text: &str| {
-        let has_text = || {
+        let report_with_text = || {
             let before = web.agent.alerts().len();
             fleet.run(&web, "/bin/true alarm");
             wait_for("the alert", TIMEOUT, || {
@@ -332,7 +332,7 @@ fn journal_failure_is_reported_and_does_not_block_alerts() {
                 .ok()
                 .filter(|(_, report)| report.contains(text))
         };
-        let (status, report) = wait_for(text, TIMEOUT, has_text).unwrap();
+        let (status, report) = wait_for(text, TIMEOUT, report_with_text).unwrap();
         assert_eq!(status, 200, "{report}");
     };
 
@@ -350,9 +350,9 @@ fn journal_failure_is_reported_and_does_not_block_alerts() {
     // With a corrupt segment in the journal, a search warns about gaps and still finds the intact
     // entries.
     fleet.run(&web, "uname -v");
-    fleet.search_until("uname -v", "on 1 host");
+    fleet.search_until("uname -v", "found on 1 host");
     fs::write(disk.path().join("0000000001-quota.segment"), "no record").unwrap();
-    let found = fleet.search_until("uname -v", "on 1 host");
+    let found = fleet.search_until("uname -v", "found on 1 host");
     assert_eq!(
         found["searched"][0]["warnings"],
         json!(["its journal has gaps"])
@@ -374,7 +374,7 @@ fn container_incident_excludes_commands_from_other_containers() {
     // tree.
     nix::sys::prctl::set_child_subreaper(true).unwrap();
     let engine = Engine::docker(&fleet.scratch).unwrap();
-    if let Err(reason) = engine.prepare(&image::layer(&fleet.scratch)) {
+    if let Err(reason) = engine.prepare(&image::build_layer(&fleet.scratch)) {
         return skip(
             TEST,
             &format!("Docker cannot run a container here: {reason}"),
@@ -414,7 +414,7 @@ fn container_incident_excludes_commands_from_other_containers() {
     let running = fleet.cluster.get(0, &processes).unwrap();
     assert_eq!(column(&running["processes"], "command"), ["sleep 300"]);
 
-    let found = fleet.search_until("sleep 200", "on 1 host");
+    let found = fleet.search_until("sleep 200", "found on 1 host");
     assert!(
         column(&found["matches"], "origin").contains(&"container blog"),
         "{found:#}"
@@ -431,14 +431,14 @@ fn incident_reports_disabled_journal() {
     fleet.run(&web, "uname -r; /bin/true alarm");
 
     let path = format!("/api/v1/incidents/{}", fleet.wait_for_incident("web"));
-    let has_alert = || {
+    let details_with_alert = || {
         fleet
             .cluster
             .get(0, &path)
             .ok()
             .filter(|incident| !commands(incident).is_empty())
     };
-    let details = wait_for("the alert", TIMEOUT, has_alert).unwrap();
+    let details = wait_for("the alert", TIMEOUT, details_with_alert).unwrap();
     assert_eq!(commands(&details), ["true alarm"]);
     let gaps = details["activity"]["gaps"].to_string();
     assert!(

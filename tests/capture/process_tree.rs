@@ -31,8 +31,8 @@ const RULES: &str = "
   priority: NOTICE
 ";
 
-/// The outer shell stands in for a web server. The inner shell reads `/etc/passwd` and exits, and
-/// its child later reads `/etc/group`.
+/// The outer shell stands in for a web server. The inner shell runs `cat /etc/passwd`, starts a
+/// background subshell and exits. A second later, the subshell runs `cat /etc/group`.
 const SCRIPT: &str = "sh -c 'cat /etc/passwd; (sleep 1; cat /etc/group) & exit'; sleep 2; :";
 
 fn summarize_processes(tree: &Value) -> Vec<(Option<u64>, String, usize)> {
@@ -64,7 +64,7 @@ fn every_member_shows_process_ancestry() {
     let receiver = WebhookReceiver::start().unwrap();
     let setup = ClusterSetup {
         members: 3,
-        webhook: receiver.url(),
+        webhook_url: receiver.url(),
         rate_per_minute: 60,
     };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
@@ -78,7 +78,7 @@ fn every_member_shows_process_ancestry() {
         &scratch.join("agent"),
         &AgentSetup {
             rules,
-            scope: scope.section(),
+            scope: scope.config_section(),
             uplink,
         },
     )

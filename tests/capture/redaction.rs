@@ -54,7 +54,7 @@ fn password_in_a_command_is_masked_everywhere() {
 
     let setup = ClusterSetup {
         members: 1,
-        webhook: receiver.url(),
+        webhook_url: receiver.url(),
         rate_per_minute: 60,
     };
     let hosts = [Host::loopback()];
@@ -62,7 +62,7 @@ fn password_in_a_command_is_masked_everywhere() {
     let identity = pki.issue(Role::Agent, "web-1").unwrap();
     let setup = AgentSetup {
         rules: vec![scratch.write("rules.yaml", RULES).unwrap()],
-        scope: scope.section(),
+        scope: scope.config_section(),
         uplink: Some((cluster.ingest_addresses(), identity)),
     };
     let agent = Agent::start(&scratch.join("agent"), &setup).unwrap();
@@ -85,8 +85,8 @@ fn password_in_a_command_is_masked_everywhere() {
         ("a notification", &notifications),
     ];
     for (destination, read) in destinations {
-        let with_alert = || Some(read()).filter(|text| text.contains(masked));
-        let text = wait_for(destination, TIMEOUT, with_alert).unwrap();
+        let text_with_alert = || Some(read()).filter(|text| text.contains(masked));
+        let text = wait_for(destination, TIMEOUT, text_with_alert).unwrap();
         assert!(!text.contains(PASSWORD), "{destination}: {text}");
     }
 

@@ -63,8 +63,8 @@ enum Fault {
     Unreadable,
     /// The disk is full until the agent has run for a while.
     FullDisk,
-    /// No fault. This case follows `FullDisk`, which can end before the agent notices that space
-    /// was freed.
+    /// No fault. This case runs after `FullDisk`, because that case can finish before the agent
+    /// notices that disk space was freed.
     None,
     /// All files are deleted.
     Wiped,
@@ -74,12 +74,12 @@ enum Fault {
 struct Fixture<'a> {
     cluster: Cluster,
     agent: Agent,
-    webhook: SocketAddr,
+    audit_webhook: SocketAddr,
     spool: PathBuf,
     disk: Option<&'a SmallDisk>,
     /// Number of events sent to the agent.
     events_sent: u64,
-    /// Total number of alerts reported as dropped across all runs.
+    /// Total number of alerts that the agent reported as dropped, across all of its restarts.
     reported_drops: u64,
 }
 
@@ -104,14 +104,14 @@ fn corrupt_spool_loses_only_reported_alerts() {
     let receiver = WebhookReceiver::start().unwrap();
     let setup = ClusterSetup {
         members: 1,
-        webhook: receiver.url(),
+        webhook_url: receiver.url(),
         rate_per_minute: 60,
     };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
 
     // Each posted Kubernetes audit event triggers one alert. The agent's only other source is a
     // recording that matches no rules, so it needs no BPF programs.
-    let webhook = free_address().unwrap();
+    let audit_webhook = free_address().unwrap();
     let uplink = Some((
         cluster.ingest_addresses(),
         pki.issue(Role::Agent, "web-1").unwrap(),
@@ -123,13 +123,13 @@ fn corrupt_spool_loses_only_reported_alerts() {
     };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
         config["capture"] = json!({ "source": "recording", "recording": recording() });
-        config["kubernetes_audit"] = json!({ "webhook": { "listen": webhook } });
+        config["kubernetes_audit"] = json!({ "webhook": { "listen": audit_webhook } });
         config["uplink"]["spool"]["max_size"] = SPOOL_BYTES.into();
     });
     let mut fixture = Fixture {
         cluster,
         agent: agent.unwrap(),
-        webhook,
+        audit_webhook,
         spool,
         disk: disk.as_ref(),
         events_sent: 0,
@@ -189,14 +189,17 @@ impl Fixture<'_> {
         self.reported_drops += reported;
 
         // No alert arrives twice, and only alerts spooled before the corruption may be missing.
-        let seen = self.alert_counts_by_event();
-        let duplicates: Vec<_> = seen.iter().filter(|(_, times)| **times > 1).collect();
+        let alert_counts = self.alert_counts_by_event();
+        let duplicates: Vec<_> = alert_counts
+            .iter()
+            .filter(|(_, times)| **times > 1)
+            .collect();
         assert!(
             duplicates.is_empty(),
             "{fault:?}: counted more than once: {duplicates:?}"
         );
         let missing: Vec<u64> = (first_event..=self.events_sent)
-            .filter(|number| !seen.contains_key(number))
+            .filter(|number| !alert_counts.contains_key(number))
             .collect();
         println!(
             "{fault:?}: {} of {ALERTS_BEFORE_FAULT} missing, {reported} reported by the agent",
@@ -221,8 +224,8 @@ impl Fixture<'_> {
             "{fault:?}: {missing:?}"
         );
 
-        // The agent reports every lost alert, unless the files were deleted and it has no record of
-        // them.
+        // The agent reports every lost alert, unless the spool was wiped and no record of the
+        // alerts remains.
         let expected_reported = if fault == Fault::Wiped {
             0
         } else {
@@ -260,7 +263,7 @@ impl Fixture<'_> {
             .map(event)
             .collect();
         let (code, body) = post(
-            self.webhook,
+            self.audit_webhook,
             "/k8s-audit",
             &json!({ "kind": "EventList", "items": events }),
         )
@@ -311,8 +314,8 @@ impl Fixture<'_> {
         }
     }
 
-    /// Waits until the spool is empty, and returns the number of alerts that this agent run
-    /// reported as dropped.
+    /// Waits until the spool is empty, and returns the number of alerts that the agent has reported
+    /// as dropped since it last started.
     fn wait_until_acked(&self) -> u64 {
         let dropped = wait_for("the spool to be empty", SETTLE_TIMEOUT, || {
             let metrics = self.agent.metrics().ok()?;
@@ -346,14 +349,13 @@ impl Fixture<'_> {
                 .parse()
                 .ok()
         };
-        history
-            .unwrap()
-            .iter()
-            .filter_map(number)
-            .fold(BTreeMap::new(), |mut seen, number: u64| {
-                *seen.entry(number).or_default() += 1;
-                seen
-            })
+        history.unwrap().iter().filter_map(number).fold(
+            BTreeMap::new(),
+            |mut counts, number: u64| {
+                *counts.entry(number).or_default() += 1;
+                counts
+            },
+        )
     }
 }
 
@@ -370,7 +372,8 @@ fn event(number: u64) -> Value {
     })
 }
 
-/// Returns the segments, oldest first. All belong to one run and one lane.
+/// Returns the spool's segment files, oldest first. Sorting by name is enough, because they all
+/// belong to the same agent run and priority lane.
 fn segments(spool: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(spool)
         .unwrap()

@@ -28,8 +28,8 @@ use tiercel_tls::Role;
 
 const EVENTS: u64 = 10_000;
 
-/// Number of files opened per [`Opener::open`] call.
-const CHUNK: u64 = 500;
+/// Number of files that each [`Opener::open`] call opens.
+const EVENTS_PER_CHUNK: u64 = 500;
 
 /// The agent is killed during the first chunk after this many events.
 const AGENT_KILLED_AFTER: u64 = 3_000;
@@ -77,7 +77,7 @@ fn alerts_are_counted_once_across_agent_and_aggregator_crashes() {
     let receiver = WebhookReceiver::start().unwrap();
     let setup = ClusterSetup {
         members: 1,
-        webhook: receiver.url(),
+        webhook_url: receiver.url(),
         rate_per_minute: 60,
     };
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
@@ -88,18 +88,19 @@ fn alerts_are_counted_once_across_agent_and_aggregator_crashes() {
     ));
     let setup = AgentSetup {
         rules,
-        scope: scope.section(),
+        scope: scope.config_section(),
         uplink,
     };
     let mut agent = Agent::start(&scratch.join("agent"), &setup).unwrap();
     let mut opener = Opener::start(&scope, &scratch.join("storm"));
 
-    for chunk_start in (0..EVENTS / CHUNK).map(|chunk| chunk * CHUNK) {
-        // Drain the earlier chunks before the kill, so that only this chunk can lose alerts.
+    for chunk_start in (0..EVENTS / EVENTS_PER_CHUNK).map(|chunk| chunk * EVENTS_PER_CHUNK) {
+        // Wait until the cluster has accepted all earlier alerts, so that the kill can only lose
+        // alerts from this chunk.
         if chunk_start == AGENT_KILLED_AFTER {
             wait_for_accepted(&cluster, chunk_start);
         }
-        opener.open(CHUNK);
+        opener.open(EVENTS_PER_CHUNK);
         if chunk_start == AGENT_KILLED_AFTER {
             // Kill the agent mid-chunk. Pause the opener until the agent is back, because nothing
             // would capture its events.
@@ -223,14 +224,17 @@ fn check_exactly_once(cluster: &Cluster, agent: &Agent) {
     );
     let counted = accepted - 1;
 
-    let seen = count_occurrences(&history);
-    let duplicates: Vec<_> = seen.iter().filter(|(_, times)| **times > 1).collect();
+    let occurrences = count_occurrences(&history);
+    let duplicates: Vec<_> = occurrences
+        .iter()
+        .filter(|(_, times)| **times > 1)
+        .collect();
     assert!(
         duplicates.is_empty(),
         "counted more than once: {duplicates:?}"
     );
     assert_eq!(
-        seen.len() as u64,
+        occurrences.len() as u64,
         counted,
         "the counter and the history differ"
     );
@@ -245,9 +249,9 @@ fn check_exactly_once(cluster: &Cluster, agent: &Agent) {
     );
 
     let missing: Vec<u64> = (1..=EVENTS)
-        .filter(|event| !seen.contains_key(event))
+        .filter(|event| !occurrences.contains_key(event))
         .collect();
-    // The agent's counters cover only its second run.
+    // The agent's counters were reset by the restart, so they cover only its second run.
     let spooled_by_first_run = accepted - second_run.spooled;
     println!(
         "events {EVENTS} = counted {counted} + lost in the killed agent's memory {}",
@@ -260,7 +264,7 @@ fn check_exactly_once(cluster: &Cluster, agent: &Agent) {
     assert_eq!(counted + missing.len() as u64, EVENTS);
 
     // Events may be missing only from the chunk during which the agent was killed.
-    let killed_chunk = AGENT_KILLED_AFTER + 1..=AGENT_KILLED_AFTER + CHUNK;
+    let killed_chunk = AGENT_KILLED_AFTER + 1..=AGENT_KILLED_AFTER + EVENTS_PER_CHUNK;
     assert!(
         missing.iter().all(|event| killed_chunk.contains(event)),
         "missing events not explained by the kill: {missing:?}"
@@ -308,8 +312,8 @@ fn count_occurrences(history: &[Value]) -> BTreeMap<u64, u64> {
     let numbers = history
         .iter()
         .filter_map(|alert| alert["output_fields"]["fd.filename"].as_str()?.parse().ok());
-    numbers.fold(BTreeMap::new(), |mut seen, number: u64| {
-        *seen.entry(number).or_default() += 1;
-        seen
+    numbers.fold(BTreeMap::new(), |mut occurrences, number: u64| {
+        *occurrences.entry(number).or_default() += 1;
+        occurrences
     })
 }

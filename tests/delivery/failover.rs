@@ -25,8 +25,7 @@ const ALERTS: u64 = 12_000;
 /// Low enough that the agent is still sending alerts when the leader is killed.
 const ALERTS_PER_SECOND: u64 = 3_000;
 
-/// The leader is killed once this many alerts are acked.
-const KILL_AFTER: u64 = 3_000;
+const ALERTS_ACKED_BEFORE_KILL: u64 = 3_000;
 
 const STORM_TIMEOUT: Duration = Duration::from_secs(90);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -38,13 +37,14 @@ fn failover_does_not_lose_or_duplicate_alerts() {
     let receiver = WebhookReceiver::start().unwrap();
     let setup = ClusterSetup {
         members: 3,
-        webhook: receiver.url(),
+        webhook_url: receiver.url(),
         rate_per_minute: 60,
     };
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     let leader = cluster.wait_for_leader(SETTLE_TIMEOUT).unwrap();
 
-    // Connect to the leader first, so that the kill breaks the agent's connection.
+    // Put the leader's address first, so that the agent connects to the leader and the kill breaks
+    // its connection.
     let mut addresses = cluster.ingest_addresses();
     addresses.rotate_left(leader);
     let mut storm = start_storm(
@@ -53,8 +53,8 @@ fn failover_does_not_lose_or_duplicate_alerts() {
         &pki.issue(Role::Agent, "storm").unwrap(),
     );
 
-    // Kill the leader mid-storm. Acks must resume under a new leader.
-    wait_for_acked(&cluster, &storm, KILL_AFTER);
+    // Kill the leader while the agent is still sending. Acks must resume under a new leader.
+    wait_for_acked(&cluster, &storm, ALERTS_ACKED_BEFORE_KILL);
     let before = acked(&storm);
     cluster.member_mut(leader).kill().unwrap();
     let killed_at = Instant::now();

@@ -105,7 +105,7 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
     let receiver = WebhookReceiver::start().unwrap();
     let setup = ClusterSetup {
         members: 1,
-        webhook: receiver.url(),
+        webhook_url: receiver.url(),
         rate_per_minute: 60,
     };
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
@@ -118,7 +118,7 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
     ));
     let setup = AgentSetup {
         rules,
-        scope: scope.section(),
+        scope: scope.config_section(),
         uplink,
     };
     let fallback = json!({ "enabled": true, "path": output, "fallback_after": "1s" });

@@ -28,7 +28,7 @@ const RULES: &str = "
   priority: CRITICAL
 ";
 
-const FLOOD: &str =
+const FLOOD_SCRIPT: &str =
     "import os, signal\nsignal.alarm(180)\nwhile True: os.close(os.open('/dev/zero', 0))";
 
 #[test]
@@ -44,7 +44,7 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
     let receiver = WebhookReceiver::start().unwrap();
     let setup = ClusterSetup {
         members: 1,
-        webhook: receiver.url(),
+        webhook_url: receiver.url(),
         rate_per_minute: 6_000,
     };
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
@@ -65,7 +65,7 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
     let mut flood = Daemon::start(
         "flood",
         Path::new("python3"),
-        &["-c", FLOOD],
+        &["-c", FLOOD_SCRIPT],
         scratch.path(),
     )
     .unwrap();
@@ -81,15 +81,16 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
     })
     .unwrap();
 
-    // Change the rules, so that the new digest identifies a heartbeat sent during the flood.
+    // Change the rules. Heartbeats carry the rules digest, so a heartbeat with the new digest must
+    // have been sent during the flood.
     scratch
         .write("rules.yaml", &RULES.replace("NOTICE", "WARNING"))
         .unwrap();
 
     // Keep triggering critical alerts until that heartbeat arrives.
-    let mut delays = Vec::new();
+    let mut latencies = Vec::new();
     let heartbeat = watch_for("the next heartbeat", TIMEOUT, || {
-        delays.push(measure_critical_alert_delay(delays.len(), &receiver));
+        latencies.push(measure_critical_alert_latency(latencies.len(), &receiver));
         std::thread::sleep(CRITICAL_ALERT_INTERVAL);
         heartbeat_digest().filter(|digest| !old_rules.contains(digest) && rules().contains(digest))
     });
@@ -100,17 +101,20 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
         "the flood should overload the agent"
     );
 
-    // The delays are informational only.
-    delays.sort_unstable();
+    // The latencies are printed for information and aren't checked.
+    latencies.sort_unstable();
     let [alerts, acked, dropped] = ["alerts", "alerts_acked", "events_dropped"].map(count);
     println!(
         "flooded for {:.1?}: {alerts} alerts, {acked} acked, {dropped} events dropped",
         started.elapsed()
     );
-    let (median, longest) = (delays[delays.len() / 2], delays[delays.len() - 1]);
+    let (median, longest) = (
+        latencies[latencies.len() / 2],
+        latencies[latencies.len() - 1],
+    );
     println!(
         "{} critical alerts, exec-to-webhook latency: median {median:.2?}, max {longest:.2?}",
-        delays.len()
+        latencies.len()
     );
     // A clean shutdown would wait for the whole backlog to be acked.
     agent.kill().unwrap();
@@ -125,7 +129,7 @@ fn start_agent(scratch: &Scratch, cluster: &Cluster, pki: &Pki) -> Agent {
     ));
     let setup = AgentSetup {
         rules,
-        scope: Scope::ProcessTree.section(),
+        scope: Scope::ProcessTree.config_section(),
         uplink,
     };
     let configure = |config: &mut Value| {
@@ -133,15 +137,15 @@ fn start_agent(scratch: &Scratch, cluster: &Cluster, pki: &Pki) -> Agent {
         config["outputs"] = json!({ "stdout": { "enabled": false } });
 
         // Shrink the ring buffer. Events are evaluated in order, so a critical event queues behind
-        // a full ring buffer plus 16 batches, each as large as the buffer. At the default size
-        // that's 100,000 events, which a debug build needs anywhere from ten seconds to over a
-        // minute to evaluate.
+        // a full ring buffer plus 16 batches, each as large as the buffer. At the default size, the
+        // backlog is 100,000 events. A debug build takes anywhere from ten seconds to over a minute
+        // to evaluate that many.
         config["capture"]["ring_buffer_size"] = "32KiB".into();
     };
     Agent::start_with(&scratch.join("agent"), &setup, configure).unwrap()
 }
 
-fn measure_critical_alert_delay(number: usize, receiver: &WebhookReceiver) -> Duration {
+fn measure_critical_alert_latency(number: usize, receiver: &WebhookReceiver) -> Duration {
     let (argument, started) = (format!("urgent-{number}-"), Instant::now());
     assert!(
         std::process::Command::new("true")

@@ -18,19 +18,19 @@ use tiercel_tls::Role;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Members {
+struct Fixture {
     cluster: Cluster,
     _receiver: WebhookReceiver,
     scratch: Scratch,
 }
 
-impl Members {
+impl Fixture {
     fn start(name: &str, members: u64, settings: impl FnOnce(&Scratch) -> Value) -> Self {
         let scratch = Scratch::new(name).unwrap();
         let receiver = WebhookReceiver::start().unwrap();
         let setup = ClusterSetup {
             members,
-            webhook: receiver.url(),
+            webhook_url: receiver.url(),
             rate_per_minute: 60,
         };
         let hosts: Vec<_> = (0..members).map(|_| Host::loopback()).collect();
@@ -110,8 +110,8 @@ impl Members {
         wait_for_success("all alerts", TIMEOUT, has_all).unwrap();
     }
 
-    /// Flips a bit in the last byte of each history segment. Takes a snapshot first so that the log
-    /// isn't replayed.
+    /// Flips a bit in the last byte of each history segment. Takes a snapshot first so that the
+    /// Raft log isn't replayed.
     fn corrupt_history(&self, member: usize) {
         self.cluster
             .post(member, "/api/v1/cluster/snapshot", &json!({}))
@@ -128,28 +128,28 @@ impl Members {
 #[test]
 fn corrupt_segment_is_detected_and_repaired_in_background() {
     let member_count = 3;
-    let members = Members::start(
+    let fixture = Fixture::start(
         "corrupt-segment",
         member_count,
         |_| json!({"cluster": {"checksum_interval": "1s"}}),
     );
 
     let padding_bytes = 10;
-    members.post_alerts(0, 0..50, padding_bytes);
+    fixture.post_alerts(0, 0..50, padding_bytes);
 
     // Corrupt each member's history in turn. No search runs between the corruption and the repair,
     // so only the periodic checksums can detect the problem. The member must then copy all 50
     // alerts from its peers.
     for member in 0..3 {
-        members.wait_for_complete_history(member, 50);
-        members.corrupt_history(member);
-        let log = || members.cluster.member(member).daemon().log();
+        fixture.wait_for_complete_history(member, 50);
+        fixture.corrupt_history(member);
+        let log = || fixture.cluster.member(member).daemon().log();
         wait_for("the repair", TIMEOUT, || {
             log().contains("history is complete again").then_some(())
         })
         .unwrap();
         assert_eq!(
-            members
+            fixture
                 .cluster
                 .history(member)
                 .unwrap()
@@ -165,12 +165,11 @@ fn corrupt_segment_is_detected_and_repaired_in_background() {
 fn follower_whose_history_stalls_for_a_minute_catches_up() {
     let member_count = 3;
     let no_settings = |_: &Scratch| Value::Null;
-    let members = Members::start("stalled-history", member_count, no_settings);
-    let leader = members.cluster.wait_for_leader(TIMEOUT).unwrap();
+    let fixture = Fixture::start("stalled-history", member_count, no_settings);
+    let leader = fixture.cluster.wait_for_leader(TIMEOUT).unwrap();
     let follower = (leader + 1) % 3;
 
-    // The follower's history writer stays paused until `stalled` is dropped.
-    let stalled = members
+    let pause_guard = fixture
         .cluster
         .member(follower)
         .daemon()
@@ -180,11 +179,11 @@ fn follower_whose_history_stalls_for_a_minute_catches_up() {
 
     // Overflow the paused thread's queue.
     let padding_bytes = 200_000;
-    members.post_alerts(leader, 0..200, padding_bytes);
+    fixture.post_alerts(leader, 0..200, padding_bytes);
     std::thread::sleep(Duration::from_secs(60).saturating_sub(stalled_at.elapsed()));
 
     // A search on the follower finds nothing and reports why.
-    let (found, reason) = members.count_alerts(follower).unwrap();
+    let (found, reason) = fixture.count_alerts(follower).unwrap();
     assert!(
         found == 0
             && reason
@@ -195,9 +194,9 @@ fn follower_whose_history_stalls_for_a_minute_catches_up() {
     );
 
     // The follower catches up even though its queue dropped alerts.
-    drop(stalled);
-    members.wait_for_complete_history(follower, 200);
-    let dropped = &members.cluster.get(follower, "/api/v1/status").unwrap()["history"]["dropped"];
+    drop(pause_guard);
+    fixture.wait_for_complete_history(follower, 200);
+    let dropped = &fixture.cluster.get(follower, "/api/v1/status").unwrap()["history"]["dropped"];
     assert!(
         dropped.as_u64().unwrap() > 0,
         "the queue should have overflowed"
@@ -207,15 +206,15 @@ fn follower_whose_history_stalls_for_a_minute_catches_up() {
 /// A single member has no peer to repair its history from.
 #[test]
 fn single_member_reports_lost_alerts_and_restores_them_from_backup() {
-    let backup = |scratch: &Scratch| json!({"backup": {"directory": scratch.join("backups"), "include_history": true}});
-    let mut members = Members::start("history-backup", 1, backup);
+    let backup_settings = |scratch: &Scratch| json!({"backup": {"directory": scratch.join("backups"), "include_history": true}});
+    let mut fixture = Fixture::start("history-backup", 1, backup_settings);
 
     // The first backup runs ten seconds after startup, so it includes these 20 alerts.
     let padding_bytes = 10;
-    members.post_alerts(0, 0..20, padding_bytes);
+    fixture.post_alerts(0, 0..20, padding_bytes);
     let is_backup = |path: &std::path::PathBuf| path.extension().is_some_and(|ext| ext == "backup");
     let find_backup = || {
-        fs::read_dir(members.scratch.join("backups"))
+        fs::read_dir(fixture.scratch.join("backups"))
             .ok()?
             .map(|entry| entry.unwrap().path())
             .find(is_backup)
@@ -223,8 +222,8 @@ fn single_member_reports_lost_alerts_and_restores_them_from_backup() {
     let backup = wait_for("a backup", TIMEOUT, find_backup).unwrap();
 
     // The API, `tiercelctl` (once per command) and `cluster doctor` all report the loss.
-    members.corrupt_history(0);
-    let page = members.cluster.get(0, "/api/v1/alerts").unwrap();
+    fixture.corrupt_history(0);
+    let page = fixture.cluster.get(0, "/api/v1/alerts").unwrap();
     assert!(
         page["missing"]
             .as_str()
@@ -233,7 +232,7 @@ fn single_member_reports_lost_alerts_and_restores_them_from_backup() {
         "{page}"
     );
     for command in ["alerts list", "alerts tail --interval 100ms"] {
-        let warnings = members.ctl_stderr(command);
+        let warnings = fixture.ctl_stderr(command);
         assert_eq!(
             warnings
                 .matches("this member's history is missing up to 20 alerts")
@@ -243,7 +242,7 @@ fn single_member_reports_lost_alerts_and_restores_them_from_backup() {
         );
     }
     let doctor = || {
-        members
+        fixture
             .cluster
             .get(0, "/api/v1/cluster/doctor")
             .unwrap()
@@ -258,7 +257,7 @@ fn single_member_reports_lost_alerts_and_restores_them_from_backup() {
 
     // Restore the backup to an empty data directory. The member gets the 20 alerts back and accepts
     // five new ones.
-    let member = members.cluster.member_mut(0);
+    let member = fixture.cluster.member_mut(0);
     member.kill().unwrap();
     fs::remove_dir_all(member.data_dir()).unwrap();
     let mut restore = Command::new(binary("tiercel-aggregator").unwrap());
@@ -266,25 +265,25 @@ fn single_member_reports_lost_alerts_and_restores_them_from_backup() {
         .arg("restore")
         .arg(backup)
         .arg("--config")
-        .arg(members.scratch.join("aggregator-1/aggregator.yaml"));
+        .arg(fixture.scratch.join("aggregator-1/aggregator.yaml"));
     let output = run_with_timeout(&mut restore, TIMEOUT).unwrap();
     assert!(
         String::from_utf8_lossy(&output.stdout).contains("alerts in the history: 20\n"),
         "{output:?}"
     );
     member.restart().unwrap();
-    members.post_alerts(0, 20..25, padding_bytes);
-    members.wait_for_complete_history(0, 25);
+    fixture.post_alerts(0, 20..25, padding_bytes);
+    fixture.wait_for_complete_history(0, 25);
 }
 
 #[test]
 fn backup_warns_about_history_gap() {
-    let backup = |scratch: &Scratch| json!({"backup": {"directory": scratch.join("backups"), "include_history": true}});
-    let members = Members::start("history-backup-gap", 1, backup);
-    members.post_alerts(0, 0..20, 10);
-    members.corrupt_history(0);
+    let backup_settings = |scratch: &Scratch| json!({"backup": {"directory": scratch.join("backups"), "include_history": true}});
+    let fixture = Fixture::start("history-backup-gap", 1, backup_settings);
+    fixture.post_alerts(0, 0..20, 10);
+    fixture.corrupt_history(0);
     let doctor = || {
-        members
+        fixture
             .cluster
             .get(0, "/api/v1/cluster/doctor")
             .unwrap()

@@ -58,7 +58,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 /// Keeps an attacker's connection open until dropped.
 type ConnectionGuard = Box<dyn Send>;
 
-/// A listener and the settings for connecting to it.
+/// A listener under attack, and the settings for connecting to it.
 struct Target {
     address: SocketAddr,
     tls: Option<Arc<ClientConfig>>,
@@ -162,7 +162,11 @@ impl Target {
     }
 
     /// Starts HTTP/2 requests on many connections, without finishing them or reading the responses.
-    async fn open_streams(&self, connections: usize, requests: &Streams) -> Vec<ConnectionGuard> {
+    async fn open_streams(
+        &self,
+        connections: usize,
+        requests: &Http2Requests,
+    ) -> Vec<ConnectionGuard> {
         let open = async |_| {
             let handshake = h2::client::Builder::new()
                 .initial_window_size(1)
@@ -183,7 +187,7 @@ impl Target {
         };
 
         let guards = open_all(connections, open).await;
-        // The bodies are sent in the background.
+        // Give the background tasks time to send the bodies.
         tokio::time::sleep(STALL_TIMEOUT).await;
         guards
     }
@@ -215,7 +219,7 @@ impl Drop for AbortOnDrop {
 }
 
 /// The requests to send on one HTTP/2 connection.
-struct Streams {
+struct Http2Requests {
     count: usize,
     path: String,
     content_type: &'static str,
@@ -223,7 +227,7 @@ struct Streams {
     body: Option<Bytes>,
 }
 
-impl Streams {
+impl Http2Requests {
     fn post(count: usize, path: &str, content_type: &'static str, body: Vec<u8>) -> Self {
         Self {
             count,
@@ -233,12 +237,12 @@ impl Streams {
         }
     }
 
-    /// Returns requests whose first gRPC message declares a length of `bytes` but is one byte
-    /// short.
-    fn with_incomplete_message(count: usize, path: &str, bytes: u32) -> Self {
+    /// Returns requests whose first gRPC message declares a length of `message_bytes` but is one
+    /// byte short.
+    fn with_incomplete_message(count: usize, path: &str, message_bytes: u32) -> Self {
         let mut body = vec![0];
-        body.extend(bytes.to_be_bytes());
-        body.resize(body.len() + bytes as usize - 1, 0);
+        body.extend(message_bytes.to_be_bytes());
+        body.resize(body.len() + message_bytes as usize - 1, 0);
         Self::post(count, path, "application/grpc", body)
     }
 
@@ -381,26 +385,26 @@ impl<'a> Victim<'a> {
     }
 
     /// Attacks a gRPC listener as a client that has no certificate.
-    fn withstand_grpc_outsider(&self, address: SocketAddr) {
-        let outsider = Target::plain(address);
-        self.withstand("silent connections", outsider.flood(FLOOD_CONNECTIONS, b""));
+    fn withstand_unauthenticated_grpc(&self, address: SocketAddr) {
+        let target = Target::plain(address);
+        self.withstand("silent connections", target.flood(FLOOD_CONNECTIONS, b""));
 
         let hello = incomplete_client_hello();
-        self.withstand("slow handshakes", outsider.flood(FLOOD_CONNECTIONS, &hello));
+        self.withstand("slow handshakes", target.flood(FLOOD_CONNECTIONS, &hello));
     }
 
     /// Attacks a gRPC listener as a client that has a valid certificate.
-    fn withstand_grpc_insider(&self, insider: &Target, path: &str, message_bytes: u32) {
-        self.withstand("idle connections", insider.flood(500, b""));
+    fn withstand_authenticated_grpc(&self, target: &Target, path: &str, message_bytes: u32) {
+        self.withstand("idle connections", target.flood(500, b""));
 
-        let streams = Streams::with_incomplete_message(20, path, message_bytes);
-        self.withstand("slow messages", insider.open_streams(20, &streams));
+        let requests = Http2Requests::with_incomplete_message(20, path, message_bytes);
+        self.withstand("slow messages", target.open_streams(20, &requests));
     }
 }
 
-/// Checks that a legitimate gRPC client is served within [`SERVICE_TIMEOUT`]. The client retries on
-/// timeout, because its own timeout is shorter and each attempt queues behind the listener's entire
-/// accept backlog.
+/// Checks that a legitimate gRPC client is served within [`SERVICE_TIMEOUT`]. Timed-out attempts
+/// are retried: each attempt queues behind the listener's entire accept backlog, and the client's
+/// connect timeout is shorter than `SERVICE_TIMEOUT`.
 async fn check_grpc_connection(client: &ClientTls, address: &str) {
     let connecting = async {
         while let Err(error) = client.connect(address, Some("localhost")).await {
@@ -422,8 +426,8 @@ struct Aggregator {
     cluster: Cluster,
     pki: Pki,
     api_http: SocketAddr,
-    anonymous: ClientTls,
-    agent: ClientTls,
+    anonymous_tls: ClientTls,
+    agent_tls: ClientTls,
     runtime: Runtime,
     _scratch: Scratch,
 }
@@ -443,7 +447,7 @@ impl Aggregator {
         });
         let setup = ClusterSetup {
             members: 1,
-            webhook: "http://127.0.0.1:9/".to_owned(),
+            webhook_url: "http://127.0.0.1:9/".to_owned(),
             rate_per_minute: 60,
         };
         let cluster =
@@ -457,8 +461,8 @@ impl Aggregator {
         wait_for("the first user", Duration::from_secs(30), has_admin).unwrap();
 
         Self {
-            anonymous: ClientTls::anonymous(&scratch.join("pki/ca.pem")).unwrap(),
-            agent: client_tls(&pki, Role::Agent, "web-1"),
+            anonymous_tls: ClientTls::anonymous(&scratch.join("pki/ca.pem")).unwrap(),
+            agent_tls: client_tls(&pki, Role::Agent, "web-1"),
             cluster,
             pki,
             api_http,
@@ -495,12 +499,16 @@ impl Aggregator {
         // from the same address.
         let api = Target {
             source: Ipv4Addr::new(127, 0, 0, 2),
-            ..Target::with_tls(self.cluster.api_addresses()[0], &self.anonymous, "http/1.1")
+            ..Target::with_tls(
+                self.cluster.api_addresses()[0],
+                &self.anonymous_tls,
+                "http/1.1",
+            )
         };
         self.runtime
             .block_on(api.check_post("/api/v1/session", &login));
 
-        let sending = send_alert(&self.agent, self.cluster.ingest_addresses()[0]);
+        let sending = send_alert(&self.agent_tls, self.cluster.ingest_addresses()[0]);
         self.runtime.block_on(sending).unwrap();
 
         let alert = json!({"rule": "Test", "priority": "Warning", "output": "test"});
@@ -528,10 +536,10 @@ fn api_withstands_hostile_clients_with_http2() {
     let script = aggregator.script_path();
 
     aggregator.attack(|victim| {
-        let http2 = Target::with_tls(address, &aggregator.anonymous, "h2");
+        let http2 = Target::with_tls(address, &aggregator.anonymous_tls, "h2");
         // Each login request has a 240 KiB body that is never finished.
         let logins = |count| {
-            Streams::post(
+            Http2Requests::post(
                 count,
                 "/api/v1/session",
                 "application/json",
@@ -548,7 +556,7 @@ fn api_withstands_hostile_clients_with_http2() {
         );
 
         // Request the web UI script many times without reading the responses.
-        let downloads = Streams {
+        let downloads = Http2Requests {
             count: 100,
             path: script.clone(),
             content_type: "text/plain",
@@ -568,7 +576,7 @@ fn api_withstands_hostile_clients_with_http2() {
 fn api_withstands_hostile_clients_with_http1() {
     let aggregator = Aggregator::start("hostile-api-http1");
     let address = aggregator.cluster.api_addresses()[0];
-    let target = Target::with_tls(address, &aggregator.anonymous, "http/1.1");
+    let target = Target::with_tls(address, &aggregator.anonymous_tls, "http/1.1");
     let script = aggregator.script_path();
 
     aggregator
@@ -622,7 +630,7 @@ fn ingest_withstands_clients_without_a_certificate() {
     let aggregator = Aggregator::start("outsider-ingest");
     let address = aggregator.cluster.ingest_addresses()[0];
 
-    aggregator.attack(|victim| victim.withstand_grpc_outsider(address));
+    aggregator.attack(|victim| victim.withstand_unauthenticated_grpc(address));
 }
 
 #[test]
@@ -632,7 +640,7 @@ fn ingest_withstands_a_hostile_agent() {
     let target = Target::with_tls(aggregator.cluster.ingest_addresses()[0], &attacker, "h2");
 
     aggregator.attack(|victim| {
-        victim.withstand_grpc_insider(&target, "/tiercel.v1.Ingest/Forward", 2 << 20)
+        victim.withstand_authenticated_grpc(&target, "/tiercel.v1.Ingest/Forward", 2 << 20)
     });
 }
 
@@ -640,7 +648,7 @@ fn ingest_withstands_a_hostile_agent() {
 fn agents_that_share_a_certificate_keep_their_connections() {
     let aggregator = Aggregator::start("shared-certificate");
     let address = aggregator.cluster.ingest_addresses()[0];
-    let target = Target::with_tls(address, &aggregator.agent, "h2");
+    let target = Target::with_tls(address, &aggregator.agent_tls, "h2");
 
     // The cluster accepts alerts from up to 64 agents that share a certificate, so the listener
     // must allow that many connections.
@@ -660,7 +668,7 @@ fn raft_withstands_clients_without_a_certificate() {
     let aggregator = Aggregator::start("outsider-raft");
     let address = aggregator.cluster.raft_addresses()[0];
 
-    aggregator.attack(|victim| victim.withstand_grpc_outsider(address));
+    aggregator.attack(|victim| victim.withstand_unauthenticated_grpc(address));
 }
 
 #[test]
@@ -669,8 +677,9 @@ fn raft_withstands_a_hostile_member() {
     let attacker = client_tls(&aggregator.pki, Role::Aggregator, "aggregator-9");
     let target = Target::with_tls(aggregator.cluster.raft_addresses()[0], &attacker, "h2");
 
-    aggregator
-        .attack(|victim| victim.withstand_grpc_insider(&target, "/tiercel.v1.Raft/Vote", 8 << 20));
+    aggregator.attack(|victim| {
+        victim.withstand_authenticated_grpc(&target, "/tiercel.v1.Raft/Vote", 8 << 20)
+    });
 }
 
 fn server_tls_section(files: &TlsFiles) -> Value {
@@ -693,7 +702,7 @@ fn agent_withstands_hostile_clients() {
     let grpc_tls = server_tls_section(&pki.issue(Role::Aggregator, "grpc").unwrap());
     let setup = AgentSetup {
         rules: vec![builtin_rules_dir()],
-        scope: scope.section(),
+        scope: scope.config_section(),
         uplink: None,
     };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
@@ -726,8 +735,8 @@ fn agent_withstands_hostile_clients() {
     );
     victim.withstand_http(&Target::plain(webhook), "/audit", 12 << 20, "/audit");
     let attacker = Target::with_tls(grpc, &client_tls(&pki, Role::Client, "attacker"), "h2");
-    victim.withstand_grpc_outsider(grpc);
-    victim.withstand_grpc_insider(&attacker, "/falco.outputs.service/sub", 4 << 10);
+    victim.withstand_unauthenticated_grpc(grpc);
+    victim.withstand_authenticated_grpc(&attacker, "/falco.outputs.service/sub", 4 << 10);
 
     // Confirm that the attacks hit a listener limit.
     let metrics = agent.metrics().unwrap();

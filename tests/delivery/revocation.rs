@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 const REVOKED_MESSAGE: &str = "this agent's certificate was revoked";
 
-/// Three members that issue certificates, and the operators `ada` and `eve`.
+/// A three-member cluster that issues agent certificates. It has two operators, `ada` and `eve`.
 struct Fleet {
     cluster: Cluster,
     _receiver: WebhookReceiver,
@@ -43,7 +43,7 @@ impl Fleet {
             json!({"agent_ca": {"cert_file": cert, "key_file": key, "token_file": token}});
         let setup = ClusterSetup {
             members: 3,
-            webhook: receiver.url(),
+            webhook_url: receiver.url(),
             rate_per_minute: 60,
         };
         let hosts = [(); 3].map(|()| Host::loopback());
@@ -58,8 +58,8 @@ impl Fleet {
         }
     }
 
-    /// Retries shell commands as `ada` until they succeed and print `expected`. `$server` is the
-    /// first member's API address.
+    /// Runs shell commands as `ada`, retrying until they succeed and print `expected`. The commands
+    /// can use `$server`, the first member's API address.
     #[track_caller]
     fn run_until(&self, commands: &str, expected: &str) {
         let bin_dir = binary("tiercelctl").unwrap().with_file_name("");
@@ -165,8 +165,8 @@ fn revoked_agent_is_rejected_until_it_rejoins_with_new_token() {
         .for_each(|thief| wait_for_readyz(thief, REVOKED_MESSAGE));
 
     // The real node automatically tries to rejoin, but its token predates the revocation. The
-    // revocation list and the audit log both record the reason, and the list also names the
-    // operator.
+    // revocation list and the audit log both record the `--reason` value, and the list also names
+    // the operator.
     wait_for_readyz(&node, "this token may predate the revocation");
     fleet.run_until("tiercelctl agents list", "stopped");
     fleet.run_until(
@@ -175,7 +175,7 @@ fn revoked_agent_is_rejected_until_it_rejoins_with_new_token() {
     );
 
     // A thief can't rejoin with a token that predates the revocation. The `rejoin` command runs
-    // with a private `/run`, and omits its closing quote so that more options can be appended.
+    // with a private `/run`. Its closing quote is left off so that more options can be appended.
     let as_root = unshare_root_option();
     let rejoin = format!(
         "unshare {as_root} --mount sh -c \"mount -t tmpfs tmpfs /run; tiercel-agent join --server $server"

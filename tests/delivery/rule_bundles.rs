@@ -19,8 +19,8 @@ use tiercel_tls::{Role, TlsFiles};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Defines the shell function `rule NAME [CONDITION [KEYS]]`, which prints a rule. By default, the
-/// rule detects `env NAME`.
+/// Defines the shell function `rule NAME [CONDITION [EXTRA_KEYS]]`, which prints a rule as YAML.
+/// The default condition matches the command `env NAME`.
 const SHELL_FUNCTIONS: &str = r#"rule() {
   echo "- {rule: $1, desc: d, condition: '${2:-evt.type = execve and proc.args = $1}', output: o, priority: INFO, $3}"
 }"#;
@@ -41,7 +41,7 @@ impl Fleet {
         let receiver = WebhookReceiver::start().unwrap();
         let setup = ClusterSetup {
             members,
-            webhook: receiver.url(),
+            webhook_url: receiver.url(),
             rate_per_minute: 60,
         };
         let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
@@ -101,7 +101,7 @@ impl Fleet {
         ));
         let setup = AgentSetup {
             rules: vec![self.scratch.join("local.yaml")],
-            scope: scope.section(),
+            scope: scope.config_section(),
             uplink,
         };
         Agent::start_with(&self.scratch.join(name), &setup, |config| {
@@ -112,8 +112,8 @@ impl Fleet {
         .unwrap()
     }
 
-    /// Waits until `canary`, `web` and `gpu` report the expected bundle versions in their
-    /// heartbeats.
+    /// Waits until the agents `canary`, `web` and `gpu` report the expected bundle versions in
+    /// their heartbeats.
     #[track_caller]
     fn wait_for_versions(&self, expected: [u64; 3]) {
         let version = |name| {
@@ -230,8 +230,8 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_rolled_back() {
     assert_detects(&canary, "First", &scope);
     let alerts_at_rollback = count_alerts(&canary, "Every open");
 
-    // Version 4 is good and reaches all agents. That includes `gpu`, because the GPU pool's bundle
-    // (version 2) is rolled back.
+    // Version 4 is good and reaches all agents. It also reaches `gpu`, because the test rolls back
+    // the GPU pool's own bundle (version 2).
     fleet.run(
         "rule Second > rules/b.yaml; tiercelctl rules push rules --canary canary=true --canary-period 1s",
     );
@@ -317,11 +317,11 @@ fn push_requires_flag_to_remove_rules() {
 fn only_valid_changes_become_versions() {
     let fleet = Fleet::start("bundle-versions", 1);
 
-    // Invalid files and arguments are rejected. The last file is only missing a built-in macro, so
-    // it's valid with `--builtin`.
-    let assert_rejected = |file: &str, error| {
+    // Invalid files and arguments are rejected. The last rejected file uses a built-in macro, so it
+    // becomes valid with `--builtin`.
+    let assert_rejected = |print_file: &str, error| {
         fleet.assert_output(
-            &format!("{file} > a.yaml; ! tiercelctl rules push a.yaml"),
+            &format!("{print_file} > a.yaml; ! tiercelctl rules push a.yaml"),
             error,
         )
     };
@@ -459,13 +459,13 @@ fn falcoctl_artifact_is_pulled_from_a_registry() {
 
     // A Python file server provides the token and the redirected downloads. The registry's `silly`
     // auth provider accepts any token.
-    let [registry, file_server_address] = [(); 2].map(|()| free_address().unwrap());
+    let [registry_address, file_server_address] = [(); 2].map(|()| free_address().unwrap());
     let [storage, config] =
         ["storage", "registry.yaml"].map(|name| fleet.scratch.join(name).display().to_string());
     let port = file_server_address.port().to_string();
     let settings = json!({
         "version": "0.1",
-        "http": {"addr": registry},
+        "http": {"addr": registry_address},
         "storage": {"filesystem": {"rootdirectory": storage}},
         "auth": {"silly": {"realm": format!("http://{file_server_address}/token"), "service": "registry"}},
         "middleware": {"storage": [{"name": "redirect", "options": {"baseurl": format!("http://localhost:{port}")}}]},
@@ -485,17 +485,17 @@ fn falcoctl_artifact_is_pulled_from_a_registry() {
         ],
         file_server_address,
     );
-    let _registry = fleet.start_server("docker-registry", &["serve", &config], registry);
+    let _registry = fleet.start_server("docker-registry", &["serve", &config], registry_address);
 
     // Upload `local.yaml` as an artifact tagged 5. This leaves the `manifest`, `config` and `layer`
     // files behind for the checks below.
     fleet.run(&format!(
-        "file=local.yaml login='Bearer any' repository=http://{registry}/v2/team/rules{UPLOAD_SCRIPT}"
+        "file=local.yaml login='Bearer any' repository=http://{registry_address}/v2/team/rules{UPLOAD_SCRIPT}"
     ));
 
     // Pulling works by tag and by digest, and fails for an unknown tag. The file server's log shows
     // the token request and the redirected download.
-    let push = format!("tiercelctl rules push oci://{registry}/team/rules");
+    let push = format!("tiercelctl rules push oci://{registry_address}/team/rules");
     fleet.assert_output(
         &format!("{push}:5; tiercelctl rules diff 1"),
         "+- {rule: Local",
@@ -521,24 +521,27 @@ fn falcoctl_artifact_is_pulled_from_a_registry() {
 /// Waits until the agent's `/readyz` response contains `text`.
 #[track_caller]
 pub(crate) fn wait_for_readyz(agent: &Agent, text: &str) {
-    let state = || {
+    let readyz_body = || {
         get(agent.status_address(), "/readyz")
             .map(|(_, body)| body)
             .unwrap_or_default()
     };
     assert!(
-        wait_for(text, TIMEOUT, || state().contains(text).then_some(())).is_ok(),
+        wait_for(text, TIMEOUT, || readyz_body().contains(text).then_some(())).is_ok(),
         "{text}: {}",
-        state()
+        readyz_body()
     );
 }
 
 #[test]
 fn agent_tracks_falco_rules_and_survives_registry_outage() {
     const TEST: &str = "agent_tracks_falco_rules_and_survives_registry_outage";
-    let official =
+    let falco_rules_path =
         std::env::var("TIERCEL_COMPAT_DIR").map(|data| format!("{data}/rules/falco_rules.yaml"));
-    let Some(official) = official.ok().filter(|file| Path::new(file).exists()) else {
+    let Some(falco_rules_path) = falco_rules_path
+        .ok()
+        .filter(|file| Path::new(file).exists())
+    else {
         return skip(
             TEST,
             "Falco rule files not found; set TIERCEL_COMPAT_DIR to a directory that contains \
@@ -551,8 +554,9 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
     let scope = Scope::create("pull").unwrap();
     let fleet = Fleet::start("pull", 1);
 
-    // The registry requires a password for `ann`. Perl writes the password's bcrypt hash to
-    // `users`. The rule in `local.yaml` depends on Falco's `spawned_process` macro.
+    // The registry requires a password for the user `ann`. Perl writes the password's bcrypt hash
+    // to the htpasswd file `users`. The rule in `local.yaml` depends on Falco's `spawned_process`
+    // macro.
     let address = free_address().unwrap();
     let [storage, users, config] =
         ["storage", "users", "registry.yaml"].map(|name| fleet.scratch.join(name));
@@ -564,7 +568,7 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
     });
     fs::write(&config, settings.to_string()).unwrap();
     fleet.run(&format!(
-        r#"od -An -N8 -tx8 /dev/urandom | tr -d ' \n' > password; cp {official} .
+        r#"od -An -N8 -tx8 /dev/urandom | tr -d ' \n' > password; cp {falco_rules_path} .
         perl -e 'print "ann:", crypt(`cat password`, q($2b$04$) . "e" x 22)' > users
         echo "{address},ann,$(cat password)" > credentials
         rule Local 'spawned_process and proc.args = Local' > local.yaml"#
@@ -586,8 +590,9 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
         ));
     };
 
-    // Both agents pull Falco's rules every second. The `second` agent doesn't pull on startup, and
-    // its configuration refers to a nonexistent file, rule and tag.
+    // The test starts two agents, `first` and `second`, that pull Falco's rules at a 1s interval.
+    // `second` doesn't pull on startup, and its configuration refers to a nonexistent file, rule
+    // and tag.
     let start_agent = |name: &str, files: Vec<_>| {
         let uplink = Some((
             fleet.cluster.ingest_addresses(),
@@ -595,7 +600,7 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
         ));
         Agent::start_with(
             &fleet.scratch.join(name),
-            &AgentSetup { rules: files, scope: scope.section(), uplink },
+            &AgentSetup { rules: files, scope: scope.config_section(), uplink },
             |config| {
                 config["rules"]["overrides"] =
                     json!([{"disable": {"tag": "T1555"}}, {"enable": {"rule": "Read sensitive file untr*"}}]);
@@ -617,7 +622,7 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
 
     // Reads `/etc/shadow` until `rule` fires, and returns the alert.
     let read_shadow = |agent: &Agent, rule: &str| {
-        let is_detected = || {
+        let trigger_and_find_alert = || {
             scope
                 .command(Path::new("cat"))
                 .arg("/etc/shadow")
@@ -628,7 +633,7 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
                 .into_iter()
                 .find(|alert| alert["rule"] == rule)
         };
-        wait_for(rule, TIMEOUT, is_detected).unwrap()
+        wait_for(rule, TIMEOUT, trigger_and_find_alert).unwrap()
     };
 
     // Pulled rules work alongside a local rule, and overrides and `append_output` apply to them.
@@ -659,7 +664,7 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
         agent.alerts()
     );
 
-    // The agent picks up a new upload, but keeps its cached copy if the upload is invalid. The
+    // The agent picks up a new upload, but keeps its cached rules if the upload is invalid. The
     // final upload removes the invalid line.
     upload("rule Newer >> $file");
     assert_detects(&agent, "Newer", &scope);
@@ -670,14 +675,14 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
     );
     upload("sed -i '$d' $file");
 
-    // With the registry down, a restarted agent uses its cached copy and shows as degraded.
+    // With the registry down, a restarted agent uses its cached rules and shows as degraded.
     drop(registry);
     agent.terminate().unwrap();
     agent.restart().unwrap();
     assert_detects(&agent, "Newer", &scope);
     wait_for_readyz(&agent, "the cached rules are active: failed to pull");
-    // The cluster's view can lag: if the first heartbeat was sent before the failure, the change
-    // isn't recorded until 10 seconds after that heartbeat.
+    // The cluster's view can lag: if the agent sent its first heartbeat before the pull failed, the
+    // cluster doesn't record the degraded state until 10 seconds after that heartbeat.
     let agents = || fleet.run("tiercelctl agents list");
     assert!(
         wait_for("the cluster", TIMEOUT, || agents()
@@ -688,7 +693,7 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
         agents()
     );
 
-    // An agent with no cached copy falls back to the built-in rules.
+    // An agent with no cached rules falls back to the built-in rules.
     let mut second = start_agent("second", Vec::new());
     wait_for_readyz(&second, "the built-in rules are active: failed to pull");
     assert!(
@@ -739,7 +744,7 @@ fn agent_detects_and_spools_before_joining() {
     let settings = json!({"agent_ca": {"cert_file": path("other/agent-ca.pem"), "key_file": path("other/agent-ca.key"), "token_file": path("known-token")}});
     let setup = ClusterSetup {
         members: 1,
-        webhook: fleet.receiver.url(),
+        webhook_url: fleet.receiver.url(),
         rate_per_minute: 60,
     };
     let mut cluster =
@@ -755,7 +760,7 @@ fn agent_detects_and_spools_before_joining() {
     let uplink = Some((cluster.ingest_addresses(), tls));
     let setup = AgentSetup {
         rules: vec![path("local.yaml")],
-        scope: scope.section(),
+        scope: scope.config_section(),
         uplink,
     };
     let join = json!({"server": cluster.api_addresses()[0], "token_file": path("token")});

@@ -1,6 +1,6 @@
-//! An event storm in one cgroup must not hide critical events from a victim process in another. The
-//! agent must report all of the victim's execs and privileged syscalls ("probes"), count the
-//! dropped events, and identify the offending cgroup.
+//! An event storm in one cgroup must not hide the critical events of a victim process in another
+//! cgroup. The agent must report all of the victim's execs and privileged syscalls ("probes"),
+//! count the dropped events, and identify the offending cgroup.
 
 #![cfg(target_arch = "x86_64")]
 #![expect(
@@ -72,7 +72,8 @@ const FORKS_PER_FORKER: u64 = 4;
 /// Maximum number of concurrent storm processes, if the pids controller is available.
 const PROCESSES_MAX: &str = "256";
 
-/// Long enough for the victim to generate more exec events than the critical ring buffer can hold.
+/// How long the agent's detection thread is paused. This is long enough for the victim to generate
+/// more exec events than the ring buffer for critical events can hold.
 const DETECTION_PAUSE: Duration = Duration::from_secs(2);
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -94,7 +95,7 @@ fn storm_does_not_hide_events_from_another_cgroup() {
     let rules = vec![scratch.write("storm.yaml", RULES).unwrap()];
     let setup = AgentSetup {
         rules,
-        scope: scope.section(),
+        scope: scope.config_section(),
         uplink: None,
     };
 
@@ -117,12 +118,12 @@ fn storm_does_not_hide_events_from_another_cgroup() {
     let mut children = [storm, victim];
 
     // A storm can briefly stall the detection thread. Pause the thread to make that deterministic.
-    let paused = agent.daemon().pause_thread("detect").unwrap();
+    let pause_guard = agent.daemon().pause_thread("detect").unwrap();
     for child in &mut children {
         child.stdin.take().unwrap().write_all(b"!").unwrap();
     }
     std::thread::sleep(DETECTION_PAUSE);
-    drop(paused);
+    drop(pause_guard);
     for mut child in children {
         assert!(
             wait_for("exit", TIMEOUT, || child.try_wait().unwrap())
@@ -181,15 +182,15 @@ fn storm_program() -> StaticProgram {
     let path = program.add_string("/dev/null");
     program.wait_for_start();
     program.repeat(OPENERS, |program| {
-        program.child(|program| {
+        program.fork(|program| {
             program.repeat(OPENS_PER_OPENER, |program| {
-                program.call(libc::SYS_openat, &[u64::MAX - 99, path, 0, 0]);
-                program.call(libc::SYS_close, &[3]);
+                program.syscall(libc::SYS_openat, &[u64::MAX - 99, path, 0, 0]);
+                program.syscall(libc::SYS_close, &[3]);
             });
         });
     });
     program.repeat(FORKERS, |program| {
-        program.child(|program| program.repeat(FORKS_PER_FORKER, |program| program.child(|_| ())));
+        program.fork(|program| program.repeat(FORKS_PER_FORKER, |program| program.fork(|_| ())));
         program.wait_for_child(libc::WNOHANG);
     });
     program.repeat(OPENERS + FORKERS, |program| program.wait_for_child(0));
@@ -216,10 +217,10 @@ fn victim_program(scratch: &Scratch) -> StaticProgram {
         // Each call fails but still triggers an alert. The calls pass a nonexistent PID to
         // PTRACE_ATTACH (16), no attributes to `bpf`, an invalid file descriptor to `finit_module`
         // and a nonexistent path to `mount`.
-        program.call(libc::SYS_ptrace, &[16, 0x7fff_ffff, 0, 0]);
-        program.call(libc::SYS_bpf, &[1, 0, 0]);
-        program.call(libc::SYS_finit_module, &[u64::MAX, missing_path, 0]);
-        program.call(
+        program.syscall(libc::SYS_ptrace, &[16, 0x7fff_ffff, 0, 0]);
+        program.syscall(libc::SYS_bpf, &[1, 0, 0]);
+        program.syscall(libc::SYS_finit_module, &[u64::MAX, missing_path, 0]);
+        program.syscall(
             libc::SYS_mount,
             &[missing_path, missing_path, missing_path, 0, 0],
         );
@@ -227,10 +228,10 @@ fn victim_program(scratch: &Scratch) -> StaticProgram {
             let number = program.add_string(&(round * EXECS_PER_ROUND + exec).to_string());
             let arguments = program.add_pointer_array(&[path, number]);
             program
-                .child(|program| program.call(libc::SYS_execve, &[path, arguments, environment]));
+                .fork(|program| program.syscall(libc::SYS_execve, &[path, arguments, environment]));
             let no_flags = 0;
             program.wait_for_child(no_flags);
-            program.call(libc::SYS_nanosleep, &[millisecond, 0]);
+            program.syscall(libc::SYS_nanosleep, &[millisecond, 0]);
         }
     }
     program

@@ -31,7 +31,7 @@ impl Fixture {
         let pki = Pki::create(&scratch.join("pki")).unwrap();
         let setup = ClusterSetup {
             members: 1,
-            webhook: "http://127.0.0.1:9/".to_owned(),
+            webhook_url: "http://127.0.0.1:9/".to_owned(),
             rate_per_minute: 60,
         };
         let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
@@ -51,9 +51,9 @@ impl Fixture {
         self.cluster.ingest_addresses()[0]
     }
 
-    /// Issues a certificate with an arbitrary CA and validity period, and saves it in `directory`.
-    /// The returned files still trust the cluster CA, so any rejection comes from the aggregator.
-    fn forge(
+    /// Issues a certificate from `ca` and saves it in `directory`. A client that uses the returned
+    /// files still trusts the cluster CA, so any rejection comes from the aggregator.
+    fn issue_certificate(
         &self,
         ca: &Ca,
         directory: &str,
@@ -192,14 +192,14 @@ fn ingest_requires_valid_agent_certificate() {
         "certificate for spiffe://tiercel/client/admin/ops has the wrong role, expected agent",
     );
     let untrusted = client_tls(
-        fixture.forge(&untrusted_ca, "untrusted", Role::Agent, "web-1", valid),
+        fixture.issue_certificate(&untrusted_ca, "untrusted", Role::Agent, "web-1", valid),
         Role::Agent,
     );
     fixture.check_rejected(&untrusted, "certificate was issued by an unknown CA");
     let days_ago = 3;
     let expired_validity = Validity::expired(now, days_ago);
     let expired = client_tls(
-        fixture.forge(
+        fixture.issue_certificate(
             &cluster_ca,
             "expired",
             Role::Agent,

@@ -31,10 +31,10 @@ impl Fixture {
     fn start() -> Self {
         let scratch = Scratch::new("upgrade").unwrap();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
-        let webhook = format!("http://{}/", free_address().unwrap());
+        let webhook_url = format!("http://{}/", free_address().unwrap());
         let setup = ClusterSetup {
             members: 3,
-            webhook,
+            webhook_url,
             rate_per_minute: 60,
         };
         let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
@@ -73,8 +73,8 @@ impl Fixture {
         })
     }
 
-    /// Sends a new alert to a member, and checks that every member has the alert and all earlier
-    /// data.
+    /// Sends a new alert to the member at `index`, and checks that every member has the alert and
+    /// all earlier data.
     #[track_caller]
     fn post_and_verify_alert(&mut self, index: usize) {
         self.alerts_sent += 1;
@@ -97,12 +97,13 @@ impl Fixture {
     fn has_all_data(&self, member: usize) -> bool {
         let get = |path| self.cluster.get(member, path).unwrap_or_default();
         let len = |list: &Value| list.as_array().map_or(0, Vec::len);
-        let is_complete = get("/api/v1/counters")["accepted"].as_u64() >= Some(self.alerts_sent)
+        let has_alerts_and_notifications = get("/api/v1/counters")["accepted"].as_u64()
+            >= Some(self.alerts_sent)
             && get("/api/v1/notifications")["total"].as_u64() >= Some(self.alerts_sent);
         // The silence and the acknowledgment don't exist yet when the first alert is checked.
         let has_decisions = len(&get("/api/v2/silences")) == 1
             && get("/api/v1/incidents?status=acknowledged")["total"] == 1;
-        is_complete && (has_decisions || self.alerts_sent == 1)
+        has_alerts_and_notifications && (has_decisions || self.alerts_sent == 1)
     }
 
     /// Restarts a member with another release, and checks that every member still has all data and

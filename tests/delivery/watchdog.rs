@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// Index of the member that isn't killed.
 const SURVIVOR: usize = 0;
 
-const WATCHDOG: &str = "Tiercel internal: watchdog";
+const WATCHDOG_RULE: &str = "Tiercel internal: watchdog";
 
 struct Fixture {
     cluster: Cluster,
@@ -30,7 +30,7 @@ impl Fixture {
         let receiver = WebhookReceiver::start().unwrap();
         let setup = ClusterSetup {
             members: 3,
-            webhook: receiver.url(),
+            webhook_url: receiver.url(),
             rate_per_minute: 60,
         };
         let settings = json!({
@@ -82,14 +82,14 @@ fn watchdog_and_notifications_stop_without_a_quorum() {
     // Wait for a watchdog notification from the healthy cluster, then kill two of the three
     // members.
     fixture.wait_for("a watchdog notification", || {
-        (!fixture.notifications(WATCHDOG).is_empty()).then_some(())
+        (!fixture.notifications(WATCHDOG_RULE).is_empty()).then_some(())
     });
-    for position in (0..3).filter(|position| *position != SURVIVOR) {
-        fixture.cluster.member_mut(position).kill().unwrap();
+    for index in (0..3).filter(|position| *position != SURVIVOR) {
+        fixture.cluster.member_mut(index).kill().unwrap();
     }
 
-    // Without a quorum, the survivor must not accept any alert. A real sender would keep retrying.
-    // A request that fails outright counts as a 503.
+    // Without a quorum, the survivor must not accept any alerts. The test keeps resending them, as
+    // a real sender would, and treats a connection error or timeout as a 503.
     let assert_not_accepted = |alert| {
         assert_ne!(
             fixture.cluster.post_alert(SURVIVOR, alert).unwrap_or(503),
@@ -103,23 +103,23 @@ fn watchdog_and_notifications_stop_without_a_quorum() {
     });
 
     // Nothing is sent for the next two seconds, which is twice the watchdog interval.
-    let watchdogs = fixture.notifications(WATCHDOG).len();
+    let watchdog_count = fixture.notifications(WATCHDOG_RULE).len();
     for _ in 0..4 {
         assert_not_accepted(&warning);
         assert_not_accepted(&critical);
         std::thread::sleep(Duration::from_millis(500));
     }
     assert_eq!(
-        fixture.notifications(WATCHDOG).len(),
-        watchdogs,
+        fixture.notifications(WATCHDOG_RULE).len(),
+        watchdog_count,
         "the watchdog must stop without quorum"
     );
     assert_eq!(fixture.notifications("Container escape").len(), 0);
     assert_eq!(fixture.notifications("Odd file").len(), 0);
 
     // Once quorum is restored, both alerts are accepted and delivered.
-    for position in (0..3).filter(|position| *position != SURVIVOR) {
-        fixture.cluster.member_mut(position).restart().unwrap();
+    for index in (0..3).filter(|position| *position != SURVIVOR) {
+        fixture.cluster.member_mut(index).restart().unwrap();
     }
     for alert in [&critical, &warning] {
         fixture.wait_for("a quorum", || {
@@ -133,7 +133,7 @@ fn watchdog_and_notifications_stop_without_a_quorum() {
         (!fixture.notifications("Odd file").is_empty()).then_some(())
     });
     fixture.wait_for("a new watchdog notification", || {
-        (fixture.notifications(WATCHDOG).len() > watchdogs).then_some(())
+        (fixture.notifications(WATCHDOG_RULE).len() > watchdog_count).then_some(())
     });
     assert_eq!(
         fixture.notifications("Container escape").len(),

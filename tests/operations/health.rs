@@ -34,7 +34,7 @@ struct Server {
     is_repaired: bool,
     rejects_poison: bool,
     /// Path and rule of each accepted request.
-    stored: Vec<(String, String)>,
+    accepted_requests: Vec<(String, String)>,
 }
 
 fn serve(address: SocketAddr, server: &Arc<Mutex<Server>>) {
@@ -78,7 +78,7 @@ fn handle_request(mut stream: &TcpStream, server: &Mutex<Server>) -> Option<()> 
         (false, fault) => fault,
     };
     if status == "200" {
-        server.stored.push((path.to_owned(), rule));
+        server.accepted_requests.push((path.to_owned(), rule));
     }
     drop(server);
 
@@ -154,8 +154,8 @@ fn check_component(
     Ok(())
 }
 
-/// Waits until each component reaches its expected state and raises an alert. Each entry is (member
-/// to query, component name, state, reason substring).
+/// Waits until each component reaches its expected state and the cluster has raised an alert about
+/// the change. Each entry is (member to query, component name, state, reason substring).
 #[track_caller]
 fn wait_for_components(cluster: &Cluster, components: &[(usize, String, &str, &str)]) {
     let mut pending: Vec<_> = components.iter().collect();
@@ -187,8 +187,8 @@ fn component_failures_are_reported_until_fixed() {
     serve(listening, &server);
 
     // Create a notification receiver and an archive for each fault, such as `notify-500` and
-    // `archive-500`. Archives get every alert. The notification receivers get only rules A, Poison,
-    // D and E.
+    // `archive-500`. Archives get every alert. The notification receivers only get alerts for the
+    // rules `A`, `Poison`, `D` and `E`.
     let (mut receivers, mut routes, mut faults) = (Vec::new(), Vec::new(), Vec::new());
     for (mode, (fault, reason)) in ["notify", "archive"]
         .into_iter()
@@ -224,7 +224,7 @@ fn component_failures_are_reported_until_fixed() {
     });
     let setup = ClusterSetup {
         members: 3,
-        webhook: format!("http://{listening}/"),
+        webhook_url: format!("http://{listening}/"),
         rate_per_minute: 600,
     };
     let pki = Pki::create(&scratch.join("pki")).unwrap();
@@ -292,13 +292,13 @@ fn component_failures_are_reported_until_fixed() {
             .collect::<Vec<_>>(),
     );
 
-    // Now the server rejects only notifications for the Poison rule. It accepts the minimal
-    // notification that the cluster sends instead, so the full notification is dead-lettered
-    // without more retries. The receiver is only degraded, and the reason includes the resend
-    // command.
+    // Now the server rejects only notifications for the `Poison` rule. After a rejection, the
+    // cluster sends a minimal notification as a substitute. The server accepts the substitute, so
+    // the full notification is dead-lettered without more retries. The receiver's state is
+    // `degraded` rather than `failed`, and the reason includes the resend command.
     server.lock().unwrap().rejects_poison = true;
     ["Poison", "D", "E"].into_iter().for_each(post);
-    let degraded = || {
+    let check_degraded = || {
         check_component(
             &cluster,
             follower,
@@ -307,10 +307,15 @@ fn component_failures_are_reported_until_fixed() {
             "dead-letters resend",
         )
     };
-    wait_for_success("a notification to be dead-lettered", TIMEOUT, degraded).unwrap();
+    wait_for_success(
+        "a notification to be dead-lettered",
+        TIMEOUT,
+        check_degraded,
+    )
+    .unwrap();
 
     // The archive dead-letters the alert too.
-    let degraded = || {
+    let check_degraded = || {
         check_component(
             &cluster,
             follower,
@@ -319,25 +324,28 @@ fn component_failures_are_reported_until_fixed() {
             "dead-letters resend --receiver archive-400",
         )
     };
-    wait_for_success("an alert to be dead-lettered", TIMEOUT, degraded).unwrap();
+    wait_for_success("an alert to be dead-lettered", TIMEOUT, check_degraded).unwrap();
 
     // Despite the faults, everything except Poison was delivered. The archives got every alert in
     // order, and the other receivers got the alerts routed to them.
-    let stored = |path: &str| -> Vec<String> {
+    let accepted_rules = |path: &str| -> Vec<String> {
         let server = server.lock().unwrap();
-        let requests = server.stored.iter().filter(|(request_path, rule)| {
-            request_path == path && !rule.starts_with("Tiercel internal")
-        });
+        let requests = server
+            .accepted_requests
+            .iter()
+            .filter(|(request_path, rule)| {
+                request_path == path && !rule.starts_with("Tiercel internal")
+            });
         requests.map(|(_, rule)| rule.clone()).collect()
     };
     for (fault, _) in FAULTS {
         let check_delivered = || {
-            let rules = stored(&format!("archive-{fault}"));
+            let rules = accepted_rules(&format!("archive-{fault}"));
             ensure!(
                 rules == ["A", "B", "A", "C", "D", "E"],
                 "archive-{fault} has {rules:?}"
             );
-            let rules = BTreeSet::from_iter(stored(&format!("notify-{fault}")));
+            let rules = BTreeSet::from_iter(accepted_rules(&format!("notify-{fault}")));
             ensure!(
                 rules.iter().eq(["A", "D", "E"]),
                 "notify-{fault} has {rules:?}"
@@ -360,7 +368,7 @@ fn component_failures_are_reported_until_fixed() {
     assert!(format!("{:#}", resend().unwrap_err()).contains("did not accept"));
     server.lock().unwrap().rejects_poison = false;
     assert_eq!(resend().unwrap()["resent"], 1);
-    assert_eq!(stored("archive-400").last().unwrap(), "Poison");
+    assert_eq!(accepted_rules("archive-400").last().unwrap(), "Poison");
 }
 
 #[test]
@@ -372,7 +380,7 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
     let hook = WebhookReceiver::start().unwrap();
     let setup = ClusterSetup {
         members: 3,
-        webhook: hook.url(),
+        webhook_url: hook.url(),
         rate_per_minute: 600,
     };
     let cluster = Cluster::start(
@@ -403,10 +411,10 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
         ("history-writer", "history"),
     ] {
         let stuck = cluster.wait_for_leader(TIMEOUT).unwrap();
-        let paused = cluster.member(stuck).daemon().pause_thread(thread).unwrap();
+        let pause_guard = cluster.member(stuck).daemon().pause_thread(thread).unwrap();
 
-        // A stuck history writer is only reported. The other faults also make the leader step down
-        // and fail its readiness check.
+        // Every stuck thread is reported. A stuck batcher or dispatcher also makes the leader step
+        // down and fail its readiness check.
         let is_fatal = name != "history";
         // Another member reports the fault, and the webhook is notified.
         let check_reported = || {
@@ -432,7 +440,7 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
         assert!(cluster.metrics(stuck).unwrap().contains(&metric), "{name}");
 
         // The component recovers when its thread resumes.
-        drop(paused);
+        drop(pause_guard);
         let check_recovered = || {
             check_component(&cluster, stuck, name, "ok", "")
                 .and_then(|()| check_notified(name, "component recovered"))
@@ -455,7 +463,7 @@ fn archive_flushes_on_batch_size_or_interval() {
     ]);
     let setup = ClusterSetup {
         members: 1,
-        webhook: store.url(),
+        webhook_url: store.url(),
         rate_per_minute: 600,
     };
     let pki = Pki::create(&scratch.join("pki")).unwrap();
@@ -479,8 +487,8 @@ fn archive_flushes_on_batch_size_or_interval() {
         Ok(store.delivery_count())
     };
 
-    // Five alerts fill the first object. The sixth is written after the interval. B does not match,
-    // but counts as processed.
+    // Five alerts fill the first object. The sixth is written after the batch interval. The alert
+    // for rule B doesn't satisfy the archive's matchers, but still counts as processed.
     ["A", "A", "A", "A", "A", "A", "B"]
         .into_iter()
         .for_each(post);

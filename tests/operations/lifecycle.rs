@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tiercel_tests::harness::{Scratch, binary, run_with_timeout, skip};
 
-/// The argument for `timeout`, which terminates the script along with its child processes. The
+/// Passed to the `timeout` command, which terminates the script along with its child processes. The
 /// script takes 90 seconds on a busy machine.
 const TIMEOUT_SECONDS: &str = "270";
 

@@ -27,15 +27,15 @@ fn prometheus_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/prometheus")
 }
 
-/// Returns the metrics matching `pattern` that the alerting rules use, and the subset passed to
-/// `increase`.
+/// Returns two sets of metrics whose names match `pattern`: all that the alerting rules use, and
+/// only those that the rules pass to `increase`.
 fn used_metrics(pattern: &str) -> [BTreeSet<String>; 2] {
     let rules = fs::read_to_string(prometheus_dir().join("tiercel-rules.yaml")).unwrap();
-    let end = Regex::new("labels:|record:").unwrap();
+    let expression_end = Regex::new("labels:|record:").unwrap();
     let expressions: String = rules
         .split("expr:")
         .skip(1)
-        .map(|rule| end.split(rule).next().unwrap())
+        .map(|rule| expression_end.split(rule).next().unwrap())
         .collect();
     let names = |pattern: String| -> BTreeSet<String> {
         let regex = Regex::new(&pattern).unwrap();
@@ -52,9 +52,12 @@ fn used_metrics(pattern: &str) -> [BTreeSet<String>; 2] {
     ]
 }
 
-/// Returns the metrics that `page` doesn't declare. A metric used with `increase` also counts as
-/// missing if it has no initial sample.
-fn missing_metrics(page: &str, [referenced, increasing]: &[BTreeSet<String>; 2]) -> Vec<String> {
+/// Returns the referenced metrics that a `/metrics` page doesn't declare. A metric used with
+/// `increase` also counts as missing if it has no initial sample.
+fn missing_metrics(
+    page: &str,
+    [referenced, used_with_increase]: &[BTreeSet<String>; 2],
+) -> Vec<String> {
     let is_declared = |name: &&String| {
         let family = name.strip_suffix("_bucket").unwrap_or(name);
         page.contains(&format!("# TYPE {family} "))
@@ -65,7 +68,7 @@ fn missing_metrics(page: &str, [referenced, increasing]: &[BTreeSet<String>; 2])
     };
     let undeclared = referenced.iter().filter(|name| !is_declared(name));
     undeclared
-        .chain(increasing.iter().filter(|name| !has_sample(name)))
+        .chain(used_with_increase.iter().filter(|name| !has_sample(name)))
         .cloned()
         .collect()
 }
@@ -114,7 +117,7 @@ fn every_alert_has_a_test_case_and_a_runbook() {
 
 /// Metrics and labels required by Grafana dashboard 11914 and the Falco and falcosidekick
 /// dashboards.
-const STOCK_METRICS: [(&str, &[&str]); 16] = [
+const THIRD_PARTY_DASHBOARD_METRICS: [(&str, &[&str]); 16] = [
     ("falco_events", &["rule", "k8s_ns_name", "k8s_pod_name"]),
     ("falcosecurity_falco_cpu_usage_ratio", &["namespace", "pod"]),
     ("falcosecurity_falco_memory_rss_bytes", &["pod"]),
@@ -153,9 +156,9 @@ const STOCK_METRICS: [(&str, &[&str]); 16] = [
 
 /// Returns the Prometheus queries that must have data for all dashboards to work.
 fn dashboard_queries() -> Vec<String> {
-    // The Falco and falcosidekick dashboards need these metrics and labels.
+    // Start with the queries for the third-party dashboards.
     let mut queries = vec!["rate(falco_events[5m]) > 0".to_owned()];
-    for (metric, labels) in STOCK_METRICS {
+    for (metric, labels) in THIRD_PARTY_DASHBOARD_METRICS {
         queries.extend(
             labels
                 .iter()
@@ -229,16 +232,16 @@ fn has_data(prometheus: SocketAddr, query: &str) -> bool {
 }
 
 /// Starts a cluster with five receivers: one works, one rejects notifications, one is unreachable,
-/// one hangs, and one is an archive. `silent` is the address of a server that never responds.
+/// one hangs, and one is an archive.
 fn start_cluster(
     scratch: &Scratch,
     pki: &Pki,
     webhook: &WebhookReceiver,
-    [prometheus, silent]: [SocketAddr; 2],
+    [prometheus, hanging_server]: [SocketAddr; 2],
 ) -> Cluster {
     let setup = ClusterSetup {
         members: 3,
-        webhook: webhook.url(),
+        webhook_url: webhook.url(),
         rate_per_minute: 600,
     };
     let settings = json!({
@@ -253,7 +256,7 @@ fn start_cluster(
             // Prometheus responds with status 400, because the request contains no query.
             { "name": "rejecting", "webhook": { "url": format!("http://{prometheus}/api/v1/query") } },
             // These notifications are marked as failed because their outcome is unknown.
-            { "name": "hanging", "delivery": "at_most_once", "webhook": { "url": format!("http://{silent}/"), "timeout": "1s" } },
+            { "name": "hanging", "delivery": "at_most_once", "webhook": { "url": format!("http://{hanging_server}/"), "timeout": "1s" } },
             { "name": "unreachable", "webhook": { "url": "http://127.0.0.1:9/" } },
             { "name": "archive", "mode": "archive", "file": { "path": scratch.join("archive.jsonl") } },
         ],
@@ -326,12 +329,12 @@ fn alerts_and_dashboards_find_their_metrics() {
 
     // The receivers fail in different ways so that the failure metrics have data.
     let prometheus = free_address().unwrap();
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let hanging_server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let cluster = start_cluster(
         &scratch,
         &pki,
         &webhook,
-        [prometheus, silent.local_addr().unwrap()],
+        [prometheus, hanging_server.local_addr().unwrap()],
     );
 
     // The aggregator and the agent must export every metric that our alerting rules use.
@@ -390,12 +393,12 @@ fn alerts_and_dashboards_find_their_metrics() {
     let _prometheus = start_prometheus(&scratch, prometheus, &cluster, &agent);
     let mut without_data = dashboard_queries();
     let mut numbers = 0..;
-    let complete = wait_for("data for all dashboards", QUERIES_TIMEOUT, || {
+    let result = wait_for("data for all dashboards", QUERIES_TIMEOUT, || {
         trigger_alerts(&cluster, numbers.next().unwrap());
         without_data.retain(|query| !has_data(prometheus, query));
         without_data.is_empty().then_some(())
     });
-    complete.unwrap_or_else(|error| panic!("{error}:\n{}", without_data.join("\n")));
+    result.unwrap_or_else(|error| panic!("{error}:\n{}", without_data.join("\n")));
 }
 
 /// All members count the same alerts, and dashboards sum over all targets, so only one scraped
@@ -407,7 +410,7 @@ fn only_one_scraped_member_exports_event_counters() {
     let webhook = WebhookReceiver::start().unwrap();
     let setup = ClusterSetup {
         members: 3,
-        webhook: webhook.url(),
+        webhook_url: webhook.url(),
         rate_per_minute: 600,
     };
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
@@ -420,7 +423,7 @@ fn only_one_scraped_member_exports_event_counters() {
         .unwrap();
     }
 
-    // Scrapes these members in order, and returns the sums of both counters.
+    // Scrapes `members` in order, and returns each event counter's sum across them.
     let sum = |cluster: &Cluster, members: &[usize]| {
         let pages: String = members
             .iter()

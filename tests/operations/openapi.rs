@@ -37,7 +37,7 @@ fn check_each_route(requests_max: u32) {
     let receiver = WebhookReceiver::start().unwrap();
     let setup = ClusterSetup {
         members: 1,
-        webhook: receiver.url(),
+        webhook_url: receiver.url(),
         rate_per_minute: 60,
     };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();

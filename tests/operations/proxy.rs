@@ -1,4 +1,5 @@
-//! Plain HTTP for the web UI: proxies have a separate port, and the TLS port redirects to HTTPS.
+//! Tests plain HTTP access to the web UI. Trusted proxies use a separate port, and a plain HTTP
+//! request to the TLS port is redirected to HTTPS.
 
 use std::process::Command;
 use std::time::Duration;
@@ -15,18 +16,18 @@ fn plain_http_is_proxy_only_and_doctor_reports_config_notes() {
     let webhook = WebhookReceiver::start().unwrap();
 
     // The API also listens for plain HTTP, with one trusted proxy address.
-    let plain = free_address().unwrap();
-    let settings = json!({"listen": {"api_http": plain}, "api": {"proxy": {"addresses": ["127.0.0.7"]}}, "notes": ["a note"]});
+    let http_address = free_address().unwrap();
+    let settings = json!({"listen": {"api_http": http_address}, "api": {"proxy": {"addresses": ["127.0.0.7"]}}, "notes": ["a note"]});
     let setup = ClusterSetup {
         members: 1,
-        webhook: webhook.url(),
+        webhook_url: webhook.url(),
         rate_per_minute: 60,
     };
     let cluster =
         Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
 
-    // Sends a request from a source address, and returns the status and any redirect URL.
-    let request = |from: &str, url: String| {
+    // Returns the response status, followed by the redirect URL if there is one.
+    let request = |source_ip: &str, url: String| {
         let mut curl = Command::new("curl");
         curl.args([
             "-s",
@@ -37,7 +38,7 @@ fn plain_http_is_proxy_only_and_doctor_reports_config_notes() {
             "-w",
             "%{http_code} %{redirect_url}",
             "--interface",
-            from,
+            source_ip,
             &url,
         ]);
         String::from_utf8(
@@ -52,18 +53,21 @@ fn plain_http_is_proxy_only_and_doctor_reports_config_notes() {
     let untrusted = "127.0.0.8";
 
     // Only the proxy may use plain HTTP, and the API still requires a login.
-    assert_eq!(request(proxy, format!("http://{plain}/")), "200 ");
+    assert_eq!(request(proxy, format!("http://{http_address}/")), "200 ");
     assert_eq!(
-        request(proxy, format!("http://{plain}/api/v1/status")),
+        request(proxy, format!("http://{http_address}/api/v1/status")),
         "401 "
     );
-    assert_eq!(request(untrusted, format!("http://{plain}/")), "403 ");
+    assert_eq!(
+        request(untrusted, format!("http://{http_address}/")),
+        "403 "
+    );
 
     // Plain HTTP on the TLS port is redirected.
-    let tls = cluster.api_addresses()[0];
+    let https_address = cluster.api_addresses()[0];
     assert_eq!(
-        request(untrusted, format!("http://{tls}/alerts?a=b")),
-        format!("307 https://{tls}/alerts?a=b")
+        request(untrusted, format!("http://{https_address}/alerts?a=b")),
+        format!("307 https://{https_address}/alerts?a=b")
     );
 
     // The configuration's `notes` show up as `cluster doctor` warnings.

@@ -39,8 +39,9 @@ fn missing_tools(package: &str) -> Option<&'static str> {
         .then_some("npm packages are missing; run `make setup`")
 }
 
-/// Finds a browser. The headless shell is preferred, because it needs the least CPU time.
-fn chromium() -> Option<PathBuf> {
+/// Searches `PATH` for Chromium. The headless shell is preferred, because it needs the least CPU
+/// time.
+fn find_chromium() -> Option<PathBuf> {
     let paths = std::env::var_os("PATH")?;
     let names = [
         "chromium-headless-shell",
@@ -73,8 +74,11 @@ fn web_ui_sources_are_valid_and_built() {
 /// Starts a cluster with one user per role. Skips the test and returns `None` if the browser
 /// tooling is missing.
 fn start_cluster(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookReceiver, Cluster)> {
-    let missing = missing_tools("vitest")
-        .or_else(|| chromium().is_none().then_some("Chromium is not installed"));
+    let missing = missing_tools("vitest").or_else(|| {
+        find_chromium()
+            .is_none()
+            .then_some("Chromium is not installed")
+    });
     if let Some(reason) = missing {
         skip(test, reason);
         return None;
@@ -84,7 +88,7 @@ fn start_cluster(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookRecei
     let receiver = WebhookReceiver::start().unwrap();
     let setup = ClusterSetup {
         members,
-        webhook: receiver.url(),
+        webhook_url: receiver.url(),
         rate_per_minute: 60,
     };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
@@ -146,10 +150,10 @@ fn analyst_finds_simulated_attacks_in_a_browser() {
     // The output has one JSON line per day, listing the attacked hosts.
     let summaries = String::from_utf8(output.stdout).unwrap();
     let first_day = summaries.lines().next().unwrap();
-    run(browser_tests("day", &cluster, &pki).env("TIERCEL_DAY", first_day));
+    run(browser_test_command("day", &cluster, &pki).env("TIERCEL_DAY", first_day));
 }
 
-/// Starts an empty cluster for `tests/browser/decisions.test.ts`, which has the assertions.
+/// Runs `tests/browser/decisions.test.ts`, which has the assertions, against an empty cluster.
 #[test]
 fn analyst_triages_incidents_in_a_browser() {
     let Some((_scratch, pki, _receiver, cluster)) =
@@ -157,10 +161,11 @@ fn analyst_triages_incidents_in_a_browser() {
     else {
         return;
     };
-    run(&mut browser_tests("decisions", &cluster, &pki));
+    run(&mut browser_test_command("decisions", &cluster, &pki));
 }
 
-/// Starts an agent and a container for `tests/browser/response.test.ts`, which has the assertions.
+/// Starts an agent and a container, and runs `tests/browser/response.test.ts`, which has the
+/// assertions.
 #[test]
 fn responder_stops_a_container_in_a_browser() {
     const TEST: &str = "responder_stops_a_container_in_a_browser";
@@ -179,7 +184,7 @@ fn responder_stops_a_container_in_a_browser() {
         output: 'Implant %proc.cmdline %container.id', priority: CRITICAL}";
     let setup = AgentSetup {
         rules: vec![scratch.write("rules.yaml", rule).unwrap()],
-        scope: scope.section(),
+        scope: scope.config_section(),
         uplink: Some((
             cluster.ingest_addresses(),
             pki.issue(Role::Agent, "web-1").unwrap(),
@@ -212,7 +217,7 @@ fn responder_stops_a_container_in_a_browser() {
         };
         wait_for("the incident", Duration::from_mins(1), has_incident).unwrap();
 
-        let result = browser_tests("response", &cluster, &pki)
+        let result = browser_test_command("response", &cluster, &pki)
             .env("TIERCEL_CONTAINER_CGROUP", &cgroup)
             .current_dir(web_dir())
             .status();
@@ -221,7 +226,8 @@ fn responder_stops_a_container_in_a_browser() {
     });
 }
 
-/// Starts three members and an agent for `tests/browser/pages.test.ts`, which has the assertions.
+/// Starts three members and an agent, and runs `tests/browser/pages.test.ts`, which has the
+/// assertions.
 #[test]
 fn web_ui_works_in_a_browser() {
     let Some((scratch, pki, _receiver, cluster)) = start_cluster("web_ui_works_in_a_browser", 3)
@@ -245,7 +251,7 @@ fn web_ui_works_in_a_browser() {
         config["kubernetes_audit"] = json!({ "webhook": { "listen": audit_webhook } });
     })
     .unwrap();
-    run(browser_tests("pages", &cluster, &pki)
+    run(browser_test_command("pages", &cluster, &pki)
         .env(
             "TIERCEL_AUDIT_WEBHOOK",
             format!("http://{audit_webhook}/k8s-audit"),
@@ -255,7 +261,7 @@ fn web_ui_works_in_a_browser() {
 
 /// Returns a command that runs one file in `tests/browser`. The cluster's connection details and
 /// the screenshot directory are passed in environment variables.
-fn browser_tests(file: &str, cluster: &Cluster, pki: &Pki) -> Command {
+fn browser_test_command(file: &str, cluster: &Cluster, pki: &Pki) -> Command {
     let members = (0..cluster.len()).map(|index| {
         json!({
             "url": format!("https://{}", cluster.api_addresses()[index]),
@@ -281,7 +287,7 @@ fn browser_tests(file: &str, cluster: &Cluster, pki: &Pki) -> Command {
         .env("TIERCEL_CA", client.ca)
         .env("TIERCEL_CERT", client.certificate)
         .env("TIERCEL_KEY", client.key)
-        .env("CHROMIUM", chromium().unwrap());
+        .env("CHROMIUM", find_chromium().unwrap());
     command
 }
 
@@ -292,7 +298,7 @@ fn check_oidc(case: &str, oidc: &Value) {
     if let Some(reason) = missing_tools("oidc-provider") {
         return skip(&format!("single sign-on: {case}"), reason);
     }
-    let Some(chromium) = chromium() else {
+    let Some(chromium) = find_chromium() else {
         return skip(
             &format!("single sign-on: {case}"),
             "Chromium is not installed",
@@ -303,7 +309,7 @@ fn check_oidc(case: &str, oidc: &Value) {
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let setup = ClusterSetup {
         members: 1,
-        webhook: "http://127.0.0.1:9/".to_owned(),
+        webhook_url: "http://127.0.0.1:9/".to_owned(),
         rate_per_minute: 60,
     };
     let external_url = "https://tiercel.example";
@@ -362,7 +368,7 @@ fn check_oidc(case: &str, oidc: &Value) {
         String::from_utf8_lossy(&output.stderr)
     );
 
-    // The case prints a reason for each login that must be rejected. The aggregator must have
+    // The script prints a reason for each login that must be rejected. The aggregator must have
     // logged exactly these reasons, in order.
     let stdout = String::from_utf8(output.stdout).unwrap();
     let reasons: Vec<_> = stdout

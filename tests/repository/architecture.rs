@@ -15,7 +15,7 @@ struct Rule {
     paths: &'static [&'static str],
     /// Subpaths that are exempt from the rule.
     except: &'static [&'static str],
-    words: &'static [&'static str],
+    forbidden_words: &'static [&'static str],
 }
 
 const RULES: &[Rule] = &[
@@ -24,7 +24,7 @@ const RULES: &[Rule] = &[
              randomness are passed in",
         paths: &["detection/src", "libs/alert/src", "aggregator/state/src"],
         except: &[],
-        words: &[
+        forbidden_words: &[
             "SystemTime::now",
             "Instant::now",
             "Timestamp::now",
@@ -45,7 +45,7 @@ const RULES: &[Rule] = &[
         invariant: "detection does not depend on runtimes, kernel interfaces or protocols",
         paths: &["detection/Cargo.toml"],
         except: &[],
-        words: &[
+        forbidden_words: &[
             "tokio",
             "actix",
             "aya",
@@ -60,13 +60,13 @@ const RULES: &[Rule] = &[
         invariant: "libs/config reads no files, and only one module reads the environment",
         paths: &["libs/config/src"],
         except: &["libs/config/src/environment.rs"],
-        words: &["std::fs", "std::env", "std::process", "tokio::"],
+        forbidden_words: &["std::fs", "std::env", "std::process", "tokio::"],
     },
     Rule {
         invariant: "state does not depend on runtimes, the consensus library or receivers",
         paths: &["aggregator/state/Cargo.toml"],
         except: &[],
-        words: &[
+        forbidden_words: &[
             "tokio",
             "actix",
             "openraft",
@@ -79,7 +79,7 @@ const RULES: &[Rule] = &[
         invariant: "notify does not depend on the consensus library or actors",
         paths: &["aggregator/notify/src", "aggregator/notify/Cargo.toml"],
         except: &[],
-        words: &[
+        forbidden_words: &[
             "openraft",
             "actix::",
             "tiercel_aggregator",
@@ -90,7 +90,7 @@ const RULES: &[Rule] = &[
         invariant: "proto does not depend on the rules engine, the consensus library or actors",
         paths: &["proto/src", "proto/Cargo.toml"],
         except: &[],
-        words: &[
+        forbidden_words: &[
             "openraft",
             "actix",
             "aya",
@@ -113,7 +113,7 @@ const RULES: &[Rule] = &[
             "node-agent/uplink/Cargo.toml",
         ],
         except: &[],
-        words: &[
+        forbidden_words: &[
             "openraft",
             "redb",
             "tiercel_aggregator",
@@ -124,7 +124,7 @@ const RULES: &[Rule] = &[
         invariant: "the aggregator does not depend on kernel interfaces",
         paths: &["aggregator/src", "aggregator/Cargo.toml"],
         except: &[],
-        words: &[
+        forbidden_words: &[
             "aya",
             "tiercel_ebpf",
             "tiercel-ebpf",
@@ -143,7 +143,7 @@ const RULES: &[Rule] = &[
         ],
         // This file only sets openraft's log level.
         except: &["aggregator/src/cli/mod.rs"],
-        words: &["openraft::", "use openraft", "openraft.workspace"],
+        forbidden_words: &["openraft::", "use openraft", "openraft.workspace"],
     },
     Rule {
         invariant: "only the capture crate uses aya",
@@ -157,7 +157,7 @@ const RULES: &[Rule] = &[
             "node-agent/uplink/src",
         ],
         except: &["node-agent/capture/src"],
-        words: &["aya::"],
+        forbidden_words: &["aya::"],
     },
     Rule {
         invariant: "TLS is configured only in libs/tls (between our binaries) and libs/http-client (for \
@@ -184,7 +184,7 @@ const RULES: &[Rule] = &[
             "libs",
         ],
         except: &["libs/tls", "libs/http-client/src/tls.rs"],
-        words: &[
+        forbidden_words: &[
             "ServerConfig::builder",
             "ClientConfig::builder",
             "dangerous()",
@@ -209,7 +209,7 @@ const RULES: &[Rule] = &[
             "aggregator/raft/src",
         ],
         except: &["node-agent/enrich/src/containers/lookup/docker.rs"],
-        words: &["reqwest"],
+        forbidden_words: &["reqwest"],
     },
     Rule {
         invariant: "only ebpf, capture, memory.rs and the responder's fork.rs contain unsafe code",
@@ -242,7 +242,7 @@ const RULES: &[Rule] = &[
             "node-agent/host/src/memory.rs",
             "node-agent/response/src/responder/fork.rs",
         ],
-        words: &["unsafe {", "unsafe fn", "unsafe impl"],
+        forbidden_words: &["unsafe {", "unsafe fn", "unsafe impl"],
     },
     Rule {
         invariant: "every queue is bounded, so do_send and unbounded channels are not allowed",
@@ -262,13 +262,13 @@ const RULES: &[Rule] = &[
             "aggregator/raft/src",
         ],
         except: &[],
-        words: &[".do_send(", "unbounded_channel", "mpsc::channel()"],
+        forbidden_words: &[".do_send(", "unbounded_channel", "mpsc::channel()"],
     },
     Rule {
         invariant: "tiercelctl uses only the public API",
         paths: &["ctl/Cargo.toml"],
         except: &[],
-        words: &[
+        forbidden_words: &[
             "tiercel-aggregator",
             "tiercel-agent",
             "tiercel-detection",
@@ -300,7 +300,11 @@ fn dependencies_follow_the_architecture() {
             }
             files_read += 1;
             for (number, line) in code_lines(&read(&file)) {
-                for word in rule.words.iter().filter(|word| contains_word(line, word)) {
+                for word in rule
+                    .forbidden_words
+                    .iter()
+                    .filter(|word| contains_word(line, word))
+                {
                     let relative_path = file
                         .strip_prefix(root)
                         .expect("files are under the root")
@@ -324,7 +328,7 @@ fn dependencies_follow_the_architecture() {
 
 /// The workspace crates that each crate may depend on, directly or transitively, excluding
 /// dev-dependencies. Names omit the `tiercel-` prefix.
-const DEPENDENCIES: &[(&str, &str)] = &[
+const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("ebpf", ""),
     ("libs/alert", ""),
     ("libs/cli", ""),
@@ -446,12 +450,15 @@ fn crates_depend_only_on_lower_layers() {
         names_by_directory.insert(member, name);
     }
 
-    // `DEPENDENCIES` must list every direct and transitive dependency.
+    // `ALLOWED_DEPENDENCIES` must list every direct and transitive dependency.
     let mut errors = String::new();
     for (member, name) in &names_by_directory {
-        let allowed = DEPENDENCIES.iter().find(|(known, _)| known == member);
-        let (_, allowed) = allowed
-            .unwrap_or_else(|| panic!("add {member} to DEPENDENCIES and to ARCHITECTURE.md"));
+        let allowed = ALLOWED_DEPENDENCIES
+            .iter()
+            .find(|(known, _)| known == member);
+        let (_, allowed) = allowed.unwrap_or_else(|| {
+            panic!("add {member} to ALLOWED_DEPENDENCIES and to ARCHITECTURE.md")
+        });
         let mut seen = BTreeSet::new();
         let mut pending = vec![name];
         while let Some(dependent) = pending.pop() {
@@ -472,7 +479,7 @@ fn crates_depend_only_on_lower_layers() {
     }
     assert!(
         errors.is_empty(),
-        "\n{errors}crates may depend only on lower layers; see DEPENDENCIES"
+        "\n{errors}crates may depend only on lower layers; see ALLOWED_DEPENDENCIES"
     );
 }
 
@@ -497,29 +504,31 @@ fn directories_are_small() {
         .current_dir(root())
         .output()
         .expect("git is installed");
-    let mut files = BTreeMap::<PathBuf, usize>::new();
+    let mut file_counts = BTreeMap::<PathBuf, usize>::new();
     for file in String::from_utf8_lossy(&output.stdout).lines() {
-        *files.entry(Path::new(file).with_file_name("")).or_default() += 1;
+        *file_counts
+            .entry(Path::new(file).with_file_name(""))
+            .or_default() += 1;
     }
-    assert!(files.len() > 100, "found only {files:?}");
-    files.retain(|directory, files| {
+    assert!(file_counts.len() > 100, "found only {file_counts:?}");
+    file_counts.retain(|directory, files| {
         *files > FILES_MAX
             && !FLAT_DIRECTORIES
                 .iter()
                 .any(|flat| directory == Path::new(flat))
     });
     assert!(
-        files.is_empty(),
-        "split directories with more than {FILES_MAX} files by topic: {files:?}"
+        file_counts.is_empty(),
+        "split directories with more than {FILES_MAX} files by topic: {file_counts:?}"
     );
 }
 
-/// Returns whether a line contains a whole word.
+/// Returns whether `word` appears in `line` as a whole word.
 fn contains_word(line: &str, word: &str) -> bool {
     line.match_indices(word).any(|(start, _)| {
-        let continues = word.ends_with(char::is_alphanumeric)
+        let is_prefix_of_longer_word = word.ends_with(char::is_alphanumeric)
             && line[start + word.len()..].starts_with(char::is_alphanumeric);
-        !continues
+        !is_prefix_of_longer_word
             && !line[..start].ends_with(|before: char| before.is_alphanumeric() || before == '_')
     })
 }

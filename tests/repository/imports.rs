@@ -33,7 +33,7 @@ fn handlers_do_not_use_each_other() {
     let imports = find_imports(&root().join("aggregator/api/src"));
 
     // A handler is a direct child of `v1` or `compat`, such as `v1::alerts`.
-    let enclosing_handler = |module: &Module| {
+    let enclosing_handler = |module: &ModulePath| {
         module
             .get(..2)
             .filter(|path| path[0] == "v1" || path[0] == "compat")
@@ -134,13 +134,13 @@ fn cycles_are_reported_with_file_and_line() {
     );
 }
 
-/// A module path relative to the crate root.
-type Module = Vec<String>;
+/// A path relative to the crate root, split at `::`.
+type ModulePath = Vec<String>;
 
 #[derive(Debug)]
 struct Import {
-    from: Module,
-    to: Module,
+    from: ModulePath,
+    to: ModulePath,
     /// File and line.
     location: String,
 }
@@ -148,10 +148,10 @@ struct Import {
 /// Maps each pair of sibling modules (importer, imported) to the file and line of the first import.
 type Graph<'a> = BTreeMap<(&'a str, &'a str), &'a str>;
 
-/// Returns the shortest import cycle among each module's children. Files in the same directory may
-/// import each other, except at the crate root.
-fn find_cycles(source: &Path) -> Vec<Vec<String>> {
-    let imports = find_imports(source);
+/// For each module whose children have an import cycle, returns the shortest such cycle. A cycle
+/// that involves only files in one directory is allowed, except at the crate root.
+fn find_cycles(source_dir: &Path) -> Vec<Vec<String>> {
+    let imports = find_imports(source_dir);
     let mut graphs = BTreeMap::<&[String], Graph<'_>>::new();
     for Import { from, to, location } in &imports {
         let Some(depth) = from.iter().zip(to).position(|(from, to)| from != to) else {
@@ -165,7 +165,7 @@ fn find_cycles(source: &Path) -> Vec<Vec<String>> {
     }
     let shortest = |(parent, graph): (&[String], Graph<'_>)| {
         let is_checked =
-            |name: &str| parent.is_empty() || source.join(parent.join("/")).join(name).is_dir();
+            |name: &str| parent.is_empty() || source_dir.join(parent.join("/")).join(name).is_dir();
         let starts = graph.keys().filter(|(start, _)| is_checked(start));
         starts
             .filter_map(|(start, next)| shortest_cycle(&graph, start, next))
@@ -198,30 +198,30 @@ fn shortest_cycle<'a>(graph: &Graph<'a>, start: &'a str, next: &'a str) -> Optio
 
 /// Returns a crate's internal imports, excluding tests. Re-exports are resolved to the defining
 /// module.
-fn find_imports(source: &Path) -> Vec<Import> {
+fn find_imports(source_dir: &Path) -> Vec<Import> {
     // The first group matches a `use` declaration, and the second an inline `crate::` or `super::`
     // path.
     let import_pattern =
         Regex::new(r"(?m)^ *(?:pub\S* )?use ([^;]+);|\b((?:crate|super)(?:::\w+)+)")
             .expect("the pattern is valid");
     let is_module = |path: &[String]| {
-        let path = source.join(path.join("/"));
+        let path = source_dir.join(path.join("/"));
         path.is_dir() || path.with_extension("rs").is_file()
     };
 
     // Record each top-level import as an alias for its target, so that re-exports can be resolved.
     let mut imports = Vec::new();
     let mut aliases = BTreeMap::new();
-    for file in source_files(source)
+    for file in source_files(source_dir)
         .into_iter()
         .filter(|file| !is_test(file))
     {
         let relative_path = file
-            .strip_prefix(source)
+            .strip_prefix(source_dir)
             .expect("files are under the source directory");
         let names = relative_path.with_extension("");
         let names = names.iter().map(|name| name.to_string_lossy().into_owned());
-        let from: Module = names
+        let from: ModulePath = names
             .filter(|name| !["lib", "main", "mod"].contains(&name.as_str()))
             .collect();
         let text = read(&file);
@@ -245,8 +245,9 @@ fn find_imports(source: &Path) -> Vec<Import> {
             for (path, name) in flatten_use_tree(tree.as_str()) {
                 let to = resolve_path(&from, &path);
 
-                // Skip imports from other crates. `to` resolves every path relative to `from`, so a
-                // path is internal only if it starts with a child module, `crate` or `super`.
+                // Skip imports from other crates. `resolve_path` treats every path as relative to
+                // `from`, but a path is internal only if it starts with a child module, `crate` or
+                // `super`.
                 let starts_at_child = is_module(&to[..to.len().min(from.len() + 1)]);
                 let starts_at_ancestor = ["crate", "super"].contains(&path[0]);
                 if !starts_at_child && !starts_at_ancestor {
@@ -273,7 +274,7 @@ fn find_imports(source: &Path) -> Vec<Import> {
             assert!(
                 depth < 20,
                 "re-export loop for {to:?} in {}",
-                source.display()
+                source_dir.display()
             );
             let Some((length, target)) =
                 (1..=to.len()).find_map(|length| Some((length, aliases.get(&to[..length])?)))
@@ -294,7 +295,7 @@ fn find_imports(source: &Path) -> Vec<Import> {
 fn flatten_use_tree(tree: &str) -> Vec<(Vec<&str>, &str)> {
     let mut paths = Vec::new();
     let mut path = Vec::new();
-    let mut prefixes = vec![0];
+    let mut prefix_lengths = vec![0];
     for part in tree.split_inclusive(['{', '}', ',']) {
         let text = part.trim_end_matches(['{', '}', ',']).trim();
         let (text, alias) = text
@@ -305,19 +306,19 @@ fn flatten_use_tree(tree: &str) -> Vec<(Vec<&str>, &str)> {
                 .filter(|name| !name.is_empty() && *name != "self"),
         );
         if part.ends_with('{') {
-            prefixes.push(path.len());
+            prefix_lengths.push(path.len());
         } else if let Some(last) = path.last().filter(|_| !text.is_empty()) {
             paths.push((path.clone(), alias.unwrap_or(last)));
         }
         if part.ends_with('}') {
-            prefixes.pop();
+            prefix_lengths.pop();
         }
-        path.truncate(prefixes.last().copied().unwrap_or(0));
+        path.truncate(prefix_lengths.last().copied().unwrap_or(0));
     }
     paths
 }
 
-fn resolve_path(module: &Module, path: &[&str]) -> Module {
+fn resolve_path(module: &ModulePath, path: &[&str]) -> ModulePath {
     let mut absolute = module.clone();
     for name in path {
         match *name {

@@ -1,4 +1,5 @@
-//! Checks that the `make mutants` patches still apply.
+//! Checks that the mutants used by `make mutants` are up to date. A mutant is a patch that
+//! introduces a bug.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,8 +18,7 @@ fn patches(root: &Path) -> Vec<PathBuf> {
     patches
 }
 
-/// A mutant is a patch that introduces a bug. Its `Test: PACKAGE OPTIONS TEST` line names the test
-/// that must catch the bug.
+/// A mutant's `Test: PACKAGE OPTIONS TEST` line names the test that must catch the bug.
 #[test]
 fn every_mutant_applies_and_names_an_existing_test() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();

@@ -1,4 +1,5 @@
-//! The `make test` summary counts a test as passed only if it ran to completion.
+//! Tests `dev/test-summary.py`, which prints the `make test` summary. It must count a test as
+//! passed only if the test ran to completion.
 
 use std::fs;
 use std::process::Command;
@@ -7,10 +8,10 @@ use serde_json::json;
 
 use crate::sources::root;
 
-const PASSED: &str = r#"<testcase classname="suite" name="public"><system-out/></testcase>"#;
+const PASSED_CASE: &str = r#"<testcase classname="suite" name="public"><system-out/></testcase>"#;
 
-/// Summarizes a run with one selected test and one private test. Returns whether the script
-/// succeeded, and its output.
+/// Summarizes a run of two tests: one whose result is `junit_case`, and one that is ignored because
+/// it needs private data. Returns whether the script succeeded, and its output.
 fn summarize(junit_case: &str, require_private: bool) -> (bool, String) {
     let tests = json!({ "rust-suites": { "suite": { "testcases": {
         "public": { "ignored": false, "filter-match": { "status": "matches" } },
@@ -38,7 +39,7 @@ fn summarize(junit_case: &str, require_private: bool) -> (bool, String) {
 
 #[test]
 fn early_return_counts_as_skipped() {
-    let skipped = PASSED.replace("</", "<system-err>SKIPPED: needs root</system-err></");
+    let skipped = PASSED_CASE.replace("</", "<system-err>SKIPPED: needs root</system-err></");
     let (success, text) = summarize(&skipped, false);
     assert!(success, "{text}");
     assert!(text.contains("needs root\n    suite public"), "{text}");
@@ -47,7 +48,7 @@ fn early_return_counts_as_skipped() {
 
 #[test]
 fn failed_or_missing_result_fails_the_run() {
-    for case in [PASSED.replace("</", "<failure/></"), String::new()] {
+    for case in [PASSED_CASE.replace("</", "<failure/></"), String::new()] {
         let (success, text) = summarize(&case, false);
         assert!(!success, "{text}");
         assert!(text.ends_with("0 passed, 1 failed, 1 skipped\n"), "{text}");
@@ -56,7 +57,7 @@ fn failed_or_missing_result_fails_the_run() {
 
 #[test]
 fn required_private_suite_cannot_be_skipped() {
-    let (success, text) = summarize(PASSED, true);
+    let (success, text) = summarize(PASSED_CASE, true);
     assert!(!success, "{text}");
     assert!(text.ends_with("1 passed, 1 failed, 0 skipped\n"), "{text}");
 }

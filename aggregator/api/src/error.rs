@@ -88,7 +88,7 @@ pub enum ApiError {
 
 impl ApiError {
     /// Creates an error for an invalid parameter.
-    pub(crate) fn parameter(
+    pub(crate) fn invalid_parameter(
         name: &str,
         reason: impl std::fmt::Display,
         hint: impl Into<String>,

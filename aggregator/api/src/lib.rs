@@ -85,7 +85,7 @@ pub struct Api {
     /// This member's active configuration.
     pub config: CurrentConfig,
     /// Stores alerts submitted by clients.
-    pub spool: Arc<dyn StoreAlerts>,
+    pub alert_store: Arc<dyn StoreAlerts>,
     /// Request statistics for the HTTP input.
     pub inputs: Arc<InputStats>,
     /// Authenticates requests.
@@ -98,7 +98,7 @@ pub struct Api {
     pub secrets: SecretFiles,
     /// Permits for event streams and exports.
     pub streams: StreamPermits,
-    /// The `notes` setting from the configuration.
+    /// Warnings for the operator, from the `notes` setting.
     pub notes: Arc<[String]>,
 }
 

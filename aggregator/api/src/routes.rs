@@ -606,7 +606,7 @@ pub(crate) fn events() -> Vec<Endpoint> {
     ]
 }
 
-/// The subset of the Alertmanager API that its tools need.
+/// The subset of the Alertmanager API that tools such as `amtool` need.
 pub(crate) fn v2() -> Vec<Endpoint> {
     vec![
         Endpoint::compat(GET, "/silences", Read, silences::list),
@@ -621,7 +621,7 @@ async fn openapi() -> Result<Json<Map<String, Value>>, ApiError> {
     Ok(Json(openapi::document(V1, v1())))
 }
 
-/// Returns the router for all routes, the probes and the web UI.
+/// Returns the router for the API, the health probes and the web UI.
 pub(crate) fn router(api: &Arc<Api>) -> Router {
     let mut router = action_links::routes();
     for (prefix, endpoints) in [(V1, v1()), (EVENTS, events()), (V2, v2())] {
@@ -629,7 +629,7 @@ pub(crate) fn router(api: &Arc<Api>) -> Router {
             let guard = auth::Guard {
                 api: api.clone(),
                 permission: endpoint.permission,
-                enforces_scope: endpoint.enforces_scope,
+                is_scope_aware: endpoint.is_scope_aware,
             };
             let authorize = map_request_with_state(guard, auth::authorize);
             let path = format!("{prefix}{}", endpoint.path);

@@ -156,7 +156,7 @@ impl ClusterView for FakeCluster {
 }
 
 impl Operations for FakeCluster {
-    /// Echoes the operation and its author in the message.
+    /// Echoes the operation and its author in the outcome's message.
     fn operate(
         &self,
         author: Author,

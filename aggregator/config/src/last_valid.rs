@@ -3,8 +3,8 @@
 //! A running member keeps working when its file becomes invalid, so the error can go unnoticed. If
 //! members then failed to restart, a single bad edit could cost the cluster its quorum.
 //!
-//! Each member saves its last valid file in `data_dir`. A member without a saved copy has never
-//! run, and rejects an invalid file.
+//! Each member saves a copy of its last valid file in `data_dir`. If there is no saved copy, the
+//! member has never run, so it refuses to start with an invalid file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,10 +29,11 @@ struct Location {
 }
 
 impl Config {
-    /// Like [`Self::load`], but falls back to the last valid version of the file, if any, and
-    /// records the errors in [`Self::file_errors`]. If the only problem is that files referenced by
-    /// the configuration can't be read, the member-specific sections still come from the current
-    /// version.
+    /// Like [`Self::load`], but falls back to the saved copy if the file is invalid, and records
+    /// the errors in [`Self::file_errors`].
+    ///
+    /// If the file's only problem is that it references unreadable files, just the shared sections
+    /// come from the saved copy.
     pub fn load_for_startup(path: &Path) -> anyhow::Result<Self> {
         let text = fs::read_to_string(path)
             .with_context(|| format!("failed to read configuration {}", path.display()))?;
@@ -60,9 +61,9 @@ fn fall_back_to_copy(path: &Path, text: &str, errors: &[String]) -> Option<Confi
         SharedConfig::absent()
     };
 
-    // Errors such as bad indentation can hide a whole section, whose defaults could then disable
-    // authentication or shorten retention. Use the saved copy unless all of the errors are I/O
-    // errors.
+    // An error such as bad indentation can make the parser miss a whole section, and that section's
+    // defaults could disable authentication or shorten retention. Use the saved copy unless all of
+    // the errors are I/O errors.
     let local_text = if are_all_io_errors(errors) {
         text
     } else {
@@ -109,8 +110,8 @@ fn read_copy(path: &Path, text: &str) -> Option<String> {
     copy.strip_prefix(&header(path)).map(str::to_owned)
 }
 
-/// Returns the copy's first line. It records the configuration file's path so that an invalid file
-/// elsewhere can't accidentally start this member from the copy.
+/// Returns the saved copy's first line, which records the original file's path. This prevents a
+/// member that is started with a different, invalid file from falling back to the copy.
 fn header(path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     format!("# The last valid version of {}\n", path.display())

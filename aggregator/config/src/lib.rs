@@ -100,25 +100,25 @@ pub struct Config {
     pub backups: Option<BackupSchedule>,
     /// REST API authentication.
     pub api: ApiSettings,
-    /// Operator warnings supplied by the file's author, such as the Helm chart.
+    /// Warnings for the operator, supplied by whatever generated the file, such as the Helm chart.
     pub notes: Vec<String>,
     /// The full contents of the file.
     pub text: String,
     /// The sections that all members share.
     pub shared: Arc<SharedConfig>,
     /// Hashes of the member-specific values, used to detect which keys have changed since startup.
-    pub keys: KeyHashes,
+    pub key_hashes: KeyHashes,
     /// Warnings about values that are valid but probably unintended.
     pub warnings: Vec<ConfigWarning>,
     /// Errors in the file, if the member [started despite them](Self::load_for_startup).
     pub file_errors: Vec<String>,
 }
 
-/// The `agent_ca` section, excluding its token.
+/// The `agent_ca` section, except for `token_file`, which is stored in [`ApiSettings`].
 #[derive(Debug, Clone)]
 pub struct AgentCaSettings {
     pub files: KeyPairFiles,
-    /// How long an expired certificate can still be renewed.
+    /// How long after its expiry a certificate can still be renewed.
     pub renewal_grace: Duration,
     pub kubernetes: Option<KubernetesSettings>,
 }
@@ -145,7 +145,8 @@ pub struct HttpInputTls {
 pub struct ApiSettings {
     /// Bearer tokens.
     pub tokens: Vec<ApiToken>,
-    /// File containing the agent token to preload.
+    /// File containing a join token for agents, which this member registers with the cluster at
+    /// startup.
     pub agent_token_file: Option<PathBuf>,
     /// The initial admin's name, or `None` for the default.
     pub admin_name: Option<String>,
@@ -223,7 +224,7 @@ pub enum BackupRetention {
     /// Keeps this many of the newest backups.
     Newest(usize),
     /// Keeps backups up to this age. The newest backup is always kept.
-    For(Duration),
+    MaxAge(Duration),
 }
 
 /// Listen addresses, as `host:port`. With port 0, the OS picks a port, which is then logged.
@@ -247,8 +248,8 @@ pub struct Cluster {
     pub bootstrap: bool,
     /// File containing the token for joining an existing cluster.
     pub join_token_file: Option<PathBuf>,
-    /// A new cluster's initial members. If empty, this is the only member and it advertises its
-    /// listen addresses.
+    /// A new cluster's initial members. If the map is empty, this member forms a single-member
+    /// cluster and advertises its listen addresses.
     pub members: BTreeMap<MemberId, Member>,
     /// Time between leader heartbeats.
     pub heartbeat_interval: Duration,

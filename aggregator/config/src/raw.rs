@@ -166,12 +166,12 @@ pub(super) struct RawAgentCa {
     pub(super) cert_file: PathBuf,
     /// PEM-encoded private key.
     pub(super) key_file: PathBuf,
-    /// File containing a join token of at least 16 characters to preload for automated installs.
-    /// The token can enroll any number of hosts until you replace it or revoke it with
-    /// `tiercelctl agents token revoke preloaded`. Default: none.
+    /// File containing a join token of at least 16 characters, which is registered at startup for
+    /// automated installs. The token can enroll any number of hosts until you replace it or revoke
+    /// it with `tiercelctl agents token revoke preloaded`. Default: none.
     pub(super) token_file: Option<PathBuf>,
-    /// How long an expired certificate can still be renewed, unless its agent was revoked or
-    /// removed. At most 365d. Default: 90d.
+    /// How long after its expiry a certificate can still be renewed, unless its agent was revoked
+    /// or removed. At most 365d. Default: 90d.
     pub(super) renewal_grace: Option<Located<TimeSpan>>,
     pub(super) kubernetes: Option<RawKubernetes>,
 }
@@ -381,7 +381,7 @@ pub(super) struct RawInhibitRule {
     /// Alertmanager. Default: false.
     #[serde(default)]
     pub(super) equal_if_missing: bool,
-    /// How long a source remains active after its last alert. At most 1d. Default: 5m.
+    /// How long the target alerts stay muted after the last source alert. At most 1d. Default: 5m.
     pub(super) resolve_timeout: Option<Located<TimeSpan>>,
 }
 
@@ -494,8 +494,8 @@ pub(super) struct RawOidc {
     pub(super) client_secret_file: Option<PathBuf>,
     /// Scopes to request. Default: openid, profile, email.
     pub(super) scopes: Option<Vec<String>>,
-    /// Claim that contains the user's display name. Default: preferred_username, falling back to
-    /// email and then sub.
+    /// Claim that contains the user's display name. Default: `preferred_username`, falling back to
+    /// `email` and then `sub`.
     pub(super) user_claim: Option<String>,
     /// Claim that contains the user's groups. Default: groups.
     pub(super) groups_claim: Option<String>,
@@ -513,7 +513,7 @@ pub(super) struct RawOidcRole {
     /// The role to grant. Default: viewer.
     #[serde(default)]
     pub(super) role: RawClientRole,
-    /// A condition that limits which alerts are visible, such as k8s.ns.name = shop. Default: all
+    /// A condition that limits which alerts are visible, such as `k8s.ns.name = shop`. Default: all
     /// alerts.
     pub(super) scope: Option<Located<String>>,
 }
@@ -554,7 +554,7 @@ pub(super) enum RawClientRole {
     Viewer,
     /// Can also triage incidents, silence alerts and resend notifications.
     Analyst,
-    /// Can also kill, pause and isolate targets on nodes that allow it.
+    /// Can also kill, pause and isolate processes, containers and logins on nodes that allow it.
     Responder,
     /// Can also manage the cluster.
     Admin,

@@ -58,9 +58,9 @@ impl SecretFiles {
         fs::read_to_string(self.directory.join(name)).ok()
     }
 
-    /// Fetches the current configuration's missing secrets from other members, and deletes secrets
-    /// that no stored version references. If a secret is still missing, its receiver reports the
-    /// error.
+    /// Fetches any secrets that the current configuration needs but this member doesn't have, and
+    /// deletes secrets that no stored configuration version references. If no other member has a
+    /// secret either, the receiver that needs it reports an error.
     pub(crate) async fn synchronize(&self, cluster: &Cluster) {
         let version_texts = cluster.read(|state| {
             let versions = state.config().iter();

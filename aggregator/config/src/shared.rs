@@ -81,7 +81,7 @@ impl SharedConfig {
     /// Returns a content hash that ignores formatting and comments.
     pub fn digest(&self) -> u128 {
         if self.is_absent() {
-            return NewConfig::NO_SECTIONS;
+            return NewConfig::NO_SECTIONS_DIGEST;
         }
         Uuid::new_v5(&Uuid::nil(), self.source.values.as_bytes()).as_u128()
     }
@@ -90,8 +90,9 @@ impl SharedConfig {
     /// if `name` was removed from the configuration. Returns `None` if the receiver is unavailable
     /// on this member.
     pub fn notifier(&self, name: &str) -> Option<&InstrumentedNotifier> {
-        let is_removed = self.receivers.get(name).is_none() && !self.receivers.is_unavailable(name);
-        self.receivers.get(if is_removed {
+        let is_removed =
+            self.receivers.notifier(name).is_none() && !self.receivers.is_unavailable(name);
+        self.receivers.notifier(if is_removed {
             &self.router.root.receiver
         } else {
             name
@@ -115,7 +116,7 @@ pub struct ConfigStatus {
     /// The active version, or 0 if the cluster doesn't have one yet.
     pub version: u64,
     /// Errors that make receivers unavailable on this member, such as a missing file.
-    pub errors: Vec<String>,
+    pub receiver_errors: Vec<String>,
     /// Errors in this member's configuration file, which is ignored until they are fixed.
     pub file_errors: Vec<String>,
     /// Comma-separated keys that changed in the file but require a restart.
@@ -153,7 +154,7 @@ impl CurrentConfig {
     }
 
     /// Subscribes to configuration changes.
-    pub fn changes(&self) -> watch::Receiver<Arc<SharedConfig>> {
+    pub fn subscribe(&self) -> watch::Receiver<Arc<SharedConfig>> {
         self.0.config.subscribe()
     }
 

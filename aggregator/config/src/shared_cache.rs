@@ -84,7 +84,7 @@ pub(crate) async fn save(config: Arc<SharedConfig>, data_dir: &Path) {
 mod tests {
     use super::*;
 
-    fn with_receiver(name: &str) -> Arc<SharedConfig> {
+    fn config_with_receiver(name: &str) -> Arc<SharedConfig> {
         let text = format!("{{receivers: [{{name: {name}}}], route: {{receiver: {name}}}}}");
         Arc::new(read_shared("shared.yaml", &text).0.unwrap())
     }
@@ -93,12 +93,12 @@ mod tests {
     async fn failed_write_removes_stale_copy() {
         let data_dir = tempfile::tempdir().unwrap();
         let copy = data_dir.path().join(FILE_NAME);
-        save(with_receiver("first"), data_dir.path()).await;
+        save(config_with_receiver("first"), data_dir.path()).await;
         assert!(fs::read_to_string(&copy).unwrap().contains("first"));
 
         // A directory at the temporary file's path makes the next write fail.
         fs::create_dir(copy.with_added_extension("partial")).unwrap();
-        save(with_receiver("second"), data_dir.path()).await;
+        save(config_with_receiver("second"), data_dir.path()).await;
         assert!(!copy.exists());
     }
 }

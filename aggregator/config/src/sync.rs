@@ -26,11 +26,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// How often to retry a submission while there is no leader, for example right after startup.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The file watcher is considered stuck after this long without progress. This is longer than a
-/// submission waits for the leader.
+/// The file watcher is considered stuck after this long without progress. The timeout exceeds the
+/// time that a submission can spend waiting for the leader.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often a member logs that it is still waiting for its first version.
+/// How often a member logs that it is still waiting for the shared configuration.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The name of this component in health reports.
@@ -54,7 +54,7 @@ pub fn start(
         cluster: cluster.clone(),
         current: current.clone(),
         file: file.to_owned(),
-        keys: config.keys.clone(),
+        startup_key_hashes: config.key_hashes.clone(),
         text: config.text.clone(),
         data_dir: config.data_dir.clone(),
         is_parsed: is_valid,
@@ -115,7 +115,7 @@ async fn follow_versions(
     version.mark_changed();
 
     loop {
-        let has_errors = !current.status().errors.is_empty();
+        let has_errors = !current.status().receiver_errors.is_empty();
         let is_reload = tokio::select! {
             Ok(()) = version.changed() => false,
             () = sleep(POLL_INTERVAL), if has_errors => false,
@@ -132,7 +132,8 @@ async fn follow_versions(
 fn report_health(cluster: &Cluster, current: &CurrentConfig) {
     let is_outdated = cluster.read(|state| state.config().is_outdated(cluster.member_id()));
 
-    // Both tasks call this function, so hold the lock until the health is set.
+    // Both `follow_versions` and the file watcher call this function. Hold the status lock until
+    // the health is set, so that neither task reports a stale result.
     let status = current.status();
     let (state, reason) = match first_problem(&status, is_outdated) {
         Some(problem) => (State::Degraded, problem),
@@ -151,7 +152,7 @@ fn report_health(cluster: &Cluster, current: &CurrentConfig) {
 fn first_problem(status: &ConfigStatus, is_outdated: bool) -> Option<String> {
     if let Some(error) = status.file_errors.first() {
         Some(format!("ignoring invalid configuration file: {error}"))
-    } else if let Some(error) = status.errors.first() {
+    } else if let Some(error) = status.receiver_errors.first() {
         Some(format!(
             "some receivers are unavailable on this member: {error}"
         ))
@@ -187,10 +188,11 @@ pub async fn activate_current_version(cluster: &Cluster, current: &CurrentConfig
         return;
     };
 
-    // These errors are local to this member, such as a missing receiver file, and don't prevent
-    // activation. Reapply the version whenever they change, for example when the file appears.
+    // These errors, such as a missing secret file, are local to this member and don't prevent
+    // activation. Reactivate the version whenever the errors change, for example when the missing
+    // file appears.
     let errors = errors.lines();
-    let previous_errors = std::mem::replace(&mut current.status().errors, errors.clone());
+    let previous_errors = std::mem::replace(&mut current.status().receiver_errors, errors.clone());
     // `config` is `None` if the version came from a newer release and can't be parsed.
     let has_new_version = config.is_some() && current.status().version != number;
     let has_new_errors = previous_errors != errors;
@@ -217,8 +219,8 @@ struct FileWatcher {
     current: CurrentConfig,
     file: PathBuf,
     data_dir: PathBuf,
-    /// Hashes of the startup values for keys that require a restart.
-    keys: KeyHashes,
+    /// Used to detect changes to keys that require a restart.
+    startup_key_hashes: KeyHashes,
     text: String,
     /// Whether `text` parsed successfully and its warnings were logged.
     is_parsed: bool,
@@ -281,8 +283,8 @@ impl FileWatcher {
         }
     }
 
-    /// Parses the file's contents. An invalid file is reparsed on every check because the error may
-    /// be a missing file that appears later.
+    /// Parses the file's contents. An invalid configuration is reparsed on every check, because it
+    /// may only be invalid until a file that it references appears.
     async fn parse(&mut self) {
         let file = self.file.clone();
         let text = self.text.clone();
@@ -301,7 +303,10 @@ impl FileWatcher {
         self.current.status().file_errors.clear();
         config.log_warnings();
 
-        let changed = self.keys.changed(&config.keys).join(", ");
+        let changed = self
+            .startup_key_hashes
+            .changed(&config.key_hashes)
+            .join(", ");
         if !changed.is_empty() {
             warn!(file = %self.file.display(), changed, "restart this member to apply the changed keys");
         }
@@ -349,14 +354,14 @@ impl FileWatcher {
                 .current
                 .get()
                 .source
-                .keys
-                .changed(&config.source.keys)
+                .key_hashes
+                .changed(&config.source.key_hashes)
                 .join(", ");
             let text = config.source.text.as_str().into();
             let new_config = NewConfig {
                 text,
                 digest,
-                changes: changes.into(),
+                changed_keys: changes.into(),
                 source_member: Some(member_id),
                 base_version: None,
             };

@@ -71,7 +71,7 @@ fn backup_retention_is_a_count_or_an_age() {
     assert_eq!(keep("3").unwrap(), BackupRetention::Newest(3));
     assert_eq!(
         keep("30d").unwrap(),
-        BackupRetention::For(Duration::from_hours(720))
+        BackupRetention::MaxAge(Duration::from_hours(720))
     );
     assert!(
         keep("0")
@@ -395,8 +395,8 @@ watchdog: {receiver: nobody}
            = help: expected `default`"#]].assert_eq(&parse(text, &[]).unwrap_err().to_string());
 }
 
-/// `ct.user` and `ct.id` don't trigger warnings because they may be plugin fields. Neither does
-/// `...`, which means all labels.
+/// `ct.user` and `ct.id` don't trigger warnings because they may be plugin fields.
+/// `group_by: ["..."]` is also fine, because it means all labels.
 #[test]
 fn warns_about_unknown_labels() {
     let text = r#"member: {id: 1}
@@ -548,12 +548,19 @@ fn reports_changed_keys() {
     // change if and only if a shared key does.
     let changed = |from: &str, to: &str| {
         let new = parse(&MINIMAL.replace(from, to), &[]).unwrap();
-        let shared = original.shared.source.keys.changed(&new.shared.source.keys);
+        let shared = original
+            .shared
+            .source
+            .key_hashes
+            .changed(&new.shared.source.key_hashes);
         assert_eq!(
             shared.is_empty(),
             original.shared.digest() == new.shared.digest()
         );
-        (original.keys.changed(&new.keys).join(" "), shared.join(" "))
+        (
+            original.key_hashes.changed(&new.key_hashes).join(" "),
+            shared.join(" "),
+        )
     };
     let keys = |local: &str, shared: &str| (local.to_owned(), shared.to_owned());
 
@@ -739,9 +746,9 @@ inhibit_rules:
 
 #[test]
 fn warns_about_line_break_in_regex() {
-    // YAML either keeps a line break or folds it into a space, and both change a pattern. The first
-    // four cases break a pattern after `|`. In the rest, the break is harmless because it is
-    // outside the pattern, escaped, or in a non-regex value.
+    // YAML either keeps a line break or folds it into a space, and either way the regex changes.
+    // The first four cases have a line break inside a regex. In the rest, the line break is
+    // harmless because it is outside the regex, escaped, or in a non-regex value.
     for (route, expected) in [
         ("condition: >\n      proc.name regex \"a|\n      b\"", 1),
         ("condition: |\n      proc.name regex 'a|\n      b'", 1),
@@ -798,9 +805,9 @@ fn locates_missing_misspelled_and_wrongly_typed_keys() {
 
     let mut problems = Vec::new();
     for (parent, key) in keys {
-        // Parses the example with this key replaced by `key_and_value`, or removed if that is
-        // `None`. The value `WRONG` becomes a nested list, which no key accepts. Returns the list's
-        // `FILE:LINE:` location and the errors.
+        // Parses the example with this key replaced by `key_and_value`, or with the key removed if
+        // `key_and_value` is `None`. The placeholder value `WRONG` is replaced by a nested list,
+        // which no key accepts. Returns the placeholder's `FILE:LINE:` location and the errors.
         let parse_with = |key_and_value: Option<(&str, Value)>| {
             let mut changed = example.clone();
             let entries = changed

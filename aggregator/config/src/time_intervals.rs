@@ -35,7 +35,7 @@ const MONTHS: [&str; 12] = [
 
 /// Parses the named time intervals that routes can refer to. Invalid periods and duplicate names
 /// are reported to `document`.
-pub(super) fn time_intervals(
+pub(super) fn parse_intervals(
     raw: Vec<RawTimeInterval>,
     document: &mut Document,
 ) -> Vec<Arc<TimeInterval>> {

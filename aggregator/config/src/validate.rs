@@ -24,7 +24,7 @@ use crate::raw::{
     RawHistory, RawInhibitRule, RawKubernetes, RawListen, RawMember, RawOidc, RawOidcRole,
     RawRateLimit, RawRoute, RawSharedConfig, RawToken, RawWatchdog,
 };
-use crate::time_intervals::{find_intervals, time_intervals};
+use crate::time_intervals::{find_intervals, parse_intervals};
 use crate::{
     AgentCaSettings, ApiProxy, ApiSettings, ApiToken, BackupRetention, BackupSchedule, Cluster,
     Config, DEFAULT_DATA_DIR, HttpInputTls, KubernetesSettings, Listen, OidcRole, OidcSettings,
@@ -44,8 +44,9 @@ const WINDOW_RANGE: RangeInclusive<TimeSpan> = DURATION_MIN..=WINDOW_MAX;
 /// The default heartbeat interval and election timeout are conservative because a spurious election
 /// costs more than a late one. A slow fsync or a busy machine must not trigger an election.
 const HEARTBEAT_INTERVAL_DEFAULT: TimeSpan = TimeSpan(Duration::from_millis(250));
-/// Must be well above the leader lease, which is half the maximum election timeout. The margin lets
-/// a vote reach two disks before another member starts an election.
+/// Must be well above the leader lease, which is half the maximum election timeout. The margin
+/// gives a candidate and a voter time to persist their votes before another member starts a
+/// competing election.
 const ELECTION_TIMEOUT_MIN_DEFAULT: TimeSpan = seconds(2);
 const ELECTION_TIMEOUT_MAX_DEFAULT: TimeSpan = seconds(3);
 /// The election timeout must tolerate a few lost heartbeats.
@@ -53,9 +54,9 @@ const HEARTBEATS_PER_ELECTION_MIN: u32 = 3;
 /// Checksumming reads a copy of the state, but the cost is negligible at this interval.
 const CHECKSUM_INTERVAL_DEFAULT: TimeSpan = seconds(300);
 
-/// Maximum size of the shared sections. Each version is a single log entry, and every member keeps
-/// ten versions in memory. This is half the API's body limit because the API receives the whole
-/// file as JSON.
+/// Maximum size of the shared sections. Each version is a single Raft log entry, and every member
+/// keeps ten versions in memory. The limit is only half of the API's request body limit, because a
+/// request contains the whole file, encoded as JSON.
 const SHARED_BYTES_MAX: usize = 128 << 10;
 
 const DEDUP_WINDOW_DEFAULT: TimeSpan = seconds(300);
@@ -72,8 +73,8 @@ const GROUP_WAIT_DEFAULT: TimeSpan = seconds(0);
 const GROUP_INTERVAL_DEFAULT: TimeSpan = seconds(300);
 const REPEAT_INTERVAL_DEFAULT: TimeSpan = seconds(4 * 3600);
 const ROUTE_DEPTH_MAX: usize = 16;
-/// Properties that are only set after routing, so route conditions can't use them.
-const ROUTING_RESULTS: [&str; 3] = ["outcome", "notified", "fingerprint"];
+/// Route conditions can't use these fields because they aren't set yet.
+const POST_ROUTING_FIELDS: [&str; 3] = ["outcome", "notified", "fingerprint"];
 const RESOLVE_TIMEOUT_DEFAULT: TimeSpan = seconds(300);
 
 /// Backups can't be too frequent because each one needs memory for a copy of the whole state.
@@ -85,7 +86,7 @@ const BACKUPS_KEPT_DEFAULT: BackupRetention = BackupRetention::Newest(14);
 const WATCHDOG_INTERVAL_MIN: TimeSpan = seconds(1);
 const WATCHDOG_INTERVAL_DEFAULT: TimeSpan = seconds(60);
 
-/// Must be shorter than the time that the cluster remembers removed agents. Otherwise, a removed
+/// Must be shorter than the cluster's retention period for removed agents. Otherwise, a removed
 /// agent could renew its certificate.
 const RENEWAL_GRACE_MAX: TimeSpan = seconds(365 * 24 * 3600);
 const RENEWAL_GRACE_DEFAULT: TimeSpan = seconds(90 * 24 * 3600);
@@ -119,7 +120,7 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
             .http_input
             .redaction
             .compile_patterns(tiercel_alert::SecretPattern::new, document)
-            .map(|patterns| tiercel_alert::Redactor { patterns }),
+            .map(|user_patterns| tiercel_alert::Redactor { user_patterns }),
         tls: TlsFiles {
             ca: raw.tls.ca_file,
             certificate: raw.tls.cert_file,
@@ -144,7 +145,7 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
         // Filled in by the caller.
         text: String::new(),
         shared: Arc::new(shared),
-        keys: document.part::<RawConfig>().keys,
+        key_hashes: document.part::<RawConfig>().key_hashes,
         // Keep this field last because the initializers above add warnings.
         warnings: document.warnings(),
     }
@@ -170,9 +171,9 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
         names: names.iter().map(String::as_str).collect(),
         receivers: &receivers,
     };
-    let time_intervals = time_intervals(raw.time_intervals, document);
+    let time_intervals = parse_intervals(raw.time_intervals, document);
     let definitions = Definitions {
-        receivers: &receiver_names,
+        receiver_names: &receiver_names,
         time_intervals,
         lists: raw.lists,
     };
@@ -209,8 +210,8 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
         source,
     };
 
-    // `names` only lines up with the entries if every entry has a name. A missing name is already
-    // an error, so these warnings can wait until it is fixed.
+    // `names` only lines up with `raw.receivers` if every receiver has a name. A missing name is
+    // already an error, so the warnings about unused receivers can wait until it is fixed.
     if names.len() == raw.receivers.len() {
         for (name, entry) in names.into_iter().zip(&raw.receivers) {
             if is_unused(&name, &config) {
@@ -235,7 +236,7 @@ fn is_unused(receiver: &str, config: &SharedConfig) -> bool {
         .watchdog
         .as_ref()
         .is_some_and(|watchdog| &*watchdog.receiver == receiver);
-    config.receivers.get(receiver).is_some() && !is_routed && !is_watchdog
+    config.receivers.notifier(receiver).is_some() && !is_routed && !is_watchdog
 }
 
 fn agent_ca(raw: RawAgentCa, document: &mut Document) -> AgentCaSettings {
@@ -511,7 +512,7 @@ impl ReceiverNames<'_> {
 
 /// Named definitions that routes can reference.
 struct Definitions<'a> {
-    receivers: &'a ReceiverNames<'a>,
+    receiver_names: &'a ReceiverNames<'a>,
     time_intervals: Vec<Arc<TimeInterval>>,
     lists: Lists,
 }
@@ -520,13 +521,13 @@ struct Definitions<'a> {
 #[derive(Debug, Clone)]
 struct RouteSettings {
     receiver: Text,
-    /// The `group_by` labels, or `None` to send each finding separately.
-    labels: Option<Vec<Text>>,
-    wait: TimeSpan,
-    interval: TimeSpan,
-    repeat: TimeSpan,
-    /// Whether to thread notifications by incident, or `None` for the receiver type's default.
-    incidents: Option<bool>,
+    /// `None` sends each finding separately.
+    group_by: Option<Vec<Text>>,
+    group_wait: TimeSpan,
+    group_interval: TimeSpan,
+    repeat_interval: TimeSpan,
+    /// `None` uses the receiver type's default.
+    thread_by_incident: Option<bool>,
 }
 
 fn root_route(
@@ -547,11 +548,11 @@ fn root_route(
 
     let defaults = RouteSettings {
         receiver: Text::default(),
-        labels: None,
-        wait: GROUP_WAIT_DEFAULT,
-        interval: GROUP_INTERVAL_DEFAULT,
-        repeat: REPEAT_INTERVAL_DEFAULT,
-        incidents: None,
+        group_by: None,
+        group_wait: GROUP_WAIT_DEFAULT,
+        group_interval: GROUP_INTERVAL_DEFAULT,
+        repeat_interval: REPEAT_INTERVAL_DEFAULT,
+        thread_by_incident: None,
     };
     route(raw, &defaults, 0, definitions, document)
 }
@@ -576,18 +577,22 @@ fn route(
     let settings = RouteSettings {
         receiver: raw.receiver.map_or_else(
             || parent.receiver.clone(),
-            |name| definitions.receivers.resolve(&name, document),
+            |name| definitions.receiver_names.resolve(&name, document),
         ),
-        labels: match raw.group_by {
-            None => parent.labels.clone(),
+        group_by: match raw.group_by {
+            None => parent.group_by.clone(),
             // As in Alertmanager, `...` groups by all labels, which effectively disables grouping.
             Some(labels) if labels.iter().any(|label| label.value == "...") => None,
             Some(names) => Some(labels(&names, document)),
         },
-        wait: document.in_range(raw.group_wait, ..=WINDOW_MAX, parent.wait),
-        interval: document.in_range(raw.group_interval, WINDOW_RANGE, parent.interval),
-        repeat: document.in_range(raw.repeat_interval, WINDOW_RANGE, parent.repeat),
-        incidents: raw.incidents.or(parent.incidents),
+        group_wait: document.in_range(raw.group_wait, ..=WINDOW_MAX, parent.group_wait),
+        group_interval: document.in_range(raw.group_interval, WINDOW_RANGE, parent.group_interval),
+        repeat_interval: document.in_range(
+            raw.repeat_interval,
+            WINDOW_RANGE,
+            parent.repeat_interval,
+        ),
+        thread_by_incident: raw.incidents.or(parent.thread_by_incident),
     };
 
     let children = raw
@@ -611,16 +616,16 @@ fn route(
             &definitions.time_intervals,
             document,
         ),
-        group_by: settings.labels.map(|labels| GroupBy {
+        group_by: settings.group_by.map(|labels| GroupBy {
             labels,
-            wait_ms: milliseconds(settings.wait),
-            interval_ms: milliseconds(settings.interval),
-            repeat_interval_ms: milliseconds(settings.repeat),
+            wait_ms: milliseconds(settings.group_wait),
+            interval_ms: milliseconds(settings.group_interval),
+            repeat_interval_ms: milliseconds(settings.repeat_interval),
         }),
-        // By default, human-facing receivers get one thread per incident.
-        incidents: settings.incidents.unwrap_or_else(|| {
+        // By default, human-facing receivers get one thread per incident group.
+        is_for_people: settings.thread_by_incident.unwrap_or_else(|| {
             definitions
-                .receivers
+                .receiver_names
                 .receivers
                 .is_human_facing(&settings.receiver)
         }),
@@ -650,7 +655,7 @@ fn condition(
     if let Some(field) = condition
         .fields()
         .iter()
-        .find(|field| ROUTING_RESULTS.contains(&field.name()))
+        .find(|field| POST_ROUTING_FIELDS.contains(&field.name()))
     {
         document.error(
             text,
@@ -771,7 +776,7 @@ fn backup_retention(text: &Located<String>, document: &mut Document) -> BackupRe
         Ok(count) => Some(BackupRetention::Newest(count)),
         Err(_) => TimeSpan::try_from(text.value.clone())
             .ok()
-            .map(|TimeSpan(age)| BackupRetention::For(age)),
+            .map(|TimeSpan(age)| BackupRetention::MaxAge(age)),
     };
 
     keep.unwrap_or_else(|| {

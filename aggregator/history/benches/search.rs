@@ -1,6 +1,6 @@
 //! Measures search latency over a history of a million alerts.
 //!
-//! Run with `cargo bench -p tiercel-history [-- ALERTS [REPETITIONS]]`. The alerts span 30 days and
+//! Run with `cargo bench -p tiercel-history [-- ALERTS [REPETITIONS_DEFAULT]]`. The alerts span 30 days and
 //! use the same fields as Falco's default rules.
 
 #![expect(clippy::print_stdout, reason = "benchmarks print their results")]
@@ -19,8 +19,7 @@ use tiercel_state::{
     AlertOutcome, AlertSink as _, Record, Sender, SenderKind, StoredAlert, UnixMillis,
 };
 
-/// Default number of alerts.
-const ALERTS: u64 = 1_000_000;
+const ALERTS_DEFAULT: u64 = 1_000_000;
 
 /// Alerts per log entry.
 const ALERTS_PER_ENTRY: usize = 10_000;
@@ -29,7 +28,7 @@ const ALERTS_PER_ENTRY: usize = 10_000;
 const RANGE_MS: u64 = 30 * 24 * 3_600_000;
 
 /// Default number of times to run each search, with varying values.
-const REPETITIONS: u64 = 40;
+const REPETITIONS_DEFAULT: u64 = 40;
 
 const P95_TARGET: Duration = Duration::from_millis(300);
 
@@ -37,8 +36,8 @@ const P95_TARGET: Duration = Duration::from_millis(300);
 fn main() {
     let mut numbers = std::env::args().filter_map(|argument| argument.parse().ok());
     let (alerts, repetitions) = (
-        numbers.next().unwrap_or(ALERTS),
-        numbers.next().unwrap_or(REPETITIONS),
+        numbers.next().unwrap_or(ALERTS_DEFAULT),
+        numbers.next().unwrap_or(REPETITIONS_DEFAULT),
     );
 
     // Make the retention large enough to keep every alert.
@@ -80,7 +79,7 @@ fn main() {
     let micros = write_time.as_secs_f64() * 1e6 / alerts as f64;
     println!(
         "{} alerts; each takes {} bytes on disk and {micros:.1} µs to write\n",
-        totals.records,
+        totals.alerts,
         totals.bytes / alerts
     );
     println!(

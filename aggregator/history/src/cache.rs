@@ -14,8 +14,8 @@ const BYTES_MAX: usize = 8 << 20;
 /// is already amortized, and caching them would let an export evict everything else.
 const BLOCK_ALERTS_MAX: usize = 64;
 
-/// Alerts by position. Alerts are immutable, so entries are never invalidated. Callers must get
-/// positions from a block, or they might see alerts that retention has deleted.
+/// Alerts by position. Alerts are immutable, so entries are never invalidated, even when retention
+/// deletes an alert. Callers must therefore only look up positions that they found in a block.
 #[derive(Debug, Default)]
 pub(crate) struct AlertCache {
     alerts: FxHashMap<Key, HistoryAlert>,

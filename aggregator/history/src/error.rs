@@ -15,7 +15,8 @@ pub enum HistoryError {
         #[source]
         source: DiskError,
     },
-    /// The history uses the database format from development builds that predate blocks.
+    /// The history is in the database format of early development builds, which is no longer
+    /// supported.
     #[error(
         "failed to open history {}: found format 5 or older (from a development build), but this \
          release requires format {expected}; move the file and the `history` directory elsewhere \
@@ -51,8 +52,8 @@ impl HistoryError {
     }
 }
 
-/// An error that occurred while handling another member's request. Only the message is sent back to
-/// that member, so it includes the cause chain.
+/// An error that occurred while handling another member's request. That member only receives the
+/// error message, so each message includes the cause chain.
 #[derive(Debug, thiserror::Error)]
 pub enum RespondError {
     #[error("failed to decode request: {0}")]

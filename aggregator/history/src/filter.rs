@@ -20,7 +20,7 @@ pub struct Filter {
     pub incidents: Arc<IncidentStates>,
 }
 
-/// Matches alerts from specific processes on one agent, including their descendants.
+/// Matches one sender's alerts from specific processes or their descendants.
 #[derive(Debug, Clone)]
 pub struct ProcessFilter {
     pub sender: Sender,
@@ -33,7 +33,7 @@ impl ProcessFilter {
         let Some(Value::List(items)) = value else {
             return false;
         };
-        let Some((Value::Text(agent), processes)) = items.split_first() else {
+        let Some((Value::Text(sender), processes)) = items.split_first() else {
             return false;
         };
         let is_match = |process: &[Value<'_>]| {
@@ -44,7 +44,7 @@ impl ProcessFilter {
                 u64::from(target.pid) == *pid && target.started_near(Timestamp(*started_at))
             })
         };
-        **agent == *self.sender.name && processes.chunks_exact(2).any(is_match)
+        **sender == *self.sender.name && processes.chunks_exact(2).any(is_match)
     }
 }
 

@@ -4,7 +4,8 @@
 //! Each member builds its own history files from the Raft log. It tracks which alerts it is
 //! missing, reports these *gaps* in search results, and fills them from other members.
 //!
-//! Incident *activity* is stored the same way, in a second set of files.
+//! Incident *activity*, the process journal entries that agents send for an incident, is stored the
+//! same way in a second set of files.
 //!
 //! # Main types
 //!
@@ -18,8 +19,9 @@
 //!
 //! Follow an alert: `queue.rs` receives it from the state machine, `writer.rs` adds it to the store
 //! in `store.rs`, `block/` encodes a few thousand alerts at a time as compressed columns, and
-//! `segment.rs` writes blocks to disk. `trim.rs` enforces retention. Searches start in `search.rs`
-//! and aggregations in `backend/`. `record.rs` defines the positions and spans used throughout.
+//! `segment.rs` writes those blocks to files called segments. `trim.rs` enforces retention.
+//! Searches start in `search.rs` and aggregations in `backend/`. `record.rs` defines alert
+//! positions and spans (ranges of consecutive alerts).
 
 mod backend;
 mod block;
@@ -55,7 +57,7 @@ pub use clickhouse::{ClickHouse, ClickHouseOptions};
 pub use error::{HistoryError, RespondError};
 pub use filter::{Filter, ProcessFilter};
 pub use query::{Page, Query};
-pub use record::{Cursor, HistoryAlert, ParseCursorError, Position};
+pub use record::{Cursor, HistoryAlert, LogPosition, ParseCursorError};
 pub use replica::{ArchivePage, ConsistencyCheck, Lookup, Members, RepairOutcome, Replica};
 pub use retention::Retention;
 pub use series::{OTHER, SeriesCount, SeriesLabels};
@@ -117,8 +119,8 @@ impl History {
         Ok(history)
     }
 
-    /// Opens the history without writer threads. Tests call [`Writer::catch_up`] instead, which
-    /// writes alerts but not activity.
+    /// Like [`Self::open`], but doesn't start the writer threads, so tests can call
+    /// [`Writer::catch_up`] themselves. The returned writer stores alerts but not activity.
     pub fn open_idle(
         data_dir: &Path,
         retention: Retention,
@@ -150,8 +152,8 @@ impl History {
     ) -> Result<(), HistoryError> {
         for kind in StoreKind::ALL {
             if kind.open(data_dir, retention)?.exclude_after(now)? {
-                // The metric series file records the last counted alert's position, which is also
-                // in the future.
+                // Also delete the saved alert counts for metrics. That file records the position of
+                // the last counted alert, which is in the future too.
                 drop(std::fs::remove_file(
                     kind.directory(data_dir).join(series::FILE_NAME),
                 ));
@@ -169,8 +171,8 @@ impl History {
     ) -> Result<(), HistoryError> {
         for kind in StoreKind::ALL {
             if kind.open(data_dir, retention)?.set_clock_back(now)? {
-                // The metric series file records the last counted alert's position, whose timestamp
-                // may have just changed.
+                // Delete the saved alert counts for metrics. That file records the position of the
+                // last counted alert, whose timestamp may have just changed.
                 drop(std::fs::remove_file(
                     kind.directory(data_dir).join(series::FILE_NAME),
                 ));
@@ -214,7 +216,7 @@ impl History {
     }
 
     /// Restores the backup in `directory` to the history in `data_dir`, regardless of how old its
-    /// alerts are now. `latest` is the restored state's position.
+    /// alerts are now. `latest` is the position of the newest alert in the restored cluster state.
     pub fn restore(
         directory: &Path,
         latest: ArchiveCursor,
@@ -281,7 +283,7 @@ impl History {
     pub fn has_removed_activity(&self, query: &Query) -> bool {
         self.activity.blocks().iter().any(|block| {
             let Span { after, through } = block.span();
-            let is_outside = query.is_before(through.into()) || query.is_after(after.into());
+            let is_outside = query.starts_after(through.into()) || query.ends_before(after.into());
             !is_outside && block.summary.rows < block.span().alerts()
         })
     }
@@ -320,9 +322,9 @@ impl History {
     /// Returns current statistics without reading from disk.
     pub fn stats(&self) -> HistoryStats {
         let mut stats = self.store.stats.lock().clone();
-        (stats.queued_records, stats.write_error) = self.store.queue.status();
+        (stats.queued_alerts, stats.write_error) = self.store.queue.status();
         stats.progress_at = Some(*self.store.segments.progress_at.lock());
-        stats.overflow_series_alerts = self.store.series.lock().overflow;
+        stats.overflow_series_alerts = self.store.series.lock().overflow_alerts;
         stats
     }
 
@@ -391,7 +393,7 @@ impl AlertSink for History {
 
     fn missing(&self) -> Vec<Range<u64>> {
         self.store
-            .unavailable()
+            .unavailable_spans()
             .iter()
             .map(|gap| gap.after.number + 1..gap.through.number + 1)
             .collect()
@@ -430,7 +432,7 @@ fn copy(
         progress();
     }
 
-    // Retention also applies to the copy, but no other files count toward its size.
+    // Retention also applies to the copy, where only the segments count toward the size limit.
     let other_bytes = 0;
     segments.trim(now, other_bytes)?;
 

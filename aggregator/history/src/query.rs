@@ -20,7 +20,7 @@ pub struct Query {
     /// Only alerts newer than this position, usually the `head` from an earlier response.
     pub after: Option<Cursor>,
     /// Only alerts older than this position, usually the previous page's `next_cursor`.
-    pub cursor: Option<Cursor>,
+    pub before: Option<Cursor>,
     /// Whether to return the oldest alerts first. If set, pass each page's `next_cursor` as `after`
     /// in the next query.
     pub is_oldest_first: bool,
@@ -47,21 +47,21 @@ impl Query {
     /// Returns the indexes of the keys in the query's range. `keys` must be sorted in ascending
     /// order.
     pub(super) fn rows_within(&self, keys: &[Key]) -> Vec<u32> {
-        let start = keys.partition_point(|key| self.is_before(Cursor::from_key(*key)));
-        let end = keys.partition_point(|key| !self.is_after(Cursor::from_key(*key)));
+        let start = keys.partition_point(|key| self.starts_after(Cursor::from_key(*key)));
+        let end = keys.partition_point(|key| !self.ends_before(Cursor::from_key(*key)));
         let [start, end] = [start, end]
             .map(|row| u32::try_from(row).expect("a block has only a few thousand rows"));
         (start..end).collect()
     }
 
-    /// Whether `cursor` is past the end of the query's range.
-    pub(super) fn is_after(&self, cursor: Cursor) -> bool {
+    /// Whether the query's range ends before `cursor`.
+    pub(super) fn ends_before(&self, cursor: Cursor) -> bool {
         self.until.is_some_and(|until| cursor.received_at >= until)
-            || self.cursor.is_some_and(|end| cursor >= end)
+            || self.before.is_some_and(|end| cursor >= end)
     }
 
-    /// Whether `cursor` is before the start of the query's range.
-    pub(super) fn is_before(&self, cursor: Cursor) -> bool {
+    /// Whether the query's range starts after `cursor`.
+    pub(super) fn starts_after(&self, cursor: Cursor) -> bool {
         self.after.is_some_and(|after| cursor <= after)
             || self.since.is_some_and(|since| cursor.received_at < since)
     }

@@ -1,9 +1,9 @@
-//! The bounded queue between the state machine and the history writer.
+//! The bounded queue between the Raft state machine and the history writer.
 //!
 //! As long as the writer makes progress, a full queue applies backpressure: the state machine
-//! waits, and entries remain in the log. A failed disk must not halt the cluster, though, so a full
-//! queue drops alerts if the writer has stalled. The resulting gap is backfilled from other
-//! members.
+//! waits, and unapplied entries remain in the Raft log. A failed disk must not halt the cluster,
+//! though, so a full queue drops alerts if the writer has stalled. The resulting gap in the history
+//! is backfilled from other members.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,7 +16,8 @@ use crate::record::Row;
 /// this.
 pub(crate) const QUEUED_BYTES_MAX: usize = 32 << 20;
 
-/// At this size, the writer skips its batching delay and the leader holds back noncritical alerts.
+/// When the queue reaches this size, the writer skips its batching delay and the leader holds back
+/// noncritical alerts.
 pub(crate) const CONGESTED_BYTES: usize = QUEUED_BYTES_MAX / 2;
 
 /// If the writer makes no progress for this long, its disk is assumed to have failed.
@@ -29,8 +30,8 @@ const SEARCH_WAIT_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Queue {
     /// Uses the standard library's mutex because `parking_lot` may hand the lock directly to a
-    /// notified thread. A writer that isn't being scheduled would then block the state machine and
-    /// searches.
+    /// notified thread. If that thread were the writer and it was starved of CPU time, it would
+    /// block the state machine and searches.
     state: Mutex<QueueState>,
     changed: Condvar,
     progress_at: Arc<parking_lot::Mutex<Instant>>,
@@ -225,7 +226,8 @@ impl Queue {
         self.lock().latest
     }
 
-    /// Records the result of the last write and returns whether it changed.
+    /// Records the error from the last write (`None` on success). Returns whether it differs from
+    /// the previous value.
     pub(crate) fn set_write_error(&self, error: Option<String>) -> bool {
         std::mem::replace(&mut self.lock().write_error, error.clone()) != error
     }

@@ -17,9 +17,9 @@ impl Usage {
         self.0.entry(alert.sender.clone()).or_default()[priority_class(alert)] += alert.size;
     }
 
-    /// Subtracts an alert's size. Returns `false` if the usage for its sender and class was already
-    /// zero.
-    pub(super) fn take(&mut self, alert: &AlertMetadata) -> bool {
+    /// Subtracts an alert's size. Returns `false` if the usage for its sender and priority class
+    /// was already zero.
+    pub(super) fn subtract(&mut self, alert: &AlertMetadata) -> bool {
         let Some(bytes) = self.0.get_mut(&alert.sender) else {
             return false;
         };
@@ -56,8 +56,8 @@ fn priority_class(alert: &AlertMetadata) -> usize {
     usize::from(alert.priority <= Priority::Critical)
 }
 
-/// Returns how much to evict from each of `parts` (oldest first) to bring the total down to
-/// `bytes_max`.
+/// Returns how much to evict from each part of the history to bring the total down to `bytes_max`.
+/// `parts` holds each part's usage, oldest first.
 ///
 /// Only senders over their [quota](fair_quota) are affected. Their alerts are evicted oldest first,
 /// with critical alerts last.

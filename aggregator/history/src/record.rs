@@ -1,4 +1,4 @@
-//! Stored alerts and their log positions.
+//! Stored alerts and their positions in the history.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 /// An alert's position in the Raft log, which is the same on every member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Position {
+pub struct LogPosition {
     /// Index of the log entry that contains the alert.
     pub log_index: u64,
     /// Index of the alert within this entry.
@@ -108,7 +108,7 @@ impl Row {
     }
 
     /// Returns a position between this alert and the previous one.
-    pub(crate) fn before(&self) -> ArchiveCursor {
+    pub(crate) fn position_before(&self) -> ArchiveCursor {
         let ArchiveCursor {
             received_at,
             log_index,
@@ -129,7 +129,8 @@ impl Row {
 
 /// The alerts in the half-open range `(after, through]`.
 ///
-/// A position can fall between two alerts, in which case it has the earlier alert's number.
+/// Alerts are numbered consecutively, and each endpoint includes an alert number. An endpoint that
+/// falls between two alerts has the earlier alert's number.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Span {
     pub(crate) after: ArchiveCursor,
@@ -214,7 +215,7 @@ pub struct Cursor {
     /// When the leader received the alert.
     pub received_at: UnixMillis,
     /// Position in the log.
-    pub position: Position,
+    pub position: LogPosition,
 }
 
 /// A [`Cursor`] as a tuple of arrival time, log index and offset.
@@ -232,7 +233,7 @@ impl Cursor {
     pub(crate) fn from_key((received_at, log_index, offset): Key) -> Self {
         Self {
             received_at: UnixMillis(received_at),
-            position: Position { log_index, offset },
+            position: LogPosition { log_index, offset },
         }
     }
 }
@@ -320,7 +321,7 @@ impl HistoryAlert {
 
 impl From<ArchiveAlert> for HistoryAlert {
     fn from(archived: ArchiveAlert) -> Self {
-        let position = Position {
+        let position = LogPosition {
             log_index: archived.log_index,
             offset: archived.log_offset,
         };

@@ -22,10 +22,10 @@ use crate::{Backend as _, Filter, HistoryError, RespondError};
 /// The size limit for a multi-block response.
 const RESPONSE_BYTES_MAX: u64 = 4 << 20;
 
-/// The size limit for the encoded alerts in an archive page.
+/// The size limit for the encoded alerts in an [`ArchivePage`].
 const ARCHIVE_PAGE_BYTES_MAX: usize = 2 << 20;
-/// The per-alert size allowance, which lets large batches exceed [`ARCHIVE_PAGE_BYTES_MAX`]. This
-/// is twice the size of a typical alert.
+/// The per-alert size allowance, which lets a page with many alerts exceed
+/// [`ARCHIVE_PAGE_BYTES_MAX`]. The allowance is twice the size of a typical alert.
 const ARCHIVE_ALERT_BYTES: usize = 2 << 10;
 
 /// How often a lookup checks whether the writer has caught up.
@@ -73,7 +73,7 @@ enum Request {
 struct Digest {
     alerts: u64,
     /// A checksum of the alert IDs and positions.
-    sum: u64,
+    checksum: u64,
 }
 
 /// A verified local block, ready to be compared with other members.
@@ -86,7 +86,8 @@ struct VerifiedBlock {
     digest: Option<Digest>,
 }
 
-/// The result of a backfill attempt. `missing` describes the gaps.
+/// The result of an attempt to repair the history by backfilling its gaps. `missing` describes the
+/// gaps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RepairOutcome {
     /// There are no gaps.
@@ -104,20 +105,21 @@ pub enum RepairOutcome {
 pub struct ConsistencyCheck {
     /// Where the last checked block ends.
     pub through: ArchiveCursor,
-    /// The first mismatch that can't be explained by retention.
+    /// The first difference from another member's history that can't be explained by retention.
     pub difference: Option<String>,
-    /// Errors by member ID. These members are skipped for the rest of the check.
+    /// The error from each failed request, by member ID. These members are skipped for the rest of
+    /// the check.
     pub failures: BTreeMap<u64, String>,
 }
 
-/// A batch of alerts for an archive.
+/// A page of alerts to send to an archive.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ArchivePage {
     /// The alerts, oldest first.
     pub alerts: Vec<ArchiveAlert>,
     /// The position of the last alert.
     pub through: Option<ArchiveCursor>,
-    /// Whether more alerts may be available immediately.
+    /// Whether the page was cut short, in which case more alerts may be available immediately.
     pub is_full: bool,
 }
 
@@ -149,7 +151,7 @@ impl<M: Members> Replica<M> {
             tokio::time::sleep(WRITER_POLL_INTERVAL).await;
         }
 
-        let permit = self.store.lookups.clone().acquire_owned().await;
+        let permit = self.store.lookup_permits.clone().acquire_owned().await;
         self.with_store(move |store| {
             // Hold the permit until the search finishes, even if the caller is canceled.
             let _permit = permit;
@@ -217,8 +219,8 @@ impl<M: Members> Replica<M> {
         found
     }
 
-    /// Verifies the next block and compares it with the other members. Returns `false` when there
-    /// are no more blocks.
+    /// Verifies the next block and compares it with the other members' histories. Returns `false`
+    /// when there are no more blocks.
     pub async fn check_next(&self, check: &mut ConsistencyCheck) -> Result<bool, HistoryError> {
         let after = check.through;
         let Some(local) = self
@@ -241,7 +243,7 @@ impl<M: Members> Replica<M> {
                 .call::<Option<Digest>>(member, Request::Digest(local.span))
                 .await;
             match response {
-                // Report only the first mismatch. Members with an incomplete span don't return a
+                // Report only the first difference. Members with an incomplete span don't return a
                 // digest.
                 Ok(Some(other)) if Some(other) != local.digest && check.difference.is_none() => {
                     let alerts = Span::describe(&[local.span]).unwrap_or_default();
@@ -260,10 +262,10 @@ impl<M: Members> Replica<M> {
         Ok(true)
     }
 
-    /// Returns the next page of alerts, including any that only other members have.
+    /// Returns the next page of alerts, including alerts that are only stored on other members.
     ///
-    /// Fails at a gap if any member is unreachable. That member might have the missing alerts, so
-    /// it isn't safe to skip them.
+    /// Fails if it reaches a gap while any member is unreachable. That member might have the
+    /// missing alerts, so it isn't safe to skip them.
     pub async fn read_after(
         &self,
         mut after: ArchiveCursor,
@@ -318,8 +320,8 @@ impl<M: Members> Replica<M> {
         Ok(ArchivePage::default())
     }
 
-    /// Fills in a page's missing alerts from other members. Returns the page and the last member
-    /// error, if any.
+    /// Fills in a page's missing alerts from other members. Returns the page and the last error
+    /// from a member, if any.
     async fn complete_page(
         &self,
         mut page: PageBuilder,
@@ -407,15 +409,15 @@ fn look_up(store: &Store, id: AlertId, time: Timestamp) -> Lookup {
     match found.pop().and_then(HistoryAlert::into_archive_alert) {
         Some(stored) if stored.alert.time == time => Lookup::Found,
         Some(_) => Lookup::Absent,
-        None if store.unavailable().is_empty() => Lookup::Absent,
+        None if store.unavailable_spans().is_empty() => Lookup::Absent,
         None => Lookup::Unknown,
     }
 }
 
 /// Verifies the first block after a position. Returns `None` if there is no such block.
 fn verify_next(store: &Store, after: ArchiveCursor) -> Result<Option<VerifiedBlock>, HistoryError> {
-    // The open block keeps growing, but it is only checked once: on the next call, it starts before
-    // `after`.
+    // The writer's open block keeps growing, but it is only checked once. On the next call, the
+    // block is skipped because its start is earlier than `after`.
     let is_next = |block: &Arc<Block>| block.span().after >= after && block.span().through > after;
     let Some(block) = store.blocks().into_iter().find(is_next) else {
         return Ok(None);
@@ -540,7 +542,7 @@ fn digest(blocks: &[&Block], span: Span) -> Result<Option<Digest>, HistoryError>
         for (cursor, id_hash) in alerts.filter(|(cursor, _)| span.contains(*cursor)) {
             let hash = cursor.number.wrapping_mul(id_hash.into()) ^ cursor.log_index;
             digest.alerts += 1;
-            digest.sum = digest.sum.wrapping_add(hash);
+            digest.checksum = digest.checksum.wrapping_add(hash);
         }
     }
     Ok(Some(digest))

@@ -1,4 +1,5 @@
-//! Retention limits, and the segment and block sizes derived from them.
+//! Retention limits, and the sizes of segments (history files) and blocks that are derived from
+//! these limits.
 
 use std::time::Duration;
 
@@ -23,9 +24,9 @@ const EXPIRY_GRACE_DIVISOR: u32 = 32;
 /// History retention limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// `retention_time`: the maximum age, measured from arrival.
+    /// The maximum age of an alert, measured from its arrival. Set by `retention_time`.
     pub age_max: Duration,
-    /// `retention_size`: maximum size of all files in bytes.
+    /// The maximum total size of the history's files. Set by `retention_size`.
     pub bytes_max: u64,
 }
 

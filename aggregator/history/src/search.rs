@@ -1,4 +1,4 @@
-//! Searches the local history by scanning its columns, newest first by default.
+//! Searches the local history by scanning its blocks, newest first by default.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -48,8 +48,9 @@ impl Backend for Store {
         self.page(query, PAGE_TIME_MAX)
     }
 
-    /// Returns the alerts with the given IDs that match `filter`. If an ID is duplicated, the newer
-    /// alert wins. This can happen to unspooled alerts after a new Raft log is started.
+    /// Returns the alerts with the given IDs that match `filter`. If two alerts have the same ID,
+    /// returns the newer alert. IDs can repeat after a new Raft log is started, for alerts that
+    /// didn't come from an agent's spool.
     fn find(
         &self,
         alert_ids: &[AlertId],
@@ -120,8 +121,8 @@ impl Backend for Store {
             .map(|(oldest, _)| oldest.received_at))
     }
 
-    fn missing(&self, query: &Query) -> Option<String> {
-        describe_gaps(self.unavailable(), query)
+    fn describe_missing(&self, query: &Query) -> Option<String> {
+        describe_gaps(self.unavailable_spans(), query)
     }
 
     fn count(
@@ -189,7 +190,7 @@ impl Store {
         // Only report gaps in the range that this page covered.
         let mut searched = query.clone();
         if query.is_oldest_first {
-            searched.cursor = next_cursor.or(query.cursor);
+            searched.before = next_cursor.or(query.before);
         } else {
             searched.after = next_cursor.or(query.after);
         }
@@ -245,7 +246,9 @@ impl Store {
 
 /// Describes the gaps in the query's time range.
 fn describe_gaps(mut gaps: Vec<Span>, query: &Query) -> Option<String> {
-    gaps.retain(|gap| !query.is_before(gap.through.into()) && !query.is_after(gap.after.into()));
+    gaps.retain(|gap| {
+        !query.starts_after(gap.through.into()) && !query.ends_before(gap.after.into())
+    });
     Span::describe(&gaps).map(|alerts| format!("this member's history is missing {alerts}"))
 }
 
@@ -310,7 +313,7 @@ fn blocks_within<'a>(blocks: &'a [Arc<Block>], query: &Query) -> Vec<(&'a Block,
         let Some((oldest, newest)) = block.summary.bounds else {
             continue;
         };
-        if !query.is_before(newest.into()) && !query.is_after(oldest.into()) {
+        if !query.starts_after(newest.into()) && !query.ends_before(oldest.into()) {
             let last = if query.is_oldest_first {
                 newest
             } else {

@@ -1,8 +1,8 @@
 //! Segments are immutable files of consecutive blocks. Modifying a segment means replacing the
 //! file.
 //!
-//! There is no separate index to get out of sync. Block headers record which alerts are present,
-//! and any span between two blocks is a gap.
+//! There is no separate index to get out of sync. Each block's header records its *span*, the range
+//! of alerts that it covers. A range that no block covers is a *gap*.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
@@ -27,8 +27,8 @@ const EXTENSION: &str = "alerts";
 /// The database file used by format 5 and earlier, located next to the segment directory.
 const OLD_DATABASE: &str = "history.redb";
 
-/// Blocks under this size that hold few alerts are merged with their neighbors when the segment is
-/// rewritten.
+/// When a segment is rewritten, a block is merged with its neighbors if it's under this size and
+/// holds few alerts.
 const SMALL_BLOCK_BYTES: u64 = 64 << 10;
 
 /// A file of contiguous blocks.
@@ -72,7 +72,8 @@ pub(crate) struct Segments {
     list: Mutex<Vec<Arc<Segment>>>,
     /// Held while replacing files.
     pub(crate) write_lock: Mutex<()>,
-    /// When the last disk operation completed. The queue uses this to detect a stalled writer.
+    /// When the last disk operation completed. The writer's queue uses this to detect that the
+    /// writer has stalled.
     pub(crate) progress_at: Arc<Mutex<Instant>>,
     /// Holds the directory lock.
     _lock: File,
@@ -94,7 +95,8 @@ impl Segments {
         let lock_file = fs::create_dir_all(directory)
             .and_then(|()| File::open(directory))
             .map_err(file_error)?;
-        // Ignore other errors, because some network filesystems can't lock directories.
+        // Ignore errors other than `WouldBlock`, because some network filesystems can't lock
+        // directories.
         if let Err(TryLockError::WouldBlock) = lock_file.try_lock() {
             return Err(HistoryError::file(directory, DiskError::InUse));
         }
@@ -137,8 +139,8 @@ impl Segments {
             .collect()
     }
 
-    /// Copies the alerts from `blocks` into new segments, skipping any covered by an existing
-    /// segment or a `reserved` span.
+    /// Copies the alerts from `blocks` into new segments, skipping alerts that are covered by an
+    /// existing segment or a `reserved` span.
     pub(crate) fn insert(
         &self,
         blocks: &[Arc<Block>],
@@ -391,7 +393,7 @@ fn scan_directory(directory: &Path) -> Result<Vec<Arc<Segment>>, HistoryError> {
             Some(EXTENSION) => {
                 found.push(scan(&path).map_err(|error| HistoryError::file(&path, error))?)
             }
-            // Ignore errors, because a backup may be read-only.
+            // Ignore errors, because the directory may be a read-only backup.
             Some(TEMPORARY_EXTENSION) => drop(fs::remove_file(&path)),
             Some(_) | None => {}
         }

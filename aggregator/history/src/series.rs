@@ -13,7 +13,8 @@ use tiercel_alert::Priority;
 use tiercel_proto::view::AlertView;
 use tiercel_state::{ArchiveCursor, UnixMillis};
 
-/// The file in the segment directory where the counters are persisted.
+/// The name of the file that stores the counters. It's in the same directory as the history's
+/// segment files.
 pub(crate) const FILE_NAME: &str = "series";
 
 /// The maximum number of fully labeled series. Prometheus easily handles this many per target, and
@@ -28,7 +29,7 @@ const SERIES_WITH_OVERFLOW_MAX: usize = 12_000;
 /// counter reset.
 const SERIES_IDLE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The label value used in overflow series.
+/// The placeholder for the label values that an overflow series doesn't keep.
 pub const OTHER: &str = "other";
 
 /// The labels that identify a series. Missing values are empty strings.
@@ -73,8 +74,8 @@ impl SeriesLabels {
     }
 }
 
-/// Truncates a label value. Fields and tags can be arbitrarily long, and every series is written to
-/// disk with each segment.
+/// Truncates a label value. Fields and tags can be arbitrarily long, and all series are saved to
+/// disk whenever a segment is written.
 fn truncate_label(text: &str) -> String {
     text[..text.floor_char_boundary(tiercel_proto::NAME_BYTES_MAX)].to_owned()
 }
@@ -93,10 +94,10 @@ pub struct SeriesCount {
 pub(crate) struct SeriesTable {
     pub(crate) counts: HashMap<SeriesLabels, SeriesCount>,
     /// The position of the last alert counted.
-    through: ArchiveCursor,
+    counted_through: ArchiveCursor,
     /// The number of alerts counted in overflow series since startup.
     #[serde(skip)]
-    pub(crate) overflow: u64,
+    pub(crate) overflow_alerts: u64,
     #[serde(skip)]
     pub(crate) file_bytes: u64,
 }
@@ -133,7 +134,7 @@ impl SeriesTable {
     /// Increments the counters for `alerts`, which must be in history order. Skips alerts that were
     /// already counted and are being replayed after a crash.
     pub(crate) fn count(&mut self, alerts: &[(ArchiveCursor, AlertView<'_>)]) {
-        let first_new = alerts.partition_point(|(cursor, _)| *cursor <= self.through);
+        let first_new = alerts.partition_point(|(cursor, _)| *cursor <= self.counted_through);
 
         // Aggregate with borrowed keys first, to allocate labels once per series instead of once
         // per alert.
@@ -151,7 +152,7 @@ impl SeriesTable {
                 .or_default();
             count.alerts += 1;
             count.last_at = cursor.received_at;
-            self.through = *cursor;
+            self.counted_through = *cursor;
         }
 
         for ((values, priority, tags), added) in counts {
@@ -190,7 +191,7 @@ impl SeriesTable {
         if self.has_room_for(&labels, SERIES_MAX) {
             return labels;
         }
-        self.overflow += alerts;
+        self.overflow_alerts += alerts;
         let labels = labels.into_overflow();
         if self.has_room_for(&labels, SERIES_WITH_OVERFLOW_MAX) {
             labels
@@ -286,7 +287,7 @@ mod tests {
             );
         }
 
-        // The first `SERIES_MAX` series are fully labeled. The rest, up to
+        // The first `SERIES_MAX` series are fully labeled. The following series, up to
         // `SERIES_WITH_OVERFLOW_MAX`, drop the pod but keep the rule. The last 500 new alerts share
         // a single catch-all series.
         assert_eq!(table.counts.len(), SERIES_WITH_OVERFLOW_MAX + 1);
@@ -308,7 +309,7 @@ mod tests {
         );
 
         // Every alert with a replaced label counts as overflow.
-        assert_eq!(table.overflow, total - SERIES_MAX as u64);
+        assert_eq!(table.overflow_alerts, total - SERIES_MAX as u64);
     }
 
     #[test]

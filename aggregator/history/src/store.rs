@@ -1,7 +1,7 @@
-//! A member's local history: segments on disk, plus the most recent alerts in memory.
+//! A member's local history: segment files on disk, plus the most recent alerts in memory.
 //!
-//! Recent alerts don't need to be persisted here because they stay in the Raft log until the next
-//! snapshot, which waits for them to be flushed to a segment.
+//! Recent alerts survive a crash because they stay in the Raft log until the next snapshot, and a
+//! snapshot waits for them to be flushed to a segment.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,15 +24,16 @@ use crate::{HistoryError, Retention};
 /// The history subdirectory of `data_dir`.
 pub const DIRECTORY: &str = "history";
 
-/// The incident activity subdirectory of `data_dir` or a backup.
+/// The subdirectory of `data_dir` (or of a backup) for *activity*: the process events that are
+/// stored with incidents.
 pub const ACTIVITY_DIRECTORY: &str = "activity";
 
 /// Activity is limited to `retention_size` divided by this value, on top of the space used by
 /// alerts.
 const ACTIVITY_SIZE_DIVISOR: u64 = 8;
 
-/// The kind of data in a store. Activity is represented as alerts so that both can share code, but
-/// it is stored separately so that it never evicts alerts or shows up in searches, archives or
+/// The kind of data in a store. Activity is represented as alerts so that the two kinds can share
+/// code. It has its own store so that it never evicts alerts or shows up in searches, archives or
 /// metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum StoreKind {
@@ -75,13 +76,14 @@ impl StoreKind {
 pub struct HistoryStats {
     pub totals: Totals,
     /// Alerts waiting in the writer's queue.
-    pub queued_records: usize,
-    /// Alerts skipped because the disk failed or this member never received their log entries.
-    pub dropped_records: u64,
+    pub queued_alerts: usize,
+    /// Alerts that weren't stored because the disk failed or this member never received their log
+    /// entries.
+    pub dropped_alerts: u64,
     /// Alerts removed because of their age.
-    pub expired_records: u64,
+    pub expired_alerts: u64,
     /// Alerts removed because the history was full.
-    pub evicted_records: u64,
+    pub evicted_alerts: u64,
     /// Alerts evicted from the search cache (not from the history itself).
     pub cache_evictions: u64,
     /// The sender with the most evictions the last time the history was full.
@@ -92,7 +94,7 @@ pub struct HistoryStats {
     pub write_error: Option<String>,
     /// The writer's heartbeat. Updated at least every few seconds, even when idle.
     pub progress_at: Option<Instant>,
-    /// Alerts counted under `other` because there were too many series.
+    /// Alerts counted under the `other` label value because there were too many metric series.
     pub overflow_series_alerts: u64,
 }
 
@@ -100,12 +102,12 @@ pub struct HistoryStats {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
     /// Number of alerts.
-    pub records: u64,
+    pub alerts: u64,
     /// The total size on disk, which excludes recent alerts that are still in memory.
     pub bytes: u64,
     /// Position of the newest alert.
     pub head: Option<Cursor>,
-    /// Alerts in gaps.
+    /// Number of alerts that are missing because of gaps in the history.
     pub missing: u64,
 }
 
@@ -125,7 +127,7 @@ pub(crate) struct Store {
     pub(crate) time: Mutex<UnixMillis>,
     /// Serializes single-alert lookups, each of which may scan every block. Agents trigger these
     /// lookups, so a separate semaphore keeps them from delaying user searches.
-    pub(crate) lookups: Arc<Semaphore>,
+    pub(crate) lookup_permits: Arc<Semaphore>,
 }
 
 impl Store {
@@ -154,7 +156,7 @@ impl Store {
             cache: Mutex::default(),
             stats: Mutex::default(),
             time: Mutex::default(),
-            lookups: Arc::new(Semaphore::new(1)),
+            lookup_permits: Arc::new(Semaphore::new(1)),
             segments,
         };
         store.update_totals();
@@ -173,9 +175,9 @@ impl Store {
         for row in rows {
             let is_first = recent.span() == Span::default();
             let last_number = recent.span().through.number;
-            if is_first || row.before().number > last_number {
-                skipped += row.before().number - last_number;
-                recent.jump_to(row.before());
+            if is_first || row.position_before().number > last_number {
+                skipped += row.position_before().number - last_number;
+                recent.jump_to(row.position_before());
             }
             if let Some(alert) = recent.push(row) {
                 alerts.push((row.cursor, alert));
@@ -207,8 +209,8 @@ impl Store {
         0
     }
 
-    /// Flushes recent alerts to disk if they fill a segment, the oldest is overdue for deletion, or
-    /// `must_flush` is set. Only called by the writer.
+    /// Flushes recent alerts to disk if they fill a segment, if the oldest of them is overdue for
+    /// deletion, or if `must_flush` is set. Only called by the writer.
     pub(crate) fn write(&self, must_flush: bool, now: UnixMillis) -> Result<(), HistoryError> {
         let retention = &self.segments.retention;
         let mut recent = self.recent.lock();
@@ -235,8 +237,8 @@ impl Store {
             return Ok(());
         }
 
-        // Write the counters before the segment. Alerts in a segment aren't replayed after a crash,
-        // so the reverse order could lose counts.
+        // Write the series (the alert counters) before the segment. Alerts in a segment aren't
+        // replayed after a crash, so the reverse order could lose counts.
         let series = self.series.lock().encode();
         self.segments
             .write_file(&self.segments.directory.join(series::FILE_NAME), [&*series])?;
@@ -254,8 +256,8 @@ impl Store {
         let series_bytes = self.series.lock().file_bytes;
         let removed = self.segments.trim(now, 2 * series_bytes)?;
         let mut stats = self.stats.lock();
-        stats.expired_records += removed.expired;
-        stats.evicted_records += removed.evicted;
+        stats.expired_alerts += removed.expired;
+        stats.evicted_alerts += removed.evicted;
         stats.top_sender = removed.top_sender.clone().or(stats.top_sender.take());
         Ok(removed)
     }
@@ -313,7 +315,7 @@ impl Store {
     }
 
     /// Like [`Self::gaps`], but includes alerts that the writer is currently unable to add.
-    pub(crate) fn unavailable(&self) -> Vec<Span> {
+    pub(crate) fn unavailable_spans(&self) -> Vec<Span> {
         self.gaps_until(self.queue.unavailable_through())
     }
 
@@ -343,7 +345,7 @@ impl Store {
         // Include the alerts in the open block.
         let recent = self.recent.lock();
         let blocks = self.finished_blocks(&recent);
-        let records = blocks.iter().map(|block| block.summary.rows).sum::<u64>()
+        let alerts = blocks.iter().map(|block| block.summary.rows).sum::<u64>()
             + recent.cursors().len() as u64;
         let newest = blocks
             .iter()
@@ -358,7 +360,7 @@ impl Store {
             .map(Cursor::from);
 
         self.stats.lock().totals = Totals {
-            records,
+            alerts,
             bytes,
             head,
             missing,

@@ -11,8 +11,8 @@ use crate::quotas::{self, Usage};
 use crate::record::Span;
 use crate::segment::{Segment, Segments};
 
-/// Don't merge a segment that is more than this many times the size of the next one. More small
-/// segments are likely to follow, and every merge rewrites both files.
+/// A segment isn't merged with the next one if it is more than this many times as large. More small
+/// segments are likely to follow, and every merge would rewrite the large segment again.
 const MERGE_RATIO_MAX: u64 = 4;
 
 /// The result of a retention pass.
@@ -34,7 +34,7 @@ impl Segments {
         now: UnixMillis,
         other_bytes: u64,
     ) -> Result<TrimStats, HistoryError> {
-        let mut removed = TrimStats::default();
+        let mut stats = TrimStats::default();
 
         // Make one change per iteration, releasing the lock in between.
         loop {
@@ -49,11 +49,11 @@ impl Segments {
             {
                 let keep =
                     |alert: &AlertMetadata| alert.cursor.received_at >= self.retention.cutoff(now);
-                removed.expired += self.retain(std::slice::from_ref(segment), keep)?;
+                stats.expired += self.retain(std::slice::from_ref(segment), keep)?;
             } else if let Some((index, mut excess)) = self.next_eviction(&segments, other_bytes)? {
-                removed.top_sender = excess.largest_sender().cloned();
-                removed.evicted +=
-                    self.retain(&segments[index..=index], |alert| !excess.take(alert))?;
+                stats.top_sender = excess.largest_sender().cloned();
+                stats.evicted +=
+                    self.retain(&segments[index..=index], |alert| !excess.subtract(alert))?;
             } else if let Some(pair) = segments
                 .windows(2)
                 .find(|pair| self.can_merge(&pair[0], &pair[1]))
@@ -61,7 +61,7 @@ impl Segments {
                 // `retain` rewrites the segments together, so keeping every alert merges them.
                 self.retain(pair, |_| true)?;
             } else {
-                return Ok(removed);
+                return Ok(stats);
             }
         }
     }
@@ -86,8 +86,8 @@ impl Segments {
         segments: &[Arc<Segment>],
         other_bytes: u64,
     ) -> Result<Option<(usize, Usage)>, HistoryError> {
-        // Leave four segments of headroom: a merged segment coexists with the two it replaces, and
-        // the writer's next segment can be twice the usual size.
+        // Leave four segments' worth of headroom: a merged segment coexists with the two it
+        // replaces, and the writer's next segment can be twice the usual size.
         let bytes_max = self
             .retention
             .bytes_max

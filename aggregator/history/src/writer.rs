@@ -10,16 +10,17 @@ use crate::queue::Work;
 use crate::store::Store;
 use crate::trim::TrimStats;
 
-/// The number of alerts to append per lock acquisition. Searches block on the same lock.
+/// The number of rows (alerts) to append per lock acquisition. Searches block on the same lock.
 const ROWS_PER_LOCK: usize = 256;
 
 /// How often an idle writer applies retention.
 const IDLE_WAIT: Duration = Duration::from_secs(1);
 
-/// The delay between batches, which avoids a wakeup for every log entry. A search cuts it short.
+/// The delay between batches, which avoids a wakeup for every Raft log entry. A search cuts the
+/// delay short.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// Delay after a failed write.
+/// The delay before retrying a failed write.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The minimum interval between eviction log messages.
@@ -55,13 +56,14 @@ impl Writer {
     fn process(&mut self, work: &Work) {
         for rows in work.rows.chunks(ROWS_PER_LOCK) {
             let skipped = self.store.append(rows);
-            self.store.stats.lock().dropped_records += skipped;
+            self.store.stats.lock().dropped_alerts += skipped;
             self.write(false);
         }
         let skipped = self.store.skip_to(work.latest);
-        self.store.stats.lock().dropped_records += skipped;
+        self.store.stats.lock().dropped_alerts += skipped;
 
-        // Remove idle series, unless alerts have no maximum age.
+        // Remove idle series from the alert counters. If alerts never expire, neither do the
+        // series.
         if self.store.segments.retention.age_max != Duration::MAX {
             self.store.series.lock().remove_idle(self.store.time());
         }
@@ -81,11 +83,8 @@ impl Writer {
             let write_result = self.store.write(must_flush, now);
             let must_retry = write_result.is_err() && !self.store.queue.is_closed();
 
-            let trim_result = self
-                .store
-                .trim(now)
-                .map(|removed| self.log_eviction(removed));
-            self.report(write_result.and(trim_result));
+            let trim_result = self.store.trim(now).map(|stats| self.log_eviction(stats));
+            self.record_result(write_result.and(trim_result));
 
             if !must_retry {
                 return;
@@ -96,7 +95,7 @@ impl Writer {
     }
 
     /// Records the result of a write. Repeated errors are counted, but only logged once.
-    fn report(&self, result: Result<(), HistoryError>) {
+    fn record_result(&self, result: Result<(), HistoryError>) {
         let error = result.err().map(|error| Chain(&error).to_string());
         self.store.stats.lock().write_errors += u64::from(error.is_some());
         let has_changed = self.store.queue.set_write_error(error.clone());
@@ -105,15 +104,15 @@ impl Writer {
         }
     }
 
-    fn log_eviction(&mut self, removed: TrimStats) {
-        let Some(sender) = removed.top_sender else {
+    fn log_eviction(&mut self, stats: TrimStats) {
+        let Some(sender) = stats.top_sender else {
             return;
         };
         if self
             .eviction_logged_at
             .is_none_or(|logged_at| logged_at.elapsed() >= EVICTION_LOG_INTERVAL)
         {
-            let evicted = self.store.stats.lock().evicted_records;
+            let evicted = self.store.stats.lock().evicted_alerts;
             tracing::info!(
                 kind = sender.kind.name(),
                 top_sender = &*sender.name,

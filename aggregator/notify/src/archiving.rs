@@ -26,10 +26,10 @@ const COMMON_NUMERIC_FIELDS: &str = "proc.tty user.loginuid user.uid";
 
 /// Stores the alerts that the archive selects, and returns any that have to be skipped.
 ///
-/// An alert is skipped if the archive rejects it twice but accepts a test alert in between. Later
-/// alerts can't serve as the probe because order must be preserved. If `distrust_server_errors` is
-/// set, a [`RejectionKind::ServerError`] also counts as a rejection, but takes more retries to
-/// confirm.
+/// An alert is skipped if the archive rejects it twice but accepts a test alert in between. A later
+/// alert can't take the place of the test alert, because alerts must be stored in order. If
+/// `distrust_server_errors` is set, a [`RejectionKind::ServerError`] also counts as a rejection,
+/// but takes more retries to confirm.
 ///
 /// # Errors
 ///
@@ -126,9 +126,8 @@ async fn run_attempt(
 }
 
 /// Creates an alert that probes whether the archive accepts anything at all. Its message includes
-/// `rejected_id` so that anyone reading the archive knows about the gap. `first` is only used as a
-/// template for the new alert's ID.
-fn test_alert(first: &ArchiveAlert, rejected_id: &str) -> ArchiveAlert {
+/// `rejected_id` so that anyone reading the archive knows about the gap.
+fn test_alert(id_template: &ArchiveAlert, rejected_id: &str) -> ArchiveAlert {
     let message = format!(
         "This archive rejected alert {rejected_id}. If it is missing here, you can find it in the \
          alert history."
@@ -162,7 +161,7 @@ fn test_alert(first: &ArchiveAlert, rejected_id: &str) -> ArchiveAlert {
         incident: None,
         alert_id: AlertId {
             spool: SpoolId(Uuid::new_v4().into_bytes()),
-            ..first.alert_id
+            ..id_template.alert_id
         },
         received_at: now,
         log_index: 0,

@@ -63,7 +63,7 @@ fn make_finding(sequence: u64) -> Finding {
         fingerprint: Fingerprint(0xfeed),
         resource: "web-1".into(),
         received_at: UnixMillis(1_795_430_033_500),
-        last_at: UnixMillis(1_795_430_033_900),
+        last_alert_at: UnixMillis(1_795_430_033_900),
         duplicates: 4,
         suppressed_before: 1,
         sender: agent("web-1"),
@@ -109,7 +109,7 @@ fn host(name: &str, alerts: u64) -> ((Sender, Text), HostAlerts) {
         (agent(name), name.into()),
         HostAlerts {
             alerts,
-            is_notified: true,
+            has_recent_notification: true,
         },
     )
 }

@@ -1,5 +1,5 @@
 //! Tests every HTTP receiver against servers that accept, throttle, fail, hang, redirect or stream
-//! forever, and prints a capability matrix.
+//! forever, and prints a matrix of the features that each receiver supports.
 
 use std::fmt::Write as _;
 use std::io::Read as _;
@@ -54,7 +54,7 @@ const EXPECTED_RESULTS: [(Behavior, &str); 7] = [
 
 /// An upper bound on how much of an endless response gets sent: the client's read limit plus both
 /// socket buffers.
-const READ_BYTES_MAX: usize = 48 << 20;
+const SENT_BYTES_MAX: usize = 48 << 20;
 
 /// A success response for a two-alert batch. It works for every service because receivers ignore
 /// unknown keys.
@@ -180,7 +180,7 @@ fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
 /// Sends `alert` to the `test` receiver and describes the result. Notifiers get one finding;
 /// archives get a two-alert batch.
 async fn send(receivers: &Receivers, alert: &Arc<Alert>) -> String {
-    let result = if let Some(notifier) = receivers.get("test") {
+    let result = if let Some(notifier) = receivers.notifier("test") {
         let Content::Finding(finding) = examples::finding().content else {
             unreachable!("the example is a finding")
         };
@@ -348,7 +348,7 @@ fn locate_credentials(head: &str, body: &str, secrets: &[String]) -> String {
 }
 
 async fn sends_request_on_resolve(receivers: &Receivers, server: &TestServer) -> bool {
-    let Some(notifier) = receivers.get("test") else {
+    let Some(notifier) = receivers.notifier("test") else {
         return false;
     };
     let event = NotificationEvent::Resolved {
@@ -384,8 +384,8 @@ fn skip_setup_options(kind: &dyn Kind) -> &'static [&'static str] {
     }
 }
 
-/// Runs one receiver type against each server behavior. Returns its row in the capability matrix
-/// and a report of any failed expectations.
+/// Runs one receiver type against each server behavior. Returns its row in the feature matrix and a
+/// report of any failed expectations.
 async fn check_receiver(kind: &dyn Kind) -> (String, String) {
     let name = kind.name();
     let mut failures = String::new();
@@ -476,10 +476,10 @@ async fn check_receiver(kind: &dyn Kind) -> (String, String) {
     let value_count = content.len();
 
     // An archive supports batching if both alerts were in the single request popped above.
-    let is_batch =
+    let supports_batching =
         receivers.archive("test").is_some() && server.requests.lock().unwrap().is_empty();
     let [batch, id, resolve] = [
-        is_batch,
+        supports_batching,
         has_id,
         sends_request_on_resolve(&receivers, &server).await,
     ]
@@ -504,7 +504,7 @@ async fn check_receiver(kind: &dyn Kind) -> (String, String) {
         let sent_bytes = server.sent_bytes.load(Ordering::Relaxed);
         expect(
             "reads an endless response",
-            &(sent_bytes > READ_BYTES_MAX).to_string(),
+            &(sent_bytes > SENT_BYTES_MAX).to_string(),
             "false",
         );
     }
@@ -555,10 +555,10 @@ async fn check_receiver(kind: &dyn Kind) -> (String, String) {
     // The `retry` and `Retry-After` columns are hardcoded because `EXPECTED_RESULTS` applies to
     // every receiver.
     let template = if has_text_option { "yes" } else { "-" };
-    let line = format!(
+    let row = format!(
         "{name:16}{request:76}{value_count:>4}  yes    7s           {auth:14}{template:10}{batch:7}{id:12}{resolve:9}{size}\n"
     );
-    (line, failures)
+    (row, failures)
 }
 
 #[tokio::test]
@@ -568,7 +568,7 @@ async fn http_receivers_handle_misbehaving_servers() {
     let results = tokio::time::timeout(Duration::from_secs(300), checks.collect::<Vec<_>>())
         .await
         .unwrap();
-    let (lines, failures): (Vec<_>, Vec<_>) = results.into_iter().unzip();
+    let (rows, failures): (Vec<_>, Vec<_>) = results.into_iter().unzip();
     let header = [
         "receiver",
         "request",
@@ -581,9 +581,9 @@ async fn http_receivers_handle_misbehaving_servers() {
         header[1],
         header[2],
         header[3],
-        lines.concat()
+        rows.concat()
     );
-    assert!(lines.len() > 40, "found only {} receivers", lines.len());
+    assert!(rows.len() > 40, "found only {} receivers", rows.len());
     assert_eq!(failures.concat(), "");
 }
 

@@ -98,8 +98,8 @@ pub trait Notifier: Receiver {
         notification: &'a Notification,
     ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>>;
 
-    /// Whether [`Self::deliver`] would contact the service. If it's a no-op, success doesn't imply
-    /// that the service is healthy.
+    /// Whether [`Self::deliver`] would contact the service for this notification. If not, a
+    /// successful delivery doesn't imply that the service is healthy.
     fn sends(&self, notification: &Notification) -> bool {
         notification.event == NotificationEvent::Alert
     }
@@ -206,7 +206,8 @@ pub enum DeliveryError {
 pub enum RejectionKind {
     /// The server reported a problem with the request.
     ClientError,
-    /// The server reported an outage. This is taken at face value unless the request keeps failing.
+    /// The server reported an outage. The request's content is only suspected if the same request
+    /// keeps failing.
     ServerError,
 }
 

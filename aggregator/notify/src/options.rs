@@ -25,8 +25,8 @@ pub(crate) trait ReceiverConfig: DeserializeOwned + JsonSchema {
     /// The supported modes. The first is the default.
     const MODES: &'static [Mode] = &[Mode::Notify];
 
-    /// Whether messages are read by people rather than software. If so, routes send one thread per
-    /// incident.
+    /// Whether messages are read by people rather than software. If so, notifications are organized
+    /// into one thread per incident.
     const IS_HUMAN_FACING: bool = false;
 
     /// Builds the receiver in the requested mode. May read files, but doesn't open connections.

@@ -151,7 +151,7 @@ pub fn build(
                     );
                 }
                 let delivery = delivery.map(|delivery| delivery.value).unwrap_or_default();
-                receivers.insert_with(
+                receivers.insert_notifier_with(
                     name.value.clone(),
                     notifier,
                     delivery,
@@ -199,8 +199,9 @@ fn warn_about_unknown_fields(document: &mut Document, entry: &Section) {
     }
 }
 
-/// Builds an entry's receiver, or returns `None` if its type is unknown. The type is returned even
-/// if the build fails, because routing depends on it and must be the same on all members.
+/// Builds an entry's receiver, or returns `None` if its type is missing or unknown. The type is
+/// returned even if the build fails, because routing depends on the type and must be the same on
+/// all cluster members.
 fn build_entry(
     document: &mut Document,
     entry: &Section,
@@ -211,7 +212,7 @@ fn build_entry(
     // Besides the common keys, an entry must have exactly one key, which names its type.
     let mut sections: BTreeMap<String, Section> = document.read(entry)?;
     sections.retain(|key, _| !COMMON_KEYS.contains(&key.as_str()));
-    let known: Vec<&str> = COMMON_KEYS
+    let known_keys: Vec<&str> = COMMON_KEYS
         .into_iter()
         .chain(kinds().map(Kind::name))
         .collect();
@@ -221,7 +222,7 @@ fn build_entry(
         match kinds().find(|kind| kind.name() == key) {
             None => match required_feature(key) {
                 Some(feature) => document.error(section, built_without(feature)),
-                None => document.unknown_key(section, &known),
+                None => document.unknown_key(section, &known_keys),
             },
             Some(kind) if found.is_none() => found = Some((kind, section)),
             Some(_) => document.error(
@@ -344,7 +345,7 @@ mod tests {
         let result = document.finish(Some(receivers));
         let names = |receivers: Receivers| {
             let notifiers = receivers
-                .iter()
+                .notifiers()
                 .map(|(name, _)| format!("{name} notifies\n"));
             notifiers
                 .chain(
@@ -538,7 +539,7 @@ service's documentation. None of the tests run against a hosted service.
         assert!(key_count > 100, "found only {key_count} keys");
         assert!(problems.is_empty(), "{}", problems.join("\n"));
 
-        // A missing required key is reported at the receiver type.
+        // A missing required key is reported on the line that names the receiver type.
         let errors = errors_in("s3", &["region: eu-west-1".to_owned()]);
         assert_eq!(errors, ["receivers.yaml:2:3: missing key `[0].s3.bucket`"]);
     }
@@ -561,7 +562,7 @@ service's documentation. None of the tests run against a hosted service.
         );
     }
 
-    /// Every entry is invalid. No error may mask another.
+    /// Every entry is invalid, which checks that one error doesn't mask another.
     #[test]
     fn reports_all_errors_with_locations() {
         check(

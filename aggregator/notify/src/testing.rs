@@ -32,8 +32,8 @@ use crate::{Archive, DeliveryError, Receivers, examples, registry};
 pub(crate) struct Server(Child);
 
 impl Server {
-    /// Starts `program` and waits until it accepts connections. If it isn't installed, reports the
-    /// test as skipped and returns `None`.
+    /// Starts `program` and waits until it accepts connections on `port`. If the program isn't
+    /// installed, reports the test as skipped and returns `None`.
     pub(crate) fn start(
         program: &str,
         args: impl IntoIterator<Item = impl AsRef<OsStr>>,
@@ -183,9 +183,9 @@ pub(crate) fn free_port() -> u16 {
     tiercel_ports::free_address().unwrap().port()
 }
 
-/// Builds a receiver named `test` that sends to `url`, from the documented example for `kind` plus
-/// `extra_lines`. Secret files are created in the returned directory, and most contain their own
-/// filename.
+/// Builds a receiver named `test` that sends to `url`. Its options are the documented example for
+/// `kind` plus `extra_lines`. Secret files are created in the returned directory. In most of them,
+/// the secret is the file's name.
 pub(crate) fn from_example(
     kind: &dyn Kind,
     url: &str,
@@ -197,7 +197,7 @@ pub(crate) fn from_example(
         .find(|preset| Kind::name(*preset) == kind.name());
 
     // If the service has a fixed URL, keep its path and replace only the host.
-    let path = preset.and_then(Preset::service_path).unwrap_or_default();
+    let path = preset.and_then(Preset::fixed_url_path).unwrap_or_default();
     let timeout = extra_lines
         .iter()
         .find(|line| line.starts_with("timeout: "));
@@ -273,7 +273,8 @@ pub(crate) fn archive(kind: &str, options: &str) -> Arc<dyn Archive> {
         .clone()
 }
 
-/// Builds a receiver named `test`. `entry` supplies the remaining keys.
+/// Builds a receiver named `test`. `entry` is the rest of its configuration, as comma-separated
+/// YAML key-value pairs.
 pub(crate) fn receivers(entry: &str) -> Receivers {
     try_receivers(entry).unwrap_or_else(|errors| panic!("{errors}"))
 }
@@ -346,7 +347,7 @@ pub(crate) fn serve_oauth(directory: &Path) -> Value {
         Json(serde_json::json!({"access_token": token, "token_type": "Bearer", "expires_in": 3599}))
             .into_response()
     });
-    let secret = directory.join("client-secret");
-    fs::write(&secret, "secret\n").unwrap();
-    serde_json::json!({"token_url": url, "client_id": "tiercel", "client_secret_file": secret, "scopes": ["send"]})
+    let secret_file = directory.join("client-secret");
+    fs::write(&secret_file, "secret\n").unwrap();
+    serde_json::json!({"token_url": url, "client_id": "tiercel", "client_secret_file": secret_file, "scopes": ["send"]})
 }

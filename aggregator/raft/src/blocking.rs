@@ -4,7 +4,8 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinError;
 
 /// Runs `work` on the blocking pool so that it can't stall the runtime threads that send
-/// heartbeats. On a single-threaded runtime, which only deterministic tests use, it runs inline.
+/// heartbeats. On a single-threaded runtime, which only deterministic tests use, `work` runs
+/// inline.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {

@@ -1,8 +1,10 @@
 //! Cluster time, which is used to timestamp commands.
 //!
-//! No single wall clock is trusted. Each member advances the time using its monotonic clock and
-//! corrects it against the wall clocks of a majority of voters. If the majority's clocks jump, the
-//! member waits a few minutes before following them, because log time can't go backward.
+//! No single wall clock is trusted. Each member tracks an *agreed time*, which it advances using
+//! its monotonic clock and corrects against the wall clocks of a majority of voters. Cluster time
+//! follows the agreed time, but is never earlier than *log time*, the last command's timestamp. If
+//! the majority's clocks jump, the member waits a few minutes before following them, because log
+//! time can't go backward.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -93,16 +95,16 @@ impl Clock {
         }
     }
 
-    /// Corrects the agreed time using the wall clocks of the voters that responded. `now` is the
-    /// result of [`Self::now`].
+    /// Corrects the agreed time using the wall clock `readings` of the voters that responded to a
+    /// probe. `now` is the result of [`Self::now`].
     pub(crate) fn observe(
         &mut self,
         readings: &[UnixMillis],
-        voters: usize,
+        voter_count: usize,
         now: UnixMillis,
         at: Instant,
     ) {
-        let Some(time) = majority_time(readings, voters, now) else {
+        let Some(time) = majority_time(readings, voter_count, now) else {
             return;
         };
         let observed = AnchoredTime { time, since: at };
@@ -114,13 +116,14 @@ impl Clock {
         //   outage.
         // - It is close to `now`, meaning that another leader or an operator already advanced the
         //   log.
-        let is_step = self.agreed.is_none_or(|agreed| is_near(agreed.at(at))) || is_near(now);
+        let adopt_immediately =
+            self.agreed.is_none_or(|agreed| is_near(agreed.at(at))) || is_near(now);
         let jump = self
             .jump
             .filter(|jump| is_near(jump.at(at)))
             .unwrap_or(observed);
 
-        if is_step || at.saturating_duration_since(jump.since) >= JUMP_WAIT {
+        if adopt_immediately || at.saturating_duration_since(jump.since) >= JUMP_WAIT {
             self.agreed = Some(observed);
             self.jump = None;
         } else {
@@ -144,11 +147,15 @@ impl Clock {
 /// Returns the median reading if all voters responded. With fewer readings, the true median lies in
 /// a range, and this returns the point in that range closest to `now`. Returns `None` without a
 /// majority.
-fn majority_time(readings: &[UnixMillis], voters: usize, now: UnixMillis) -> Option<UnixMillis> {
+fn majority_time(
+    readings: &[UnixMillis],
+    voter_count: usize,
+    now: UnixMillis,
+) -> Option<UnixMillis> {
     let mut sorted = readings.to_vec();
     sorted.sort_unstable();
 
-    let needed = majority(voters);
+    let needed = majority(voter_count);
     let lower_bound = *sorted.iter().rev().nth(needed - 1)?;
     let upper_bound = *sorted.get(needed - 1)?;
     Some(now.max(lower_bound).min(upper_bound))
@@ -172,18 +179,18 @@ mod tests {
         clock: Clock,
         log: UnixMillis,
         started_at: Instant,
-        voters: usize,
+        voter_count: usize,
     }
 
     impl Leader {
         /// Creates a leader whose last command is timestamped `log_s` seconds after the start.
-        fn new(voters: usize, log_s: i64) -> Self {
+        fn new(voter_count: usize, log_s: i64) -> Self {
             let started_at = Instant::now();
             Self {
                 clock: Clock::new(started_at),
                 log: UnixMillis((START_MS + log_s * 1_000).cast_unsigned()),
                 started_at,
-                voters,
+                voter_count,
             }
         }
 
@@ -199,7 +206,7 @@ mod tests {
                 .collect();
 
             let now = self.clock.now(readings[0], self.log, at);
-            self.clock.observe(&readings, self.voters, now, at);
+            self.clock.observe(&readings, self.voter_count, now, at);
             self.log = self.clock.now(readings[0], self.log, at);
             (self.log.0.cast_signed() - true_ms) / 1_000
         }

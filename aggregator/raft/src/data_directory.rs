@@ -11,7 +11,7 @@ use crate::log::{LOG_FILE, LogError, LogStore, marker_path};
 use crate::protocol::types::{LogId, MemberId};
 use crate::start_error::StartError;
 use crate::state_machine::StateMachine;
-use crate::state_machine::snapshot::{self, SNAPSHOTS, SnapshotDir, SnapshotError};
+use crate::state_machine::snapshot::{self, SNAPSHOT_DIR, SnapshotDir, SnapshotError};
 
 /// Fails if the log is missing or empty even though other files show that it once existed.
 pub(crate) fn check_log_exists(data_dir: &Path) -> Result<(), LogError> {
@@ -32,7 +32,7 @@ fn evidence_of_use(data_dir: &Path) -> Option<std::path::PathBuf> {
     let is_written = std::fs::metadata(&marker).is_ok_and(|metadata| metadata.len() > 0);
     is_written
         .then_some(marker)
-        .or_else(|| snapshot::find_any(&data_dir.join(SNAPSHOTS)))
+        .or_else(|| snapshot::find_any(&data_dir.join(SNAPSHOT_DIR)))
 }
 
 /// Returns whether the directory contains any member data, even if incomplete.
@@ -48,16 +48,15 @@ pub(crate) async fn open(
 ) -> Result<(LogStore, StateMachine), StartError> {
     check_log_exists(data_dir)?;
     let log = LogStore::open(&data_dir.join(LOG_FILE), member_id)?;
-    let snapshots = SnapshotDir::open(&data_dir.join(SNAPSHOTS))?;
+    let snapshots = SnapshotDir::open(&data_dir.join(SNAPSHOT_DIR))?;
     let mut state_machine = StateMachine::open(snapshots.clone(), sink)?;
 
-    // `applied` is the last log entry that the snapshot covers, or `None` without a snapshot.
-    let (applied, membership) = state_machine
+    let (last_in_snapshot, membership) = state_machine
         .applied_state()
         .await
         .map_err(consensus_error)?;
-    check_no_gap(&log, applied, &snapshots)?;
-    let Some(applied) = applied else {
+    check_no_gap(&log, last_in_snapshot, &snapshots)?;
+    let Some(last_in_snapshot) = last_in_snapshot else {
         return Ok((log, state_machine));
     };
 
@@ -66,12 +65,12 @@ pub(crate) async fn open(
     let membership = membership.membership();
     let disk_mismatch = membership
         .get_node(&member_id)
-        .is_some_and(|member| member.disk != log.disk());
-    let entry = log
-        .log_id_at(applied.index)
+        .is_some_and(|member| member.disk_id != log.disk_id());
+    let stored_id = log
+        .log_id_at(last_in_snapshot.index)
         .await
         .map_err(consensus_error)?;
-    if disk_mismatch || entry.is_some_and(|entry| entry != applied) {
+    if disk_mismatch || stored_id.is_some_and(|entry| entry != last_in_snapshot) {
         return Err(SnapshotError::WrongMember {
             path: snapshots.path().to_owned(),
         }
@@ -82,7 +81,11 @@ pub(crate) async fn open(
     // snapshots, so if its log is behind its snapshot, the log must be a stale copy. An empty log
     // is fine, since the log is empty after a restore.
     let is_sole_voter = membership.voter_ids().eq([member_id]);
-    if is_sole_voter && log.last_at_start().is_some_and(|last| last < applied) {
+    if is_sole_voter
+        && log
+            .last_at_start()
+            .is_some_and(|last| last < last_in_snapshot)
+    {
         return Err(LogError::Reverted {
             path: data_dir.join(LOG_FILE),
         }
@@ -95,13 +98,13 @@ pub(crate) async fn open(
 /// log.
 pub(crate) fn check_no_gap(
     log: &LogStore,
-    applied: Option<LogId>,
+    last_in_snapshot: Option<LogId>,
     snapshots: &SnapshotDir,
 ) -> Result<(), SnapshotError> {
     // Compare only indexes, because terms from different clusters aren't comparable.
-    let applied = applied.map(|applied| applied.index);
+    let snapshot_index = last_in_snapshot.map(|applied| applied.index);
     if let Some(purged) = log.purged()
-        && Some(purged.index) > applied
+        && Some(purged.index) > snapshot_index
     {
         return Err(SnapshotError::Lost {
             path: snapshots.path().to_owned(),

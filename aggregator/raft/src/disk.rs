@@ -1,4 +1,4 @@
-//! Data disk statistics: free space, plus an hourly history of disk usage and log write latency.
+//! Data disk statistics: free space, plus the hourly trend in disk usage and log write latency.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -13,11 +13,11 @@ use crate::protocol::peer_info::DiskHour;
 use tiercel_state::UnixMillis;
 use tokio_util::sync::CancellationToken;
 
-const HISTORY_HOURS: usize = 24;
+const TREND_HOURS: usize = 24;
 const HOUR_MS: u64 = 3_600_000;
 
 /// How often the current hour's statistics are updated.
-const INTERVAL: Duration = Duration::from_secs(60);
+const UPDATE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Free and total disk space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,23 +28,23 @@ pub struct DiskSpace {
     pub total_bytes: u64,
 }
 
-/// Hourly history of disk usage and mean log write latency.
+/// Disk usage and mean log write latency for each of the last 24 hours.
 #[derive(Debug, Default)]
 pub(crate) struct DiskTrend(Mutex<Trend>);
 
 #[derive(Debug, Default)]
 struct Trend {
     hours: VecDeque<DiskHour>,
-    /// The newest hour in `hours`, counted from the Unix epoch.
-    hour: u64,
-    /// Write statistics at the start of that hour.
+    /// The hour that the last entry in `hours` covers, counted from the Unix epoch.
+    current_hour: u64,
+    /// Write statistics at the start of the current hour.
     baseline: WriteStats,
     /// Write statistics at the last update.
     latest: WriteStats,
 }
 
 impl DiskTrend {
-    /// Returns the hourly history, oldest first.
+    /// Returns the statistics for each hour, oldest first.
     pub(crate) fn hours(&self) -> Vec<DiskHour> {
         self.0.lock().hours.iter().copied().collect()
     }
@@ -58,7 +58,7 @@ impl DiskTrend {
     ) {
         loop {
             self.record(wall_clock(), log.write_stats(), disk_space(&data_dir));
-            let delay = tokio::time::sleep(INTERVAL);
+            let delay = tokio::time::sleep(UPDATE_INTERVAL);
             if stop.run_until_cancelled(delay).await.is_none() {
                 return;
             }
@@ -69,12 +69,12 @@ impl DiskTrend {
     fn record(&self, now: UnixMillis, writes: WriteStats, disk: Option<DiskSpace>) {
         let mut trend = self.0.lock();
         let hour = now.0 / HOUR_MS;
-        if trend.hours.is_empty() || trend.hour != hour {
-            if trend.hours.len() == HISTORY_HOURS {
+        if trend.hours.is_empty() || trend.current_hour != hour {
+            if trend.hours.len() == TREND_HOURS {
                 trend.hours.pop_front();
             }
             trend.hours.push_back(DiskHour::default());
-            trend.hour = hour;
+            trend.current_hour = hour;
             trend.baseline = trend.latest;
         }
         trend.latest = writes;
@@ -150,7 +150,7 @@ mod tests {
         (2..40).for_each(|hour| record(hour * HOUR_MS, 20, 0.11, 50));
         assert_eq!(
             (trend.hours().len(), trend.hours()[23].write_us),
-            (HISTORY_HOURS, 0)
+            (TREND_HOURS, 0)
         );
     }
 }

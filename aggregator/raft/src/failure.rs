@@ -10,7 +10,7 @@ pub enum Failure {
     /// The member can no longer guarantee that its log, vote or state is correct. A restart may fix
     /// this.
     Broken(String),
-    /// The other members reject this member. A restart won't help.
+    /// The other members no longer accept this member as part of the cluster. A restart won't help.
     Removed(String),
 }
 
@@ -32,7 +32,8 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Records only the first failure, since later ones are just fallout.
+/// Records `reason` unless a failure was already recorded, since later failures are just fallout
+/// from the first.
 pub(crate) fn fail(failure: &watch::Sender<Option<Failure>>, reason: &Failure) {
     failure.send_if_modified(|current| {
         let is_first = current.is_none();

@@ -51,7 +51,7 @@ pub use cluster::{Cluster, PROPOSE_TIMEOUT};
 pub use disk::DiskSpace;
 pub use failure::Failure;
 pub use health::doctor::HealthReport;
-pub use health::{Health, MEMBERS, describe_component};
+pub use health::{Health, MEMBERS_COMPONENT, describe_component};
 pub use log::{LogError, LogOwner, WRITE_BUCKETS_SECONDS};
 pub use membership::admin::OPERATION_TIMEOUT;
 pub use membership::join::{JoinError, data_dir_owner, has_log, join};
@@ -67,7 +67,9 @@ pub use protocol::types::{InvalidAddress, Member, MemberId, TypeConfig, check_ad
 pub use quorum::majority;
 pub use recovery::backup::{BackupError, Manifest, verify_backup};
 pub use recovery::{Losses, RestoreError, RestoreOptions, RestoreSummary, recover, restore};
-pub use service::{AgentQueryHandler, PeerRequestError, ReadHistory, ReadSecret};
+pub use service::{
+    AgentQueryHandler, HistoryRequestHandler, PeerRequestError, SecretRequestHandler,
+};
 pub use start_error::StartError;
 pub use state_machine::snapshot::SnapshotError;
 pub use transport::probe::PeerStatus;

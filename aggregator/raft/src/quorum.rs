@@ -8,11 +8,17 @@ pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Returns an error message if too few of `voters` are alive to form a quorum.
-pub(crate) fn shortfall(voters: &BTreeSet<MemberId>, alive: &BTreeSet<MemberId>) -> Option<String> {
-    let responding = voters.intersection(alive).count();
+/// Returns an error message if too few of `voters` are available to form a quorum.
+pub(crate) fn describe_shortfall(
+    voters: &BTreeSet<MemberId>,
+    available: &BTreeSet<MemberId>,
+) -> Option<String> {
+    let responding = voters.intersection(available).count();
     let needed = majority(voters.len());
-    let unreachable: Vec<String> = voters.difference(alive).map(ToString::to_string).collect();
+    let unreachable: Vec<String> = voters
+        .difference(available)
+        .map(ToString::to_string)
+        .collect();
     (responding < needed).then(|| {
         format!(
             "the change would need a quorum of {} out of {} voters, but only {responding} \
@@ -40,8 +46,8 @@ mod tests {
     #[test]
     fn change_must_leave_a_reachable_quorum() {
         assert_eq!([1, 2, 3, 4, 5].map(majority), [1, 2, 2, 3, 3]);
-        assert_eq!(shortfall(&[1, 2, 3].into(), &[1, 2].into()), None);
-        let reason = shortfall(&[1, 2].into(), &[1, 3].into()).unwrap();
+        assert_eq!(describe_shortfall(&[1, 2, 3].into(), &[1, 2].into()), None);
+        let reason = describe_shortfall(&[1, 2].into(), &[1, 3].into()).unwrap();
         assert_eq!(
             reason,
             "the change would need a quorum of 2 out of 2 voters, but only 1 responded (not \

@@ -26,7 +26,7 @@ use tracing::info;
 
 use crate::cluster::Cluster;
 use crate::protocol::join_token::JoinRequest;
-use crate::protocol::operation::{OperateRequest, Operation};
+use crate::protocol::operation::{Operation, OperationRequest};
 use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::proposal::ProposalForwarding;
 use crate::protocol::types::{Member, MemberId, Raft, Snapshot, TypeConfig};
@@ -47,11 +47,11 @@ const LIMITS: Limits = Limits {
 };
 
 /// Handles [`Cluster::read_history`] requests from peers. May block.
-pub type ReadHistory =
+pub type HistoryRequestHandler =
     Arc<dyn Fn(&[u8]) -> Result<Bytes, Box<dyn Error + Send + Sync>> + Send + Sync>;
 
 /// Handles [`Cluster::read_secret`] requests from peers. May block.
-pub type ReadSecret = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
+pub type SecretRequestHandler = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 /// Handles [`Cluster::query_agents`] requests from peers.
 pub trait AgentQueryHandler: Send + Sync + 'static {
@@ -144,9 +144,9 @@ impl Cluster {
         listener: TcpListener,
         credentials: &Credentials,
         forwarding: Arc<dyn ProposalForwarding>,
-        history: ReadHistory,
+        history: HistoryRequestHandler,
         agents: Arc<dyn AgentQueryHandler>,
-        secrets: ReadSecret,
+        secrets: SecretRequestHandler,
     ) -> io::Result<()> {
         let service = RaftServer::new(Service {
             cluster: self.clone(),
@@ -190,9 +190,9 @@ impl Cluster {
 struct Service {
     cluster: Cluster,
     forwarding: Arc<dyn ProposalForwarding>,
-    history: ReadHistory,
+    history: HistoryRequestHandler,
     agents: Arc<dyn AgentQueryHandler>,
-    secrets: ReadSecret,
+    secrets: SecretRequestHandler,
 }
 
 impl Service {
@@ -302,15 +302,15 @@ impl v1::raft_server::Raft for Service {
         let name = tiercel_tls::peer(&request)?.identity.name().to_owned();
         let JoinRequest {
             member_id,
-            token,
-            disk,
+            token_hash,
+            disk_id,
         } = decode(&request.into_inner().body)?;
 
         let operation = Operation::Join {
             member_id,
-            token,
+            token_hash,
             name: name.clone(),
-            disk,
+            disk_id,
         };
         let author = Author::new(AuthorKind::Member, name);
         respond(&self.cluster.operate(&author, operation).await)
@@ -320,8 +320,8 @@ impl v1::raft_server::Raft for Service {
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let OperateRequest { author, operation } = self.open(&request.into_inner().body)?;
-        respond(&self.cluster.perform(&author, operation).await)
+        let OperationRequest { author, operation } = self.open(&request.into_inner().body)?;
+        respond(&self.cluster.operate_as_leader(&author, operation).await)
     }
 
     async fn read_index(

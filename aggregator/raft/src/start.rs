@@ -27,17 +27,17 @@ impl Cluster {
         sink: Arc<dyn AlertSink>,
     ) -> Result<Self, StartError> {
         let settings = Arc::new(config.build()?);
-        std::fs::create_dir_all(&config.data).map_err(|source| StartError::DataDir {
-            path: config.data.clone(),
+        std::fs::create_dir_all(&config.data_dir).map_err(|source| StartError::DataDir {
+            path: config.data_dir.clone(),
             source: source.into(),
         })?;
 
-        let (log, machine) = data_directory::open(&config.data, config.member_id, sink).await?;
-        let machine = machine.with_checksums(config.checksum_interval);
+        let (log, machine) = data_directory::open(&config.data_dir, config.member_id, sink).await?;
+        let machine = machine.with_checksum_interval(config.checksum_interval);
 
         let local_member = LocalMember {
             member_id: config.member_id,
-            disk: log.disk(),
+            disk: log.disk_id(),
             state: machine.shared(),
         };
         let peers = Peers::new(local_member, ClientTls::new(credentials));
@@ -51,7 +51,7 @@ impl Cluster {
         let is_new = !raft.is_initialized().await.map_err(consensus_error)?;
 
         // Raft messages are rejected until the peer monitor verifies that the peers recognize this
-        // member. A new member has no votes or entries yet, so it doesn't need to wait.
+        // member. A new member hasn't voted or stored any entries yet, so it doesn't need to wait.
         let (verified_sender, membership_verified) = watch::channel(is_new);
         let (cluster, failure) =
             Self::new(config, credentials, raft, log, peers, membership_verified);

@@ -1,5 +1,6 @@
 //! Internal types for `aggregator/tests/simulation`, which runs members on simulated disks and a
-//! simulated network. This module isn't feature-gated, because that would compile the crate twice.
+//! simulated network. This module isn't feature-gated, because Cargo would then compile the crate
+//! twice.
 
 pub use openraft;
 

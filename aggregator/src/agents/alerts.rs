@@ -31,7 +31,7 @@ impl Event {
     ) -> Option<Self> {
         match change {
             AgentChange::Missed {
-                was: AgentState::Stopped,
+                previous_state: AgentState::Stopped,
             } => Some(Self::Stopped),
             // `Unreachable` is only for hosts outside Kubernetes. An intentionally removed
             // Kubernetes node is reported as `NodeRemoved`, so a Kubernetes node that just vanishes
@@ -40,7 +40,7 @@ impl Event {
                 Some(Self::Unreachable)
             }
             AgentChange::Missed { .. } => Some(Self::Offline),
-            AgentChange::Heartbeat(_) => previous.is_notified.then_some(Self::Online),
+            AgentChange::Heartbeat(_) => previous.is_reported_down.then_some(Self::Online),
             AgentChange::NodeRemoved => Some(Self::NodeRemoved),
             AgentChange::Stopped | AgentChange::Rejected(_) => None,
         }
@@ -68,7 +68,7 @@ impl AgentAlerts {
         now: UnixMillis,
     ) -> Option<StoredAlert> {
         // When an agent comes back online, report its last heartbeat before the outage.
-        let heartbeat = rfc3339(if previous.is_notified {
+        let heartbeat_time = rfc3339(if previous.is_reported_down {
             previous.last_heartbeat_at
         } else {
             last_heartbeat_at
@@ -80,14 +80,14 @@ impl AgentAlerts {
                 Priority::Critical,
                 format!(
                     "Agent {name} is offline and did not shut down cleanly. Its last heartbeat \
-                     was at {heartbeat}. Check the node and its network."
+                     was at {heartbeat_time}. Check the node and its network."
                 ),
             ),
             Event::Unreachable => (
                 "Tiercel internal: node unreachable",
                 Priority::Warning,
                 format!(
-                    "Node {name} has not responded since {heartbeat}. It is powered off or \
+                    "Node {name} has not responded since {heartbeat_time}. It is powered off or \
                      disconnected. If it was decommissioned, run `tiercelctl agents remove \
                      {name}`."
                 ),
@@ -96,25 +96,29 @@ impl AgentAlerts {
                 "Tiercel internal: agent stopped",
                 Priority::Notice,
                 format!(
-                    "Agent {name} has not restarted since it shut down cleanly at {heartbeat}."
+                    "Agent {name} has not restarted since it shut down cleanly at {heartbeat_time}."
                 ),
             ),
             Event::Online => (
                 "Tiercel internal: agent online",
                 Priority::Notice,
-                format!("Agent {name} is back online. Its previous heartbeat was at {heartbeat}."),
+                format!(
+                    "Agent {name} is back online. Its previous heartbeat was at {heartbeat_time}."
+                ),
             ),
             Event::NodeRemoved => (
                 "Tiercel internal: node removed",
                 Priority::Notice,
-                format!("Kubernetes removed node {name}. Its last heartbeat was at {heartbeat}."),
+                format!(
+                    "Kubernetes removed node {name}. Its last heartbeat was at {heartbeat_time}."
+                ),
             ),
         };
 
         let is_ok = matches!(event, Event::Online | Event::NodeRemoved);
         let fields = vec![
             text_field("agent.boot_id", &previous.report.boot_id),
-            text_field("agent.last_heartbeat_at", &heartbeat),
+            text_field("agent.last_heartbeat_at", &heartbeat_time),
             text_field("agent.name", name),
             text_field("agent.version", &previous.report.version),
             text_field(COMPONENT_STATE_FIELD, if is_ok { "ok" } else { "failed" }),

@@ -1,6 +1,7 @@
-//! Detects offline agents, and decides which heartbeats the leader writes to the log.
+//! Detects offline agents, and decides which heartbeats the leader writes to the Raft log.
 //!
-//! This module does no I/O. Callers pass in the time and get back the changes to propose.
+//! An agent is *known* if the replicated state has a record of it. This module does no I/O. Callers
+//! pass in the time and get back the changes to propose.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,20 +17,22 @@ use super::alerts::{AgentAlerts, Event};
 
 /// How often to write a heartbeat to the log if only the agent's counters changed.
 const REFRESH_INTERVAL_MS: u64 = 5 * 60_000;
-/// How often to write a heartbeat to the log if the agent is dropping events or its rates are
-/// unknown.
+/// How often to write a heartbeat to the log if the agent is dropping events, or if no rates have
+/// been computed from its counters yet.
 const DROPS_INTERVAL_MS: u64 = 60_000;
-/// How often to write a heartbeat to the log if anything else changed. The report can change with
-/// every heartbeat, for example if two agents share a certificate.
+/// How often to write a heartbeat to the log if anything other than the counters changed. A limit
+/// is needed because an agent's report can change with every heartbeat, for example if two agents
+/// share a certificate.
 const CHANGES_INTERVAL_MS: u64 = 10_000;
 
 /// The longest normal gap between checks. A longer gap means this member wasn't the leader, had no
 /// quorum or was suspended, so every agent's timeout restarts. This keeps a cluster outage from
 /// making agents look offline.
-const GAP_MAX: Duration = Duration::from_secs(10);
+const CHECK_GAP_MAX: Duration = Duration::from_secs(10);
 
-/// How long rejections must persist before an agent is listed as rejected. An agent that reconnects
-/// with an expired certificate is rejected briefly while it renews.
+/// How long an agent's certificate must keep being rejected before the agent is listed as rejected.
+/// An agent that reconnects with an expired certificate is rejected briefly, until it renews the
+/// certificate.
 const REJECTED_AFTER: Duration = Duration::from_secs(10);
 /// Agents retry at least every 30 seconds, so rejections farther apart than this are unrelated.
 const REJECTION_GAP_MAX: Duration = Duration::from_secs(90);
@@ -47,7 +50,7 @@ pub(super) struct Now {
 #[derive(Debug)]
 pub(super) struct LivenessTracker {
     /// When the current run of uninterrupted checks started. No timeout starts earlier.
-    since: Instant,
+    watching_since: Instant,
     checked_at: Option<Instant>,
     /// The last heartbeat from each watched agent, or `None` if this leader hasn't received one
     /// yet. Covers new agents, and known agents that haven't been reported missing.
@@ -60,7 +63,7 @@ pub(super) struct LivenessTracker {
 struct Rejections {
     first_at: Instant,
     last_at: Instant,
-    /// The failed component, which carries the latest rejection reason.
+    /// The health status to report for the agent, which includes the latest rejection reason.
     component: Component,
 }
 
@@ -75,7 +78,7 @@ struct LastHeartbeat {
 impl LivenessTracker {
     pub(super) fn new(now: Instant) -> Self {
         Self {
-            since: now,
+            watching_since: now,
             checked_at: None,
             heartbeats: BTreeMap::new(),
             rejections: BTreeMap::new(),
@@ -92,7 +95,7 @@ impl LivenessTracker {
     /// Keeps the newest heartbeat from each agent.
     pub(super) fn record(&mut self, heartbeats: Vec<HeartbeatReport>, now: Instant) {
         for heartbeat in heartbeats {
-            let age = Duration::from_millis(heartbeat.ago_ms);
+            let age = Duration::from_millis(heartbeat.age_ms);
             let at = now.checked_sub(age).unwrap_or(now);
 
             if let Presence::Rejected(component) = heartbeat.presence {
@@ -129,14 +132,14 @@ impl LivenessTracker {
     ) -> Vec<AgentUpdate> {
         // After a long gap between checks, this member may have missed heartbeats.
         let previous_check = self.checked_at.replace(now.local);
-        if previous_check.is_none_or(|at| now.local.saturating_duration_since(at) > GAP_MAX) {
+        if previous_check.is_none_or(|at| now.local.saturating_duration_since(at) > CHECK_GAP_MAX) {
             self.restart_timeouts(agents, now.local);
         }
 
         // Collect updates and drop agents that no longer need watching. `known` comes from the
         // replicated state, and `last` from this leader's memory.
         let mut updates = Vec::new();
-        let watched_since = self.since;
+        let watched_since = self.watching_since;
         self.heartbeats.retain(|name, last| {
             let known = agents.get(name);
 
@@ -146,7 +149,7 @@ impl LivenessTracker {
                 .map_or(watched_since, |last| last.at.max(watched_since));
             let has_timed_out = now.local.saturating_duration_since(last_seen) >= offline_after;
 
-            let is_removed_or_reported = known.is_none_or(|known| known.is_notified);
+            let is_removed_or_reported = known.is_none_or(|known| known.is_reported_down);
             if has_timed_out && is_removed_or_reported {
                 return false;
             }
@@ -156,7 +159,9 @@ impl LivenessTracker {
             let has_vanished = presence == Some(&Presence::Vanished);
 
             let change = match (last.as_ref(), known) {
-                (_, Some(known)) if has_timed_out => Some(AgentChange::Missed { was: known.state }),
+                (_, Some(known)) if has_timed_out => Some(AgentChange::Missed {
+                    previous_state: known.state,
+                }),
                 (Some(_), Some(known)) if is_stopping => {
                     (known.state == AgentState::Connected).then_some(AgentChange::Stopped)
                 }
@@ -167,9 +172,10 @@ impl LivenessTracker {
             };
 
             if let Some(change) = change {
-                let committed_at = known.map_or(UnixMillis(0), |known| known.last_heartbeat_at);
-                let last_heartbeat_at = last.as_ref().map_or(committed_at, |last| {
-                    last.cluster_time(now).max(committed_at)
+                let committed_heartbeat_at =
+                    known.map_or(UnixMillis(0), |known| known.last_heartbeat_at);
+                let last_heartbeat_at = last.as_ref().map_or(committed_heartbeat_at, |last| {
+                    last.cluster_time(now).max(committed_heartbeat_at)
                 });
                 let alert = known.and_then(|known| {
                     let event = Event::from_change(known, &change, has_vanished)?;
@@ -236,9 +242,9 @@ impl LivenessTracker {
 
     /// Restarts the timeout for every agent that hasn't been reported missing.
     fn restart_timeouts(&mut self, agents: &Agents, now: Instant) {
-        self.since = now;
+        self.watching_since = now;
         for (name, agent) in agents.iter() {
-            if !agent.is_notified {
+            if !agent.is_reported_down {
                 self.heartbeats.entry(name.clone()).or_default();
             }
         }
@@ -254,7 +260,8 @@ impl LastHeartbeat {
     }
 }
 
-/// Whether to write the heartbeat to the log. Always false if the log has a newer one.
+/// Returns whether to write the heartbeat to the log. Always false if the log has a newer
+/// heartbeat.
 fn is_due(last: &LastHeartbeat, known: Option<&Agent>, now: Now) -> bool {
     let Some(known) = known else { return true };
     let elapsed_ms = last.cluster_time(now).since_ms(known.last_heartbeat_at);
@@ -272,7 +279,8 @@ fn is_due(last: &LastHeartbeat, known: Option<&Agent>, now: Now) -> bool {
     let has_returned = known.state != AgentState::Connected && elapsed_ms > 0;
     let needs_new_rates = old.dropped != new.dropped || known.rates.is_none();
 
-    // An agent's first heartbeat arrives before its rule descriptions.
+    // An agent's first heartbeat arrives before its rule descriptions, so don't delay the first
+    // heartbeat that includes their hash.
     let has_first_rules = old.rules_description_sha256.is_empty()
         && !new.rules_description_sha256.is_empty()
         && elapsed_ms > 0;
@@ -326,7 +334,7 @@ mod tests {
             };
             let heartbeat = HeartbeatReport {
                 agent: agent.into(),
-                ago_ms: 0,
+                age_ms: 0,
                 report,
                 presence,
                 address: None,
@@ -389,7 +397,7 @@ mod tests {
         let mut report_rules = |second: u64, sha256: &str| {
             let heartbeat = HeartbeatReport {
                 agent: "web-1".into(),
-                ago_ms: 0,
+                age_ms: 0,
                 report: AgentReport {
                     rules_description_sha256: sha256.into(),
                     ..AgentReport::default()

@@ -18,15 +18,15 @@ use crate::ingest::AlertSubmitter;
 /// How often followers forward heartbeats and the leader checks them.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often to query Kubernetes for offline agents' nodes. Kubernetes can take minutes to delete a
-/// node after its machine is gone.
+/// How often to check whether Kubernetes has removed the nodes of offline agents. Kubernetes can
+/// take minutes to delete a node after its machine is gone.
 const NODE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Maximum heartbeats per request to the leader, chosen so that they always fit in one message.
-const HEARTBEATS_MAX: usize = 600;
+/// Chosen so that a request to the leader always fits in one message.
+const HEARTBEATS_PER_REQUEST_MAX: usize = 600;
 
-/// Maximum agent updates per log entry, chosen so that the entry fits in one message.
-const UPDATES_MAX: usize = 300;
+/// Chosen so that a log entry always fits in one message.
+const UPDATES_PER_ENTRY_MAX: usize = 300;
 
 /// Monitors agents until `stop` is canceled. Must be called inside a tokio runtime.
 pub fn start(
@@ -90,7 +90,7 @@ impl AgentMonitor {
         let buffer = self.submitter.heartbeats();
         loop {
             let taken_at = Instant::now();
-            let heartbeats = buffer.take(HEARTBEATS_MAX, taken_at);
+            let heartbeats = buffer.take(HEARTBEATS_PER_REQUEST_MAX, taken_at);
             if heartbeats.is_empty() {
                 buffer.record_leader_contact(taken_at);
                 return Ok(());
@@ -115,7 +115,8 @@ impl AgentMonitor {
         };
         let buffer = self.submitter.heartbeats();
 
-        // Reset the buffer's record of how long this member has been without a leader.
+        // The buffer tracks how long this member has been without a leader. Being the leader counts
+        // as contact.
         buffer.record_leader_contact(now.local);
         let heartbeats = buffer.take(usize::MAX, now.local);
         self.liveness.record(heartbeats, now.local);
@@ -127,10 +128,10 @@ impl AgentMonitor {
                 .check(state.agents(), offline_after, now, &self.alerts)
         });
 
-        self.add_removed_nodes(&mut updates).await;
+        self.mark_removed_nodes(&mut updates).await;
 
         while !updates.is_empty() {
-            let rest = updates.split_off(updates.len().min(UPDATES_MAX));
+            let rest = updates.split_off(updates.len().min(UPDATES_PER_ENTRY_MAX));
             let agent_updates = AgentUpdates {
                 at: self.cluster.now(),
                 policy: config.policy,
@@ -145,7 +146,7 @@ impl AgentMonitor {
     }
 
     /// Marks missing agents as removed instead of offline if Kubernetes has deleted their nodes.
-    async fn add_removed_nodes(&mut self, updates: &mut Vec<AgentUpdate>) {
+    async fn mark_removed_nodes(&mut self, updates: &mut Vec<AgentUpdate>) {
         let Some(kubernetes) = self.agent_ca.as_deref().and_then(AgentCa::kubernetes) else {
             return;
         };

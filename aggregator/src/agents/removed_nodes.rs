@@ -1,5 +1,5 @@
-//! Queries Kubernetes to find out whether a missing agent's node was removed, for example by an
-//! autoscaler.
+//! Queries Kubernetes to find out whether an agent stopped sending heartbeats because its node was
+//! removed, for example by an autoscaler.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tiercel_alert::Text;
 use tiercel_api::Kubernetes;
 use tracing::warn;
 
-/// How long to hold back missing-agent alerts while waiting for Kubernetes.
+/// Total timeout for the queries. Alerts about offline agents are delayed by up to this long.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of concurrent requests to the API server.

@@ -1,10 +1,10 @@
 //! Reports an agent that used to have the same rules as other agents, but now differs from all of
 //! them.
 //!
-//! Pools have different rules by design, so comparing against the majority wouldn't work. Instead,
-//! each agent is compared with a companion: another agent that previously had the same rules. Every
-//! member tracks the replicated rule digests, so a new leader can pick up where the old one left
-//! off.
+//! Node pools have different rules by design, so comparing against the majority wouldn't work.
+//! Instead, each agent is compared with a companion: another agent that previously had the same
+//! rules. Only the leader raises alerts, but every member tracks the agents' rule digests, so a new
+//! leader can pick up where the old one left off.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,12 +19,12 @@ use crate::ingest::{MemorySpool, Parser};
 
 const RULE: &str = "Tiercel internal: agent rules differ";
 
-/// How long an agent may have a unique ruleset, which is normal for the first and last nodes in a
-/// rollout.
+/// How long an agent may have a unique ruleset before it is reported. The first and last nodes in a
+/// rollout normally have a unique ruleset for a short time.
 pub const RULE_DRIFT_GRACE: Duration = Duration::from_mins(5);
 
-/// More frequent checks wouldn't help, since an agent's digest is replicated at most every 10
-/// seconds.
+/// More frequent checks wouldn't help, since an agent's rule digest is replicated at most once
+/// every 10 seconds.
 const CHECKS_PER_GRACE_PERIOD: u32 = 30;
 
 /// Checks for rule drift until `stop` is canceled. Must be called inside a tokio runtime.
@@ -45,7 +45,7 @@ pub fn report_rule_drift(
                 .filter(|_| cluster.ensure_leader().is_ok())
             {
                 match raise(&outlier.alert(cluster.now()), &parser, &spool).await {
-                    Ok(()) => drift.set_reported(&outlier.name),
+                    Ok(()) => drift.mark_reported(&outlier.name),
                     Err(error) => tracing::warn!(
                         %error,
                         "failed to report rule drift, retrying"
@@ -73,7 +73,7 @@ struct Companion {
     last_matched_at: Instant,
 }
 
-/// An agent with a unique ruleset whose companion still matches other agents.
+/// An agent that has a unique ruleset, while its companion still matches other agents.
 #[derive(Debug)]
 struct Outlier {
     name: Text,
@@ -144,7 +144,7 @@ impl RuleDrift {
         }
     }
 
-    fn set_reported(&mut self, name: &str) {
+    fn mark_reported(&mut self, name: &str) {
         self.0.remove(name);
     }
 }
@@ -162,7 +162,8 @@ fn connected_agents_by_digest(state: &State) -> BTreeMap<&Text, Vec<&Text>> {
     by_digest
 }
 
-/// Rules are only comparable within a version, because each version has its own built-in rules.
+/// Rules are only comparable between agents of the same version, because each version has its own
+/// built-in rules.
 fn are_connected_with_same_version(agent: &Agent, other: &Agent) -> bool {
     agent.state == AgentState::Connected
         && other.state == AgentState::Connected
@@ -273,7 +274,7 @@ mod tests {
             }
             let grace = Duration::from_mins(2);
             for outlier in drift.check(&state, grace, start + Duration::from_mins(minute)) {
-                drift.set_reported(&outlier.name);
+                drift.mark_reported(&outlier.name);
                 reported.push(format!("{}@{minute}", outlier.name));
             }
         }

@@ -80,7 +80,7 @@ pub(super) async fn start(
         () = sync::wait_for_routes(&core.cluster, &core.config, &core.secrets) => {}
         failure = core.cluster.failed() => return Err(failure).context("this member cannot continue"),
     }
-    let agents = in_runtime(&runtimes.ingest, || {
+    let agent_service = in_runtime(&runtimes.ingest, || {
         core.serve_agents(listeners.ingest, &credentials, agent_ca.clone())
     })?;
 
@@ -117,7 +117,7 @@ pub(super) async fn start(
 
     let rejections = credentials.rejections();
     let http_input = http_input::serve(
-        listeners.http_input.listener,
+        listeners.http_input.socket,
         http_input_tls.map(HttpsFiles::into_shared_config),
         rejections.clone(),
         input,
@@ -126,10 +126,10 @@ pub(super) async fn start(
 
     let mut api_servers = Vec::new();
     if let Some(plain) = listeners.api_http {
-        let server = tiercel_api::serve_behind_proxy(plain.listener, rejections, api.clone());
+        let server = tiercel_api::serve_behind_proxy(plain.socket, rejections, api.clone());
         api_servers.push(server.context("failed to start API")?);
     }
-    let server = tiercel_api::serve(listeners.api.listener, &credentials, api);
+    let server = tiercel_api::serve(listeners.api.socket, &credentials, api);
     api_servers.push(server.context("failed to start API")?);
 
     agents::report_rule_drift(
@@ -147,7 +147,7 @@ pub(super) async fn start(
         history: core.history,
         submitter: core.submitter,
         stop: core.stop,
-        agents,
+        agent_service,
         archives,
         dispatch,
         spool,
@@ -175,7 +175,8 @@ impl Core {
 
         let secrets = SecretFiles::new(&config.data_dir);
         let custom_alert_data = custom_data(config);
-        // The file's shared settings apply only until the cluster stores its own version.
+        // The cluster-wide settings in the configuration file apply only until the cluster has
+        // stored its own version of them.
         let config = CurrentConfig::new(config.shared.clone());
         let is_reload = false;
         sync::activate_current_version(&cluster, &config, is_reload).await;
@@ -213,7 +214,7 @@ impl Core {
         let read_secret = Arc::new(move |name: &str| secrets.read(name));
         self.cluster
             .serve_peers(
-                listener.listener,
+                listener.socket,
                 credentials,
                 forwarding,
                 read_history,
@@ -232,7 +233,7 @@ impl Core {
         ingest::serve(
             self.submitter.clone(),
             self.replica(),
-            listener.listener,
+            listener.socket,
             credentials,
             agent_ca,
             self.stop.clone(),
@@ -359,7 +360,7 @@ impl Core {
             history: self.history.clone(),
             backend,
             config: self.config.clone(),
-            spool: input.spool.clone(),
+            alert_store: input.spool.clone(),
             inputs: input.metrics.inputs.clone(),
             auth,
             agent_ca,
@@ -395,8 +396,8 @@ fn custom_data(config: &Config) -> CustomData {
 }
 
 /// Builds the Raft configuration. A member that joined an existing cluster ignores
-/// `cluster.members`. Otherwise, an empty list means a single-member cluster on the bound listen
-/// addresses.
+/// `cluster.members`. For any other member, an empty `cluster.members` means a single-member
+/// cluster that uses the listeners' addresses.
 fn cluster_config(
     config: &Config,
     identity: MemberIdentity,
@@ -421,7 +422,7 @@ fn cluster_config(
 
     ClusterConfig {
         member_id,
-        data: config.data_dir.clone(),
+        data_dir: config.data_dir.clone(),
         members,
         bootstrap: cluster.bootstrap && !has_joined,
         heartbeat: cluster.heartbeat_interval,

@@ -27,8 +27,8 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    /// Loads all secrets. Fails only if the member's own TLS files can't be loaded; `require_all`
-    /// checks the rest.
+    /// Loads all secrets. Fails only if the member's own TLS files can't be loaded;
+    /// `ensure_all_loaded` checks the rest.
     pub(super) fn load(config: &Config) -> anyhow::Result<Self> {
         let credentials = load_credentials(&config.tls)?;
         let identity = credentials.identity();
@@ -57,7 +57,7 @@ impl Secrets {
     }
 
     /// Fails if any file is unusable, including files that are reloaded when they change.
-    pub(super) fn require_all(&mut self) -> anyhow::Result<()> {
+    pub(super) fn ensure_all_loaded(&mut self) -> anyhow::Result<()> {
         if !self.errors.is_empty() {
             return Err(self.errors.remove(0));
         }

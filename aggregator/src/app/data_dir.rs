@@ -17,12 +17,14 @@ pub fn open_history(config: &Config) -> anyhow::Result<History> {
     History::open(&config.data_dir, config.retention).context("failed to open history")
 }
 
-/// Returns the member that owns `data_dir`. This verifies the entire log, so call it only once.
+/// Returns the member that owns `data_dir`. This verifies the entire Raft log, so call it only
+/// once.
 pub fn find_owner(config: &Config) -> anyhow::Result<Option<LogOwner>> {
     tiercel_raft::data_dir_owner(&config.data_dir).context("failed to open data_dir")
 }
 
-/// Carries a previous cluster's history over to a new log whose clock starts at `now`.
+/// Prepares the alert history left by a previous cluster for use with a new Raft log, whose cluster
+/// time starts at `now`.
 pub fn carry_over_history(config: &Config, now: UnixMillis) -> anyhow::Result<()> {
     History::prepare_for_new_log(&config.data_dir, config.retention, now)
         .context("failed to open history")
@@ -39,7 +41,7 @@ pub(super) struct MemberIdentity {
 
 /// Returns the identity stored in `data_dir`. A new member joins a cluster if it has a join token,
 /// and otherwise takes its ID from the configuration.
-pub(super) async fn identify(
+pub(super) async fn resolve_identity(
     config: &Config,
     credentials: &Credentials,
 ) -> anyhow::Result<MemberIdentity> {
@@ -56,8 +58,8 @@ pub(super) async fn identify(
         ..
     }) = owner
     {
-        // `recover` and `restore` write a new log without the joined flag, so also treat a member
-        // that isn't in `cluster.members` as joined.
+        // The `recover` and `restore` commands write a new log without `has_joined`, so also treat
+        // a member that isn't in `cluster.members` as joined.
         let initial_members = &config.cluster.members;
         let is_unlisted = !initial_members.is_empty() && !initial_members.contains_key(&stored_id);
         let has_joined = has_joined || is_unlisted;

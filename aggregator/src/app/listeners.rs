@@ -23,7 +23,7 @@ pub(super) struct Listeners {
 /// A bound socket and its actual address.
 #[derive(Debug)]
 pub(super) struct Listener {
-    pub(super) listener: TcpListener,
+    pub(super) socket: TcpListener,
     pub(super) address: SocketAddr,
 }
 
@@ -46,13 +46,13 @@ impl Listeners {
 
 impl Listener {
     fn bind(name: &str, address: &str) -> anyhow::Result<Self> {
-        let listener = tiercel_http_server::bind(address)
+        let socket = tiercel_http_server::bind(address)
             .with_context(|| format!("failed to listen on {address} ({name})"))?;
-        let address = listener
+        let address = socket
             .local_addr()
             .with_context(|| format!("failed to get the {name} listener's address"))?;
         info!(name, %address, "listening");
-        Ok(Self { listener, address })
+        Ok(Self { socket, address })
     }
 
     /// Returns the address that clients should use, substituting the hostname for a wildcard

@@ -17,7 +17,7 @@ use tracing::{error, info, warn};
 pub use self::credentials::load_credentials;
 use self::credentials::{Secrets, advertised_address};
 pub use self::data_dir::{FIRST_MEMBER_ID, carry_over_history, find_owner, open_history};
-use self::data_dir::{identify, join, read_join_token};
+use self::data_dir::{join, read_join_token, resolve_identity};
 use self::listeners::Listeners;
 use self::running::STEP_TIMEOUT;
 use self::runtimes::Runtimes;
@@ -37,15 +37,15 @@ pub fn run(config: Config, config_file: &Path) -> anyhow::Result<()> {
 async fn serve(config: &Config, config_file: &Path, runtimes: &Runtimes) -> anyhow::Result<()> {
     config.log_warnings();
     let mut secrets = Secrets::load(config)?;
-    if is_new(config) {
-        secrets.require_all()?;
+    if is_new_member(config) {
+        secrets.ensure_all_loaded()?;
     }
     if let Err(error) = secrets.credentials.verify(advertised_address(config)) {
         error!(%error, "this member is isolated until its certificate is replaced");
     }
 
     let listeners = Listeners::bind(&config.listen)?;
-    let identity = identify(config, &secrets.credentials).await?;
+    let identity = resolve_identity(config, &secrets.credentials).await?;
     let aggregator =
         build::start(config, config_file, secrets, listeners, identity, runtimes).await?;
     aggregator.run(runtimes.consensus.handle()).await
@@ -65,22 +65,22 @@ pub fn check(config: &Config) -> anyhow::Result<()> {
 
     // The token isn't needed after joining.
     if let Some(file) = &config.cluster.join_token_file
-        && (is_new(config) || file.exists())
+        && (is_new_member(config) || file.exists())
     {
         read_join_token(file)?;
     }
 
     let mut secrets = Secrets::load(config)?;
-    secrets.require_all()?;
+    secrets.ensure_all_loaded()?;
     let credentials = secrets.credentials;
     credentials.verify(advertised_address(config))?;
     info!(identity = %credentials.identity(), "certificates are valid");
     Ok(())
 }
 
-/// Whether this member has never run. Looks for the log instead of an empty directory, because even
-/// a new volume contains `lost+found`.
-fn is_new(config: &Config) -> bool {
+/// Returns whether this member has never run. Checks for the Raft log rather than for an empty data
+/// directory, because even a new volume contains `lost+found`.
+fn is_new_member(config: &Config) -> bool {
     !tiercel_raft::has_log(&config.data_dir)
 }
 

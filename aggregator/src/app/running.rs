@@ -25,7 +25,7 @@ use crate::ingest::{AlertSubmitter, MemorySpool};
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Timeout for each shutdown step. A timeout loses no data: agents keep unacked alerts, and the
-/// next leader expires outstanding claims.
+/// next leader retries the notifications that this member was sending.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) struct Aggregator {
@@ -33,10 +33,9 @@ pub(super) struct Aggregator {
     pub(super) cluster: Cluster,
     pub(super) history: Arc<History>,
     pub(super) submitter: AlertSubmitter,
-    /// Stops `agents` and the background tasks.
+    /// Stops `agent_service` and the background tasks.
     pub(super) stop: CancellationToken,
-    /// The gRPC service for agents.
-    pub(super) agents: JoinHandle<()>,
+    pub(super) agent_service: JoinHandle<()>,
     pub(super) archives: Archives,
     pub(super) dispatch: Dispatch,
     pub(super) spool: MemorySpool,
@@ -78,7 +77,8 @@ impl Aggregator {
 
     /// Shuts down in an order that loses no data and lets agents fail over immediately.
     async fn stop(self, consensus: &Handle) {
-        // Only the leader can commit archive cursors, so stop the archives before stepping down.
+        // Only the leader can commit the archives' progress, so stop the archives before stepping
+        // down.
         step("commit archived alerts", self.archives.shutdown()).await;
 
         // Hand over leadership so that agents don't have to wait for an election.
@@ -88,7 +88,7 @@ impl Aggregator {
 
         // Stop accepting new alerts, but commit and ack the ones already received.
         self.stop.cancel();
-        step("close agent connections", self.agents).await;
+        step("close agent connections", self.agent_service).await;
         step("stop HTTP input", self.http_input.stop()).await;
         let bytes = self.spool.pending_bytes();
         if bytes > 0 {

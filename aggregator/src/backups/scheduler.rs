@@ -19,15 +19,16 @@ use uuid::Uuid;
 
 use super::storage;
 
-/// Interval between checks. Long enough for a newly started member to receive its peers' backup
-/// times before the first check.
+/// How often to check whether a backup is due. Long enough for a newly started member to receive
+/// its peers' backup times before the first check.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Delay after a failed backup. Short enough for the `backups` component to recover within a minute
-/// of the cause being fixed.
-const RETRY_INTERVAL: Duration = Duration::from_secs(40);
+/// Delay after a failed backup. Short enough for the `backups` health component to recover within a
+/// minute of the cause being fixed.
+const RETRY_DELAY: Duration = Duration::from_secs(40);
 
-/// Number of intervals before a backup is overdue. Matches the alerts in `deploy/prometheus`.
+/// Number of backup intervals after which a backup is overdue. Matches the alerts in
+/// `deploy/prometheus`.
 const MISSED_INTERVALS_MAX: u32 = 2;
 
 /// A backup that makes no progress for this long is considered stuck, for example on a dead mount.
@@ -45,7 +46,10 @@ pub fn start(
     tokio::spawn(async move {
         let record = BackupRecord {
             interval_ms: u64::try_from(schedule.interval.as_millis()).unwrap_or(u64::MAX),
-            succeeded_at: storage::newest(&schedule.directory, cluster.now().max(wall_clock())),
+            succeeded_at: storage::newest_timestamp(
+                &schedule.directory,
+                cluster.now().max(wall_clock()),
+            ),
             failure: None,
         };
         let mut scheduler = BackupScheduler {
@@ -76,7 +80,8 @@ struct BackupScheduler {
 }
 
 impl BackupScheduler {
-    /// Updates the `backups` component and publishes this member's backup record.
+    /// Updates the `backups` health component and shares this member's [`BackupRecord`] with its
+    /// peers.
     fn report(&self, now: UnixMillis) {
         let local_backup_at = self.record.succeeded_at.filter(|at| is_plausible(*at, now));
         let last = self.last_backup(now).max(local_backup_at);
@@ -130,7 +135,7 @@ impl BackupScheduler {
         };
         let failed_at = self.record.failure.as_ref().map(|failure| failure.at);
         has_passed(self.last_backup(now), self.schedule.interval)
-            && has_passed(failed_at, RETRY_INTERVAL)
+            && has_passed(failed_at, RETRY_DELAY)
     }
 
     async fn write(&mut self) {
@@ -160,7 +165,8 @@ impl BackupScheduler {
         let cluster_id = self.cluster.status().cluster_id.unwrap_or_default();
         let writer = (cluster_id, self.cluster.member_id());
 
-        // After a clock jump or a restore, keep the earlier backups for a day.
+        // For a day after a clock jump or a restore, don't prune the backups that were written
+        // before it.
         let jump = self.cluster.read(|state| state.time_jump(at));
         let prune_from = jump.map_or(UnixMillis(0), TimeJump::at);
 

@@ -19,12 +19,12 @@ use tiercel_history::{ACTIVITY_DIRECTORY, CopySummary, History};
 use tiercel_state::UnixMillis;
 use uuid::Uuid;
 
-/// The timestamp is in UTC.
+/// The `strftime` format for backup filenames. The timestamp is in UTC.
 const FILENAME_FORMAT: &str = "tiercel-%Y%m%dT%H%M%SZ.backup";
 
-/// The history directory for a backup in progress. The member ID is appended, because the previous
-/// leader may still be writing to the same shared directory.
-const PARTIAL_HISTORY: &str = "history.partial";
+/// Name prefix for the history directory of a backup in progress. The member ID is appended,
+/// because the previous leader may still be writing a backup to the same shared directory.
+const PARTIAL_HISTORY_PREFIX: &str = "history.partial";
 
 /// The file that records which cluster a history directory came from.
 const CLUSTER_FILE: &str = "cluster";
@@ -56,26 +56,26 @@ pub fn history_dir(backup: &Path) -> PathBuf {
 pub(super) fn write_history(
     backup_dir: &Path,
     at: UnixMillis,
-    (cluster, member_id): (Uuid, u64),
+    (cluster_id, member_id): (Uuid, u64),
     history: &History,
     progress: impl Fn(),
 ) -> anyhow::Result<CopySummary> {
     // A failed attempt may have left the directory behind.
-    let partial = backup_dir.join(format!("{PARTIAL_HISTORY}-{member_id}"));
+    let partial = backup_dir.join(format!("{PARTIAL_HISTORY_PREFIX}-{member_id}"));
     drop(fs::remove_dir_all(&partial));
     fs::create_dir_all(backup_dir)
         .and_then(|()| DirBuilder::new().mode(0o700).create(&partial))
         .and_then(|()| {
             write_atomically(
                 &partial.join(CLUSTER_FILE),
-                cluster.as_bytes(),
+                cluster_id.as_bytes(),
                 Durability::Synced,
             )
         })
         .with_context(|| format!("failed to create {}", partial.display()))?;
 
     // Some network filesystems don't support hard links, so fall back to a full copy.
-    if let Some(previous) = newest_history(backup_dir, cluster)
+    if let Some(previous) = newest_history(backup_dir, cluster_id)
         && let Err(error) = link_files(&previous, &partial)
     {
         tracing::warn!(%error, "failed to hard-link the previous backup's alerts, copying them instead");
@@ -89,14 +89,14 @@ pub(super) fn write_history(
     Ok(summary)
 }
 
-/// Returns the history directory of this cluster's newest backup. Skips other clusters, including
-/// the one that this cluster was restored from, because they may have different alerts at the same
-/// positions.
-fn newest_history(backup_dir: &Path, cluster: Uuid) -> Option<PathBuf> {
+/// Returns the history directory of this cluster's newest backup. Skips backups of other clusters,
+/// including the cluster that this one was restored from, because they may have different alerts at
+/// the same log positions.
+fn newest_history(backup_dir: &Path, cluster_id: Uuid) -> Option<PathBuf> {
     let backups = list_backups(backup_dir).ok()?;
     let mut directories = backups.iter().rev().map(|(_, path)| history_dir(path));
     directories.find(|directory| {
-        fs::read(directory.join(CLUSTER_FILE)).is_ok_and(|id| id == cluster.as_bytes())
+        fs::read(directory.join(CLUSTER_FILE)).is_ok_and(|id| id == cluster_id.as_bytes())
     })
 }
 
@@ -122,7 +122,7 @@ pub(super) fn discard_history(dir: &Path, at: UnixMillis) {
 
 /// Returns the newest backup's timestamp. Ignores backups dated after `now`, which were written
 /// with a bad clock.
-pub(super) fn newest(dir: &Path, now: UnixMillis) -> Option<UnixMillis> {
+pub(super) fn newest_timestamp(dir: &Path, now: UnixMillis) -> Option<UnixMillis> {
     let times = list_backups(dir).ok()?.into_iter().map(|(at, _)| at);
     times.filter(|at| *at <= now).max()
 }
@@ -142,7 +142,7 @@ pub(super) fn prune(
 
     let expired_count = match keep {
         BackupRetention::Newest(count) => backups.len().saturating_sub(count.saturating_sub(1)),
-        BackupRetention::For(age) => {
+        BackupRetention::MaxAge(age) => {
             backups.partition_point(|(at, _)| Duration::from_millis(now.since_ms(*at)) > age)
         }
     };
@@ -212,7 +212,7 @@ mod tests {
     fn only_old_backups_are_removed() {
         let dir = dir_with_daily_backups(4);
         assert_eq!(
-            newest(dir.path(), UnixMillis(9 * DAY_MS)),
+            newest_timestamp(dir.path(), UnixMillis(9 * DAY_MS)),
             Some(UnixMillis(3 * DAY_MS))
         );
         assert_eq!(
@@ -238,7 +238,7 @@ mod tests {
         assert_eq!(
             prune(
                 dir.path(),
-                BackupRetention::For(Duration::from_hours(48)),
+                BackupRetention::MaxAge(Duration::from_hours(48)),
                 UnixMillis(0)..=UnixMillis(4 * DAY_MS)
             )
             .unwrap(),
@@ -247,7 +247,7 @@ mod tests {
         assert_eq!(
             prune(
                 dir.path(),
-                BackupRetention::For(Duration::from_hours(48)),
+                BackupRetention::MaxAge(Duration::from_hours(48)),
                 UnixMillis(0)..=UnixMillis(90 * DAY_MS)
             )
             .unwrap(),
@@ -266,7 +266,7 @@ mod tests {
         fs::write(dir.path().join(future_backup), "").unwrap();
 
         let now = UnixMillis(DAY_MS);
-        assert_eq!(newest(dir.path(), now), Some(now));
+        assert_eq!(newest_timestamp(dir.path(), now), Some(now));
         let removed = prune(dir.path(), BackupRetention::Newest(2), UnixMillis(0)..=now);
         assert_eq!(removed.unwrap(), 0);
     }

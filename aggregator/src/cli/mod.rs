@@ -23,7 +23,7 @@ Examples:
   tiercel-aggregator run --config /etc/tiercel/aggregator.yaml
   TIERCEL_AGGREGATOR__LISTEN__API=0.0.0.0:2802 tiercel-aggregator run
 
-Signals: SIGTERM transfers leadership and stops the member, SIGHUP reloads certificates and the configuration.
+Signals: SIGTERM transfers leadership and stops the member; SIGHUP reloads certificates and the configuration.
 Exit codes: 0 success, 1 error, 2 invalid command line, 3 this aggregator is no longer a member of the cluster.";
 
 /// Exit code for a removed member. systemd doesn't restart the service in this case, since a
@@ -33,7 +33,8 @@ const EXIT_REMOVED: u8 = 3;
 /// Exit code for an invalid command line, as in clap.
 const EXIT_USAGE: u8 = 2;
 
-/// The Tiercel aggregator: stores alerts from agents and Falco in a cluster, and notifies receivers
+/// The Tiercel aggregator: collects alerts from agents and Falco, replicates them across a cluster,
+/// and notifies receivers
 #[derive(Debug, Parser)]
 #[command(name = "tiercel-aggregator", version, after_help = EXAMPLES, arg_required_else_help = true)]
 struct Cli {
@@ -66,8 +67,8 @@ enum Command {
     /// Create a new single-member cluster from this aggregator's data after a permanent loss of
     /// quorum
     Recover(RecoverArguments),
-    /// Validate the configuration, certificates and receivers. When run as root on the default
-    /// file, the check runs as the service user
+    /// Validate the configuration, certificates and receivers. If you run this as root with the
+    /// default configuration file, the check runs as the service user
     Check(ConfigArguments),
     #[command(flatten)]
     Generate(Generate),
@@ -82,8 +83,9 @@ struct ConfigArguments {
 
 #[derive(Debug, Args)]
 struct JoinArguments {
-    /// API address of any member. If set, this host is set up as with `init` and becomes a voter.
-    /// Otherwise, it must already have a certificate and configuration, and becomes a learner
+    /// API address of any existing member. With this option, the command sets up this host as
+    /// `init` does, and joins as a voter. Without it, this host must already have a certificate and
+    /// a configuration file, and joins as a learner
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "config")]
     server: Option<String>,
     #[command(flatten)]
@@ -113,12 +115,12 @@ struct RecoverArguments {
     /// Comma-separated IDs of all other voters, which must not be running
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     lost_members: Vec<MemberId>,
-    /// Use only the latest snapshot, when the log is missing or corrupt. Later alerts, silences and
-    /// changes are lost
+    /// Recover from the latest snapshot alone, if the Raft log is missing or corrupt. Alerts,
+    /// silences and other changes since that snapshot are lost
     #[arg(long)]
     lost_log: bool,
-    /// Reset cluster time to this machine's clock after bad clocks have pushed it ahead. Future
-    /// alert and incident timestamps are set to the current time
+    /// Reset cluster time to this machine's clock after bad clocks have pushed it ahead. Alert and
+    /// incident timestamps that are in the future are set to the current time
     #[arg(long)]
     set_clock_back: bool,
 }
@@ -181,8 +183,11 @@ fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
     let (summary, history) = recovery::restore(&config, &arguments.backup)?;
     println!("{}", recovery::describe(&summary));
 
-    println!("notifications pending in the backup: {}", summary.pending);
-    if summary.pending > 0 {
+    println!(
+        "notifications pending in the backup: {}",
+        summary.pending_notifications
+    );
+    if summary.pending_notifications > 0 {
         println!(
             "pending notifications were dead-lettered; once the cluster is running, resend them \
              with `tiercelctl dead-letters resend --reason restored` or discard them with \

@@ -35,7 +35,7 @@ pub(super) fn restore(
         .map(|directory| {
             History::restore(
                 &directory,
-                summary.latest,
+                summary.end_cursor,
                 &config.data_dir,
                 config.retention,
             )
@@ -47,9 +47,9 @@ pub(super) fn restore(
     History::set_clock_back(
         &config.data_dir,
         config.retention,
-        summary.latest.received_at,
+        summary.end_cursor.received_at,
     )?;
-    carry_over_history(config, summary.latest.received_at)?;
+    carry_over_history(config, summary.end_cursor.received_at)?;
     Ok((summary, history))
 }
 
@@ -85,10 +85,10 @@ pub(super) fn recover(
         History::set_clock_back(
             &config.data_dir,
             config.retention,
-            summary.latest.received_at,
+            summary.end_cursor.received_at,
         )?;
     }
-    carry_over_history(config, summary.latest.received_at)?;
+    carry_over_history(config, summary.end_cursor.received_at)?;
     Ok(summary)
 }
 
@@ -98,7 +98,7 @@ pub(super) fn describe(summary: &RestoreSummary) -> String {
     format!(
         "created cluster {} from the state at log index {last}; start this member with `run`, \
          then add others with `tiercelctl cluster add`, each with an empty data directory",
-        summary.cluster
+        summary.cluster_id
     )
 }
 
@@ -130,7 +130,7 @@ fn restore_options(config: &Config, member_id: MemberId) -> anyhow::Result<Resto
         ..member
     };
     Ok(RestoreOptions {
-        data: config.data_dir.clone(),
+        data_dir: config.data_dir.clone(),
         member_id,
         member,
         author: Author::new(AuthorKind::Member, identity.name()),

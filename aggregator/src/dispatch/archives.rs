@@ -1,7 +1,8 @@
 //! Sends every accepted alert to the archives. Runs only on the leader.
 //!
-//! Each archive has a task that reads a batch from the history, sends it, and commits the new
-//! cursor. If the leader fails before committing, the next leader resends the batch.
+//! Each archive has a cursor in the replicated state, which points at the last archived alert. The
+//! archive's worker reads the next batch from the history, sends it, and commits the new cursor. If
+//! the leader fails before committing, the next leader resends the batch.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -28,11 +29,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Minimum delay after a failed attempt.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 
-/// For this long after a rejection, even errors that look like an outage, such as HTTP 500, are
-/// treated as possibly caused by an alert's content.
+/// For this long after an archive rejects an alert or a batch, even errors that look like an
+/// outage, such as HTTP 500, are treated as possibly caused by an alert's content.
 const SUSPECT_CONTENT_PERIOD: Duration = Duration::from_mins(10);
 
-/// A handle to the archive tasks.
+/// A handle to the archive workers.
 #[derive(Debug)]
 pub struct Archives {
     tasks: TaskTracker,
@@ -54,7 +55,7 @@ pub fn start(
     let stop = archives.stop.clone();
 
     archives.tasks.spawn(async move {
-        let mut changes = config.changes();
+        let mut changes = config.subscribe();
 
         // On each configuration change, stop the workers for removed archives and start workers for
         // new ones.
@@ -73,7 +74,7 @@ pub fn start(
                 }
                 let worker = ArchiveWorker {
                     name: name.into(),
-                    component: Component::name_for_receiver(name),
+                    health_component: Component::name_for_receiver(name),
                     added_at: cluster.now(),
                     config: config.clone(),
                     cluster: cluster.clone(),
@@ -110,19 +111,20 @@ impl Archives {
 
 struct ArchiveWorker<M> {
     name: Text,
-    component: String,
+    health_component: String,
     /// When this member first saw the archive in its configuration.
     added_at: UnixMillis,
     config: CurrentConfig,
     cluster: Cluster,
     history: Replica<M>,
     circuit_breaker: CircuitBreaker,
-    /// The size of the next batch. Shrinks when the archive rejects a batch, and doubles after each
-    /// success, up to the archive's limit.
+    /// Maximum number of alerts in the next batch. Shrinks when the archive rejects a batch, and
+    /// doubles after each success, up to the archive's limit.
     batch_alerts_max: usize,
     /// When the archive last rejected a batch or an alert.
     rejected_at: Option<Instant>,
-    /// The last term in which this member, as leader, caught up with its predecessors' cursors.
+    /// The last term in which this member, as leader, applied all cursors committed by previous
+    /// leaders.
     caught_up_term: Option<u64>,
 }
 
@@ -155,8 +157,8 @@ impl<M: Members> ArchiveWorker<M> {
             return Ok(POLL_INTERVAL);
         };
 
-        // The cursor points at the last archived alert, and is `None` for a new archive. Its
-        // `number` is comparable to `accepted`, the cluster's total alert count.
+        // The cursor is `None` for a new archive. Its `number` counts alerts the same way as
+        // `accepted`, the cluster's total, so the difference is the backlog.
         let (cursor, accepted) = self.cluster.read(|state| {
             let progress = state.archives().get(&self.name);
             (
@@ -239,14 +241,14 @@ impl<M: Members> ArchiveWorker<M> {
 
         let components = self.cluster.components();
         if let Some(warning) = archive.take_warning() {
-            components.warn(&self.component, &warning, LOSS_WARNING_DURATION);
+            components.warn(&self.health_component, &warning, LOSS_WARNING_DURATION);
         }
 
         // If the cursor advanced by more than the batch size, alerts are missing.
         let sent = alerts.len() as u64;
         if through.number > after.number + sent {
             let reason = "skipped alerts that are missing from every member's history";
-            components.warn(&self.component, reason, LOSS_WARNING_DURATION);
+            components.warn(&self.health_component, reason, LOSS_WARNING_DURATION);
         }
 
         let rejected: Vec<AlertId> = dead_letters
@@ -282,8 +284,8 @@ impl<M: Members> ArchiveWorker<M> {
         .await
     }
 
-    /// Returns the position just before a new archive's first alert, so that any later gap is
-    /// reported as missed. Returns `None` if the archive starts from the oldest alert and the
+    /// Returns the position just before a new archive's first alert, so that any alerts skipped
+    /// after it are reported as missed. Returns `None` if the archive wants a backfill and the
     /// history is empty.
     async fn first_cursor(
         &self,
@@ -346,7 +348,7 @@ impl<M: Members> ArchiveWorker<M> {
         );
         self.cluster
             .components()
-            .set(&self.component, State::Failed, &error);
+            .set(&self.health_component, State::Failed, &error);
 
         self.circuit_breaker
             .record_failure(retry_after, Instant::now(), &mut rand::rng());
@@ -365,7 +367,7 @@ impl<M: Members> ArchiveWorker<M> {
         self.circuit_breaker.record_success();
         self.cluster
             .components()
-            .set(&self.component, State::Ok, "");
+            .set(&self.health_component, State::Ok, "");
 
         for RejectedAlert { alert_id, reason } in dead_letters {
             error!(receiver, alert = alert_id, reason, "archive rejected alert");
@@ -374,7 +376,7 @@ impl<M: Members> ArchiveWorker<M> {
             let reason = format!("dead-lettered an alert (resend it with `{command}`): {reason}");
             self.cluster
                 .components()
-                .warn(&self.component, &reason, LOSS_WARNING_DURATION);
+                .warn(&self.health_component, &reason, LOSS_WARNING_DURATION);
         }
     }
 }

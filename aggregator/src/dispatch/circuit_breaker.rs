@@ -5,24 +5,24 @@ use std::time::{Duration, Instant};
 
 use rand::Rng;
 
-/// Maximum concurrent attempts for a healthy receiver.
-pub(super) const ATTEMPTS_MAX: usize = 8;
+/// The concurrency limit for a healthy receiver.
+pub(super) const CONCURRENT_ATTEMPTS_MAX: usize = 8;
 
 /// Consecutive failures that open the circuit breaker.
 const FAILURES_TO_OPEN: u32 = 3;
 
 /// Minimum backoff after a failure.
-const DELAY_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// Maximum backoff after a failure. Short enough that, within a minute of recovering, a receiver
 /// gets its notifications and shows as healthy on all members.
-const DELAY_MAX: Duration = Duration::from_secs(45);
+const BACKOFF_MAX: Duration = Duration::from_secs(45);
 /// Maximum delay that a receiver can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
 /// Tracks a receiver's recent failures.
 #[derive(Debug, Default)]
 pub(super) struct CircuitBreaker {
-    failures: u32,
+    consecutive_failures: u32,
     /// Backoffs since the last success.
     backoffs: u32,
     backoff_until: Option<Instant>,
@@ -30,11 +30,11 @@ pub(super) struct CircuitBreaker {
 
 impl CircuitBreaker {
     /// Returns the number of concurrent attempts that are allowed now.
-    pub(super) fn attempts_max(&self, now: Instant) -> usize {
+    pub(super) fn concurrent_attempts_max(&self, now: Instant) -> usize {
         match self.backoff_until {
             Some(until) if now < until => 0,
-            Some(_) | None if self.failures >= FAILURES_TO_OPEN => 1,
-            Some(_) | None => ATTEMPTS_MAX,
+            Some(_) | None if self.consecutive_failures >= FAILURES_TO_OPEN => 1,
+            Some(_) | None => CONCURRENT_ATTEMPTS_MAX,
         }
     }
 
@@ -62,14 +62,14 @@ impl CircuitBreaker {
         now: Instant,
         random: &mut impl Rng,
     ) {
-        self.failures = self.failures.saturating_add(1);
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
 
         // Failures during a backoff don't extend it. Those attempts were already in flight and
         // failed for the same reason.
         let mut backoff = None;
-        if self.failures >= FAILURES_TO_OPEN && self.remaining_backoff(now).is_none() {
+        if self.consecutive_failures >= FAILURES_TO_OPEN && self.remaining_backoff(now).is_none() {
             self.backoffs = self.backoffs.saturating_add(1);
-            backoff = Some(delay(self.backoffs, random));
+            backoff = Some(backoff_delay(self.backoffs, random));
         }
 
         if let Some(wait) = retry_after.max(backoff) {
@@ -81,17 +81,17 @@ impl CircuitBreaker {
 
     /// Whether the receiver is considered to be unavailable.
     pub(super) fn is_open(&self) -> bool {
-        self.failures >= FAILURES_TO_OPEN
+        self.consecutive_failures >= FAILURES_TO_OPEN
     }
 }
 
 /// Returns the delay before attempt `attempts + 1`. The delay is jittered to spread out retries,
 /// and its upper bound triples with each attempt.
-pub(super) fn delay(attempts: u32, random: &mut impl Rng) -> Duration {
-    let upper_bound = DELAY_MIN
+pub(super) fn backoff_delay(attempts: u32, random: &mut impl Rng) -> Duration {
+    let upper_bound = BACKOFF_MIN
         .saturating_mul(3_u32.saturating_pow(attempts.min(10)))
-        .min(DELAY_MAX);
-    random.random_range(DELAY_MIN..=upper_bound)
+        .min(BACKOFF_MAX);
+    random.random_range(BACKOFF_MIN..=upper_bound)
 }
 
 #[cfg(test)]
@@ -108,17 +108,23 @@ mod tests {
         let now = Instant::now();
         for _ in 0..FAILURES_TO_OPEN - 1 {
             circuit_breaker.record_failure(None, now, &mut random);
-            assert_eq!(circuit_breaker.attempts_max(now), ATTEMPTS_MAX);
+            assert_eq!(
+                circuit_breaker.concurrent_attempts_max(now),
+                CONCURRENT_ATTEMPTS_MAX
+            );
         }
         circuit_breaker.record_failure(None, now, &mut random);
-        assert_eq!(circuit_breaker.attempts_max(now), 0);
+        assert_eq!(circuit_breaker.concurrent_attempts_max(now), 0);
         let backoff = circuit_breaker.remaining_backoff(now).unwrap();
-        assert!((DELAY_MIN..=DELAY_MAX).contains(&backoff));
-        assert_eq!(circuit_breaker.attempts_max(now + backoff), 1);
+        assert!((BACKOFF_MIN..=BACKOFF_MAX).contains(&backoff));
+        assert_eq!(circuit_breaker.concurrent_attempts_max(now + backoff), 1);
         circuit_breaker.cancel_backoff();
-        assert_eq!(circuit_breaker.attempts_max(now), 1);
+        assert_eq!(circuit_breaker.concurrent_attempts_max(now), 1);
         circuit_breaker.record_success();
-        assert_eq!(circuit_breaker.attempts_max(now), ATTEMPTS_MAX);
+        assert_eq!(
+            circuit_breaker.concurrent_attempts_max(now),
+            CONCURRENT_ATTEMPTS_MAX
+        );
     }
 
     #[test]
@@ -127,12 +133,13 @@ mod tests {
         let now = Instant::now();
         for _ in 0..50 {
             let mut circuit_breaker = CircuitBreaker::default();
-            (0..ATTEMPTS_MAX).for_each(|_| circuit_breaker.record_failure(None, now, random));
+            (0..CONCURRENT_ATTEMPTS_MAX)
+                .for_each(|_| circuit_breaker.record_failure(None, now, random));
             let first = circuit_breaker.remaining_backoff(now).unwrap();
-            assert!(first <= 3 * DELAY_MIN, "{first:?}");
+            assert!(first <= 3 * BACKOFF_MIN, "{first:?}");
             circuit_breaker.record_failure(None, now + first, random);
             let second = circuit_breaker.remaining_backoff(now + first).unwrap();
-            assert!(second <= 9 * DELAY_MIN, "{second:?}");
+            assert!(second <= 9 * BACKOFF_MIN, "{second:?}");
         }
     }
 
@@ -158,9 +165,9 @@ mod tests {
         let mut random = StdRng::seed_from_u64(1);
         for attempts in 0..40 {
             for _ in 0..50 {
-                let delay = delay(attempts, &mut random);
-                assert!((DELAY_MIN..=DELAY_MAX).contains(&delay));
-                assert!(attempts > 0 || delay == DELAY_MIN);
+                let delay = backoff_delay(attempts, &mut random);
+                assert!((BACKOFF_MIN..=BACKOFF_MAX).contains(&delay));
+                assert!(attempts > 0 || delay == BACKOFF_MIN);
             }
         }
     }

@@ -18,7 +18,7 @@ use super::advice::{self, AdviceCache};
 pub(super) struct ClaimStore {
     pub(super) cluster: Cluster,
     /// A random number that distinguishes this process from earlier runs of the same member.
-    run: u64,
+    run_id: u64,
     advice: AdviceCache,
 }
 
@@ -26,7 +26,7 @@ impl ClaimStore {
     pub(super) fn new(cluster: Cluster) -> Self {
         Self {
             cluster,
-            run: rand::random(),
+            run_id: rand::random(),
             advice: AdviceCache::default(),
         }
     }
@@ -38,7 +38,7 @@ impl ClaimStore {
         Some(Owner {
             term,
             member_id: self.cluster.member_id(),
-            run: self.run,
+            run_id: self.run_id,
         })
     }
 
@@ -87,7 +87,8 @@ impl ClaimStore {
         Some(notification.map(|notification| self.with_advice(notification)))
     }
 
-    /// Adds the advice from the rule's description, if the cluster has the agent's rules.
+    /// Adds the "What to do" advice from the rule's description, if the cluster has a copy of the
+    /// sending agent's rules.
     fn with_advice(&self, notification: Notification) -> Notification {
         let content = &notification.content;
         let rules = self
@@ -110,7 +111,7 @@ impl ClaimStore {
         let command = Command::Claim {
             at: self.now(),
             owner,
-            valid_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
+            timeout_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
             ids,
         };
 
@@ -131,7 +132,8 @@ impl ClaimStore {
         }
     }
 
-    /// Commits attempt results. Returns them to the caller if they may not have been committed.
+    /// Commits the results of delivery attempts. If the proposal fails, returns the results so that
+    /// the caller can retry.
     pub(super) async fn complete(
         self,
         owner: Owner,

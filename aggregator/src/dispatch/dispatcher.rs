@@ -1,5 +1,5 @@
-//! Starts and wakes a worker for each receiver, expires previous leaders' claims, and commits clock
-//! ticks.
+//! Starts and wakes a worker for each receiver. Also expires the notification claims left by
+//! previous leaders, and commits clock ticks, which trigger scheduled work in the replicated state.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use tokio_stream::wrappers::WatchStream;
 use tracing::{error, info, warn};
 
 use super::claim_store::ClaimStore;
-use super::expired_claims::ExpiredClaims;
+use super::expired_claims::ClaimExpiryTracker;
 use super::receiver_worker::{ReceiverWorker, Shutdown, Wake};
 use crate::progress;
 
@@ -29,14 +29,14 @@ const MAILBOX_MESSAGES_MAX: usize = 16;
 /// Minimum interval between warnings about unusable receivers.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Starts the dispatcher on the current actix arbiter. It sends only while this member is the
-/// leader.
+/// Starts the dispatcher on the current actix arbiter. It sends notifications only while this
+/// member is the leader.
 pub fn start(cluster: Cluster, config: CurrentConfig) -> Dispatch {
     let dispatcher = Dispatcher {
         claim_store: ClaimStore::new(cluster),
         config,
         workers: BTreeMap::new(),
-        expired_claims: ExpiredClaims::default(),
+        claim_expiry: ClaimExpiryTracker::default(),
         proposing: false,
         warned_at: None,
         shutting_down: false,
@@ -53,7 +53,7 @@ pub struct Dispatch {
 }
 
 impl Dispatch {
-    /// Stops starting new attempts, and waits for the results of in-flight attempts to be
+    /// Prevents new delivery attempts, and waits for the results of in-flight attempts to be
     /// committed.
     pub async fn shutdown(&self) {
         let (done_tx, done_rx) = oneshot::channel();
@@ -73,8 +73,8 @@ pub(super) struct Dispatcher {
     claim_store: ClaimStore,
     config: CurrentConfig,
     workers: BTreeMap<Text, Addr<ReceiverWorker>>,
-    expired_claims: ExpiredClaims,
-    /// Whether a maintenance command from [`Self::tick`] is being committed.
+    claim_expiry: ClaimExpiryTracker,
+    /// Whether a command from [`Self::propose_maintenance`] is being committed.
     proposing: bool,
     /// When the last warning about an unusable receiver was logged.
     warned_at: Option<Instant>,
@@ -93,12 +93,12 @@ impl Dispatcher {
             return;
         }
         let Some(owner) = self.claim_store.owner() else {
-            self.expired_claims.clear();
+            self.claim_expiry.clear();
             return;
         };
         self.wake_workers();
         if !self.proposing {
-            self.tick(owner, ctx);
+            self.propose_maintenance(owner, ctx);
         }
     }
 
@@ -151,13 +151,15 @@ impl Dispatcher {
 
     /// Proposes at most one maintenance command. In priority order: expire previous leaders'
     /// claims, confirm a clock jump, or tick the clock if the state has work due.
-    fn tick(&mut self, owner: Owner, ctx: &mut Context<Self>) {
+    fn propose_maintenance(&mut self, owner: Owner, ctx: &mut Context<Self>) {
         let at = self.claim_store.now();
         let (claims, tick_due) = self.claim_store.cluster.read(|state| {
             let claims: Vec<_> = state.open_claims().collect();
             (claims, state.next_due() <= at)
         });
-        let attempts = self.expired_claims.find(claims, owner, Instant::now());
+        let attempts = self
+            .claim_expiry
+            .find_expired(claims, owner, Instant::now());
 
         let command = if !attempts.is_empty() {
             info!(
@@ -167,13 +169,13 @@ impl Dispatcher {
 
             // An expired attempt may have been delivered, so don't retry it for at-most-once
             // receivers.
-            let (failed, retried) = attempts
+            let (to_fail, to_retry) = attempts
                 .into_iter()
                 .partition(|(id, _)| self.is_at_most_once(*id));
             Command::ExpireClaims {
                 at,
-                attempts: retried,
-                failed,
+                to_retry,
+                to_fail,
             }
         } else if self.claim_store.cluster.may_confirm_jump() {
             Command::UserAction {
@@ -236,7 +238,7 @@ impl StreamHandler<LeadershipChanged> for Dispatcher {
     fn handle(&mut self, change: LeadershipChanged, ctx: &mut Self::Context) {
         match change.0 {
             Leadership::Local { .. } => self.poll(ctx),
-            Leadership::Remote { .. } | Leadership::Unknown => self.expired_claims.clear(),
+            Leadership::Remote { .. } | Leadership::Unknown => self.claim_expiry.clear(),
         }
     }
 

@@ -1,6 +1,7 @@
-//! Falls back to a minimal notification when a server rejects a notification's content, as a web
-//! application firewall does when it sees an attack payload. The attacker controls that content and
-//! must not be able to use it to block the receiver.
+//! Falls back to a minimal notification (only the priority, the agent name and a link) when a
+//! receiver rejects a notification's content, as a web application firewall does when it sees an
+//! attack payload. An attacker can control that content, and must not be able to use it to block
+//! notifications.
 
 use std::time::Instant;
 
@@ -16,7 +17,7 @@ pub(super) struct Delivery {
     pub(super) content_rejection: Option<DeliveryError>,
 }
 
-/// Sends a notification, falling back to its minimal form if the server rejects it. Errors that
+/// Sends a notification, falling back to its minimal form if the receiver rejects it. Errors that
 /// look like an outage, such as HTTP 500, trigger the fallback only if `suspect_content` is set.
 /// The caller sets it after the notification or its receiver has failed repeatedly.
 pub(super) async fn deliver(
@@ -43,7 +44,7 @@ pub(super) async fn deliver(
         return without_fallback(Err(error));
     }
 
-    // If the server rejects the minimal form too, the content isn't the cause.
+    // If the receiver rejects the minimal form too, the content isn't the cause.
     let retry = Notification {
         possible_duplicate: notification.possible_duplicate || error.may_have_arrived(),
         ..notification.clone()

@@ -1,5 +1,5 @@
-//! Notification dispatch. The leader claims notifications through the log, sends them, and commits
-//! the results.
+//! Notification dispatch. The leader claims pending notifications by recording in the Raft log that
+//! it is about to send them. It then sends them and commits the results.
 //!
 //! Each receiver has its own worker, so a failing receiver never delays the others.
 

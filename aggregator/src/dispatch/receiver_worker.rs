@@ -1,5 +1,8 @@
 //! The per-receiver worker actor, which claims due notifications, sends them, and commits the
 //! results.
+//!
+//! A claim is recorded in the Raft log, and gives the leader a limited time to make one delivery
+//! attempt.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -16,7 +19,7 @@ use tiercel_state::{
 use tokio::sync::oneshot;
 use tracing::{debug, info, warn};
 
-use super::circuit_breaker::{ATTEMPTS_MAX, CircuitBreaker, delay};
+use super::circuit_breaker::{CONCURRENT_ATTEMPTS_MAX, CircuitBreaker, backoff_delay};
 use super::claim_store::ClaimStore;
 use super::minimal_fallback::{Delivery, deliver};
 use super::rejections::{Rejection, Rejections};
@@ -31,7 +34,7 @@ const CLAIM_MARGIN: Duration = Duration::from_secs(3);
 
 /// An attempt must finish this long before its claim expires, and doesn't start if less time
 /// remains.
-const START_MARGIN: Duration = Duration::from_secs(1);
+const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
 
 /// Notifications are retried for one day.
 const RETRY_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -39,7 +42,7 @@ const RETRY_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Maximum length of an error message committed to the Raft log.
 const ERROR_BYTES_MAX: usize = 512;
 
-/// Starting with this attempt, even errors that look like an outage, such as HTTP 500, are treated
+/// From this attempt number on, even errors that look like an outage, such as HTTP 500, are treated
 /// as possibly caused by the notification's content.
 const SUSPECT_CONTENT_ATTEMPT: u32 = 3;
 
@@ -167,7 +170,7 @@ impl ReceiverWorker {
     /// Starts attempts for granted claims. During a backoff or shutdown, releases the claims
     /// instead.
     fn start_ready(&mut self, ctx: &mut Context<Self>) {
-        let attempts_max = self.circuit_breaker.attempts_max(Instant::now());
+        let attempts_max = self.circuit_breaker.concurrent_attempts_max(Instant::now());
         if attempts_max == 0 || self.shutdown.is_some() {
             self.window = Window::default();
             let unused = std::mem::take(&mut self.ready);
@@ -189,9 +192,9 @@ impl ReceiverWorker {
         }
     }
 
-    /// Claims due notifications ahead of time, so that the receiver stays busy while the next claim
-    /// is committed. Each call uses one log entry. The window limits the total number of `ready`
-    /// and `in_flight` claims.
+    /// Claims due notifications ahead of time, so that the receiver stays busy while the next batch
+    /// of claims is committed. Each batch uses one log entry. The [`Window`] limits the total
+    /// number of `ready` and `in_flight` claims.
     fn claim(&mut self, owner: Owner, ctx: &mut Context<Self>) {
         let config = self.config.get();
         let Some(notifier) = config.notifier(&self.receiver) else {
@@ -199,10 +202,11 @@ impl ReceiverWorker {
         };
 
         // The circuit breaker allows fewer concurrent attempts while the receiver is failing.
-        let attempts_max = self.circuit_breaker.attempts_max(Instant::now());
+        let attempts_max = self.circuit_breaker.concurrent_attempts_max(Instant::now());
         // If this member fails, the outcome of all its claims is unknown, so don't claim ahead for
         // a failing or at-most-once receiver.
-        let prefetch_disabled = attempts_max < ATTEMPTS_MAX || notifier.is_at_most_once();
+        let prefetch_disabled =
+            attempts_max < CONCURRENT_ATTEMPTS_MAX || notifier.is_at_most_once();
         let claims_max = if prefetch_disabled {
             attempts_max
         } else {
@@ -348,7 +352,9 @@ impl ReceiverWorker {
         } else {
             warn!(receiver, %id, attempt, %error, "failed to deliver notification, retrying");
             components.set(&component, State::Failed, &error);
-            let wait = retry_after.unwrap_or_default().max(delay(attempt, random));
+            let wait = retry_after
+                .unwrap_or_default()
+                .max(backoff_delay(attempt, random));
             return AttemptResult::Retry {
                 due: now.plus(wait),
                 may_have_arrived,
@@ -523,7 +529,8 @@ struct AttemptOutcome {
     is_alert: bool,
     /// Whether the notification must not be sent again if the result is unknown.
     is_at_most_once: bool,
-    /// When the notification was last updated.
+    /// When the notification was created or last got a new alert. [`RETRY_AGE_MAX`] is measured
+    /// from this time.
     renewed_at: UnixMillis,
 }
 
@@ -567,7 +574,7 @@ async fn attempt(
     };
 
     let notifier = config.notifier(&notification.receiver)?;
-    if config.receivers.get(&notification.receiver).is_none() {
+    if config.receivers.notifier(&notification.receiver).is_none() {
         // The receiver was removed from the configuration, so a substitute gets the notification.
         // The substitute cannot edit earlier messages or reply to them: drop updates, and send
         // alerts as new messages.
@@ -579,11 +586,11 @@ async fn attempt(
     }
 
     // Check the claim right before sending, because another leader may send the notification once
-    // the claim expires. The attempt must finish `START_MARGIN` before then, and this member must
+    // the claim expires. The attempt must finish `EXPIRY_MARGIN` before then, and this member must
     // still be the leader.
     let time_left = valid_until
         .saturating_duration_since(Instant::now())
-        .checked_sub(START_MARGIN)?;
+        .checked_sub(EXPIRY_MARGIN)?;
     if claim_store.owner() != Some(owner) {
         return None;
     }

@@ -1,8 +1,8 @@
-//! Decides whether a rejection is caused by the notification or by the receiver.
+//! When a receiver rejects a notification, decides which of the two is at fault.
 //!
 //! A misconfigured receiver rejects everything, and its notifications must be retried. A
-//! notification therefore fails only if it is rejected again after the receiver has accepted a
-//! different one.
+//! notification is therefore considered at fault only if it is rejected again after the receiver
+//! has accepted a different one.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,8 @@ pub(super) enum Rejection {
     First,
     /// Rejected again, with nothing accepted in between. The cause is still unknown.
     Repeated,
-    /// The notification is at fault, or too many are being retried. It is dead-lettered.
+    /// The notification is dead-lettered, either because it is at fault or because too many others
+    /// are already being retried.
     Final,
 }
 

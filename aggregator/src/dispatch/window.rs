@@ -1,21 +1,23 @@
-//! An adaptive window that limits how many notifications a worker claims ahead of time.
+//! An adaptive window that limits how many notifications a worker claims (reserves in the Raft log)
+//! ahead of sending them.
 
-use super::circuit_breaker::ATTEMPTS_MAX;
+use super::circuit_breaker::CONCURRENT_ATTEMPTS_MAX;
 
-/// Maximum number of claims per worker. If this member fails, all of their outcomes are unknown.
+/// Maximum number of claims per worker. If this member fails, there is no way to know which of the
+/// claimed notifications were delivered.
 const CLAIMS_MAX: usize = 256;
 
 /// The number of notifications that a worker may claim ahead of time.
 ///
-/// Each claim costs a log entry, so it should cover as many notifications as the receiver processes
-/// during one commit. The window doubles if the receiver ran out of work during the commit, and
-/// halves if there was a backlog.
+/// Each batch of claims costs a log entry, so a batch should cover as many notifications as the
+/// receiver processes while one entry is committed. The window doubles if the receiver nearly ran
+/// out of work during the commit, and halves if there was a backlog.
 #[derive(Debug)]
 pub(super) struct Window(usize);
 
 impl Default for Window {
     fn default() -> Self {
-        Self(ATTEMPTS_MAX)
+        Self(CONCURRENT_ATTEMPTS_MAX)
     }
 }
 
@@ -25,13 +27,13 @@ impl Window {
         self.0
     }
 
-    /// Resizes the window after a claim that filled it is granted. `outstanding` is the number of
-    /// earlier claims that haven't completed.
+    /// Resizes the window. Called after a batch of claims has filled it. `outstanding` is the
+    /// number of earlier claims that haven't completed.
     pub(super) fn adjust(&mut self, outstanding: usize) {
-        if outstanding < ATTEMPTS_MAX {
+        if outstanding < CONCURRENT_ATTEMPTS_MAX {
             self.0 = (self.0 * 2).min(CLAIMS_MAX);
         } else if outstanding > self.0 / 4 {
-            self.0 = (self.0 / 2).max(ATTEMPTS_MAX);
+            self.0 = (self.0 / 2).max(CONCURRENT_ATTEMPTS_MAX);
         }
     }
 }
@@ -57,7 +59,7 @@ mod tests {
     #[test]
     fn window_tracks_receiver_throughput() {
         assert!(
-            settle(0) <= 2 * ATTEMPTS_MAX,
+            settle(0) <= 2 * CONCURRENT_ATTEMPTS_MAX,
             "a slow receiver should get a small window"
         );
         assert!((40..=80).contains(&settle(20)), "{}", settle(20));

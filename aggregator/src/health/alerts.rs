@@ -4,20 +4,22 @@ use std::collections::BTreeMap;
 
 use tiercel_alert::{Alert, FieldValue, Priority, Text};
 use tiercel_health::{Component, State};
-use tiercel_raft::{MEMBERS, MemberId, describe_component};
+use tiercel_raft::{MEMBERS_COMPONENT, MemberId, describe_component};
 use tiercel_state::{Agent, AgentState, Agents, COMPONENT_STATE_FIELD, UnixMillis, internal_alert};
 
 use crate::ingest::IDENTITY_COMPONENT;
 
-/// Number of one-second rounds before an outage is reported. Retries cover shorter outages.
+/// Number of monitoring rounds (one per second) before an outage is reported. Retries cover shorter
+/// outages.
 const ROUNDS_MIN: u32 = 20;
 
-/// The threshold for the `members` component, which leaves enough time to restart or add a member.
+/// Replaces [`ROUNDS_MIN`] for the `members` component. Long enough to restart or add a member
+/// without raising an alert.
 const MEMBERS_ROUNDS_MIN: u32 = 180;
 
-/// Member components that don't raise alerts, because the `members` and per-agent alerts already
-/// cover them.
-const NON_ALERTING_COMPONENTS: [&str; 3] = ["member", "commits", super::AGENTS];
+/// Member components that don't raise alerts. Their problems are already covered by alerts about
+/// the `members` component or about individual agents.
+const NON_ALERTING_COMPONENTS: [&str; 3] = ["member", "commits", super::AGENTS_COMPONENT];
 
 /// The member or agent that a component belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,17 +39,17 @@ struct Outage {
     /// Number of rounds since the outage was first seen.
     rounds: u32,
     /// The state that the last alert reported; `Ok` before the first alert.
-    reported: State,
+    reported_state: State,
 }
 
 impl Outage {
     fn is_due(&self) -> bool {
-        self.component.state != self.reported && self.rounds >= rounds_min(&self.component)
+        self.component.state != self.reported_state && self.rounds >= rounds_min(&self.component)
     }
 }
 
 fn rounds_min(component: &Component) -> u32 {
-    if component.name == MEMBERS {
+    if component.name == MEMBERS_COMPONENT {
         MEMBERS_ROUNDS_MIN
     } else {
         ROUNDS_MIN
@@ -107,16 +109,16 @@ impl Outages {
             }
 
             let key = (owner, component.name.clone());
-            let (rounds, reported) = previous
-                .remove(&key)
-                .map_or((0, State::Ok), |outage| (outage.rounds, outage.reported));
+            let (rounds, reported_state) = previous.remove(&key).map_or((0, State::Ok), |outage| {
+                (outage.rounds, outage.reported_state)
+            });
 
             // Keep a recovery for reporting only if the outage lasted long enough.
             if component.state != State::Ok || rounds >= rounds_min(&component) {
                 let outage = Outage {
                     component,
                     rounds: rounds.saturating_add(1),
-                    reported,
+                    reported_state,
                 };
                 self.0.insert(key, outage);
             }
@@ -133,7 +135,7 @@ impl Outages {
         self.0
             .values_mut()
             .filter(|outage| outage.is_due())
-            .for_each(|outage| outage.reported = outage.component.state);
+            .for_each(|outage| outage.reported_state = outage.component.state);
         self.remove_recovered();
     }
 

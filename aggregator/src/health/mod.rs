@@ -1,5 +1,6 @@
-//! Polls components that don't report their own health, such as the history, and raises alerts for
-//! all components.
+//! Monitors component health in rounds, one per second. Each round polls the components that don't
+//! report their own health, such as the history, and raises alerts about sustained outages of any
+//! member or agent component.
 
 mod alerts;
 
@@ -30,17 +31,18 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 /// isn't enough, because actors briefly look stuck after the whole process is paused.
 const FATAL_ROUNDS_MAX: u32 = 5;
 
-const AGENTS: &str = "agents";
-const HISTORY: &str = "history";
-const INCIDENTS: &str = "incidents";
+const AGENTS_COMPONENT: &str = "agents";
+const HISTORY_COMPONENT: &str = "history";
+const INCIDENTS_COMPONENT: &str = "incidents";
 
 /// Maximum number of senders to list in a warning.
 const SENDERS_LISTED_MAX: usize = 3;
 
-/// How long to warn about expired incidents. Long enough for every shift to see the warning.
+/// How long to warn about expired incidents. Long enough for every on-call shift to see the
+/// warning.
 const EXPIRY_WARNING_DURATION: Duration = Duration::from_secs(24 * 3_600);
 
-const UNAVAILABLE: &str =
+const UNAVAILABLE_RECEIVER_REASON: &str =
     "the leader cannot use this receiver; see the leader's `config` component for the reason";
 
 /// Monitors the components until `stop` is canceled. Must be called inside a tokio runtime.
@@ -49,7 +51,7 @@ pub fn start(cluster: Cluster, history: Arc<History>, parser: Parser, stop: Canc
         cluster,
         history,
         parser,
-        progress_at: None,
+        history_progress_at: None,
         fatal_rounds: 0,
         outages: Outages::default(),
     };
@@ -69,7 +71,7 @@ struct Monitor {
     cluster: Cluster,
     history: Arc<History>,
     parser: Parser,
-    progress_at: Option<Instant>,
+    history_progress_at: Option<Instant>,
     fatal_rounds: u32,
     outages: Outages,
 }
@@ -104,8 +106,8 @@ impl Monitor {
             .update(member_components.chain(agent_components));
 
         // The leader raises all alerts, because a stuck member can't raise its own. Followers just
-        // drop resolved outages. If there is no leader or the commit fails, the outages carry over
-        // to the next round.
+        // stop tracking components that have recovered. If there is no leader or the commit fails,
+        // the outages carry over to the next round.
         match self.cluster.status().leader {
             Some(leader) if leader != self.cluster.member_id() => self.outages.remove_recovered(),
             Some(_) if self.raise_alerts().await => self.outages.mark_reported(),
@@ -145,13 +147,13 @@ impl Monitor {
 
         let components = self.cluster.components();
         if offline + rejected == 0 {
-            return components.set(AGENTS, State::Ok, "");
+            return components.set(AGENTS_COMPONENT, State::Ok, "");
         }
         let reason = format!(
             "{offline} offline and {rejected} rejected; list them with `tiercelctl agents list`, \
              and remove decommissioned agents with `tiercelctl agents remove`"
         );
-        components.set(AGENTS, State::Degraded, &reason);
+        components.set(AGENTS_COMPONENT, State::Degraded, &reason);
     }
 
     fn update_history(&mut self) {
@@ -159,13 +161,13 @@ impl Monitor {
 
         let stats = self.history.stats();
         let components = self.cluster.components();
-        if self.progress_at != stats.progress_at {
-            self.progress_at = stats.progress_at;
-            components.record_progress(HISTORY, HISTORY_TIMEOUT);
+        if self.history_progress_at != stats.progress_at {
+            self.history_progress_at = stats.progress_at;
+            components.record_progress(HISTORY_COMPONENT, HISTORY_TIMEOUT);
         }
         match stats.write_error {
-            Some(error) => components.set(HISTORY, State::Failed, &error),
-            None => components.set(HISTORY, State::Ok, ""),
+            Some(error) => components.set(HISTORY_COMPONENT, State::Failed, &error),
+            None => components.set(HISTORY_COMPONENT, State::Ok, ""),
         }
     }
 
@@ -175,18 +177,19 @@ impl Monitor {
         let receivers = &self.parser.config().get().receivers;
 
         // Only the leader sends notifications, so only it knows which receivers work. Followers
-        // copy its receiver states to display them and preserve them across a failover.
+        // copy the receivers' health from the leader, to display it and to preserve it across a
+        // failover.
         let leader = self.cluster.status().leader;
         let leader_info =
             leader.and_then(|leader| health.peers.get(&leader)?.response.as_ref().ok());
         for component in leader_info.iter().flat_map(|info| &info.components) {
             if component.receiver().is_some() {
-                components.adopt(component.clone());
+                components.overwrite(component.clone());
             }
         }
 
         let names: BTreeSet<&str> = receivers
-            .iter()
+            .notifiers()
             .map(|(name, _)| name)
             .chain(receivers.archives().map(|(name, _)| name))
             .chain(receivers.unavailable())
@@ -198,12 +201,11 @@ impl Monitor {
         let is_leader = self.cluster.ensure_leader().is_ok();
         for receiver in names {
             let name = Component::name_for_receiver(receiver);
-            let was_unavailable = health
-                .components
-                .iter()
-                .any(|component| component.name == name && component.reason == UNAVAILABLE);
+            let was_unavailable = health.components.iter().any(|component| {
+                component.name == name && component.reason == UNAVAILABLE_RECEIVER_REASON
+            });
             if is_leader && receivers.is_unavailable(receiver) {
-                components.set(&name, State::Failed, UNAVAILABLE);
+                components.set(&name, State::Failed, UNAVAILABLE_RECEIVER_REASON);
             } else if is_leader && was_unavailable {
                 components.set(&name, State::Ok, "");
             } else {
@@ -228,7 +230,7 @@ impl Monitor {
         // Each round renews the warning, so it expires five rounds after the dead letters are gone.
         for receiver in recent
             .iter()
-            .filter(|receiver| receivers.get(receiver).is_some())
+            .filter(|receiver| receivers.notifier(receiver).is_some())
         {
             let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
             let reason = format!("has dead letters; resend them with `{command}`");
@@ -251,7 +253,7 @@ impl Monitor {
         if let Some(reason) = self.cluster.read(|state| quota_warning(state, now)) {
             self.cluster
                 .components()
-                .warn(INCIDENTS, &reason, ROUND_INTERVAL * 5);
+                .warn(INCIDENTS_COMPONENT, &reason, ROUND_INTERVAL * 5);
         }
     }
 

@@ -30,7 +30,7 @@ const DOCUMENTS_MAX: usize = 10_000;
 /// How much of an invalid document to quote in the error, to help operators identify the sender.
 const QUOTED_BYTES_MAX: usize = 128;
 
-/// The field that lists the keys whose values weren't valid JSON and were stored as strings.
+/// The output field that lists the keys whose values had to be repaired or stored as strings.
 pub(super) const INVALID_JSON_FIELD: &str = "tiercel.invalid_json";
 
 /// The result of parsing one JSON document.
@@ -149,7 +149,8 @@ impl Iterator for Documents<'_> {
 }
 
 impl Documents<'_> {
-    /// Parses the next document, repairing it if necessary. Also returns its length.
+    /// Parses the next document, repairing it if necessary. Also returns the number of bytes
+    /// consumed.
     fn parse_next(&mut self) -> (Result<Value, JsonError>, usize) {
         // Find the end of the document without building its values.
         let mut values = Deserializer::from_str(self.rest).into_iter::<IgnoredAny>();

@@ -33,7 +33,7 @@ const SOURCE_INTERNAL: &str = "internal";
 const EXCERPT_BYTES_MAX: usize = 256;
 
 /// The maximum number of rejections to log and return per request. The rest are only counted.
-const REPORTED_MAX: usize = 20;
+const REPORTED_REJECTIONS_MAX: usize = 20;
 
 /// Stores the valid alerts in a request.
 pub(super) async fn alerts(
@@ -194,7 +194,7 @@ fn report_rejections(request: &Parts, input: &HttpInput, rejected: Vec<Rejection
     let at = input.metrics.view.now();
     let sender = sender(request).name;
     for (index, rejection) in rejected.into_iter().enumerate() {
-        if index < REPORTED_MAX {
+        if index < REPORTED_REJECTIONS_MAX {
             let Rejection {
                 reason,
                 message,
@@ -263,7 +263,7 @@ fn document_to_alert(
 }
 
 fn rejection(reason: RejectionReason, message: &str, document: &Value) -> Rejection {
-    let text = |key: &str| {
+    let string_field = |key: &str| {
         excerpt(
             document
                 .get(key)
@@ -274,8 +274,8 @@ fn rejection(reason: RejectionReason, message: &str, document: &Value) -> Reject
     Rejection {
         reason,
         message: excerpt(message),
-        rule: text("rule"),
-        hostname: text("hostname"),
+        rule: string_field("rule"),
+        hostname: string_field("hostname"),
         alerts: 1,
     }
 }
@@ -290,7 +290,7 @@ fn excerpt(text: &str) -> String {
 
 fn bad_request(stored: usize, rejected: &[Rejection]) -> Response {
     let mut body = "Please send a valid request body\n".to_owned();
-    for Rejection { message, rule, .. } in rejected.iter().take(REPORTED_MAX) {
+    for Rejection { message, rule, .. } in rejected.iter().take(REPORTED_REJECTIONS_MAX) {
         let rule = if rule.is_empty() {
             String::new()
         } else {

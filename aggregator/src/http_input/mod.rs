@@ -51,7 +51,8 @@ const LIMITS: Limits = Limits {
     buffered_bytes_max: 5 * body::BODY_BYTES_MAX,
 };
 
-/// Maximum length of a scrape's `Host` header, which is sent to other members with every probe.
+/// The maximum length of the `Host` header in a `/metrics` request. The value identifies the scrape
+/// target, and is included in every probe that this member sends to its peers.
 const HOST_BYTES_MAX: usize = 300;
 
 /// State shared by the request handlers.

@@ -253,20 +253,21 @@ async fn serves_tls_with_optional_client_auth() {
             .save(directory.path(), role, name)
             .unwrap()
     };
-    let server = issue(Role::Aggregator, "aggregator-1");
-    let falco = issue(Role::Client, "falco");
+    let server_files = issue(Role::Aggregator, "aggregator-1");
+    let falco_files = issue(Role::Client, "falco");
     let ca = directory.path().join("ca.pem");
     std::fs::write(&ca, authority.certificate_pem()).unwrap();
     let certificate = Certificate::from_pem(authority.certificate_pem().as_bytes()).unwrap();
     let client = || Client::builder().tls_certs_only([certificate.clone()]);
-    let identity = [falco.certificate, falco.key]
+    let identity = [falco_files.certificate, falco_files.key]
         .map(|file| std::fs::read_to_string(file).unwrap())
         .concat();
     let identity = Identity::from_pem(identity.as_bytes()).unwrap();
 
     // A client certificate is required only if the server has a client CA.
     for client_ca in [None, Some(&*ca)] {
-        let tls = HttpsFiles::new(&server.certificate, &server.key, client_ca).into_config();
+        let tls =
+            HttpsFiles::new(&server_files.certificate, &server_files.key, client_ca).into_config();
         let server = TestServer::start_with(Some(tls), CustomData::default(), None);
         let post = |client: Client| {
             client
@@ -323,7 +324,7 @@ async fn any_path_accepts_an_alert() {
         assert_eq!(server.get(path).await, expected, "{path}");
     }
     assert!(
-        server.inputs.latest_rejections().is_empty(),
+        server.inputs.recent_rejections().is_empty(),
         "a GET should not count as a rejected alert"
     );
     let put = server
@@ -334,7 +335,7 @@ async fn any_path_accepts_an_alert() {
         .await
         .unwrap();
     assert_eq!(put.status(), StatusCode::BAD_REQUEST);
-    let (_at, _sender, rejection) = server.inputs.latest_rejections().remove(0);
+    let (_at, _sender, rejection) = server.inputs.recent_rejections().remove(0);
     assert_eq!(rejection.message, "method PUT, expected POST");
 }
 
@@ -414,7 +415,7 @@ async fn rejected_alerts_are_reported() {
             text.starts_with("Please send a valid request body\n") && text.contains(error),
             "{text}"
         );
-        let (_at, _sender, newest) = server.inputs.latest_rejections().remove(0);
+        let (_at, _sender, newest) = server.inputs.recent_rejections().remove(0);
         assert_eq!(newest.reason.name(), reason, "{body}");
     }
     assert!(server.cluster.stored_alerts.lock().unwrap().is_empty());
@@ -504,7 +505,7 @@ async fn large_alerts_are_truncated() {
         response.is_err()
             || response.is_ok_and(|response| response.status() == StatusCode::BAD_REQUEST)
     );
-    let (_at, _sender, rejection) = server.inputs.latest_rejections().remove(0);
+    let (_at, _sender, rejection) = server.inputs.recent_rejections().remove(0);
     assert_eq!(
         rejection.message,
         "request body is larger than 8388608 bytes"
@@ -526,7 +527,7 @@ async fn returns_retry_after_without_quorum() {
         "no quorum for 9000ms\nthe alert may have been stored; retrying may create a duplicate\n"
     );
 
-    let rejection = &server.inputs.latest_rejections()[0].2;
+    let rejection = &server.inputs.recent_rejections()[0].2;
     assert_eq!(
         (rejection.reason.name(), &*rejection.rule),
         ("not_stored", "Read sensitive file")

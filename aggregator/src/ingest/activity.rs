@@ -1,7 +1,9 @@
-//! Stores the activity that agents send for their incidents.
+//! Stores incident activity: the journal entries that an agent sends to show what an incident's
+//! processes did.
 //!
 //! Activity goes through Raft like alerts do, but at the lowest priority. A member proposes only a
-//! few activity messages at a time, and each agent keeps its journal entries until its turn comes.
+//! few activity messages at a time. If a message has to wait too long, it's deferred, and the agent
+//! sends it again later.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -72,8 +72,8 @@ impl Rejection {
         }
     }
 
-    /// Reports the rejection to the leader so that it shows up in the agent list, and returns the
-    /// status to respond with.
+    /// Logs the rejection, reports it to the leader so that it shows up in the agent list, and
+    /// returns the gRPC status for the agent.
     pub(super) fn report(self, submitter: &AlertSubmitter, peer: &Peer) -> Status {
         let agent = peer.identity.name();
         let reason = self.describe();
@@ -82,7 +82,8 @@ impl Rejection {
             warn!(agent, address = %peer.address, reason, "rejected a certificate");
         }
 
-        // Don't let the holder of a revoked certificate bring a removed agent back.
+        // A report would put a removed agent back on the agent list. Don't let the holder of a
+        // revoked certificate trigger that.
         if self == Self::Revoked && is_removed(&submitter.cluster, peer) {
             return self.into();
         }
@@ -99,7 +100,7 @@ impl Rejection {
         };
         let heartbeat = HeartbeatReport {
             agent: agent.into(),
-            ago_ms: 0,
+            age_ms: 0,
             report: AgentReport::default(),
             presence: Presence::Rejected(component),
             address: None,

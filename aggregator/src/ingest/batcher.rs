@@ -1,5 +1,5 @@
-//! Groups submissions into proposals, so that many alerts share one fsync without delaying a lone
-//! alert.
+//! Combines submitted alert batches into Raft proposals, so that many alerts share one fsync. A
+//! submission isn't delayed if no proposal is in flight.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -8,12 +8,13 @@ use tiercel_alert::{Origin, Text};
 use tiercel_proto::Lane;
 use tiercel_state::{Batch, Item, Numbering, Target, is_reserved};
 
-/// A proposal must be small enough to reach every member within one heartbeat interval.
+/// A proposal must be small enough to reach every member within one Raft heartbeat interval.
 const PROPOSAL_BYTES_MAX: usize = 512 << 10;
 /// Applying this many items takes a few milliseconds.
 const PROPOSAL_ITEMS_MAX: usize = 2_000;
 
-/// How long a submission waits for others while proposals are in flight: about one fsync.
+/// How long a submission waits to be combined with later ones while proposals are in flight. This
+/// is about the duration of one fsync.
 const LINGER: Duration = Duration::from_millis(5);
 
 /// The maximum number of concurrent proposals on the leader: one being written, one being
@@ -27,27 +28,27 @@ pub(super) const FOLLOWER_IN_FLIGHT_MAX: usize = 1;
 /// disk and retry later.
 const PENDING_BYTES_MAX: usize = 64 << 20;
 /// The part of [`PENDING_BYTES_MAX`] that is reserved for critical alerts.
-const URGENT_BYTES_MAX: usize = PENDING_BYTES_MAX / 4;
+const CRITICAL_BYTES_MAX: usize = PENDING_BYTES_MAX / 4;
 
 /// An item's size in the log, excluding its strings and body. Covers the fingerprint, lengths and
 /// numbers.
 const ITEM_OVERHEAD_BYTES: usize = 200;
 
-/// The size of a string's length prefix.
-const TEXT_OVERHEAD_BYTES: usize = 3;
+/// The size of a string's length prefix in the log.
+const LENGTH_PREFIX_BYTES: usize = 3;
 
 /// Submissions waiting to be proposed. `T` identifies each submission's caller.
 #[derive(Debug)]
 pub(super) struct Batcher<T> {
     /// Critical alerts have their own queue so that they don't get stuck behind an alert storm.
-    urgent: Queue<T>,
+    critical: Queue<T>,
     normal: Queue<T>,
 }
 
 /// Selects one of the [`Batcher`]'s queues.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Urgency {
-    Urgent,
+    Critical,
     Normal,
 }
 
@@ -81,15 +82,15 @@ struct Size {
 impl<T> Batcher<T> {
     pub(super) fn new() -> Self {
         Self {
-            urgent: Queue::new(Duration::ZERO, URGENT_BYTES_MAX),
-            normal: Queue::new(LINGER, PENDING_BYTES_MAX - URGENT_BYTES_MAX),
+            critical: Queue::new(Duration::ZERO, CRITICAL_BYTES_MAX),
+            normal: Queue::new(LINGER, PENDING_BYTES_MAX - CRITICAL_BYTES_MAX),
         }
     }
 
     /// Adds a submission, or returns its handle if there is no room.
     pub(super) fn add(&mut self, handle: T, batches: Vec<Batch>, now: Instant) -> Result<(), T> {
-        let urgency = if batches.iter().any(is_urgent) {
-            Urgency::Urgent
+        let urgency = if batches.iter().any(is_critical) {
+            Urgency::Critical
         } else {
             Urgency::Normal
         };
@@ -104,7 +105,7 @@ impl<T> Batcher<T> {
         now: Instant,
     ) -> Option<(Urgency, Vec<Submission<T>>)> {
         let take = |urgency| Some((urgency, self.queue(urgency).take(in_flight_max, now)?));
-        [Urgency::Urgent, Urgency::Normal]
+        [Urgency::Critical, Urgency::Normal]
             .into_iter()
             .find_map(take)
     }
@@ -126,18 +127,18 @@ impl<T> Batcher<T> {
 
     /// Returns whether nothing is pending or in flight.
     pub(super) fn is_idle(&self) -> bool {
-        [&self.urgent, &self.normal]
+        [&self.critical, &self.normal]
             .iter()
             .all(|queue| queue.pending.is_empty() && queue.in_flight == 0)
     }
 
     pub(super) fn pending_bytes(&self) -> usize {
-        self.urgent.size.bytes + self.normal.size.bytes
+        self.critical.size.bytes + self.normal.size.bytes
     }
 
     fn queue(&mut self, urgency: Urgency) -> &mut Queue<T> {
         match urgency {
-            Urgency::Urgent => &mut self.urgent,
+            Urgency::Critical => &mut self.critical,
             Urgency::Normal => &mut self.normal,
         }
     }
@@ -249,10 +250,10 @@ const GROUPING_BYTES: usize = 36;
 /// Maximum size of an inhibition in the log.
 const INHIBITION_BYTES: usize = 28;
 /// The size of a response record, excluding its strings.
-const RECORD_OVERHEAD_BYTES: usize = 32;
+const RESPONSE_RECORD_OVERHEAD_BYTES: usize = 32;
 
 fn text_bytes(text: &Text) -> usize {
-    text.len() + TEXT_OVERHEAD_BYTES
+    text.len() + LENGTH_PREFIX_BYTES
 }
 
 fn origin_bytes(origin: &Origin) -> usize {
@@ -282,10 +283,9 @@ fn item_bytes(item: &Item) -> usize {
             let targets: usize = alert.targets.iter().map(target_bytes).sum();
             let inhibitions = alert.inhibitions.len() * INHIBITION_BYTES;
             let origin = origin_bytes(&alert.origin) + alert.pod.len();
-            let response = alert
-                .response
-                .as_ref()
-                .map_or(0, |record| RECORD_OVERHEAD_BYTES + record.text_bytes());
+            let response = alert.response.as_ref().map_or(0, |record| {
+                RESPONSE_RECORD_OVERHEAD_BYTES + record.text_bytes()
+            });
             let encoded = alert.body.len() + alert.processes.len();
             names + targets + inhibitions + origin + response + encoded
         }
@@ -294,10 +294,11 @@ fn item_bytes(item: &Item) -> usize {
     ITEM_OVERHEAD_BYTES + content
 }
 
-/// Returns whether a batch is critical and may jump the queue. For agents, this depends on the
-/// lane, because batches within a lane must stay in order. The HTTP input submits only one batch at
-/// a time, so its batches can't be reordered, and any critical alert makes them urgent.
-fn is_urgent(batch: &Batch) -> bool {
+/// Returns whether a batch belongs in the critical queue. For agents, this depends on the lane,
+/// because batches within a lane must stay in order. The HTTP input submits only one batch at a
+/// time, so reordering isn't a concern, and its batch is critical if it contains any critical
+/// alert.
+fn is_critical(batch: &Batch) -> bool {
     match &batch.numbering {
         Numbering::Spool { spool, lane, .. } if !is_reserved(*spool) => *lane == Lane::Critical,
         Numbering::Activity => false,
@@ -429,7 +430,7 @@ mod tests {
         let mut batcher = Batcher::new();
         let per_submission = 20_000 * ITEM_OVERHEAD_BYTES;
         let capacity =
-            u32::try_from((PENDING_BYTES_MAX - URGENT_BYTES_MAX) / per_submission).unwrap();
+            u32::try_from((PENDING_BYTES_MAX - CRITICAL_BYTES_MAX) / per_submission).unwrap();
         for handle in 0..capacity {
             batcher.add(handle, batch(Lane::Rest, 20_000), now).unwrap();
         }
@@ -440,7 +441,7 @@ mod tests {
             (0..capacity).filter(|_| batcher.add(0, batch(Lane::Critical, 20_000), now).is_ok());
         assert_eq!(
             critical.count(),
-            URGENT_BYTES_MAX / per_submission,
+            CRITICAL_BYTES_MAX / per_submission,
             "critical alerts should have reserved capacity"
         );
         assert!(batcher.pending_bytes() <= PENDING_BYTES_MAX);

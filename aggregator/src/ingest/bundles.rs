@@ -11,10 +11,10 @@ use tonic::Status;
 
 /// The maximum number of bundle changes that this member handles concurrently, so that a rollout
 /// doesn't delay alerts. Other agents wait, and only their latest status is kept.
-pub(super) const CHANGES_MAX: usize = 16;
+pub(super) const CONCURRENT_CHANGES_MAX: usize = 16;
 
 /// The maximum length of a failure reason, which every member keeps in memory.
-const FAILURE_BYTES_MAX: usize = 512;
+const FAILURE_REASON_BYTES_MAX: usize = 512;
 
 /// Sends an agent its assigned rule bundle and reports the agent's status to the cluster.
 pub(super) struct BundleSync {
@@ -22,7 +22,7 @@ pub(super) struct BundleSync {
     pub(super) agent: Text,
     /// The stream to the agent. A weak sender lets the stream close when the session ends.
     pub(super) responses: mpsc::WeakSender<Result<v1::ForwardResponse, Status>>,
-    /// The [`CHANGES_MAX`] permits, shared by all agent sessions.
+    /// Enforces [`CONCURRENT_CHANGES_MAX`] across all agent sessions.
     pub(super) permits: Arc<Semaphore>,
 }
 
@@ -55,8 +55,8 @@ impl BundleSync {
         Ok(())
     }
 
-    /// Sends any changes to the cluster and the agent. Ignores a status without labels, because
-    /// labels determine the bundle and the agent hasn't loaded them yet.
+    /// Sends any changes to the cluster and the agent. Does nothing while the agent hasn't loaded
+    /// its node labels, because the labels determine which bundle it gets.
     async fn sync(&self, status: Option<&v1::BundleStatus>) -> anyhow::Result<()> {
         let has_no_labels = status.is_some_and(|status| status.labels.is_empty());
         if has_no_labels || self.changes(status) == Changes::default() {
@@ -90,7 +90,8 @@ impl BundleSync {
         let now = self.cluster.now();
         self.cluster.read(|state| {
             let bundles = state.rule_bundles();
-            // If the cluster has lost its data, agents keep their bundles until the next push.
+            // A cluster with no bundles may have lost its data, so let agents keep their current
+            // bundles until a new one is pushed.
             if bundles.iter().next().is_none() {
                 return Changes::default();
             }
@@ -137,8 +138,8 @@ fn bundle_result(status: &v1::BundleStatus) -> BundleResult {
     match status.failure.as_str() {
         "" if status.in_canary_period => BundleResult::Pending,
         "" => BundleResult::Passed,
-        reason => {
-            BundleResult::Failed(reason[..reason.floor_char_boundary(FAILURE_BYTES_MAX)].into())
-        }
+        reason => BundleResult::Failed(
+            reason[..reason.floor_char_boundary(FAILURE_REASON_BYTES_MAX)].into(),
+        ),
     }
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use tiercel_alert::{Alert, FieldValue, Text};
 use tiercel_notify::AlertTemplate;
 
-/// Data to add to every alert. The fields correspond to falcosidekick's `customfields`,
-/// `templatedfields`, `customtags` and `bracketreplacer` options.
+/// Data to add to every alert. Equivalent to falcosidekick's `customfields`, `templatedfields`,
+/// `customtags` and `bracketreplacer` options.
 #[derive(Debug, Clone, Default)]
 pub struct CustomData {
     /// Static fields, as name-value pairs.

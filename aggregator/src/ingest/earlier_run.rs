@@ -1,10 +1,11 @@
-//! Verifies alerts left over from an earlier agent run when the cluster has more alerts from that
-//! run than the agent has on disk.
+//! Verifies alerts left over from an earlier agent run. A run lasts from the agent's startup until
+//! it exits.
 //!
-//! Usually, the agent lost its newest alerts to a power failure or disk rollback, and the alerts
-//! that it still has are retransmissions. However, a machine restored from a memory snapshot
-//! resumes the same run as a clone, and its new alerts reuse the IDs of stored ones. The replicated
-//! state doesn't have enough detail to distinguish these cases, so we query the history.
+//! The cluster can have more alerts from a run than the agent has on disk. Usually, the agent lost
+//! its newest alerts to a power failure or disk rollback, and the alerts that it still has are
+//! retransmissions. However, a machine restored from a memory snapshot is a clone that continues
+//! the original's run, so its new alerts reuse the IDs of stored ones. The replicated state doesn't
+//! have enough detail to distinguish these cases, so we query the history.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -19,7 +20,7 @@ use tiercel_state::{Batch, BatchReply, Item, Numbering};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, timeout};
 
-/// If the lookup can't start within this time, the agent must retry.
+/// If the history lookup can't start within this time, the agent must retry the batch.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The lookup must finish before the agent disconnects, which it does after 20 seconds without an
@@ -80,10 +81,11 @@ impl EarlierBatch {
         })
     }
 
-    /// Adjusts the batch's reply if the cluster is further along in the run than the agent's disk.
-    /// If the history has the batch's alerts, the reply acks only this batch. Otherwise, the reply
-    /// is a conflict, since storing alerts twice is better than losing them. Returns the result of
-    /// the history lookup, if there was one.
+    /// Verifies the batch if the cluster has more alerts from its run than the agent has on disk,
+    /// and updates the reply in `result`. If the history has the batch's alerts, the reply acks
+    /// only this batch. Otherwise, the reply is a conflict, which makes the agent resend the alerts
+    /// under new IDs. Storing alerts twice is better than losing them. Returns the result of the
+    /// history lookup, if there was one.
     ///
     /// `acquire_lock` is awaited only if a lookup is needed, and its guard is held until the lookup
     /// finishes.

@@ -1,4 +1,4 @@
-//! Buffers heartbeats until this member can forward them to the leader.
+//! Buffers agent heartbeats until this member can forward them to the leader.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -23,8 +23,8 @@ const HEARTBEATS_MAX: usize = 100_000;
 /// they're considered offline.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(20);
 
-/// Limits on a report's string lengths and on its `missing` and `not_monitored` lists, since every
-/// member keeps the reports in memory.
+/// Limits on the strings in an [`AgentReport`] and on its `missing` and `not_monitored` lists.
+/// Every member keeps these reports in memory.
 const TEXT_BYTES_MAX: usize = 128;
 const MISSING_MAX: usize = 32;
 
@@ -39,7 +39,7 @@ const CLASSES_MAX: usize = 8;
 const ADDRESSES_MAX: usize = 16;
 
 /// The states of hooks that are needed but not attached.
-const MISSING_STATES: [&str; 2] = ["failed", "unsupported"];
+const MISSING_HOOK_STATES: [&str; 2] = ["failed", "unsupported"];
 
 /// The latest heartbeat from each agent.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl HeartbeatBuffer {
                 );
             }
 
-            let age = Duration::from_millis(heartbeat.ago_ms);
+            let age = Duration::from_millis(heartbeat.age_ms);
             let last = LastHeartbeat {
                 at: now.checked_sub(age).unwrap_or(now),
                 report: heartbeat.report,
@@ -109,7 +109,7 @@ impl HeartbeatBuffer {
                 let age_ms = now.saturating_duration_since(last.at).as_millis();
                 HeartbeatReport {
                     agent,
-                    ago_ms: u64::try_from(age_ms).unwrap_or(u64::MAX),
+                    age_ms: u64::try_from(age_ms).unwrap_or(u64::MAX),
                     report: last.report,
                     presence: last.presence,
                     address: last.address,
@@ -123,7 +123,8 @@ impl HeartbeatBuffer {
         self.0.lock().last_leader_contact = now;
     }
 
-    /// Whether agents should connect to another member.
+    /// Returns whether this member has been without a leader for so long that its agents should
+    /// connect to another member.
     pub(super) fn is_cut_off(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.0.lock().last_leader_contact) >= CUT_OFF_AFTER
     }
@@ -162,7 +163,7 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
         .capabilities
         .iter()
         .filter_map(|capability| capability.split_once('='))
-        .filter(|(_, state)| MISSING_STATES.contains(state))
+        .filter(|(_, state)| MISSING_HOOK_STATES.contains(state))
         .map(|(name, _)| name);
 
     AgentReport {
@@ -172,7 +173,7 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
         rules_sha256: truncate(&heartbeat.rules_sha256),
         rules_description_sha256: truncate(&heartbeat.rules_description_sha256),
         bpf_programs_sha256: truncate(&heartbeat.bpf_programs_sha256),
-        missing: missing_hooks.take(MISSING_MAX).map(truncate).collect(),
+        missing_hooks: missing_hooks.take(MISSING_MAX).map(truncate).collect(),
         not_monitored: heartbeat
             .not_monitored
             .iter()
@@ -232,10 +233,10 @@ fn truncate(text: &str) -> Text {
 mod tests {
     use super::*;
 
-    fn heartbeat(agent: &str, ago_ms: u64, is_stopping: bool) -> HeartbeatReport {
+    fn heartbeat(agent: &str, age_ms: u64, is_stopping: bool) -> HeartbeatReport {
         HeartbeatReport {
             agent: agent.into(),
-            ago_ms,
+            age_ms,
             report: AgentReport::default(),
             presence: if is_stopping {
                 Presence::Stopping
@@ -315,7 +316,7 @@ mod tests {
             &heartbeat,
         );
         assert_eq!(
-            (&*report.version, &report.missing[..]),
+            (&*report.version, &report.missing_hooks[..]),
             ("1", &["io_uring".into(), "ring".into()][..])
         );
         assert_eq!(report.rules_sha256.len(), TEXT_BYTES_MAX);

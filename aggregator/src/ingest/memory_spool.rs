@@ -50,7 +50,7 @@ struct Request {
     alerts: Vec<StoredAlert>,
     bytes: usize,
     expires_at: Instant,
-    result: oneshot::Sender<Result<(), ProposeError>>,
+    result_tx: oneshot::Sender<Result<(), ProposeError>>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -90,12 +90,12 @@ impl MemorySpool {
             .try_acquire_many_owned(kib)
             .map_err(|_| ProposeError::Busy)?;
 
-        let (result, result_rx) = oneshot::channel();
+        let (result_tx, result_rx) = oneshot::channel();
         let request = Request {
             alerts,
             bytes,
             expires_at: Instant::now() + STORE_TIMEOUT,
-            result,
+            result_tx,
             _permit: permit,
         };
         match self.requests.try_send(request) {
@@ -146,8 +146,9 @@ struct Forwarder {
     batch: Vec<Request>,
 }
 
-/// The generation and sequence number for the next alert. The generation changes on every restart.
-/// It's random because a counter would have to be persisted, and the clock can reset on reboot.
+/// The generation and sequence number for the next alert. The generation must change on every
+/// restart. It's random because a counter would have to be persisted, and a timestamp could repeat
+/// if the clock resets on reboot.
 struct Stream {
     generation: Generation,
     next: Sequence,
@@ -250,6 +251,6 @@ impl Forwarder {
 fn finish(requests: impl Iterator<Item = Request>, result: &Result<(), ProposeError>) {
     for request in requests {
         // The sender may have disconnected.
-        drop(request.result.send(result.clone()));
+        drop(request.result_tx.send(result.clone()));
     }
 }

@@ -43,8 +43,8 @@ impl IngestMetrics {
                 "tiercel_aggregator_ingest_batches_acked_total",
             ),
             unconfirmed: counter!(
-                description: "Batches from an earlier agent run that could not be verified against this \
-                     member's history. Their alerts may be stored twice.",
+                description: "Batches from an earlier agent run that this member could not confirm are in \
+                     the history. Their alerts may be stored twice.",
                 "tiercel_aggregator_ingest_batches_unconfirmed_total",
             ),
             deferred_busy: deferred("busy"),

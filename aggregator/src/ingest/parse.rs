@@ -17,10 +17,12 @@ use tiercel_tls::is_same_host;
 
 use super::custom::CustomData;
 
-/// The maximum length of an invalid item's reason, which may quote data from the agent.
+/// The maximum length of the message that explains why a batch item is invalid. The message may
+/// quote data from the agent.
 const REASON_BYTES_MAX: usize = 256;
 
-/// The allowed skip reasons. The set is fixed because reasons become keys in replicated counters.
+/// The reasons that an agent can give for skipping a range of alerts. The set is fixed because
+/// reasons become keys in replicated counters.
 const SKIP_REASONS: [&str; 5] = [
     "over_quota",
     "disk_failed",
@@ -35,15 +37,15 @@ const OTHER_REASON: &str = "other";
 const ITEMS_MAX: usize = 20_000;
 
 /// The maximum number of alerts in a valid skipped range.
-const SKIP_MAX: u64 = 1 << 40;
+const SKIPPED_ALERTS_MAX: u64 = 1 << 40;
 
-/// The highest allowed first sequence number. Prevents overflow even if every item is a
-/// maximum-size skipped range.
+/// The highest sequence number that a batch can start with. Prevents overflow even if every item is
+/// a maximum-size skipped range.
 const SEQUENCE_MAX: u64 = 1 << 62;
 
 /// The output field that preserves an agent's reported hostname if it differs from the agent's
 /// name.
-const REPORTED_HOSTNAME: &str = "tiercel.reported_hostname";
+const REPORTED_HOSTNAME_FIELD: &str = "tiercel.reported_hostname";
 
 /// Converts received messages to batches for the log.
 #[derive(Debug, Clone)]
@@ -83,9 +85,9 @@ impl Parser {
         &self.config
     }
 
-    /// Converts a batch from `agent`, which is the name in the sender's certificate. Invalid items
-    /// still consume a sequence number so that the lane doesn't get stuck. Rejects the batch if its
-    /// spool ID, lane, first sequence number or item count is invalid.
+    /// Converts a batch from `agent`, which is the name in the sender's certificate. An invalid
+    /// item still consumes a sequence number, so that it doesn't block the alerts after it. Rejects
+    /// the batch if its spool ID, lane, first sequence number or item count is invalid.
     pub fn parse_batch(&self, agent: &Text, message: v1::Batch) -> Result<Batch, WireError> {
         let spool = SpoolId::from_slice(&message.spool_id)
             .map_err(|error| invalid_batch(error.to_string()))?;
@@ -98,7 +100,7 @@ impl Parser {
             .ok_or_else(|| invalid_batch(format!("invalid lane {}", message.lane)))?;
         if !(Sequence::FIRST.0..=SEQUENCE_MAX).contains(&message.first_sequence) {
             return Err(invalid_batch(format!(
-                "invalid sequence {}",
+                "invalid sequence number {}",
                 message.first_sequence
             )));
         }
@@ -138,9 +140,9 @@ impl Parser {
     fn parse_item(&self, item: v1::Item, sender: &Sender, config: &SharedConfig) -> Item {
         match item.kind {
             Some(v1::item::Kind::Alert(mut message)) => {
-                // This is the only place where response records enter the cluster. If a record is
-                // invalid, its alert is triaged like any other so that the action doesn't go
-                // unnoticed.
+                // Records of response actions, such as killing a process, enter the cluster only
+                // here. If a record is invalid, its alert is triaged like any other so that the
+                // action doesn't go unnoticed.
                 let response = message
                     .response
                     .take()
@@ -152,7 +154,9 @@ impl Parser {
                     Err(error) => invalid_item(&error.to_string()),
                 }
             }
-            Some(v1::item::Kind::SkippedRange(skip)) if (1..=SKIP_MAX).contains(&skip.count) => {
+            Some(v1::item::Kind::SkippedRange(skip))
+                if (1..=SKIPPED_ALERTS_MAX).contains(&skip.count) =>
+            {
                 Item::Skip {
                     count: skip.count,
                     reason: skip_reason(&skip.reason).into(),
@@ -198,7 +202,7 @@ impl Parser {
             self.replaced_hostnames.increment(is_other_host.into());
             let value = Some(v1::FieldValue::from(&FieldValue::Text(reported.into())));
             let field = v1::Field {
-                name: REPORTED_HOSTNAME.to_owned(),
+                name: REPORTED_HOSTNAME_FIELD.to_owned(),
                 value,
             };
             // The first of any duplicate fields wins, so the agent can't forge this one.
@@ -322,21 +326,22 @@ mod tests {
             ..route.into()
         });
 
-        // The sender also forges `REPORTED_HOSTNAME`. If the hostname changes, the reported name
-        // must override the forged value.
+        // Each alert also carries a forged `REPORTED_HOSTNAME_FIELD`. If the parser replaces the
+        // hostname, it must overwrite that field with the original hostname.
         let check = |sender: Sender, reported: &str, hostname: &str, is_counted: bool| {
             let before = replaced_count();
             let mut alert = Alert::from_falco_json(&testing::falco_json(1, reported)).unwrap();
-            alert
-                .fields
-                .push((REPORTED_HOSTNAME.into(), FieldValue::Text("forged".into())));
+            alert.fields.push((
+                REPORTED_HOSTNAME_FIELD.into(),
+                FieldValue::Text("forged".into()),
+            ));
             let stored = parser.parse_alert(&alert, sender).unwrap();
             let alert = stored.decode().unwrap();
             assert_eq!((&*stored.hostname, &*alert.hostname), (hostname, hostname));
             let is_kept = reported == hostname || reported.is_empty();
             let field = if is_kept { "forged" } else { reported };
             assert_eq!(
-                alert.field(REPORTED_HOSTNAME),
+                alert.field(REPORTED_HOSTNAME_FIELD),
                 Some(&FieldValue::Text(field.into()))
             );
             assert_eq!(replaced_count() - before, u64::from(is_counted));

@@ -1,4 +1,5 @@
-//! Proposes a group of submissions and distributes the results to their callers.
+//! Proposes the alert batches from several submissions as one Raft command, and sends each
+//! submitter its part of the result.
 
 use tiercel_aggregator_config::CurrentConfig;
 use tiercel_raft::{AdmitResult, Cluster, Leadership, ProposeError};
@@ -30,8 +31,8 @@ impl Proposer {
         )
     }
 
-    /// Proposes the submissions together and replies to each. The first poll submits the proposal,
-    /// so proposals keep their order.
+    /// Proposes the submissions together and replies to each. The proposal is submitted when the
+    /// future is first polled, so callers control the order of proposals by polling in that order.
     pub(super) async fn propose(self, mut submissions: Vec<Submission<ReplyHandle>>) {
         let forward_to = match self.cluster.ensure_leader() {
             Ok(_) => None,

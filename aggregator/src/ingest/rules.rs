@@ -11,12 +11,12 @@ use tiercel_raft::Cluster;
 use tiercel_state::{Author, AuthorKind, RuleSet, UserAction};
 
 /// The minimum interval between rule requests from this member. Thousands of agents can report the
-/// same new digest simultaneously, but we only need the rules from one of them.
+/// same new rule set hash simultaneously, but we only need the rules from one of them.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The minimum interval between requests to the same agent, so that an agent whose digest keeps
+/// The minimum interval between requests to the same agent, so that an agent whose rules keep
 /// changing can't starve the others.
-const AGENT_INTERVAL: Duration = Duration::from_secs(30);
+const PER_AGENT_REQUEST_INTERVAL: Duration = Duration::from_secs(30);
 
 /// This member's recent rule requests, oldest first.
 #[derive(Debug, Clone, Default)]
@@ -27,7 +27,7 @@ impl RuleRequests {
     /// request.
     pub(super) fn try_acquire(&self, agent: &Text, now: Instant) -> bool {
         let mut recent = self.0.lock();
-        recent.retain(|(_, at)| now.saturating_duration_since(*at) < AGENT_INTERVAL);
+        recent.retain(|(_, at)| now.saturating_duration_since(*at) < PER_AGENT_REQUEST_INTERVAL);
 
         let is_throttled = recent.iter().any(|(name, at)| {
             name == agent || now.saturating_duration_since(*at) < REQUEST_INTERVAL

@@ -71,7 +71,8 @@ pub fn serve(
     .max_decoding_message_size(MESSAGE_BYTES_MAX);
     let router = Routes::new(service).into_axum_router();
 
-    // Both RPCs check for expiration themselves, using `Rejection::for_peer`.
+    // Let expired certificates through the handshake so that they can be renewed. Both RPCs check
+    // for expiration themselves, using `Rejection::for_peer`.
     let tls = ServerTls::new(credentials, &[Role::Agent]).allow_expired();
     let server = Server::new("listen.ingest", LIMITS, router, credentials.rejections())
         .with_tls(tls.grpc_config())

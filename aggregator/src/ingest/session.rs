@@ -1,5 +1,5 @@
-//! A single agent's stream. Batches are submitted as they arrive, and responses are sent in the
-//! same order.
+//! Serves one agent's gRPC stream. Alert batches are submitted as they arrive, and responses are
+//! sent in the same order.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -38,7 +38,7 @@ const IN_FLIGHT_BATCHES_MAX: usize = 32;
 const ELECTION_RETRY_DELAY: Duration = Duration::from_millis(100);
 const UNAVAILABLE_RETRY_DELAY: Duration = Duration::from_millis(500);
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(200);
-const UNKNOWN_RETRY_DELAY: Duration = Duration::from_millis(100);
+const UNKNOWN_OUTCOME_RETRY_DELAY: Duration = Duration::from_millis(100);
 const FULL_RETRY_DELAY: Duration = Duration::from_secs(30);
 const NO_DELAY: Duration = Duration::ZERO;
 
@@ -50,7 +50,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// failed connection closes at the same time as its streams.
 const CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Reasons for making an agent resend alerts under new IDs. Both sides log them.
+/// Reasons for making an agent resend alerts under new IDs. Both the agent and this member log
+/// them.
 const ID_CONFLICT: &str = "the batch's IDs are already used by other alerts; the machine was probably reverted, cloned \
      or renamed";
 const UNCONFIRMED: &str = "cannot verify alerts from an earlier run because the history is incomplete, unreadable or \
@@ -76,8 +77,8 @@ pub(super) struct Session {
     hello: v1::Hello,
     /// The agent's status as of its last heartbeat.
     report: AgentReport,
-    /// When the last heartbeat arrived. `None` before the first heartbeat and after `Goodbye`.
-    heartbeat_at: Option<Instant>,
+    /// `None` before the first heartbeat and after `Goodbye`.
+    last_heartbeat_at: Option<Instant>,
     rules_requested: bool,
     /// Passes the latest bundle status to [`BundleSync`].
     bundle_status: watch::Sender<Option<v1::BundleStatus>>,
@@ -113,7 +114,7 @@ impl Session {
             members: v1::Members::default(),
             hello: v1::Hello::default(),
             report: AgentReport::default(),
-            heartbeat_at: None,
+            last_heartbeat_at: None,
             rules_requested: false,
             bundle_status: watch::Sender::default(),
             suspension_task: None,
@@ -169,7 +170,7 @@ impl Session {
     /// Notifies the leader if the stream closed because the whole node went away, not just the
     /// agent.
     async fn report_if_vanished(self, connection: CloseWatcher) {
-        let Some(heartbeat_at) = self.heartbeat_at else {
+        let Some(heartbeat_at) = self.last_heartbeat_at else {
             return;
         };
         let mut heartbeat = self.heartbeat(Presence::Vanished);
@@ -189,7 +190,7 @@ impl Session {
             let age = heartbeat_at
                 .elapsed()
                 .saturating_sub(Duration::from_secs(1));
-            heartbeat.ago_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+            heartbeat.age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
             submitter
                 .heartbeats()
                 .record(vec![heartbeat], Instant::now());
@@ -233,8 +234,8 @@ impl Session {
                     }
                 }
                 () = stop.cancelled(), if !ended => ended = true,
-                // Push membership changes even to idle agents. Otherwise, every member on an
-                // agent's list could be replaced before it noticed.
+                // Push membership changes even to idle agents. Otherwise, all the members that an
+                // agent knows about could be replaced before the agent gets a new list.
                 Ok(()) = membership.changed() => self.send_members(),
                 request = requests.next(), if !ended && self.in_flight.len() < IN_FLIGHT_BATCHES_MAX => {
                     match request {
@@ -331,8 +332,8 @@ impl Session {
         Ok(())
     }
 
-    /// Tells the agent whether response actions are suspended if `reported` differs from the
-    /// cluster's state, unless an update is already in flight. `reported` is `None` if the agent
+    /// Tells the agent whether response actions are suspended. Does nothing if the agent already
+    /// `reported` the correct value or an update is in flight. `reported` is `None` if the agent
     /// has no responder.
     fn sync_suspension(&mut self, reported: Option<bool>) {
         let differs = |is_suspended| {
@@ -375,7 +376,7 @@ impl Session {
 
     fn record_heartbeat(&mut self, presence: Presence) {
         let now = Instant::now();
-        self.heartbeat_at = (presence == Presence::Running).then_some(now);
+        self.last_heartbeat_at = (presence == Presence::Running).then_some(now);
         let heartbeat = self.heartbeat(presence);
         self.submitter.heartbeats().record(vec![heartbeat], now);
     }
@@ -383,7 +384,7 @@ impl Session {
     fn heartbeat(&self, presence: Presence) -> HeartbeatReport {
         HeartbeatReport {
             agent: self.node.clone(),
-            ago_ms: 0,
+            age_ms: 0,
             report: self.report.clone(),
             presence,
             address: Some(self.peer.address),
@@ -455,7 +456,7 @@ impl Session {
 struct BatchOutcome {
     response: v1::ForwardResponse,
     busy: bool,
-    unknown: bool,
+    outcome_unknown: bool,
     unconfirmed: bool,
 }
 
@@ -465,7 +466,7 @@ fn record_metrics(submitter: &AlertSubmitter, outcome: &BatchOutcome) {
         &metrics.acked
     } else if outcome.busy {
         &metrics.deferred_busy
-    } else if outcome.unknown {
+    } else if outcome.outcome_unknown {
         &metrics.deferred_unknown_outcome
     } else {
         &metrics.deferred_other
@@ -484,7 +485,7 @@ impl LaneAddress {
         lookup: Option<Lookup>,
     ) -> BatchOutcome {
         let busy = matches!(result, Err(ProposeError::Busy));
-        let unknown = matches!(result, Err(ProposeError::Unknown));
+        let outcome_unknown = matches!(result, Err(ProposeError::Unknown));
         let unconfirmed = lookup == Some(Lookup::Unknown);
 
         let kind = match result {
@@ -495,7 +496,7 @@ impl LaneAddress {
         BatchOutcome {
             response: v1::ForwardResponse { kind: Some(kind) },
             busy,
-            unknown,
+            outcome_unknown,
             unconfirmed,
         }
     }
@@ -561,7 +562,7 @@ impl LaneAddress {
             ProposeError::NotLeader { .. } => ELECTION_RETRY_DELAY,
             ProposeError::NoQuorum { .. } | ProposeError::Stopping => UNAVAILABLE_RETRY_DELAY,
             ProposeError::Busy => BUSY_RETRY_DELAY,
-            ProposeError::Unknown => UNKNOWN_RETRY_DELAY,
+            ProposeError::Unknown => UNKNOWN_OUTCOME_RETRY_DELAY,
         };
         let retry = self.retry(delay, error.to_string());
         let leader_address = match error {

@@ -1,8 +1,8 @@
 //! Detects when two machines share an agent certificate.
 //!
 //! Heartbeats from two machines alternate between two connections, whereas a reconnecting agent
-//! never goes back to an old connection. Each member checks its own agents, and the leader checks
-//! all of them.
+//! never goes back to an old connection. Each switch back to the previous connection is called a
+//! flap. Every member checks the agents that are connected to it, and the leader checks all agents.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -16,8 +16,8 @@ use tiercel_state::AgentReport;
 /// The agent component that's marked as failed when the certificate is shared.
 pub(crate) const IDENTITY_COMPONENT: &str = "identity";
 
-/// How many times heartbeats must switch back to the previous connection before we conclude that
-/// there are two machines. A single flap could just be a delayed heartbeat.
+/// How many flaps it takes to conclude that there are two machines. A single flap could just be a
+/// delayed heartbeat.
 const FLAPS_MIN: u32 = 3;
 
 /// How long connections and flaps are tracked: 12 heartbeat intervals.
@@ -39,7 +39,6 @@ struct ConnectionHistory {
     /// The address and boot ID of the latest and previous connections.
     connections: [(SocketAddr, Text); 2],
     seen_at: Instant,
-    /// How many times a heartbeat arrived on the previous connection instead of the latest.
     flaps: u32,
     flapped_at: Instant,
     /// The failed component to report. It stays unchanged while the problem persists, because every

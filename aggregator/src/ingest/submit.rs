@@ -70,7 +70,7 @@ pub fn start_in(
         metrics,
         heartbeats,
         rule_requests: RuleRequests::default(),
-        bundle_permits: Arc::new(Semaphore::new(bundles::CHANGES_MAX)),
+        bundle_permits: Arc::new(Semaphore::new(bundles::CONCURRENT_CHANGES_MAX)),
         activity_locks: Arc::default(),
         activity_permits: Arc::new(Semaphore::new(activity::IN_FLIGHT_MAX)),
         verification_locks: Arc::default(),
@@ -120,7 +120,7 @@ impl AlertSubmitter {
         }
     }
 
-    /// Returns a receiver that's notified when [`AlertSubmitter::members`] may have changed.
+    /// Returns a watch channel that's notified when [`AlertSubmitter::members`] may have changed.
     pub(super) fn membership(&self) -> watch::Receiver<Option<u64>> {
         self.cluster.membership()
     }

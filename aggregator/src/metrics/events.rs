@@ -8,7 +8,7 @@ use super::exposition::Exposition;
 use super::names;
 
 /// The hostname that falcosidekick uses for alerts without one.
-const NO_HOST: &str = "unknown";
+const UNKNOWN_HOSTNAME: &str = "unknown";
 
 pub(super) fn write(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCount)]) {
     write_falco_exporter(exposition, series);
@@ -45,7 +45,7 @@ fn write_falcosidekick(exposition: &mut Exposition, series: &[(SeriesLabels, Ser
     let mut samples = exposition.family(names::SIDEKICK_EVENTS);
     for (labels, alerts) in sums {
         let hostname = if labels.hostname.is_empty() {
-            NO_HOST
+            UNKNOWN_HOSTNAME
         } else {
             labels.hostname.as_str()
         };
@@ -66,6 +66,6 @@ fn write_falcosidekick(exposition: &mut Exposition, series: &[(SeriesLabels, Ser
 
 /// Converts a Falco priority (0 is emergency, 7 is debug) to falcosidekick's scale (8 is emergency,
 /// 1 is debug).
-fn sidekick_priority(severity: u8) -> u8 {
-    8_u8.saturating_sub(severity)
+fn sidekick_priority(falco_priority: u8) -> u8 {
+    8_u8.saturating_sub(falco_priority)
 }

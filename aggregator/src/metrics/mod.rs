@@ -48,8 +48,8 @@ pub struct Metrics {
     /// HTTP input alerts that are waiting to be committed.
     pub spool: Option<MemorySpool>,
     pub credentials: Option<Credentials>,
-    /// Used to choose a single member to export the alert counters, because Falco dashboards sum
-    /// them across members.
+    /// Used to choose a single member to export the Falco event metrics, because Falco dashboards
+    /// sum them across members.
     pub cluster: Option<Cluster>,
     /// Serializes scrapes so that they can't tie up all of the HTTP input's threads.
     pub scrape_lock: Arc<tokio::sync::Mutex<()>>,
@@ -74,7 +74,8 @@ impl Metrics {
         self.render(include_events)
     }
 
-    /// Renders all metrics. `include_events` adds the series that count alerts by rule and host.
+    /// Renders all metrics. `include_events` adds the Falco event metrics, which count alerts by
+    /// rule and host.
     fn render(&self, include_events: bool) -> String {
         let mut exposition = Exposition::default();
         let status = self.view.status();
@@ -90,7 +91,7 @@ impl Metrics {
 
         write_counters(&mut exposition, &replicated);
         write_labeled_counters(&mut exposition, &replicated);
-        write_pending(&mut exposition, &replicated);
+        write_pending_notifications(&mut exposition, &replicated);
         write_raft(&mut exposition, &status);
         write_health(&mut exposition, &self.view.health());
         write_config(&mut exposition, &self.config.status());
@@ -134,19 +135,19 @@ fn write_counters(exposition: &mut Exposition, replicated: &ReplicatedCounters) 
         (names::INCIDENTS_OPENED, counters.incidents),
         (names::INCIDENTS_EXPIRED, counters.incidents_expired),
         (names::NOTIFICATIONS, counters.notifications),
-        (names::DELIVERED, counters.delivered),
-        (names::CANCELED, counters.canceled),
-        (names::RESENT, counters.resent),
+        (names::NOTIFICATIONS_DELIVERED, counters.delivered),
+        (names::NOTIFICATIONS_CANCELED, counters.canceled),
+        (names::NOTIFICATIONS_RESENT, counters.resent),
         (names::MESSAGES_EVICTED, counters.messages_evicted),
         (names::DEAD_LETTERS_EVICTED, counters.dead_letters_evicted),
         (
             names::INHIBITION_SOURCES_DROPPED,
             counters.inhibition_sources_dropped,
         ),
-        (names::FINDINGS_PENDING, replicated.waiting),
+        (names::FINDINGS_PENDING, replicated.waiting_alerts),
         (names::DEAD_LETTERS, replicated.dead_letters as u64),
         (names::AGENT_LIMIT_EXCEEDED, replicated.agent_limit_exceeded),
-        (names::RETRIES, counters.retries),
+        (names::NOTIFICATION_RETRIES, counters.retries),
         (names::RESULT_UNKNOWN, counters.result_unknown),
         (names::IMBALANCE, replicated.imbalance),
     ] {
@@ -206,11 +207,11 @@ fn write_labeled_counters(exposition: &mut Exposition, replicated: &ReplicatedCo
         let count = counters.failed.get(&reason).copied().unwrap_or_default();
         (reason.name(), count)
     });
-    exposition.by_label(names::FAILED, "reason", failed);
+    exposition.by_label(names::NOTIFICATIONS_FAILED, "reason", failed);
 }
 
-fn write_pending(exposition: &mut Exposition, replicated: &ReplicatedCounters) {
-    let mut samples = exposition.family(names::PENDING);
+fn write_pending_notifications(exposition: &mut Exposition, replicated: &ReplicatedCounters) {
+    let mut samples = exposition.family(names::NOTIFICATIONS_PENDING);
     for backlog in &replicated.backlogs {
         samples.sample(
             &[("receiver", &backlog.receiver), ("state", "pending")],
@@ -303,8 +304,8 @@ fn write_health(exposition: &mut Exposition, health: &Health) {
         let timestamp = |at: Option<UnixMillis>| seconds(at.unwrap_or_default().0);
         let failed_at = backups.failure.as_ref().map(|failure| failure.at);
         exposition.single(names::BACKUP_INTERVAL, seconds(backups.interval_ms));
-        exposition.single(names::BACKUP_SUCCEEDED, timestamp(backups.succeeded_at));
-        exposition.single(names::BACKUP_FAILED, timestamp(failed_at));
+        exposition.single(names::BACKUP_SUCCEEDED_AT, timestamp(backups.succeeded_at));
+        exposition.single(names::BACKUP_FAILED_AT, timestamp(failed_at));
     }
     if let Some(disk) = health.disk {
         exposition.single(names::DISK_FREE, disk.free_bytes);
@@ -350,13 +351,13 @@ fn write_config(exposition: &mut Exposition, status: &ConfigStatus) {
         names::CONFIG_RELOAD_SUCCESSFUL,
         u8::from(status.file_errors.is_empty()),
     );
-    exposition.single(names::CONFIG_ERRORS, status.errors.len());
+    exposition.single(names::CONFIG_ERRORS, status.receiver_errors.len());
 }
 
 /// Writes this member's delivery attempts and latencies by receiver.
 fn write_attempts(exposition: &mut Exposition, receivers: &Receivers) {
-    let mut attempts = exposition.family(names::ATTEMPTS);
-    for (name, notifier) in receivers.iter() {
+    let mut attempts = exposition.family(names::NOTIFICATION_ATTEMPTS);
+    for (name, notifier) in receivers.notifiers() {
         let stats = notifier.stats();
         let outcomes = [
             ("delivered", stats.delivered),
@@ -375,8 +376,8 @@ fn write_attempts(exposition: &mut Exposition, receivers: &Receivers) {
         }
     }
 
-    let mut latency = exposition.family(names::LATENCY);
-    for (name, notifier) in receivers.iter() {
+    let mut latency = exposition.family(names::NOTIFICATION_LATENCY);
+    for (name, notifier) in receivers.notifiers() {
         latency.histogram(&[("receiver", name)], &notifier.stats().latency_seconds);
     }
 }
@@ -414,24 +415,24 @@ fn write_archives(
     }
 }
 
-fn write_history(exposition: &mut Exposition, stats: &HistoryStats, series: usize) {
+fn write_history(exposition: &mut Exposition, stats: &HistoryStats, series_count: usize) {
     for (family, value) in [
-        (names::HISTORY_ALERTS, stats.totals.records),
+        (names::HISTORY_ALERTS, stats.totals.alerts),
         (names::HISTORY_BYTES, stats.totals.bytes),
         (names::HISTORY_MISSING, stats.totals.missing),
-        (names::HISTORY_QUEUED, stats.queued_records as u64),
-        (names::HISTORY_DROPPED, stats.dropped_records),
+        (names::HISTORY_QUEUED, stats.queued_alerts as u64),
+        (names::HISTORY_DROPPED, stats.dropped_alerts),
         (names::HISTORY_CACHE_EVICTED, stats.cache_evictions),
         (names::HISTORY_ERRORS, stats.write_errors),
-        (names::SERIES, series as u64),
+        (names::SERIES, series_count as u64),
         (names::SERIES_OVERFLOW, stats.overflow_series_alerts),
     ] {
         exposition.single(family, value);
     }
 
     let mut removed = exposition.family(names::HISTORY_REMOVED);
-    removed.sample(&[("reason", "expired")], stats.expired_records);
-    removed.sample(&[("reason", "evicted")], stats.evicted_records);
+    removed.sample(&[("reason", "expired")], stats.expired_alerts);
+    removed.sample(&[("reason", "evicted")], stats.evicted_alerts);
     if let Some(head) = stats.totals.head {
         exposition.single(names::HISTORY_NEWEST, seconds(head.received_at.0));
     }

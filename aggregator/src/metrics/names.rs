@@ -54,8 +54,8 @@ pub(super) const CONFIG_ERRORS: Family = gauge(
      missing files.",
 );
 
-// The following metrics are replicated, so all members report the same value at the same log index.
-// Aggregate them across members with `max`, never `sum`.
+// The following metrics come from the replicated state, so members that have applied the same log
+// entries report the same values. Aggregate them across members with `max`, never `sum`.
 pub(super) const ACCEPTED: Family = counter(
     "tiercel_aggregator_alerts_accepted_total",
     "Accepted alerts, excluding retransmissions (replicated).",
@@ -87,7 +87,7 @@ pub(super) const REJECTED_BATCHES: Family = counter(
 );
 pub(super) const PRODUCERS_EXPIRED: Family = counter(
     "tiercel_aggregator_producers_expired_total",
-    "Spool lanes removed due to inactivity (replicated).",
+    "Producers (agent spool lanes) that expired due to inactivity (replicated).",
 );
 pub(super) const OVERFLOWED: Family = counter(
     "tiercel_aggregator_alerts_overflowed_total",
@@ -101,11 +101,11 @@ pub(super) const NOTIFICATIONS: Family = counter(
     "tiercel_aggregator_notifications_total",
     "Notifications created (replicated).",
 );
-pub(super) const DELIVERED: Family = counter(
+pub(super) const NOTIFICATIONS_DELIVERED: Family = counter(
     "tiercel_aggregator_notifications_delivered_total",
     "Notifications delivered (replicated).",
 );
-pub(super) const FAILED: Family = counter(
+pub(super) const NOTIFICATIONS_FAILED: Family = counter(
     "tiercel_aggregator_notifications_failed_total",
     "Failed notifications by reason (replicated).",
 );
@@ -143,11 +143,11 @@ pub(super) const DEAD_LETTERS_EVICTED: Family = counter(
     "tiercel_aggregator_dead_letters_evicted_total",
     "Dead letters evicted because the limit was reached (replicated).",
 );
-pub(super) const RESENT: Family = counter(
+pub(super) const NOTIFICATIONS_RESENT: Family = counter(
     "tiercel_aggregator_notifications_resent_total",
     "Dead letters resent (replicated).",
 );
-pub(super) const CANCELED: Family = counter(
+pub(super) const NOTIFICATIONS_CANCELED: Family = counter(
     "tiercel_aggregator_notifications_canceled_total",
     "Pending notifications canceled by a silence (replicated).",
 );
@@ -164,7 +164,7 @@ pub(super) const AGENT_LIMIT_EXCEEDED: Family = counter(
     "Heartbeats from agents that could not be registered because the agent limit was reached \
      (replicated).",
 );
-pub(super) const RETRIES: Family = counter(
+pub(super) const NOTIFICATION_RETRIES: Family = counter(
     "tiercel_aggregator_notification_retries_total",
     "Failed delivery attempts scheduled for retry (replicated).",
 );
@@ -176,7 +176,7 @@ pub(super) const IMBALANCE: Family = gauge(
     "tiercel_aggregator_accounting_imbalance",
     "Difference between counters that must be equal. A nonzero value indicates a bug (replicated).",
 );
-pub(super) const PENDING: Family = gauge(
+pub(super) const NOTIFICATIONS_PENDING: Family = gauge(
     "tiercel_aggregator_notifications_pending",
     "Undelivered notifications by receiver and state (replicated).",
 );
@@ -194,11 +194,11 @@ pub(super) const ARCHIVE_LAG: Family = gauge(
 );
 
 // The following metrics describe only this member.
-pub(super) const ATTEMPTS: Family = counter(
+pub(super) const NOTIFICATION_ATTEMPTS: Family = counter(
     "tiercel_aggregator_notification_attempts_total",
     "Delivery attempts made by this member, by receiver and outcome.",
 );
-pub(super) const LATENCY: Family = histogram(
+pub(super) const NOTIFICATION_LATENCY: Family = histogram(
     "tiercel_aggregator_notification_latency_seconds",
     "Duration of this member's delivery attempts.",
 );
@@ -273,12 +273,12 @@ pub(super) const BACKUP_INTERVAL: Family = gauge(
     "tiercel_aggregator_backup_interval_seconds",
     "Configured backup interval. Absent if backups are not scheduled.",
 );
-pub(super) const BACKUP_SUCCEEDED: Family = gauge(
+pub(super) const BACKUP_SUCCEEDED_AT: Family = gauge(
     "tiercel_aggregator_backup_last_success_timestamp_seconds",
     "Timestamp of the newest backup in this member's backup directory, or 0 if there is none. \
      Aggregate across members with max.",
 );
-pub(super) const BACKUP_FAILED: Family = gauge(
+pub(super) const BACKUP_FAILED_AT: Family = gauge(
     "tiercel_aggregator_backup_last_failure_timestamp_seconds",
     "Timestamp of this member's last failed backup, or 0 if the last attempt succeeded.",
 );

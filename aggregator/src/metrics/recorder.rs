@@ -1,8 +1,9 @@
 //! The recorder behind the `metrics` macros.
 //!
-//! Each component registers its handles when it is created, so its series start at zero. Only
-//! [`app::run`](crate::app::run) installs a global recorder. Members that share a test process get
-//! no-op handles, unless the test creates them under a thread-local recorder.
+//! Each component registers its metrics when it is created, so its series start at zero. Only
+//! [`app::run`](crate::app::run) installs a global recorder. In tests that run several members in
+//! one process, recording a metric is a no-op unless the metric was registered under a thread-local
+//! recorder.
 
 use std::time::Duration;
 

@@ -106,7 +106,7 @@ pub struct StoredAlert {
     pub tactics: Tactics,
     /// Whether this is an internal alert reporting that a component recovered.
     pub is_recovery: bool,
-    /// Identifies the finding.
+    /// Identifies the finding that the alert belongs to.
     pub fingerprint: Fingerprint,
     /// Identifies the finding regardless of resource, so the same activity has the same key
     /// everywhere.
@@ -121,8 +121,8 @@ pub struct StoredAlert {
     pub body: Bytes,
     /// The alert's processes as an encoded [`v1::AlertProcesses`]. Only the history stores them.
     pub processes: Bytes,
-    /// The response record that an agent attached. Alerts with a record are logged instead of
-    /// triaged.
+    /// The record of a response action, such as killing a process, if the agent attached one. An
+    /// alert with a record is added to the incident log instead of being triaged.
     pub response: Option<Box<Record>>,
 }
 
@@ -131,7 +131,7 @@ pub struct StoredAlert {
 pub struct Target {
     pub receiver: Text,
     pub audience: Audience,
-    /// The finding's group, if its route sets `group_by`.
+    /// The notification group that the alert joins, if its route sets `group_by`.
     pub group: Option<Arc<Grouping>>,
 }
 
@@ -155,7 +155,7 @@ impl Target {
     }
 }
 
-/// A group of findings and its timers.
+/// A group of findings that are sent together, and the route's timing settings for that group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grouping {
     /// A hash of the receiver, route and label values.
@@ -176,15 +176,16 @@ pub struct Grouping {
 pub struct Inhibition {
     /// Hash of the rule and the values of its `equal` labels.
     pub key: InhibitionKey,
-    /// How long the alert inhibits targets, if it is a source.
+    /// How long the alert inhibits other alerts, if it matches the rule's source matchers.
     pub source_for_ms: Option<u64>,
-    /// Whether the alert is suppressed while a source is active.
+    /// Whether the alert matches the rule's target matchers, and is therefore suppressed while a
+    /// source alert is active.
     pub is_target: bool,
 }
 
 impl StoredAlert {
-    /// Creates an unrouted alert and derives its identity. `body` is the encoded alert without its
-    /// processes.
+    /// Creates an alert that hasn't been routed yet, and computes its resource, origin and
+    /// fingerprint. `body` is the encoded alert without its processes.
     pub fn new(alert: &Alert, sender: Sender, body: Bytes) -> Self {
         // For the HTTP input, the sender name is just an address, possibly a proxy's. Use it only
         // if the alert has no hostname.
@@ -259,7 +260,7 @@ pub enum DecodeAlertError {
     Alert(#[from] ConvertError),
 }
 
-/// The output field that holds the component's health in an internal alert. A value of `ok`
+/// The output field that holds a component's state in an internal health alert. A value of `ok`
 /// resolves the incident for the component named in `origin.name`.
 pub const COMPONENT_STATE_FIELD: &str = "component.state";
 

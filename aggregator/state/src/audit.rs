@@ -70,8 +70,8 @@ impl Author {
 }
 
 impl fmt::Display for Author {
-    /// Writes the name and, except for certificates and users, the kind of author. Names can't
-    /// contain spaces, so a token can't impersonate a user.
+    /// Writes the name and, except for certificates and users, the kind of author, as in
+    /// `token ci`. Names can't contain spaces, so a token can't be mistaken for a user.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
             AuthorKind::Certificate | AuthorKind::User => formatter.write_str(&self.name),

@@ -23,7 +23,7 @@ pub enum Command {
         cluster_id: Uuid,
         /// The cluster's initial format version.
         format: u32,
-        /// Signs links in notifications.
+        /// The key used to sign links in notifications.
         link_key: LinkKey,
     },
     /// Accepts alerts.
@@ -34,7 +34,7 @@ pub enum Command {
         /// The leader that will send the notifications.
         owner: Owner,
         /// The attempt's timeout, after which another leader may expire the claim.
-        valid_ms: u64,
+        timeout_ms: u64,
         ids: Vec<NotificationId>,
     },
     /// Records the results of delivery attempts.
@@ -44,13 +44,14 @@ pub enum Command {
         owner: Owner,
         completions: Vec<Completion>,
     },
-    /// Expires a previous leader's timed-out claims. Their results remain unknown.
+    /// Expires a previous leader's timed-out claims. The results of those delivery attempts remain
+    /// unknown.
     ExpireClaims {
         at: UnixMillis,
         /// Notifications to retry, each with the expired claim's attempt number.
-        attempts: Vec<(NotificationId, u32)>,
+        to_retry: Vec<(NotificationId, u32)>,
         /// Notifications to fail because their receivers use at-most-once delivery.
-        failed: Vec<(NotificationId, u32)>,
+        to_fail: Vec<(NotificationId, u32)>,
     },
     /// Advances the state's clock.
     Tick {
@@ -99,9 +100,13 @@ impl fmt::Display for Command {
                 write!(formatter, "complete {} attempts", completions.len())
             }
             Self::ExpireClaims {
-                attempts, failed, ..
+                to_retry, to_fail, ..
             } => {
-                write!(formatter, "expire {} claims", attempts.len() + failed.len())
+                write!(
+                    formatter,
+                    "expire {} claims",
+                    to_retry.len() + to_fail.len()
+                )
             }
             Self::Tick { at } => write!(formatter, "tick {at}"),
             Self::ChangeMembership { author, .. } => {
@@ -124,8 +129,7 @@ impl fmt::Display for Command {
 pub struct Admission {
     /// When the leader received the batches.
     pub received_at: UnixMillis,
-    /// The leader's limits. They're included in the command so that all replicas apply the same
-    /// ones.
+    /// The leader's policy. It's included in the command so that all members apply the same limits.
     pub policy: Policy,
     pub batches: Vec<Batch>,
 }
@@ -155,7 +159,8 @@ pub enum Numbering {
     },
     /// A source without sequence numbers. The state assigns them.
     Direct,
-    /// Activity wrapped in alerts. The state numbers it separately from real alerts.
+    /// Process activity from an agent's journal, sent in the form of alerts. The state numbers
+    /// these items separately from real alerts.
     Activity,
 }
 
@@ -193,7 +198,7 @@ impl Item {
             Self::Skip { .. } | Self::Invalid { .. } => None,
         };
         ItemSpan {
-            sequences: self.sequence_count(),
+            sequence_count: self.sequence_count(),
             time_nanos,
         }
     }
@@ -245,7 +250,7 @@ pub enum BatchReply {
     },
     /// The IDs belong to other alerts, or to another agent. Nothing was stored.
     Conflict,
-    /// The spool limit was reached. Nothing was stored.
+    /// The cluster is already tracking the maximum number of spools. Nothing was stored.
     Full,
 }
 

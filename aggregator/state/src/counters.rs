@@ -37,11 +37,12 @@ pub struct Counters {
     pub gaps: u64,
     /// Batches rejected because their IDs belong to other alerts or to another agent.
     pub conflicts: u64,
-    /// Batches rejected because the spool limit was reached.
+    /// Batches rejected because the cluster was already tracking the maximum number of producers
+    /// (agent spools).
     pub producers_rejected: u64,
-    /// Spool lanes removed due to inactivity.
+    /// Producer lanes removed due to inactivity.
     pub producers_expired: u64,
-    /// Activity messages stored for incidents. These don't count as alerts.
+    /// Process activity messages stored for incidents. These don't count as alerts.
     pub activity: u64,
 
     /// Accepted alerts whose finding was already reported within its deduplication window.
@@ -127,8 +128,8 @@ impl Counters {
         *counter += 1;
     }
 
-    /// Counts skipped alerts as either dropped or acked by a previous cluster. Ignores alerts that
-    /// were already counted under other IDs.
+    /// Counts alerts that an agent skipped, either as dropped or as acked by a previous cluster.
+    /// Ignores alerts that were already counted under other IDs.
     pub(super) fn count_skipped(&mut self, reason: &Text, count: u64) {
         if &**reason == ACKED_UNDER_PREVIOUS_ID {
             return;

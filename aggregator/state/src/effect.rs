@@ -14,7 +14,7 @@ use super::{StoredAlert, UnixMillis};
 pub enum Effect {
     /// Write an accepted alert to the history.
     Record(Record),
-    /// Write a record to the activity history. The record's `outcome` is unused.
+    /// Write a record to the process activity history. The record's `outcome` is unused.
     RecordActivity(Record),
     /// A notification for the receiver was enqueued.
     NotificationPending { receiver: Text },
@@ -118,8 +118,8 @@ mod as_text {
     }
 }
 
-/// A consumer of accepted alerts, such as the history. After a restart, the alerts since the last
-/// snapshot are replayed.
+/// A consumer of accepted alerts, such as the history. After a restart, the alerts accepted since
+/// the last snapshot are passed to the sink again.
 pub trait AlertSink: Send + Sync + 'static {
     /// Records the alerts from one log entry. Called in log order on the apply thread, so it must
     /// not block for long.
@@ -129,10 +129,11 @@ pub trait AlertSink: Send + Sync + 'static {
     /// position won't be recorded.
     fn skip_to(&self, _latest: ArchiveCursor) {}
 
-    /// Like [`Self::record`], for activity. Activity records are numbered separately.
+    /// Like [`Self::record`], but for process activity records, which are numbered separately from
+    /// alerts.
     fn record_activity(&self, _log_index: u64, _records: Vec<Record>) {}
 
-    /// Like [`Self::skip_to`], for activity.
+    /// Like [`Self::skip_to`], but for process activity records.
     fn skip_activity_to(&self, _latest: ArchiveCursor) {}
 
     /// Returns whether the sink is full. The next log entry isn't applied until there is room.

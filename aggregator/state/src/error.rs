@@ -11,7 +11,7 @@ pub enum UserActionError {
     /// The silence has already expired.
     #[error("already expired")]
     Expired,
-    /// The end time is not after the start time.
+    /// The end time is in the past or isn't after the start time.
     #[error("the end time must be after the start time and in the future")]
     EndsTooEarly,
     /// The silence has expired, or its matchers would change.

@@ -54,11 +54,12 @@ pub struct Notification {
     /// The earlier message that this notification replies to, with additional findings or a
     /// decision.
     pub thread: Option<Text>,
-    /// Signs the links that acknowledge or silence the incident.
+    /// The key used to sign the links that acknowledge or silence the incident.
     pub link_key: Option<LinkKey>,
     /// The incident thread, for human-facing receivers. Differs between attempts.
     pub incident: Option<IncidentThread>,
-    /// The recommended action from the rule's description. The state leaves this unset.
+    /// The recommended action from the rule's description. The state leaves this unset, and the
+    /// dispatcher fills it in.
     pub advice: Option<Text>,
     pub content: Content,
 }
@@ -70,11 +71,11 @@ pub struct IncidentThread {
     /// The current state of the incident that contains the notification's most severe finding.
     pub incident: Arc<Incident>,
     /// Number of incidents that the notification's findings belong to.
-    pub incidents: usize,
+    pub incident_count: usize,
     /// Whether the notification is a reply, which adds findings to the thread.
     pub is_reply: bool,
-    /// For a reply, the finding in the thread's first message, if it has exactly one.
-    pub first: Option<Finding>,
+    /// For a reply, the finding in the thread's first message, if that message has exactly one.
+    pub first_finding: Option<Finding>,
 }
 
 /// Why a notification is sent. All events except `Alert` update an earlier message.
@@ -83,13 +84,13 @@ pub enum NotificationEvent {
     /// There are new alerts.
     #[default]
     Alert,
-    /// One of the message's incidents was reopened, or its alert count changed.
+    /// One of the message's incidents was reopened, or the message's alert count changed.
     Open,
     /// None of the message's incidents is open, and `by` acknowledged the last one.
     Acknowledged { by: Text, note: Text },
     /// All of the message's incidents are resolved, and `by` resolved the last one.
     Resolved { by: Text, note: Text },
-    /// All of the message's incidents have left the queue, at least one without a decision.
+    /// All of the message's incidents are closed, and at least one expired without being resolved.
     Expired,
 }
 
@@ -154,7 +155,7 @@ impl Notification {
             fingerprint: alert.fingerprint,
             resource: alert.resource.clone(),
             received_at: now,
-            last_at: now,
+            last_alert_at: now,
             duplicates: 0,
             suppressed_before: 0,
             sender: alert.sender.clone(),
@@ -178,9 +179,9 @@ impl Notification {
         })
     }
 
-    /// Returns the substitute to send if a server rejects this notification, as a web application
-    /// firewall might when it sees an attack payload. The substitute has the priority, agent name
-    /// and link, but no sender-controlled text.
+    /// Returns the substitute to send if the receiver rejects this notification, as a web
+    /// application firewall might when it sees an attack payload. The substitute has the priority,
+    /// the agent name and a link to the web UI, but no sender-controlled text.
     #[must_use]
     pub fn minimal(&self) -> Self {
         let example = match &self.content {
@@ -215,7 +216,7 @@ impl Notification {
             fingerprint: example.map_or(Fingerprint(self.message.0), |finding| finding.fingerprint),
             resource: alert.hostname.clone(),
             received_at: self.created_at,
-            last_at: self.created_at,
+            last_alert_at: self.created_at,
             duplicates: 0,
             suppressed_before: 0,
             sender: Sender::cluster(),
@@ -236,7 +237,8 @@ impl Notification {
     }
 
     /// Returns `created_at` or the time of the notification's latest alert, whichever is later. The
-    /// alert can be newer because a new watchdog replaces the content of a pending one.
+    /// alert can be newer because a pending watchdog notification is updated with each new watchdog
+    /// alert.
     pub fn renewed_at(&self) -> UnixMillis {
         let latest_at = match &self.content {
             Content::Finding(finding) => finding.received_at,
@@ -340,7 +342,7 @@ impl FindingGroup {
     }
 }
 
-/// An alert and its deduplication data.
+/// A finding in a notification, represented by one of its alerts plus duplicate counts.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Finding {
     pub alert_id: AlertId,
@@ -352,7 +354,7 @@ pub struct Finding {
     /// When the cluster received the alert.
     pub received_at: UnixMillis,
     /// When the cluster received the finding's latest alert. Differs between attempts.
-    pub last_at: UnixMillis,
+    pub last_alert_at: UnixMillis,
     /// Number of duplicates since this alert. In an updated message, this counts all of the
     /// finding's other alerts. Differs between attempts.
     pub duplicates: u64,
@@ -391,5 +393,5 @@ pub struct HostAlerts {
     /// Number of alerts.
     pub alerts: u64,
     /// Whether a notification was recently sent for the same rule and resource.
-    pub is_notified: bool,
+    pub has_recent_notification: bool,
 }

@@ -2,13 +2,14 @@
 
 use tiercel_proto::SpoolId;
 
-/// The spool ID for alerts without sequence numbers.
+/// The spool ID for alerts that are submitted directly, without a spool to assign their sequence
+/// numbers.
 pub const DIRECT_SPOOL: SpoolId = SpoolId([0; 16]);
 
 /// Returns the spool ID that a member uses on behalf of senders without a spool. Member IDs start
-/// at 1.
-pub fn member_spool(member: u64) -> SpoolId {
-    SpoolId(u128::from(member).to_be_bytes())
+/// at 1, so the result never collides with [`DIRECT_SPOOL`].
+pub fn member_spool(member_id: u64) -> SpoolId {
+    SpoolId(u128::from(member_id).to_be_bytes())
 }
 
 /// Returns whether the spool ID is reserved for the cluster. Agent spool IDs are random.

@@ -1,4 +1,4 @@
-//! User actions. Like all other changes, they reach the state through the log.
+//! User actions. Like all other state changes, they are applied through the Raft log.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
@@ -27,13 +27,13 @@ pub enum UserAction {
         /// The author's note, which is added to each incident's log.
         note: Text,
     },
-    /// Resends dead letters.
-    Resend {
+    /// Queues dead letters for another delivery attempt.
+    ResendDeadLetters {
         /// Notification IDs. Any that aren't dead letters are ignored.
         ids: Vec<NotificationId>,
     },
     /// Discards one receiver's dead letters. Unknown IDs are ignored.
-    Discard {
+    DiscardDeadLetters {
         receiver: Text,
         notifications: Vec<NotificationId>,
         alerts: Vec<AlertId>,
@@ -57,11 +57,11 @@ pub enum UserAction {
     /// Changes or redeems an agent join token.
     ChangeAgentToken(AgentTokenChange),
     /// Adds an audit log entry for an action outside the replicated state, such as a backup.
-    Record(Change),
+    Audit(Change),
     ChangeBundles(BundleChange),
     Revoke(NewRevocation),
-    /// Advances cluster time to `time` and confirms that the jump is real, so that the retention
-    /// clock catches up immediately.
+    /// Advances cluster time to `time`. This also confirms that the jump isn't caused by a bad
+    /// clock, so retention uses the new time immediately.
     ConfirmTime {
         time: UnixMillis,
     },
@@ -70,9 +70,9 @@ pub enum UserAction {
         receiver: Text,
         alerts: Vec<AlertId>,
     },
-    /// Like [`Self::Record`], but skipped if the same author recorded the same change in the last
+    /// Like [`Self::Audit`], but skipped if the same author recorded the same change in the last
     /// few minutes. This deduplicates requests that are retried after a failover.
-    RecordOnce(Change),
+    AuditOnce(Change),
     /// Suspends or resumes response actions on all nodes. While they are suspended, nodes perform
     /// only dry runs.
     SuspendResponse {

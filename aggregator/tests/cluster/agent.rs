@@ -17,7 +17,8 @@ pub(crate) struct Agent {
     requests: mpsc::Sender<v1::ForwardRequest>,
     responses: Streaming<v1::ForwardResponse>,
     spool: [u8; 16],
-    /// If set, batches are marked as coming from a previous run that ended at this sequence number.
+    /// If set, batches are marked as coming from a previous agent run that ended at this sequence
+    /// number.
     pub(crate) final_sequence: Option<u64>,
     /// The most recently received member list.
     pub(crate) members: v1::Members,
@@ -40,12 +41,12 @@ impl Agent {
     /// Connects to a member using a certificate for `name`, which also determines the spool ID.
     pub(crate) async fn connect(
         harness: &Harness,
-        member: u64,
+        member_id: u64,
         name: &str,
     ) -> Result<Self, tonic::Status> {
         let tls = ClientTls::new(&harness.credentials(Role::Agent, name));
         let channel = tls
-            .connect(harness.ingest_address(member), None)
+            .connect(harness.ingest_address(member_id), None)
             .await
             .map_err(|error| tonic::Status::unavailable(error.to_string()))?;
 
@@ -77,17 +78,17 @@ impl Agent {
     }
 
     /// Sends alerts with consecutive sequence numbers and returns the response.
-    pub(crate) async fn send(&mut self, first: u64, rules: &[&str]) -> BatchResponse {
-        self.submit(first, rules).await;
+    pub(crate) async fn send(&mut self, first_sequence: u64, rules: &[&str]) -> BatchResponse {
+        self.submit(first_sequence, rules).await;
         self.batch_response().await
     }
 
     /// Sends alerts without waiting for the response.
-    pub(crate) async fn submit(&mut self, first: u64, rules: &[&str]) {
+    pub(crate) async fn submit(&mut self, first_sequence: u64, rules: &[&str]) {
         let items = rules.iter().map(|rule| v1::Item {
             kind: Some(v1::item::Kind::Alert((&alert(rule)).into())),
         });
-        self.submit_items(first, items.collect()).await;
+        self.submit_items(first_sequence, items.collect()).await;
     }
 
     /// Sends a batch of arbitrary items.
@@ -129,7 +130,7 @@ impl Agent {
     }
 
     /// Sends an arbitrary message, ignoring the error if the member already closed the stream.
-    pub(crate) async fn request(&self, kind: v1::forward_request::Kind) {
+    pub(crate) async fn send_message(&self, kind: v1::forward_request::Kind) {
         let request = v1::ForwardRequest { kind: Some(kind) };
         drop(self.requests.send(request).await);
     }
@@ -166,10 +167,10 @@ impl Agent {
             rules_description_sha256: tiercel_proto::description_sha256(description),
             ..v1::Heartbeat::default()
         };
-        self.request(v1::forward_request::Kind::Heartbeat(heartbeat))
+        self.send_message(v1::forward_request::Kind::Heartbeat(heartbeat))
             .await;
         while !matches!(
-            self.response().await.unwrap(),
+            self.next_message().await.unwrap(),
             v1::forward_response::Kind::SendRules(_)
         ) {}
         let kind = v1::forward_request::Kind::Rules(v1::Rules {
@@ -184,7 +185,7 @@ impl Agent {
     /// Announces a clean shutdown and waits for the member to close the stream.
     pub(crate) async fn shut_down(mut self) {
         let kind = v1::forward_request::Kind::Goodbye(v1::Goodbye {});
-        self.request(kind).await;
+        self.send_message(kind).await;
         drop(std::mem::replace(&mut self.requests, mpsc::channel(1).0));
         while let Ok(Some(_)) = self.responses.message().await {}
     }
@@ -197,7 +198,7 @@ impl Agent {
             .iter()
             .any(|member| member == address)
         {
-            let response = self.response().await.unwrap();
+            let response = self.next_message().await.unwrap();
             let v1::forward_response::Kind::Members(members) = response else {
                 panic!("unexpected response: {response:?}")
             };
@@ -208,7 +209,7 @@ impl Agent {
     /// Waits for the next batch response, and fails if the stream closes first.
     pub(crate) async fn try_batch_response(&mut self) -> Result<BatchResponse, String> {
         loop {
-            match self.response().await? {
+            match self.next_message().await? {
                 v1::forward_response::Kind::Ack(ack) => {
                     return Ok(BatchResponse::Ack(ack.sequence));
                 }
@@ -229,7 +230,7 @@ impl Agent {
     }
 
     /// Waits for the next message of any kind.
-    pub(crate) async fn response(&mut self) -> Result<v1::forward_response::Kind, String> {
+    pub(crate) async fn next_message(&mut self) -> Result<v1::forward_response::Kind, String> {
         let response =
             tokio::time::timeout(Duration::from_secs(30), self.responses.message()).await;
         let response = response

@@ -1,5 +1,5 @@
-//! Tests for agents that go offline, stop and reconnect, regardless of which member receives their
-//! heartbeats.
+//! Tests for agent tracking across members: agents that go offline, stop or reconnect, and the
+//! rules that agents report.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use crate::receiver::Receiver;
 /// Long enough that an agent sending five heartbeats per second stays connected on a busy machine.
 const OFFLINE_AFTER: Duration = Duration::from_secs(6);
 
-fn agent_state(harness: &Harness, member: u64, agent: &str) -> Option<AgentState> {
+fn agent_state(harness: &Harness, member_id: u64, agent: &str) -> Option<AgentState> {
     harness
-        .member(member)
+        .member(member_id)
         .cluster
         .read(|state| state.agents().get(agent).map(|agent| agent.state))
 }
@@ -141,8 +141,8 @@ fn rule_drift_after_restart_is_reported() {
         let parser = member.submitter.parser().clone();
         let spool = MemorySpool::start(member.submitter.clone());
 
-        // Start the task that reports an agent whose rules match no other agent's for longer than
-        // `grace`.
+        // Start the rule drift check. It reports an agent that used to have the same rules as other
+        // agents, but has differed from all of them for longer than `grace`.
         let grace = Duration::from_millis(300);
         let stop = tokio_util::sync::CancellationToken::new();
         report_rule_drift(member.cluster.clone(), parser, spool, grace, stop);

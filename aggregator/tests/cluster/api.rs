@@ -15,25 +15,32 @@ use crate::agent::{Agent, BatchResponse};
 use crate::harness::{Harness, run};
 
 /// Serves a member's API and returns its URL. The member must have history enabled.
-pub(crate) fn serve(harness: &Harness, member: u64) -> String {
-    let cluster = Arc::new(harness.member(member).cluster.clone());
-    let history = harness.member(member).history.clone().unwrap();
+pub(crate) fn serve(harness: &Harness, member_id: u64) -> String {
+    let cluster = Arc::new(harness.member(member_id).cluster.clone());
+    let history = harness.member(member_id).history.clone().unwrap();
     let api = Api {
         notes: Arc::default(),
-        member_name: format!("aggregator-{member}").into(),
+        member_name: format!("aggregator-{member_id}").into(),
         view: cluster.clone(),
         operations: cluster,
-        agents: Arc::new(harness.member(member).submitter.agent_requests().clone()),
+        agents: Arc::new(harness.member(member_id).submitter.agent_requests().clone()),
         backend: history.backend(),
         history,
-        config: harness.member(member).submitter.parser().config().clone(),
-        spool: Arc::new(MemorySpool::start(harness.member(member).submitter.clone())),
+        config: harness
+            .member(member_id)
+            .submitter
+            .parser()
+            .config()
+            .clone(),
+        alert_store: Arc::new(MemorySpool::start(
+            harness.member(member_id).submitter.clone(),
+        )),
         inputs: Arc::default(),
         auth: Arc::new(Authenticator::new(Vec::new(), ApiProxy::default())),
         agent_ca: None,
         cluster_keys: None,
         secrets: tiercel_aggregator_config::SecretFiles::new(
-            &harness.config_file(member).with_extension("d"),
+            &harness.config_file(member_id).with_extension("d"),
         ),
         streams: StreamPermits::default(),
     };
@@ -67,7 +74,7 @@ fn session_is_valid_on_every_member_until_revoked() {
             .collect();
         let admin = client(&harness, ClientRole::Admin, "root");
 
-        // Without a valid session, this client falls back to its certificate name, `browser`.
+        // Without a valid session, this client is identified by its certificate name, `browser`.
         let browser = client(&harness, ClientRole::Viewer, "browser");
         let user = json!({"name": "ada", "role": "analyst", "password": "correct horse battery"});
         assert_eq!(
@@ -130,10 +137,10 @@ fn session_is_valid_on_every_member_until_revoked() {
         }
 
         // Logging out everywhere from a second session revokes the first one too.
-        let other = log_in(&urls[1]).await;
+        let second_session = log_in(&urls[1]).await;
         let log_out = browser
             .delete(format!("{}/session?everywhere=true", urls[2]))
-            .header("cookie", &other);
+            .header("cookie", &second_session);
         assert_eq!(log_out.send().await.unwrap().status(), StatusCode::OK);
         assert_eq!(
             names_on_all_members(&session).await,

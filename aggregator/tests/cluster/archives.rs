@@ -34,9 +34,9 @@ struct ArchiveState {
 
 /// A fake archive shared by all members.
 #[derive(Debug, Clone, Default)]
-struct TestArchive(Arc<Mutex<ArchiveState>>);
+struct FakeArchive(Arc<Mutex<ArchiveState>>);
 
-impl TestArchive {
+impl FakeArchive {
     fn receivers(&self) -> Receivers {
         let mut receivers = Receivers::default();
         receivers.insert_archive("audit".to_owned(), Arc::new(self.clone()));
@@ -58,7 +58,7 @@ impl TestArchive {
     }
 }
 
-impl Receiver for TestArchive {
+impl Receiver for FakeArchive {
     fn target(&self) -> String {
         "test".to_owned()
     }
@@ -68,7 +68,7 @@ impl Receiver for TestArchive {
     }
 }
 
-impl Archive for TestArchive {
+impl Archive for FakeArchive {
     fn store<'a>(
         &'a self,
         alerts: &'a [ArchiveAlert],
@@ -105,7 +105,7 @@ impl Archive for TestArchive {
 fn archive_has_every_alert_after_outage_and_failover() {
     run(async {
         let mut harness = Harness::new(3);
-        let archive = TestArchive::default();
+        let archive = FakeArchive::default();
         for id in harness.ids() {
             harness.start_with(id, archive.receivers()).await;
         }
@@ -159,9 +159,9 @@ fn archive_has_every_alert_after_outage_and_failover() {
     });
 }
 
-/// The log is purged after every snapshot, so new members must copy the history from their peers.
-/// The archive must still get every alert when it recovers, even though all three original members
-/// are gone by then.
+/// The Raft log is purged after every snapshot, so new members must copy the alert history from
+/// their peers. When the archive recovers, it must still get every alert, even though all three
+/// original members are gone by then.
 #[test]
 fn all_members_are_replaced_under_load_while_the_archive_is_down() {
     run(async {
@@ -172,7 +172,7 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
         });
 
         // The fake archive fails all requests until it is set to `Store`.
-        let archive = TestArchive::default();
+        let archive = FakeArchive::default();
         for id in harness.ids() {
             harness.start_with(id, archive.receivers()).await;
         }
@@ -227,12 +227,12 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
             // The new member must get all alerts, including those purged from the log.
             members.push(new);
             wait_until("the history to be copied", || {
-                (stats(&harness, new).totals.records == acked).then_some(())
+                (stats(&harness, new).totals.alerts == acked).then_some(())
             })
             .await;
 
             assert!(
-                stats(&harness, new).dropped_records > 0,
+                stats(&harness, new).dropped_alerts > 0,
                 "some alerts should have been purged from the log"
             );
         }
@@ -255,7 +255,7 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
 
         // Each new member's history has the same alerts as the archive.
         for id in members {
-            let has_all = || (stats(&harness, id).totals.records >= acked).then_some(());
+            let has_all = || (stats(&harness, id).totals.alerts >= acked).then_some(());
             wait_until("the member to store the last alerts", has_all).await;
             let history = harness.member(id).history.as_ref().unwrap().backend();
 
@@ -267,11 +267,11 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
                 },
                 Vec::new(),
             );
-            while alert_ids.is_empty() || query.cursor.is_some() {
+            while alert_ids.is_empty() || query.before.is_some() {
                 let page = history.query(&query).unwrap();
                 assert_eq!(page.missing, None);
                 alert_ids.extend(page.alerts.iter().map(|alert| alert.alert_id.to_string()));
-                query.cursor = page.next_cursor;
+                query.before = page.next_cursor;
             }
             alert_ids.sort();
             assert!(
@@ -290,15 +290,16 @@ fn last_member_with_full_history_cannot_be_removed() {
         let mut harness = Harness::new(3);
         for id in harness.ids() {
             harness
-                .start_with(id, TestArchive::default().receivers())
+                .start_with(id, FakeArchive::default().receivers())
                 .await;
         }
         let leader = harness.leader().await;
         let follower = harness.ids().into_iter().find(|id| *id != leader).unwrap();
         let received_at = tiercel_raft::wall_clock();
 
-        // Instead of sending real alerts, skip a member's history past the first `number` alerts,
-        // as a snapshot would. The log index is arbitrary and only has to increase with `number`.
+        // Marks the first `number` alerts as missing from a member's history, as installing a
+        // snapshot would. No real alerts are sent. The log index is arbitrary and only has to
+        // increase with `number`.
         let mark_missing = |id, number| {
             let latest = ArchiveCursor {
                 received_at,
@@ -310,7 +311,7 @@ fn last_member_with_full_history_cannot_be_removed() {
         };
 
         // The other members are missing alerts 1 to 100. The follower can't be removed, whether it
-        // has all of them or only the last.
+        // has all 100 alerts or only the last one.
         let remove = Operation::Remove {
             member_id: follower,
             force: false,
@@ -320,8 +321,8 @@ fn last_member_with_full_history_cannot_be_removed() {
             .into_iter()
             .filter(|id| *id != follower)
             .for_each(|id| mark_missing(id, 100));
-        for lost in [0, 99] {
-            mark_missing(follower, lost);
+        for missing in [0, 99] {
+            mark_missing(follower, missing);
             let error = harness
                 .member(leader)
                 .cluster

@@ -10,8 +10,8 @@ use crate::agent::{Agent, BatchResponse};
 use crate::api::{client, serve};
 use crate::harness::{Harness, run, wait_until};
 
-/// Writes a member's configuration file. It routes all alerts to `receiver`, which appends them to
-/// a file of the same name.
+/// Writes a member's configuration file. The configuration routes all alerts to `receiver`, which
+/// appends them to a file named after the receiver.
 fn write_config(harness: &Harness, member: u64, receiver: &str) {
     let output = harness.config_file(member).parent().unwrap().join(receiver);
 
@@ -20,12 +20,12 @@ fn write_config(harness: &Harness, member: u64, receiver: &str) {
     let data_dir = format!("data_dir: {}\n", harness.data_dir(member).display());
     std::fs::write(
         harness.config_file(member),
-        config(receiver, &output) + &data_dir,
+        config_yaml(receiver, &output) + &data_dir,
     )
     .unwrap();
 }
 
-fn config(receiver: &str, path: &Path) -> String {
+fn config_yaml(receiver: &str, path: &Path) -> String {
     format!(
         "tls: {{ca_file: a, cert_file: b, key_file: c}}
 rate_limit: {{per_minute: 100000, burst: 100000}}
@@ -66,8 +66,8 @@ async fn start_cluster(receiver: &str) -> (Harness, u64, u64) {
     let leader = harness.settle().await;
     assert_eq!(wait_for_config(&harness, &harness.ids(), receiver).await, 1);
 
-    // The first file that a member reports never replaces the current version, so wait for that
-    // report before editing.
+    // Each member reports the digest of its configuration file to the cluster. A member's first
+    // report never replaces the current version, so wait for it before editing the file.
     for id in harness.ids() {
         let cluster = &harness.member(id).cluster;
         let reported_file = || cluster.read(|state| state.config().file_digest(id));
@@ -136,7 +136,7 @@ fn members_follow_file_and_api_changes() {
         let directory = tempfile::tempdir().unwrap();
         let url = serve(&harness, follower);
         let admin = client(&harness, ClientRole::Admin, "ada");
-        let third = config("third", &directory.path().join("third"));
+        let third = config_yaml("third", &directory.path().join("third"));
         let (status, error) = post_config(
             &admin,
             &url,
@@ -157,7 +157,7 @@ fn members_follow_file_and_api_changes() {
         post_config(&admin, &url, &third, for_real).await;
         assert_eq!(wait_for_config(&harness, &all, "third").await, 3);
 
-        // A member that restarts with a stale file adopts the cluster's version. Its file is just
+        // A member that restarts with an old file adopts the cluster's version, and the file is
         // flagged as outdated.
         let stale = all
             .iter()

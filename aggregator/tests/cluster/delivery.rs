@@ -77,9 +77,9 @@ fn rejection_is_retried_until_the_receiver_accepts_something() {
     run(async {
         let mut harness = Harness::new(1);
 
-        // The receiver rejects the first attempt and its minimal form, fails the second attempt,
-        // and accepts the third. Even the rejection is retried, because the receiver hasn't
-        // accepted anything yet.
+        // The receiver rejects the first attempt and the minimal notification that is sent as a
+        // substitute. It then fails the second attempt and accepts the third. Even the rejected
+        // attempt is retried, because the receiver hasn't accepted anything yet.
         let receiver = Receiver::new([Behavior::Reject, Behavior::Reject, Behavior::Fail]);
         harness.start_with(1, receiver.receivers()).await;
         harness.leader().await;
@@ -89,8 +89,8 @@ fn rejection_is_retried_until_the_receiver_accepts_something() {
             wait_for_counters(&harness, 1, "the delivery", |counts| counts.delivered == 1).await;
         assert_eq!((counters.retries, counters.failed_total()), (2, 0));
 
-        // The receiver got four requests for the same notification: three attempts, plus the
-        // minimal form of the first. None is flagged as a possible duplicate, because the earlier
+        // The receiver got four requests with the same notification ID: three attempts, plus the
+        // minimal notification. None is flagged as a possible duplicate, because the earlier
         // attempts definitely failed.
         let attempts: Vec<_> = receiver
             .received()
@@ -124,8 +124,8 @@ fn full_notification_is_retried_after_transient_rejection() {
             wait_for_counters(&harness, 1, "the delivery", |counts| counts.delivered == 1).await;
         assert_eq!(counters.failed_total(), 0);
 
-        // The receiver rejected the notification and then accepted its minimal form. The rejection
-        // may have been transient, so the third request retries the full notification.
+        // The receiver rejected the full notification and then accepted the minimal one. The
+        // rejection may have been transient, so the third request retries the full notification.
         let received = receiver.received();
         assert_eq!(received.len(), 3);
         assert_ne!(received[1].content, received[0].content);
@@ -137,8 +137,8 @@ fn full_notification_is_retried_after_transient_rejection() {
 fn rejection_is_final_once_another_notification_succeeds() {
     run(async {
         let mut harness = Harness::new(1);
-        // The receiver also rejects the minimal form, so only a different notification can prove
-        // that the receiver is healthy.
+        // The receiver also rejects the minimal notification, so only a notification for a
+        // different alert can prove that the receiver is healthy.
         let receiver = Receiver::rejecting(&["poison", "Tiercel internal: notification rejected"]);
         harness.start_with(1, receiver.receivers()).await;
         harness.leader().await;
@@ -225,8 +225,8 @@ fn new_leader_retries_in_flight_attempt_as_possible_duplicate() {
         assert_eq!(agent.send(1, &["shell"]).await, BatchResponse::Ack(1));
         wait_until("the first attempt", || receiver.received().first().cloned()).await;
 
-        // The leader fails while its attempt hangs. The new leader must wait for the claim to
-        // expire before retrying.
+        // The leader crashes while its attempt hangs. The new leader must not retry until the old
+        // leader's claim on the notification expires.
         let claim = harness
             .member(leader)
             .cluster
@@ -240,7 +240,7 @@ fn new_leader_retries_in_flight_attempt_as_possible_duplicate() {
         })
         .await;
         assert!(
-            killed_at.elapsed() >= Duration::from_millis(claim.valid_ms),
+            killed_at.elapsed() >= Duration::from_millis(claim.timeout_ms),
             "retried before the claim expired"
         );
 
@@ -301,7 +301,7 @@ fn retry_for_removed_receiver_goes_to_the_root_route() {
         wait_until("the first attempt", || removed.received().first().cloned()).await;
 
         let mut receivers = Receivers::default();
-        receivers.insert("chat".to_owned(), Box::new(chat.clone()));
+        receivers.insert_notifier("chat".to_owned(), Box::new(chat.clone()));
         harness.member(1).config().set(SharedConfig {
             receivers,
             ..Route::root("chat".into(), Vec::new()).into()

@@ -9,8 +9,10 @@ use crate::agent::{Agent, BatchResponse};
 use crate::harness::{Harness, run, wait_until};
 
 /// Sends 20 alerts, then reconnects and resends the first, as if the spool had lost the other 19.
-/// `had_history` controls whether history was enabled when the member first stored them. Returns
-/// the response to the retransmission and the number of unconfirmed batches.
+/// `had_history` controls whether the history is enabled when the member first receives the alerts.
+///
+/// Returns the response to the retransmission, and the number of batches that the member couldn't
+/// confirm as already stored.
 async fn resend_first_alert(had_history: bool) -> (BatchResponse, u64) {
     let recorder = build_recorder();
     let _guard = metrics::set_default_local_recorder(&recorder);

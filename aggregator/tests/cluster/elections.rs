@@ -11,8 +11,8 @@ use crate::harness::{Harness, run, wait_until};
 /// immediate election from one that waited for the lease or the election timeout.
 const LEASE: Duration = Duration::from_secs(2);
 
-/// The test uses the fastest of up to this many attempts. A stalled machine slows only some
-/// attempts, but waiting on the wrong timer slows all of them.
+/// The maximum number of attempts in the timing test below, which checks only the fastest results.
+/// A stalled machine slows only some attempts, but waiting on the wrong timer slows all of them.
 const ATTEMPTS_MAX: usize = 8;
 
 #[test]
@@ -20,7 +20,7 @@ fn transfer_skips_the_lease_and_failover_skips_the_election_timeout() {
     run(async {
         let (mut transfer_min, mut failover_min) = (Duration::MAX, Duration::MAX);
         for _ in 0..ATTEMPTS_MAX {
-            let (transfer, failover) = transfer_and_fail_over().await;
+            let (transfer, failover) = time_transfer_and_failover().await;
             (transfer_min, failover_min) = (transfer_min.min(transfer), failover_min.min(failover));
             if transfer_min < LEASE && failover_min < LEASE * 18 / 10 {
                 return;
@@ -31,7 +31,7 @@ fn transfer_skips_the_lease_and_failover_skips_the_election_timeout() {
 }
 
 /// Times a leadership transfer and a failover in a new cluster.
-async fn transfer_and_fail_over() -> (Duration, Duration) {
+async fn time_transfer_and_failover() -> (Duration, Duration) {
     let mut harness = Harness::new(3);
     harness.election_timeout = 2 * LEASE - Duration::from_millis(10)..2 * LEASE;
     harness.start_all().await;

@@ -60,7 +60,8 @@ pub(crate) struct Harness {
     pub(crate) round_trip: Duration,
     /// Time without a heartbeat after which an agent is offline.
     pub(crate) offline_after: Duration,
-    /// Whether history is enabled. It's always enabled for members with an archive.
+    /// Whether the alert history is enabled. It's always enabled for members with an archive
+    /// receiver.
     pub(crate) has_history: bool,
     running: BTreeMap<MemberId, RunningMember>,
 }
@@ -107,8 +108,8 @@ impl Harness {
             members,
             joined: BTreeSet::new(),
             triggers,
-            // The timeouts are long so that even a busy machine can write a vote to two disks in
-            // time. The time allowed for a vote is the minimum election timeout minus half the
+            // The timeouts are long so that, even on a busy machine, two members can persist a vote
+            // in time. The time allowed for a vote is the minimum election timeout minus half the
             // maximum.
             election_timeout: Duration::from_millis(2200)..Duration::from_millis(3000),
             heartbeat: Duration::from_millis(150),
@@ -131,7 +132,8 @@ impl Harness {
             self.start(id).await;
         }
         self.settle().await;
-        // A cluster that stops before it has an ID cannot be identified later.
+        // Also wait for the cluster ID, because a cluster that stops before it has an ID cannot be
+        // identified later.
         let has_cluster_id =
             |member: &RunningMember| member.cluster.read(State::cluster_id).is_some();
         wait_until("all members to have the cluster ID", || {
@@ -228,8 +230,8 @@ impl Harness {
         };
         let cluster = cluster.await.unwrap();
 
-        // Serve peers and agents. Ingest isn't given the history, so a lagging history never defers
-        // alerts.
+        // Serve peers and agents. The ingest service isn't given the history, so it never defers
+        // alerts when the history lags.
         let submitter = ingest::start(cluster.clone(), Parser::new(current.clone()), None);
         let stop = CancellationToken::new();
         {
@@ -444,7 +446,7 @@ impl Harness {
             ..self.members[&member_id].clone()
         };
         let options = RestoreOptions {
-            data: self.data_dir(member_id),
+            data_dir: self.data_dir(member_id),
             member_id,
             member,
             author: ada(),
@@ -487,7 +489,7 @@ impl Harness {
             ..self.members[&id].clone()
         };
         let options = RestoreOptions {
-            data: self.data_dir(id),
+            data_dir: self.data_dir(id),
             member_id: id,
             member,
             author: ada(),
@@ -578,7 +580,7 @@ impl Harness {
         &self.members[&id].raft
     }
 
-    /// Moves a stopped member, and returns its new Raft and ingest addresses.
+    /// Assigns new Raft and ingest addresses to a stopped member, and returns them.
     pub(crate) fn assign_new_addresses(&mut self, id: MemberId) -> (String, String) {
         let member = new_member();
         self.members.insert(id, member.clone());
@@ -664,7 +666,7 @@ impl Harness {
     fn config(&self, id: MemberId) -> ClusterConfig {
         ClusterConfig {
             member_id: id,
-            data: self.data_dir(id),
+            data_dir: self.data_dir(id),
             members: if self.joined.contains(&id) {
                 BTreeMap::new()
             } else {
@@ -738,11 +740,11 @@ fn certificate_request(role: Role, name: &str) -> Request {
     }
 }
 
-/// Polls until `read_state` returns a value. Panics after [`WAIT_TIMEOUT`].
-pub(crate) async fn wait_until<T>(what: &str, mut read_state: impl FnMut() -> Option<T>) -> T {
+/// Calls `poll` until it returns a value. Panics after [`WAIT_TIMEOUT`].
+pub(crate) async fn wait_until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let started = Instant::now();
     loop {
-        if let Some(value) = read_state() {
+        if let Some(value) = poll() {
             return value;
         }
         assert!(

@@ -147,7 +147,7 @@ fn forged_messages_do_not_affect_another_node() {
             wait_until("the attacker to be registered", attacker_state).await;
 
             for message in &messages[..count] {
-                attacker.request(message.clone()).await;
+                attacker.send_message(message.clone()).await;
             }
             attacker.shut_down().await;
             let has_stopped = || attacker_state().filter(|state| *state == AgentState::Stopped);
@@ -208,9 +208,10 @@ fn expired_certificate_cannot_evict_a_live_connection() {
         let mut victim = Agent::connect(&harness, id, VICTIM).await.unwrap();
         assert_eq!(victim.send(1, &["Shell"]).await, BatchResponse::Ack(1));
 
-        // Each name can have 128 connections, after which the oldest is evicted. An attacker opens
-        // 140 with the victim's expired certificate, which must not evict the victim. The error
-        // message shows that the member accepted the connection and rejected only the request.
+        // A member allows 128 connections per agent name, and then evicts the oldest. An attacker
+        // opens 140 connections with an expired certificate in the victim's name. These must not
+        // evict the victim's connection. The error message shows that the member accepted each
+        // connection and rejected only the request.
         let attacker = ClientTls::new(&harness.expired_credentials(VICTIM));
         let mut clients = Vec::new();
         for _ in 0..140 {

@@ -257,7 +257,7 @@ fn transfers_leadership_gracefully() {
 
         let target = harness.ids().into_iter().rfind(|id| *id != leader).unwrap();
         let message = harness
-            .operate(target, Operation::Transfer { to: Some(target) })
+            .operate(target, Operation::TransferLeadership { to: Some(target) })
             .await;
         assert!(
             message.starts_with("leadership transferred from member "),

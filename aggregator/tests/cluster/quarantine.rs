@@ -1,5 +1,5 @@
 //! Tests for quarantining a member whose state has diverged from the quorum's, for example after a
-//! bit flip in memory or in a file with a valid checksum.
+//! bit flip in memory, or file corruption that the file's checksum doesn't catch.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ async fn send_until_quarantine(
     harness: &Harness,
     agent: &mut Agent,
     diverged: MemberId,
-    mut next: u64,
+    mut next_sequence: u64,
 ) -> u64 {
     let start = Instant::now();
     while harness
@@ -27,11 +27,14 @@ async fn send_until_quarantine(
             start.elapsed() < Duration::from_secs(60),
             "member {diverged} was never quarantined"
         );
-        assert_eq!(agent.send(next, &["x"]).await, BatchResponse::Ack(next));
-        next += 1;
+        assert_eq!(
+            agent.send(next_sequence, &["x"]).await,
+            BatchResponse::Ack(next_sequence)
+        );
+        next_sequence += 1;
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    next
+    next_sequence
 }
 
 /// Members detect divergence by comparing state checksums.
@@ -98,8 +101,8 @@ fn diverged_member_is_quarantined_until_replaced() {
         assert!(harness.member(diverged).cluster.ensure_leader().is_err());
         harness.start(bystander).await;
 
-        // Replace the quarantined member. Sequence numbers start at 1, so the last one is also the
-        // expected alert count.
+        // Replace the quarantined member. Sequence numbers start at 1, so the last alert's sequence
+        // number equals the total number of alerts.
         let leader = harness.leader().await;
         let new = harness.add(leader).await;
         harness

@@ -25,7 +25,7 @@ pub(crate) enum Behavior {
     Hang,
 }
 
-/// A mock receiver for multiple members. Clones share their state.
+/// A mock receiver. Clones share their state, so several members can deliver to the same receiver.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Receiver {
     script: Arc<Mutex<VecDeque<Behavior>>>,
@@ -53,7 +53,7 @@ impl Receiver {
     /// Returns a member's receiver set, with this receiver registered as `hook`.
     pub(crate) fn receivers(&self) -> Receivers {
         let mut receivers = Receivers::default();
-        receivers.insert("hook".to_owned(), Box::new(self.clone()));
+        receivers.insert_notifier("hook".to_owned(), Box::new(self.clone()));
         receivers
     }
 

@@ -21,7 +21,7 @@ fn alerts_survive_resize_restore_and_ca_rotation() {
             "after bootstrap"
         );
 
-        // Through member 2, add a fourth voter and remove the first.
+        // Add a fourth voter and remove member 1. The requests go through member 2.
         let fourth = harness.add(2).await;
         harness
             .operate(
@@ -126,8 +126,8 @@ fn alerts_survive_resize_restore_and_ca_rotation() {
     });
 }
 
-/// A notification that was pending at backup time may have been delivered since. A restore
-/// dead-letters it, and resending it marks it as a possible duplicate.
+/// A notification that was pending at backup time may have been delivered since, so a restore
+/// dead-letters it. If an operator resends the notification, it is marked as a possible duplicate.
 #[test]
 fn restore_dead_letters_pending_notifications() {
     run(async {
@@ -154,7 +154,7 @@ fn restore_dead_letters_pending_notifications() {
         assert_eq!(harness.member(1).cluster.read(State::dead_letter_count), 1);
 
         // An operator resends the dead letter.
-        let resend = UserAction::Resend {
+        let resend = UserAction::ResendDeadLetters {
             ids: vec![NotificationId(1)],
         };
         let result = harness
@@ -345,8 +345,9 @@ fn old_quorum_stops_on_contact_with_recovered_cluster() {
         })
         .await;
 
-        // The member list sent to agents includes the old cluster as an ancestor. The new cluster
-        // never saw web-1's first alert, so it requests that alert before accepting the second.
+        // The member list sent to agents names the old cluster as an ancestor of the new one. The
+        // new cluster never saw web-1's first alert, so it requests that alert before accepting the
+        // second.
         let mut agent = Agent::connect(&harness, 1, "web-2").await.unwrap();
         assert_eq!(agent.send(1, &["b"]).await, BatchResponse::Ack(1));
         assert_eq!(agent.members.ancestors, [old_agent.members.cluster_id]);

@@ -319,8 +319,8 @@ fn sequence_gap_triggers_retry() {
     });
 }
 
-/// Invalid and skipped alerts must be acked too. Otherwise the agent would retransmit them forever
-/// and block the rest of the lane.
+/// Invalid and skipped alerts must be acked too. Otherwise the agent would retransmit them forever,
+/// blocking all later alerts in the same spool lane.
 #[test]
 fn invalid_and_skipped_alerts_do_not_block_lane() {
     run(async {
@@ -366,7 +366,7 @@ fn invalid_and_skipped_alerts_do_not_block_lane() {
         // Sequence numbers start at 1. An invalid sequence number closes the stream.
         agent.submit_items(0, Vec::new()).await;
         let error = agent.try_batch_response().await.unwrap_err();
-        assert_eq!(error, "failed to read batch: invalid sequence 0");
+        assert_eq!(error, "failed to read batch: invalid sequence number 0");
     });
 }
 
@@ -377,8 +377,8 @@ fn raft_port_rejects_agent_certificates() {
         let mut harness = Harness::new(1);
         harness.start_all().await;
 
-        // Both clients send an empty vote. `InvalidArgument` means that the client passed the role
-        // check.
+        // Send an empty vote request as an agent. `InvalidArgument` would mean that the request
+        // passed the role check and then failed to decode.
         let agent = ClientTls::new(&harness.credentials(Role::Agent, "web-1"));
         let vote = v1::RaftRequest {
             body: Vec::new().into(),
@@ -392,7 +392,7 @@ fn raft_port_rejects_agent_certificates() {
         };
         assert!(rejected, "an agent was accepted on the Raft port");
 
-        // The same empty vote from an aggregator gets as far as being decoded.
+        // The same request from an aggregator passes the role check.
         let peer = ClientTls::new(&harness.credentials(Role::Aggregator, "aggregator-1"));
         let channel = peer.connect(harness.raft_address(1), None).await.unwrap();
         let status = RaftClient::new(channel)

@@ -96,8 +96,9 @@ fn revoked_agent_is_rejected_by_stale_member_and_after_restore() {
     });
 }
 
-/// Each follower sees only one of the two machines. The leader checks every member's agents, so it
-/// detects that one agent's heartbeats alternate between two connections.
+/// Two machines use the same certificate, and each connects to a different follower. The leader
+/// checks the agents of all members, so it detects that one agent's heartbeats alternate between
+/// two connections.
 #[test]
 fn detects_shared_certificate_across_members() {
     run(async {
@@ -106,7 +107,7 @@ fn detects_shared_certificate_across_members() {
         harness.start_all().await;
         let leader = harness.member(harness.leader().await);
 
-        // Start the leader's health checks, which raise the alert.
+        // Start the leader's health checks, which raise an alert about a shared certificate.
         let (history, stop) = (
             leader.history.clone().unwrap(),
             tokio_util::sync::CancellationToken::new(),

@@ -40,7 +40,7 @@ const CONNECTION_LIFETIME_MS_MAX: u64 = 40_000;
 /// The maximum interval between alerts.
 const ALERT_INTERVAL_MS_MAX: u64 = 800;
 
-pub(super) const RULES: u64 = 9;
+pub(super) const RULE_COUNT: u64 = 9;
 
 /// The command lines in alerts. Alerts with different commands belong to different findings.
 const COMMANDS: [&str; 2] = ["cat /etc/shadow", "id"];
@@ -53,7 +53,7 @@ const BURST_ALERTS: u64 = 15;
 pub(super) struct Controls {
     /// Number of unacked alerts.
     pub(super) unacked: AtomicU64,
-    pub(super) is_killed: AtomicBool,
+    pub(super) kill_requested: AtomicBool,
 }
 
 /// An agent. Clones of its machine have the same certificate.
@@ -126,7 +126,7 @@ impl Agent {
                 }
             }
 
-            // Connections never survive, even in a memory snapshot.
+            // Connections never survive, even in a memory snapshot, so resend all unacked alerts.
             for lane in Lane::ALL {
                 machine.spool.rewind(lane);
             }
@@ -154,14 +154,14 @@ impl Agent {
         };
 
         let mut next_alert_at = Instant::now();
-        while !controls.is_killed.swap(false, Ordering::Relaxed) {
+        while !controls.kill_requested.swap(false, Ordering::Relaxed) {
             if let Some(snapshots) = snapshots
                 && let Some(restored) = snapshots.step(self, process.machine)
             {
                 return Some(restored);
             }
 
-            // Produce the alerts that are due, at random intervals, until `busy_until`.
+            // Produce the alerts that are due.
             let now = Instant::now();
             while next_alert_at <= now && now < self.busy_until {
                 process.produce();
@@ -198,7 +198,7 @@ impl Agent {
 
 impl Process<'_> {
     fn produce(&mut self) {
-        let rule = rand::rng().random_range(0..RULES);
+        let rule = rand::rng().random_range(0..RULE_COUNT);
         let count = if rand::rng().random_ratio(1, 20) {
             BURST_ALERTS
         } else {
@@ -308,7 +308,8 @@ impl Process<'_> {
         Ok(Input::Acked { stream, through })
     }
 
-    /// Resends alerts under new IDs when a gap in the member's history prevents confirming them.
+    /// Resends a stream's unacked alerts under new IDs. This is needed when the member can't
+    /// confirm that they are already stored, because its history has a gap.
     fn resend_unconfirmed(&mut self, stream: StreamId) -> Input {
         let checker = &self.agent.checker;
         checker.count("batch resent because of a history gap");
@@ -392,7 +393,7 @@ impl Process<'_> {
     }
 
     /// Sends a heartbeat, but only while the agent is producing alerts. Later heartbeats would keep
-    /// the log growing and prevent the simulation from going idle.
+    /// the Raft log growing and prevent the simulation from going idle.
     fn send_heartbeat(&self, now: Instant) {
         let Agent { name, lan, .. } = self.agent;
         if now < self.agent.busy_until {

@@ -1,9 +1,9 @@
 //! The members' wall clocks. At most one is skewed at a time.
 //!
-//! The simulation runs in one process and therefore has only one real wall clock. While one
+//! The simulation runs in one process, so all members share the process's wall clock. While one
 //! member's clock is skewed, all members read the skewed time, except in the probes that compare
-//! clocks. This is harsher than reality: the skew reaches the replicated time if any member, not
-//! just the skewed one, trusts its local clock.
+//! clocks. This is harsher than reality: the skew affects the replicated time (the time in the Raft
+//! log) if any member, not just the skewed one, trusts its local clock.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -24,8 +24,8 @@ use super::{START_TIME, up_to};
 const SKEW_MIN: Duration = Duration::from_mins(3);
 const SKEW_MAX: Duration = Duration::from_hours(10 * 365 * 24);
 
-/// How far the replicated time may deviate from the correct clocks. Members accept a one-minute
-/// step immediately.
+/// How far the replicated time may deviate from the correct clocks. Some deviation is expected,
+/// because members accept a clock jump of up to a minute immediately.
 const TOLERANCE: Duration = Duration::from_mins(2);
 
 /// The maximum delay between proposing and committing a command. The simulated network has no
@@ -37,10 +37,10 @@ const COMMIT_DELAY_MAX: Duration = Duration::from_mins(5);
 const SKEWED_MS_MAX: u64 = 10_000;
 const CORRECT_MS_MAX: u64 = 6_000;
 
-/// The probe intervals and timeout, matching the real monitor.
-const ROUND_INTERVAL: Duration = Duration::from_secs(5);
-const FIRST_ROUNDS_INTERVAL: Duration = Duration::from_millis(500);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The probe intervals and timeout, which are the same as in production.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+const STARTUP_PROBE_INTERVAL: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A single-member cluster accepts a clock jump once it has lasted this long.
 const JUMP_WAIT: Duration = Duration::from_mins(5);
@@ -51,7 +51,7 @@ pub(super) struct Clocks(Arc<Mutex<ClockState>>);
 
 struct ClockState {
     started_at: Instant,
-    /// The current offset shared by all clocks, and its high-water mark.
+    /// How far all clocks are ahead of the true time, and the high-water mark of that offset.
     ahead: Duration,
     ahead_max: Duration,
     skewed: Option<SkewedClock>,
@@ -67,8 +67,8 @@ struct SkewedClock {
     since: Instant,
 }
 
-/// Simulates time and randomness for the rest of the process. The real wall clock can only be set
-/// ahead, so it starts early enough to allow the largest backward skew.
+/// Simulates time and randomness for the rest of the process. The process's wall clock can only be
+/// set ahead, so it starts early enough to allow the largest backward skew.
 pub(super) fn simulate(seed: u64) {
     tiercel_interpose::simulate(seed, START_TIME - SKEW_MAX);
     tiercel_interpose::set_wall_clock_ahead(SKEW_MAX);
@@ -125,7 +125,8 @@ impl Clocks {
 
             // Before its first command, the cluster has no replicated time for a skewed clock to
             // corrupt.
-            let Some(member_id) = choose_member(&lan).filter(|_| checker.has_state_time()) else {
+            let Some(member_id) = choose_member(&lan).filter(|_| checker.has_replicated_time())
+            else {
                 continue;
             };
             let skewed = SkewedClock::random(member_id);
@@ -147,11 +148,11 @@ impl Clocks {
         }
     }
 
-    /// Stands in for a member's monitors during one run: compares the clocks of reachable members
-    /// and updates the history's time.
+    /// Stands in for a member's monitoring tasks. Periodically compares the clocks of the reachable
+    /// voters, and updates the time that the alert history uses for retention.
     pub(super) async fn probe(self, lan: Lan, host: Host, checker: InvariantChecker) {
         let local_id = host.run.member_id;
-        let mut has_agreed = false;
+        let mut has_reached_quorum = false;
         loop {
             let mut voters = host.cluster.status().members;
             voters.retain(|member| member.is_voter);
@@ -164,19 +165,19 @@ impl Clocks {
                 .collect();
 
             if voters.len() == 1 {
-                self.record_single_voter_probe(has_agreed, &checker);
+                self.record_single_voter_probe(has_reached_quorum, &checker);
             }
-            has_agreed |= readings.len() > voters.len() / 2;
+            has_reached_quorum |= readings.len() > voters.len() / 2;
 
             self.state().apply_member_clock(Some(local_id));
             host.cluster.observe_clocks(&readings);
             host.history.set_time(host.cluster.expiry_time());
             self.state().apply_skewed_clock();
 
-            let interval = if has_agreed {
-                ROUND_INTERVAL
+            let interval = if has_reached_quorum {
+                PROBE_INTERVAL
             } else {
-                FIRST_ROUNDS_INTERVAL
+                STARTUP_PROBE_INTERVAL
             };
             tokio::time::sleep(interval).await;
         }
@@ -185,13 +186,13 @@ impl Clocks {
     /// Records whether a cluster's only voter may follow its skewed clock. It may if the clock is
     /// ahead and either the member just started (so the jump looks like an outage) or the skew has
     /// lasted for `JUMP_WAIT`.
-    fn record_single_voter_probe(&self, has_agreed: bool, checker: &InvariantChecker) {
+    fn record_single_voter_probe(&self, has_reached_quorum: bool, checker: &InvariantChecker) {
         let Some(skewed) = self.state().skewed else {
             return;
         };
         checker.count("skewed clock probed by a single member");
 
-        if skewed.is_ahead && (!has_agreed || skewed.since.elapsed() >= JUMP_WAIT) {
+        if skewed.is_ahead && (!has_reached_quorum || skewed.since.elapsed() >= JUMP_WAIT) {
             self.state().has_followed_skewed_clock = true;
             checker.count("skewed clock followed by a single member");
         }
@@ -215,8 +216,8 @@ impl Clocks {
 }
 
 impl ClockState {
-    /// Returns the offset that sets the real wall clock to a member's time, or to the correct time
-    /// for `None`. Without an offset, the real wall clock is `SKEW_MAX` behind the true time.
+    /// Returns the offset that sets the process's wall clock to a member's time, or to the correct
+    /// time for `None`. Without an offset, that clock is `SKEW_MAX` behind the true time.
     fn offset_for(&self, member_id: Option<MemberId>) -> Duration {
         let correct = SKEW_MAX + self.ahead;
         match self
@@ -229,12 +230,13 @@ impl ClockState {
         }
     }
 
-    /// Sets the real wall clock to a member's time.
+    /// Sets the process's wall clock to a member's time.
     fn apply_member_clock(&self, member_id: Option<MemberId>) {
         tiercel_interpose::set_wall_clock_ahead(self.offset_for(member_id));
     }
 
-    /// Sets the real wall clock to the skewed time, or to the correct time if there is no skew.
+    /// Sets the process's wall clock to the skewed time, or to the correct time if there is no
+    /// skew.
     fn apply_skewed_clock(&self) {
         self.apply_member_clock(self.skewed.map(|clock| clock.member_id));
     }
@@ -264,7 +266,7 @@ fn choose_member(lan: &Lan) -> Option<MemberId> {
 async fn ping(lan: &Lan, host: &Host, member_id: MemberId) -> Option<MemberId> {
     if member_id != host.run.member_id {
         let response = lan.request(host.run, member_id, |_| async {});
-        let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await;
+        let response = tokio::time::timeout(PROBE_TIMEOUT, response).await;
         response.ok()?.ok()?;
     }
     Some(member_id)

@@ -19,8 +19,8 @@ const INTERVAL_MS_MAX: u64 = 2_000;
 /// The maximum offset applied to all wall clocks at once.
 const CLOCK_OFFSET_SECONDS_MAX: u64 = 1_200;
 
-/// Number of faults of each kind.
-pub(super) type Faults = BTreeMap<&'static str, u32>;
+/// How often each fault, repair or other coverage point occurred, by name.
+pub(super) type CoverageCounts = BTreeMap<&'static str, u32>;
 
 impl Simulation {
     /// Injects or repairs a random fault.
@@ -33,7 +33,7 @@ impl Simulation {
             20 => self.inject_history_fault().await,
             21..23 => {
                 let is_down = rng.random();
-                self.setup.archive.mode.set(if is_down {
+                self.setup.archive.behavior.set(if is_down {
                     Behavior::Down
                 } else {
                     Behavior::Healthy
@@ -48,9 +48,9 @@ impl Simulation {
             6..12 => self.inject_network_fault(),
             12..16 => {
                 let receivers: Vec<_> = self.setup.receivers.iter().collect();
-                let (name, (mode, _)) = *receivers.choose(rng).unwrap();
+                let (name, (shared_behavior, _)) = *receivers.choose(rng).unwrap();
                 let behavior = *Behavior::ALL.choose(rng).unwrap();
-                mode.set(behavior);
+                shared_behavior.set(behavior);
                 self.setup.checker.log(format!("{name} is {behavior:?}"));
                 if behavior == Behavior::Healthy {
                     "repaired receiver"
@@ -61,10 +61,10 @@ impl Simulation {
             16..=18 => {
                 let machines = self.machines.lock().unwrap();
                 let controls = machines.choose(rng).unwrap();
-                controls.is_killed.store(true, Ordering::Relaxed);
+                controls.kill_requested.store(true, Ordering::Relaxed);
                 "killed agent"
             }
-            // Only 19 is left.
+            // The remaining value, 19, shifts all clocks.
             _ => {
                 let ahead = Duration::from_secs(rng.random_range(0..CLOCK_OFFSET_SECONDS_MAX));
                 self.setup.clocks.set_all_ahead(ahead);
@@ -212,8 +212,8 @@ impl Simulation {
     }
 }
 
-/// Keeps proposing `voters` to the current leader. Never returns, because a membership change can
-/// be lost when the leader fails.
+/// Keeps asking the current leader to change the voter set to `voters`. Never returns, because a
+/// membership change can be lost when the leader fails.
 async fn replace_voter(lan: Lan, new_id: MemberId, voters: BTreeSet<MemberId>) {
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;

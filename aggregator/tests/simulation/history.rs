@@ -1,4 +1,5 @@
-//! The production alert history, with its writer driven by a task, and a simulated archive.
+//! The alert history and the archive in the simulation. The history is production code, except that
+//! its writer runs in a task instead of a thread. The archive is a mock.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,17 +22,17 @@ use tokio_util::sync::CancellationToken;
 
 use super::invariant_checker::InvariantChecker;
 use super::lan::{Lan, Run};
-use super::receiver::{Behavior, ResponseMode};
+use super::receiver::{Behavior, SharedBehavior};
 
-/// A member's history during one run.
-pub(super) struct DrivenHistory {
+/// A member's history during one run, which lasts from startup until the next power cut.
+pub(super) struct SimulatedHistory {
     pub(super) history: Arc<History>,
     writer: Mutex<Writer>,
     checker: InvariantChecker,
     directory: TempDir,
 }
 
-impl DrivenHistory {
+impl SimulatedHistory {
     /// Opens a member's history for a new run and drives its writer at random intervals until power
     /// is cut. Works on a copy of the previous run's files, because that run's tasks may still have
     /// the originals open.
@@ -53,7 +54,7 @@ impl DrivenHistory {
             .unwrap();
         }
         let (history, writer) = History::open_idle(directory.path(), Retention::default()).unwrap();
-        let opened = Arc::new(Self {
+        let simulated = Arc::new(Self {
             history: history.into(),
             writer: writer.into(),
             checker: checker.clone(),
@@ -61,16 +62,16 @@ impl DrivenHistory {
         });
 
         // The writer has no thread of its own, so this task drains its queue.
-        let driven = Arc::clone(&opened);
+        let shared = Arc::clone(&simulated);
         tokio::spawn(power.clone().run_until_cancelled_owned(async move {
             loop {
                 tokio::time::sleep(super::up_to(400)).await;
 
                 let must_flush = false;
-                driven.writer.lock().unwrap().catch_up(must_flush);
+                shared.writer.lock().unwrap().catch_up(must_flush);
             }
         }));
-        opened
+        simulated
     }
 
     fn files(&self) -> Vec<std::path::PathBuf> {
@@ -116,7 +117,7 @@ impl DrivenHistory {
     }
 }
 
-impl AlertSink for DrivenHistory {
+impl AlertSink for SimulatedHistory {
     fn record(&self, log_index: u64, records: Vec<Record>) {
         self.checker.record(log_index, records.clone());
         self.history.record(log_index, records);
@@ -168,11 +169,10 @@ impl Members for SimulatedPeers {
     }
 }
 
-/// An archive that accepts alerts only while its mode is `Behavior::Healthy`. Clones share their
-/// state.
+/// An archive that accepts alerts only while its behavior is `Healthy`. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SimulatedArchive {
-    pub(super) mode: ResponseMode,
+    pub(super) behavior: SharedBehavior,
     pub(super) stored: Arc<Mutex<BTreeSet<AlertId>>>,
 }
 
@@ -193,7 +193,7 @@ impl Archive for SimulatedArchive {
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         async move {
             tokio::time::sleep(super::up_to(500)).await;
-            if self.mode.behavior() != Behavior::Healthy {
+            if self.behavior.get() != Behavior::Healthy {
                 let source = anyhow::anyhow!("connection refused");
                 return Err(DeliveryError::Retryable {
                     after: None,

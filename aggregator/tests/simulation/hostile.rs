@@ -1,8 +1,8 @@
 //! A hostile agent, which has a valid certificate and tries to tamper with the cluster's data about
 //! other agents. This module also checks that no attack succeeds.
 //!
-//! The attacker knows the IDs of all stored alerts. It avoids Kubernetes workloads, whose incidents
-//! are shared by all nodes.
+//! The attacker knows the IDs of all stored alerts. It sends no alerts about Kubernetes workloads,
+//! because any node can legitimately add to a workload's incidents.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,8 +45,9 @@ pub(super) struct HostileAgent {
 struct HonestState {
     agents: Vec<(Text, Agent)>,
     incidents: Vec<Arc<Incident>>,
-    /// Each stream's reply to a probe batch, which reveals the expected sequence number.
-    producers: Vec<BatchReply>,
+    /// The reply to a probe batch on each honest stream, which reveals the stream's expected
+    /// sequence number.
+    probe_replies: Vec<BatchReply>,
 }
 
 impl HostileAgent {
@@ -204,7 +205,7 @@ pub(super) fn find_change(
     let expected = HonestState::new(before, owners);
     let actual = HonestState::new(after.clone(), owners);
 
-    if actual.producers != expected.producers {
+    if actual.probe_replies != expected.probe_replies {
         Some("sequence numbers")
     } else if actual.agents != expected.agents {
         Some("agent list entry")
@@ -233,14 +234,14 @@ impl HonestState {
             policy: POLICY,
             batches: probes.collect(),
         });
-        let Reply::Admitted(producers) = state.apply(command).reply else {
+        let Reply::Admitted(probe_replies) = state.apply(command).reply else {
             unreachable!("`Admit` always returns `Admitted`");
         };
 
         Self {
             agents,
             incidents,
-            producers,
+            probe_replies,
         }
     }
 }

@@ -13,7 +13,7 @@ use tiercel_state::{
 };
 
 use super::clocks::Clocks;
-use super::faults::Faults;
+use super::faults::CoverageCounts;
 use super::hostile::{self, stream_id};
 use super::lan::Run;
 use super::ledger::Ledger;
@@ -34,27 +34,26 @@ struct Inner {
     /// Terms that had a leader. A term can have two leaders in succession, because a vote is a
     /// (term, member) pair and the higher member ID wins.
     terms: BTreeSet<u64>,
-    /// Each accepted alert, and the log entry that counted it.
+    /// Each accepted alert, with the index of the log entry that accepted it.
     alerts: BTreeMap<AlertId, (u64, Record)>,
     ledger: Ledger,
     clocks: Clocks,
-    /// The inventory after the latest entry.
+    /// The inventory after the latest log entry.
     inventory: Inventory,
-    /// Counts of each fault and each rare reaction to a fault.
-    faults: Faults,
+    coverage: CoverageCounts,
     /// How many times each notification reached its receiver.
     arrivals: BTreeMap<(String, NotificationId), u32>,
     notifications: NotificationChecker,
-    /// The latest replicated time.
-    state_time: UnixMillis,
+    replicated_time: UnixMillis,
     duplicates: u64,
     violations: Vec<String>,
     trace: String,
     is_verbose: bool,
 }
 
-/// The state's listed incidents and its agent and spool counts. Retention is much longer than a
-/// simulation, so nothing may be deleted, even with a skewed clock.
+/// What the replicated state contains: the incidents that users can see, and the number of agents
+/// and spools. The retention period is much longer than a simulation, so none of these may be
+/// deleted, even with a skewed clock.
 #[derive(Default)]
 struct Inventory {
     incidents: BTreeSet<AlertId>,
@@ -72,10 +71,10 @@ impl InvariantChecker {
             ledger: Ledger::default(),
             clocks,
             inventory: Inventory::default(),
-            faults: Faults::new(),
+            coverage: CoverageCounts::new(),
             arrivals: BTreeMap::new(),
             notifications: NotificationChecker::default(),
-            state_time: UnixMillis(0),
+            replicated_time: UnixMillis(0),
             duplicates: 0,
             violations: Vec::new(),
             trace: String::new(),
@@ -92,7 +91,7 @@ impl InvariantChecker {
         self.inner().log(event.as_ref());
     }
 
-    /// Records and counts a fault, or a rare reaction to one.
+    /// Logs and counts a coverage point, such as an injected fault or a rarely taken code path.
     pub(super) fn count(&self, event: &'static str) {
         self.inner().count(event);
     }
@@ -102,8 +101,8 @@ impl InvariantChecker {
     }
 
     /// Returns whether a timestamped command has been applied.
-    pub(super) fn has_state_time(&self) -> bool {
-        self.inner().state_time > UnixMillis(0)
+    pub(super) fn has_replicated_time(&self) -> bool {
+        self.inner().replicated_time > UnixMillis(0)
     }
 
     pub(super) fn report_violation(&self, violation: String) {
@@ -131,7 +130,7 @@ impl InvariantChecker {
             inner.check_inventory(log_id, state);
         }
 
-        inner.state_time = inner.state_time.max(state.now());
+        inner.replicated_time = inner.replicated_time.max(state.now());
         if let Some(Command::UserAction { action, .. }) = command {
             inner
                 .notifications
@@ -206,9 +205,9 @@ impl InvariantChecker {
 
     /// Records a notification that reached its receiver. A redelivery is valid only if it is marked
     /// as a possible duplicate and the receiver's delivery guarantee allows duplicates.
-    pub(super) fn on_arrival(&self, notification: &Notification, may_duplicate: bool) {
+    pub(super) fn on_arrival(&self, notification: &Notification, allows_duplicates: bool) {
         let mut inner = self.inner();
-        let now = inner.state_time;
+        let now = inner.replicated_time;
         inner.notifications.record_arrival(notification, now);
         let Notification {
             id,
@@ -233,7 +232,7 @@ impl InvariantChecker {
                  duplicate flag"
             ));
         }
-        if is_duplicate && !may_duplicate {
+        if is_duplicate && !allows_duplicates {
             inner.report_violation(format!(
                 "at-most-once receiver {receiver} received notification {id} again"
             ));
@@ -252,8 +251,8 @@ impl InvariantChecker {
             .collect();
         in_order.sort_unstable();
 
-        // In log order, each stream's sequence numbers must be contiguous. A renamed stream keeps
-        // its numbering, so it may not start at 1.
+        // In log order, each stream's sequence numbers must be contiguous. A stream that was given
+        // a new ID keeps its numbering, so it doesn't always start at 1.
         let mut violations = Vec::new();
         for (index, id) in in_order {
             if let Some(last) = last_counted.insert(stream_id(id), id.sequence)
@@ -306,7 +305,7 @@ impl InvariantChecker {
             notifications: inner.arrivals.len() as u64,
             duplicates: inner.duplicates,
             trace_checksum: crc32fast::hash(inner.trace.as_bytes()),
-            faults: inner.faults.clone(),
+            coverage: inner.coverage.clone(),
             violations: inner.violations.clone(),
         }
     }
@@ -324,7 +323,7 @@ pub(super) struct Summary {
     pub(super) duplicates: u64,
     /// Checksum of all events and their timestamps.
     pub(super) trace_checksum: u32,
-    pub(super) faults: Faults,
+    pub(super) coverage: CoverageCounts,
     pub(super) violations: Vec<String>,
 }
 
@@ -346,7 +345,7 @@ impl Inner {
 
     fn count(&mut self, event: &'static str) {
         self.log(event);
-        *self.faults.entry(event).or_default() += 1;
+        *self.coverage.entry(event).or_default() += 1;
     }
 
     fn honest_records(&self) -> impl Iterator<Item = &Record> {
@@ -356,7 +355,7 @@ impl Inner {
 
     /// Checks that a skewed clock didn't leak into the replicated time.
     fn check_time(&mut self, log_id: LogId, time: UnixMillis) {
-        if time > self.state_time
+        if time > self.replicated_time
             && let Some(plausible) = self.clocks.plausible_times()
             && !plausible.contains(&time)
         {

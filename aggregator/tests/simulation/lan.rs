@@ -128,8 +128,8 @@ impl Lan {
     }
 
     /// Runs a request on another member. The request keeps running after its caller times out, so
-    /// requests can be reordered. Never completes if a message is lost, and fails if `to` is
-    /// powered off.
+    /// requests can be reordered. The call never completes if the request or the response is lost,
+    /// and it fails if `to` is powered off.
     pub(super) async fn request<T, F>(
         &self,
         from: Run,

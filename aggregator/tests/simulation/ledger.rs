@@ -1,5 +1,6 @@
 //! Compares the alerts that honest agents produced with the alerts that the cluster stored. Alerts
-//! are identified by timestamp, because a reverted machine can reuse IDs.
+//! are identified by timestamp, because a machine that is reverted to a VM snapshot can reuse alert
+//! IDs.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +15,8 @@ pub(super) struct Ledger {
 #[derive(Default)]
 struct TrackedAlert {
     /// How many times the alert may be stored again under a new ID. Incremented when a memory
-    /// snapshot restores the alert as unacked, or when a history gap prevents confirming that the
-    /// cluster has it.
+    /// snapshot restores the alert as unacked, or when a member can't confirm that the alert is
+    /// stored because its history has a gap.
     duplicates_max: usize,
     /// Whether a revert removed the alert from its spool before it was acked.
     is_destroyed: bool,

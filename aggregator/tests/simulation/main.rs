@@ -49,17 +49,17 @@ use self::hostile::HostileAgent;
 use self::invariant_checker::{InvariantChecker, Summary};
 use self::lan::Lan;
 use self::member::{SharedSetup, SimulatedMember};
-use self::receiver::ResponseMode;
+use self::receiver::SharedBehavior;
 use self::snapshots::{Machine, SnapshotKind, Snapshots};
 
 /// The environment variable that passes a seed to a child process. Without it, `one_seed` does
 /// nothing.
-const SEED: &str = "TIERCEL_SIMULATION_SEED";
+const SEED_ENV: &str = "TIERCEL_SIMULATION_SEED";
 /// The environment variable that makes a simulation print all events.
-const VERBOSE: &str = "TIERCEL_SIMULATION_VERBOSE";
+const VERBOSE_ENV: &str = "TIERCEL_SIMULATION_VERBOSE";
 /// The environment variables that set the seed count and the first seed for `make sim`.
-const SEEDS: &str = "TIERCEL_SIMULATION_SEEDS";
-const FIRST_SEED: &str = "TIERCEL_SIMULATION_FIRST_SEED";
+const SEEDS_ENV: &str = "TIERCEL_SIMULATION_SEEDS";
+const FIRST_SEED_ENV: &str = "TIERCEL_SIMULATION_FIRST_SEED";
 
 /// The seed count for `make test`. `make test-all` and `make sim` run more.
 const SEEDS_DEFAULT: u64 = 2;
@@ -78,19 +78,19 @@ const FAULTS_DURATION: Duration = Duration::from_secs(20);
 /// minute, and some notifications need several attempts.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(400);
 
-/// How long a group waits before repeating a finding.
+/// How long a notification group waits before it notifies about the same finding again.
 const REPEAT_INTERVAL_MS: u64 = 6_000;
 
-/// How far time advances at the end to flush all waiting groups. This exceeds the longest group
-/// wait but is too short to count as a clock jump.
+/// How far time advances at the end of a run to flush all waiting notification groups. This exceeds
+/// the longest group wait but is too short to count as a clock jump.
 const GROUP_FLUSH_DELAY: Duration = Duration::from_mins(20);
 
 /// The kind of VM snapshot for each honest agent. The first agent is never snapshotted.
 const SNAPSHOT_KINDS: [Option<SnapshotKind>; 3] =
     [None, Some(SnapshotKind::Disk), Some(SnapshotKind::Memory)];
 
-/// The faults and reactions that must occur at least once in any `COVERAGE_SEEDS` consecutive
-/// seeds. If one is missing, the simulation no longer tests that case.
+/// The faults and code paths that must be exercised at least once in any `COVERAGE_SEEDS`
+/// consecutive seeds. If one is missing, the simulation no longer tests that case.
 const COVERAGE_POINTS: [&str; 18] = [
     "clock skew",
     "leader clock skew",
@@ -186,7 +186,7 @@ fn route() -> Route {
         ..child("chat")
     };
     let phone = Route {
-        incidents: true,
+        is_for_people: true,
         ..child(RECEIVER_WITH_THREADS)
     };
     Route::root(
@@ -211,29 +211,29 @@ impl Simulation {
             )
         };
 
-        // Faults change each receiver's response mode during the run.
+        // Faults change each receiver's behavior during the run.
         let receivers = [
             (
                 "pager",
-                (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce),
+                (SharedBehavior::default(), DeliveryGuarantee::AtLeastOnce),
             ),
             (
                 "siren",
-                (ResponseMode::default(), DeliveryGuarantee::AtMostOnce),
+                (SharedBehavior::default(), DeliveryGuarantee::AtMostOnce),
             ),
             (
                 RECEIVER_WITH_THREADS,
-                (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce),
+                (SharedBehavior::default(), DeliveryGuarantee::AtLeastOnce),
             ),
             (
                 "chat",
-                (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce),
+                (SharedBehavior::default(), DeliveryGuarantee::AtLeastOnce),
             ),
         ];
         let clocks = Clocks::new();
         let setup = SharedSetup {
             lan: Lan::default(),
-            checker: InvariantChecker::new(clocks.clone(), env::var_os(VERBOSE).is_some()),
+            checker: InvariantChecker::new(clocks.clone(), env::var_os(VERBOSE_ENV).is_some()),
             clocks,
             members: ids.clone().map(member).collect(),
             parser: Arc::new(Parser::new(route())),
@@ -290,8 +290,9 @@ impl Simulation {
         machines.iter().map(unacked).sum()
     }
 
-    /// Advances all clocks so that waiting findings are sent. Members would take minutes to accept
-    /// the jump, so a `Tick` command advances the replicated time immediately.
+    /// Advances all clocks so that the waiting notification groups are sent. Members would take
+    /// minutes to adopt the new time, so this also proposes a `Tick` command, which advances the
+    /// cluster time immediately.
     async fn flush_groups(&self) {
         self.setup.clocks.advance_all(GROUP_FLUSH_DELAY);
 
@@ -334,7 +335,7 @@ impl Simulation {
             member
                 .history
                 .as_ref()
-                .map(|simulated| simulated.history.stats().totals.records)
+                .map(|simulated| simulated.history.stats().totals.alerts)
         };
         if let Some(member) = self
             .members
@@ -407,7 +408,7 @@ impl Simulation {
             alerts.sort();
             let health = member.cluster().unwrap().components().all();
 
-            // The component reports a divergence only in its reason text.
+            // The `history_replica` health component reports a divergence only in its reason text.
             let divergence = health.iter().find(|component| {
                 component.name == "history_replica"
                     && component.reason.contains("a different set of")
@@ -496,11 +497,11 @@ async fn run_simulation(seed: u64) -> Summary {
         .setup
         .receivers
         .values()
-        .for_each(|(mode, _)| mode.set(receiver::Behavior::Healthy));
+        .for_each(|(behavior, _)| behavior.set(receiver::Behavior::Healthy));
     simulation
         .setup
         .archive
-        .mode
+        .behavior
         .set(receiver::Behavior::Healthy);
     simulation.power_on().await;
     simulation.wait_until_idle().await;
@@ -515,9 +516,9 @@ async fn run_simulation(seed: u64) -> Summary {
 /// `TIERCEL_SIMULATION_SEED` is set.
 #[test]
 fn one_seed() {
-    let Ok(seed) = env::var(SEED) else { return };
+    let Ok(seed) = env::var(SEED_ENV) else { return };
     let seed: u64 = seed.parse().unwrap();
-    if env::var_os(VERBOSE).is_some() {
+    if env::var_os(VERBOSE_ENV).is_some() {
         tracing_subscriber::fmt().with_ansi(false).init();
     }
     let thread = std::thread::spawn(move || {
@@ -539,7 +540,7 @@ fn one_seed() {
         notifications,
         duplicates,
         trace_checksum,
-        faults,
+        coverage,
         violations,
     } = summary;
 
@@ -548,12 +549,12 @@ fn one_seed() {
         "\nseed {seed}: {alerts} alerts, {entries} entries, {terms} terms, {notifications} \
          notifications, {duplicates} duplicates, trace {trace_checksum:08x}"
     );
-    for (name, count) in &faults {
+    for (name, count) in &coverage {
         println!("{COVERAGE_PREFIX}{count} {name}");
     }
 
-    // Repairs are counted among the faults, but a run with only repairs has tested nothing.
-    let injected_faults: u32 = faults
+    // The coverage counts include repairs, but a run with only repairs has tested nothing.
+    let injected_faults: u32 = coverage
         .iter()
         .filter(|(name, _)| !name.starts_with("repaired"))
         .map(|(_, count)| count)
@@ -567,14 +568,14 @@ fn one_seed() {
 }
 
 fn run_seed(seed: u64) -> Output {
-    // Temporary filenames never collide in an empty directory. A collision would consume a random
-    // number and change the run.
+    // Give the child an empty temporary directory. A collision with an existing filename would
+    // consume an extra random number and change the run.
     let dir = tempfile::tempdir().unwrap();
     Command::new("timeout")
         .arg(SEED_TIMEOUT_SECONDS)
         .arg(env::current_exe().unwrap())
         .args(["--exact", "one_seed", "--nocapture", "--test-threads=1"])
-        .env(SEED, seed.to_string())
+        .env(SEED_ENV, seed.to_string())
         .env("TMPDIR", dir.path())
         .output()
         .unwrap()
@@ -588,8 +589,8 @@ fn result_line(output: &Output) -> String {
         .to_owned()
 }
 
-/// Adds one seed's fault counts to `totals`.
-fn add_faults(output: &Output, totals: &mut BTreeMap<String, u64>) {
+/// Adds one seed's coverage counts to `totals`.
+fn add_coverage_counts(output: &Output, totals: &mut BTreeMap<String, u64>) {
     let text = String::from_utf8_lossy(&output.stdout);
     for line in text
         .lines()
@@ -608,8 +609,8 @@ fn number_from_env(name: &str, default: u64) -> u64 {
 /// and its child process fails if an invariant is violated.
 #[test]
 fn invariants_hold_for_all_seeds() {
-    let first = number_from_env(FIRST_SEED, 1);
-    let count = number_from_env(SEEDS, SEEDS_DEFAULT);
+    let first = number_from_env(FIRST_SEED_ENV, 1);
+    let count = number_from_env(SEEDS_ENV, SEEDS_DEFAULT);
     let next = AtomicU64::new(first);
     let failed = Mutex::new(BTreeMap::new());
     let totals = Mutex::new(BTreeMap::new());
@@ -623,7 +624,7 @@ fn invariants_hold_for_all_seeds() {
             }
             let output = run_seed(seed);
             println!("{}", result_line(&output));
-            add_faults(&output, &mut totals.lock().unwrap());
+            add_coverage_counts(&output, &mut totals.lock().unwrap());
             if !output.status.success() {
                 // Include the exit status, because 124 is the only sign that `timeout` killed the
                 // child.
@@ -662,10 +663,12 @@ fn invariants_hold_for_all_seeds() {
     }
 }
 
-/// Seed 61 once exposed a reply that listed only the second of two locations. Seed 302 set the
-/// clock back between a failed attempt and its commit. Any change to the simulation changes what a
-/// seed does, so these seeds no longer trigger those bugs. The mutants in `tests/mutants` reproduce
-/// known bugs instead.
+/// Runs seeds that once exposed bugs. With seed 61, a thread reply listed only the second of a
+/// finding's two locations. With seed 302, the clock was set back between a failed delivery attempt
+/// and the commit of its result.
+///
+/// Any change to the simulation changes what a seed does, so these seeds no longer produce those
+/// scenarios. The mutants in `tests/mutants` check that the simulation still catches known bugs.
 #[test]
 fn regression_seeds_pass() {
     for seed in [61, 302] {

@@ -22,11 +22,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::clocks::Clocks;
 use super::disk::Disk;
-use super::history::{DrivenHistory, SimulatedArchive, SimulatedPeers};
+use super::history::{SimulatedArchive, SimulatedHistory, SimulatedPeers};
 use super::invariant_checker::InvariantChecker;
 use super::lan::{Host, Lan, NetworkFactory, Run};
-use super::receiver::{ResponseMode, SimulatedReceiver};
-use super::stores::{DrivenLog, WatchedMachine};
+use super::receiver::{SharedBehavior, SimulatedReceiver};
+use super::stores::{CheckedStateMachine, SimulatedLog};
 use super::{route, up_to};
 
 /// Low thresholds, so that a short simulation takes many snapshots and a member has to catch up
@@ -37,7 +37,8 @@ const SNAPSHOT_TRIGGERS: SnapshotTriggers = SnapshotTriggers {
     bytes_kept: 8 << 10,
 };
 
-/// Short windows, so that findings cause several notifications and rules exceed their rate limits.
+/// Short windows and low limits, so that a finding causes several notifications and rules exceed
+/// their rate limits.
 pub(super) const POLICY: Policy = Policy {
     dedup_window_ms: 4_000,
     rule_rate_per_minute: 10,
@@ -59,8 +60,8 @@ pub(super) struct SharedSetup {
     pub(super) members: BTreeMap<MemberId, Member>,
     pub(super) parser: Arc<Parser>,
     pub(super) credentials: Credentials,
-    /// Response mode and delivery guarantee of each receiver, by name.
-    pub(super) receivers: BTreeMap<&'static str, (ResponseMode, DeliveryGuarantee)>,
+    /// The behavior and delivery guarantee of each receiver, by name.
+    pub(super) receivers: BTreeMap<&'static str, (SharedBehavior, DeliveryGuarantee)>,
     pub(super) archive: SimulatedArchive,
 }
 
@@ -68,11 +69,12 @@ pub(super) struct SharedSetup {
 pub(super) struct SimulatedMember {
     pub(super) id: MemberId,
     disk: Disk,
-    snapshots: TempDir,
+    snapshot_dir: TempDir,
     /// The alert history of the current run, or of the last run while the power is off.
-    pub(super) history: Option<Arc<DrivenHistory>>,
+    pub(super) history: Option<Arc<SimulatedHistory>>,
     runs: u64,
-    /// The current run's cluster handle and power token, or `None` while powered off.
+    /// The current run's cluster handle, and a token that is canceled when the power is cut. `None`
+    /// while powered off.
     running: Option<(Cluster, CancellationToken)>,
     /// Alert submitters from all runs. Dropping one would stop its actor, and with it the
     /// simulation thread.
@@ -84,7 +86,7 @@ impl SimulatedMember {
         Self {
             id,
             disk: Disk::default(),
-            snapshots: tempfile::tempdir().unwrap(),
+            snapshot_dir: tempfile::tempdir().unwrap(),
             history: None,
             runs: 0,
             running: None,
@@ -114,7 +116,7 @@ impl SimulatedMember {
         setup.checker.log(format!("starting member {}", self.id));
         let config = ClusterConfig {
             member_id: self.id,
-            data: self.snapshots.path().to_owned(),
+            data_dir: self.snapshot_dir.path().to_owned(),
             members: setup.members.clone(),
             bootstrap: setup.members.contains_key(&self.id),
             heartbeat: Duration::from_millis(250),
@@ -126,18 +128,18 @@ impl SimulatedMember {
 
         // Open the storage and start Raft on the simulated network. Simulation tasks drive the log
         // and history writers, which normally have their own threads.
-        let log = DrivenLog::open(&self.disk, run);
-        let snapshots = SnapshotDir::open(self.snapshots.path()).unwrap();
+        let log = SimulatedLog::open(&self.disk, run);
+        let snapshots = SnapshotDir::open(self.snapshot_dir.path()).unwrap();
 
         // Canceling this token simulates a power cut and stops this run's tasks.
         let power = CancellationToken::new();
-        let sink = DrivenHistory::open(self.history.as_deref(), &setup.checker, &power);
+        let sink = SimulatedHistory::open(self.history.as_deref(), &setup.checker, &power);
         self.history = Some(sink.clone());
         let history = sink.history.clone();
         let machine = StateMachine::open(snapshots, sink).unwrap();
         let local_member = LocalMember {
             member_id: self.id,
-            disk: log.store.disk(),
+            disk: log.store.disk_id(),
             state: machine.shared(),
         };
         let peers = Peers::new(local_member, ClientTls::new(&setup.credentials));
@@ -147,7 +149,7 @@ impl SimulatedMember {
             lan: setup.lan.clone(),
             from: run,
         };
-        let machine = WatchedMachine {
+        let machine = CheckedStateMachine {
             machine,
             checker: setup.checker.clone(),
             run,
@@ -238,14 +240,14 @@ impl SimulatedMember {
     fn receivers(&self, setup: &SharedSetup, power: &CancellationToken) -> Receivers {
         let mut receivers = Receivers::default();
         receivers.insert_archive("archive".to_owned(), Arc::new(setup.archive.clone()));
-        for (name, (mode, delivery)) in &setup.receivers {
+        for (name, (behavior, delivery)) in &setup.receivers {
             let receiver = SimulatedReceiver {
-                mode: mode.clone(),
+                behavior: behavior.clone(),
                 checker: setup.checker.clone(),
-                may_duplicate: *delivery == DeliveryGuarantee::AtLeastOnce,
+                allows_duplicates: *delivery == DeliveryGuarantee::AtLeastOnce,
                 power: power.clone(),
             };
-            receivers.insert_with((*name).to_owned(), Box::new(receiver), *delivery, true);
+            receivers.insert_notifier_with((*name).to_owned(), Box::new(receiver), *delivery, true);
         }
         receivers
     }
@@ -306,11 +308,12 @@ async fn watch_read_index(
     }
 }
 
-/// openraft 0.9 fails if a leader steps down just as it starts sending a snapshot. The service
-/// manager restarts the member, as it would after a crash.
+/// The error with which openraft 0.9 fails if a leader steps down just as it starts sending a
+/// snapshot. The simulation tolerates this failure, because in production the service manager
+/// restarts the member.
 const KNOWN_FAILURE: &str = "replication channel closed";
 
-/// Checks that a member fails only when its disk does.
+/// Checks that a member fails only because its disk failed, or with [`KNOWN_FAILURE`].
 async fn watch_failure(cluster: Cluster, checker: InvariantChecker, run: Run, disk: Disk) {
     let failure = cluster.failed().await.to_string();
     if failure.contains(KNOWN_FAILURE) {

@@ -18,9 +18,9 @@ use super::{RECEIVER_WITH_THREADS, REPEAT_INTERVAL_MS, route};
 /// The rule name used in summaries when a sender exceeds its overall rate limit.
 const OTHER_RULES: &str = "other rules";
 
-/// How long a notification covers later alerts about the same subject. A group repeats a finding
-/// only after its repeat interval, and a new deduplication window can open just before the interval
-/// ends.
+/// How long a notification covers later alerts about the same [`Subject`]. A notification group
+/// repeats a finding only after its repeat interval, and a new deduplication window can open just
+/// before the interval ends.
 const COVERAGE_MS: u64 = REPEAT_INTERVAL_MS + POLICY.dedup_window_ms;
 
 /// Like `COVERAGE_MS`, but for incident threads, which repeat a finding after four hours.
@@ -35,7 +35,8 @@ pub(super) struct NotificationChecker {
     actions: BTreeMap<u64, (UnixMillis, UserAction)>,
 }
 
-/// The rule, command and resource that an alert is about. Each subject needs its own investigation.
+/// The rule, command and resource that an alert is about. This is the checker's equivalent of a
+/// finding.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subject {
     rule: Text,
@@ -265,8 +266,8 @@ impl NotificationChecker {
             let is_silenced = self
                 .matching_silences(alert)
                 .any(|(_, silence)| record.received_at < silence.ends_at);
-            // An alert has one outcome for all receivers, so it can be rate-limited even though
-            // this receiver has the finding in a thread.
+            // An alert has one outcome for all receivers, so it can be marked as rate-limited even
+            // though this receiver was already notified about the finding in a thread.
             let is_in_thread = receiver == RECEIVER_WITH_THREADS
                 && received()
                     .any(|content| Subject::from_alert(alert).is_named_in(content, alert.priority));
@@ -326,8 +327,8 @@ impl Subject {
         &self.resource
     }
 
-    /// Returns whether `resource` names this subject's resource. A workload may have an ` on NODE`
-    /// suffix.
+    /// Returns whether `resource` names this subject's resource. A workload's name may be followed
+    /// by ` on NODE`.
     fn matches_resource(&self, resource: &str) -> bool {
         let workload = resource.split_once(" on ").map(|(name, _)| name);
         resource == self.resource
@@ -362,8 +363,9 @@ impl Subject {
     }
 }
 
-/// Filters one subject's alerts, skipping any in the deduplication window of a reported alert. The
-/// skipped alerts may be duplicates for some receivers, regardless of their outcome.
+/// Filters one subject's alerts, skipping any that fall in the deduplication window of an earlier
+/// `Notified` or `RateLimited` alert. The skipped alerts may be duplicates for some receivers,
+/// regardless of their outcome.
 fn first_in_each_window<'a>(
     alerts: &'a [AcceptedAlert<'a>],
 ) -> impl Iterator<Item = &'a AcceptedAlert<'a>> {

@@ -45,31 +45,30 @@ impl Behavior {
 
 /// A receiver's current behavior. Clones share their state.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ResponseMode(Arc<AtomicU32>);
+pub(super) struct SharedBehavior(Arc<AtomicU32>);
 
-impl ResponseMode {
+impl SharedBehavior {
     pub(super) fn set(&self, behavior: Behavior) {
         self.0.store(behavior as u32, Ordering::Relaxed);
     }
 
-    pub(super) fn behavior(&self) -> Behavior {
+    pub(super) fn get(&self) -> Behavior {
         Behavior::ALL[self.0.load(Ordering::Relaxed) as usize]
     }
 }
 
-/// A member's handle to a receiver during one run.
+/// A member's handle to a receiver. The member gets a new handle each time it starts.
 pub(super) struct SimulatedReceiver {
-    pub(super) mode: ResponseMode,
+    pub(super) behavior: SharedBehavior,
     pub(super) checker: InvariantChecker,
-    /// Whether the receiver allows duplicates.
-    pub(super) may_duplicate: bool,
+    pub(super) allows_duplicates: bool,
     /// Canceled when the member loses power.
     pub(super) power: CancellationToken,
 }
 
 impl std::fmt::Debug for SimulatedReceiver {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.mode.fmt(formatter)
+        self.behavior.fmt(formatter)
     }
 }
 
@@ -101,7 +100,7 @@ impl Notifier for SimulatedReceiver {
         notification: &'a Notification,
     ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async move {
-            let behavior = self.mode.behavior();
+            let behavior = self.behavior.get();
             // Every receiver is occasionally slow, so that attempts by two leaders can overlap.
             let is_slow = behavior == Behavior::Slow || rand::rng().random_ratio(1, 8);
             tokio::time::sleep(up_to(if is_slow { 6_000 } else { 10 })).await;
@@ -121,10 +120,10 @@ impl Notifier for SimulatedReceiver {
             let (response_tx, response_rx) = oneshot::channel();
             let checker = self.checker.clone();
             let message = notification.clone();
-            let may_duplicate = self.may_duplicate;
+            let allows_duplicates = self.allows_duplicates;
             tokio::spawn(async move {
                 tokio::time::sleep(up_to(10)).await;
-                checker.on_arrival(&message, may_duplicate);
+                checker.on_arrival(&message, allows_duplicates);
                 if behavior != Behavior::Silent {
                     tokio::time::sleep(up_to(10)).await;
                     response_tx.send(()).ok();

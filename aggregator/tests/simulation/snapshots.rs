@@ -36,7 +36,8 @@ pub(super) struct Snapshots {
     /// The unused snapshot, and when it was taken.
     pending: Option<(Machine, Instant)>,
     due_at: Instant,
-    /// One clone is enough. More would slow down the simulation.
+    /// Whether the machine was already cloned. It is cloned at most once, to keep the simulation
+    /// fast.
     has_clone: bool,
 }
 

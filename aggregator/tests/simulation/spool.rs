@@ -1,4 +1,4 @@
-//! An in-memory spool that can be cloned for a snapshot. It mirrors the API of the real spool,
+//! An in-memory spool that can be cloned for a VM snapshot. It mirrors the API of the real spool,
 //! whose file handling is tested separately.
 
 use std::collections::VecDeque;
@@ -34,7 +34,7 @@ struct Stream {
     /// Number of acked sequence numbers. These are also counted in `sent`.
     acked: usize,
     sent: usize,
-    /// The index of the most recently batched alert.
+    /// The index of the last alert that was read into a batch.
     last_read: Option<usize>,
 }
 

@@ -1,4 +1,5 @@
-//! The production stores, run in tasks instead of threads and observed by the invariant checker.
+//! Wrappers around the production Raft log store and state machine. The log writer runs in a task
+//! instead of a thread, and the invariant checker observes the state machine.
 
 use std::fmt::Debug;
 use std::future::{Future, poll_fn};
@@ -26,12 +27,12 @@ const WRITE_MS_MAX: u64 = 12;
 
 /// The log store, with its writer driven by a task.
 #[derive(Debug, Clone)]
-pub(super) struct DrivenLog {
+pub(super) struct SimulatedLog {
     pub(super) store: LogStore,
     wakeup: Arc<Notify>,
 }
 
-impl DrivenLog {
+impl SimulatedLog {
     /// Opens the log on `disk` and runs its writer until the disk fails.
     pub(super) fn open(disk: &Disk, run: Run) -> Self {
         let (store, writer) = LogStore::open_idle(disk.clone(), run.member_id).unwrap();
@@ -40,7 +41,7 @@ impl DrivenLog {
         Self { store, wakeup }
     }
 
-    /// Performs an operation, and wakes the writer whenever it may have work.
+    /// Runs `work`, and wakes the writer after each poll in case the poll queued a write.
     async fn with_writer<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         poll_fn(|context| {
@@ -60,7 +61,7 @@ async fn run_writer(mut writer: Writer, wakeup: Arc<Notify>, disk: Disk) {
     }
 }
 
-impl RaftLogReader<TypeConfig> for DrivenLog {
+impl RaftLogReader<TypeConfig> for SimulatedLog {
     async fn try_get_log_entries<R>(&mut self, range: R) -> Result<Vec<Entry>, StorageError>
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -77,7 +78,7 @@ impl RaftLogReader<TypeConfig> for DrivenLog {
     }
 }
 
-impl RaftLogStorage<TypeConfig> for DrivenLog {
+impl RaftLogStorage<TypeConfig> for SimulatedLog {
     type LogReader = LogReader;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
@@ -132,13 +133,13 @@ impl RaftLogStorage<TypeConfig> for DrivenLog {
 }
 
 /// Wraps the state machine so that the invariant checker sees the state after each entry.
-pub(super) struct WatchedMachine {
+pub(super) struct CheckedStateMachine {
     pub(super) machine: StateMachine,
     pub(super) checker: InvariantChecker,
     pub(super) run: Run,
 }
 
-impl RaftStateMachine<TypeConfig> for WatchedMachine {
+impl RaftStateMachine<TypeConfig> for CheckedStateMachine {
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {

@@ -1,6 +1,6 @@
-//! Runs the simulation's alerts, users and notification checks directly against the state, without
-//! a cluster. A seed takes only milliseconds, so this reaches rare interleavings of alerts,
-//! silences and failed attempts.
+//! Runs the simulation's alerts, users and notification checks directly against the state machine,
+//! without a cluster. A seed takes only milliseconds, so this test can run enough seeds to reach
+//! rare interleavings of alerts, silences and failed delivery attempts.
 
 use rand::Rng as _;
 use rand::seq::IteratorRandom as _;
@@ -14,30 +14,30 @@ use super::agent::random_alert;
 use super::member::POLICY;
 use super::notification_checker::NotificationChecker;
 use super::{
-    FIRST_SEED, RECEIVER_WITH_THREADS, SEEDS, SEEDS_DEFAULT, START_TIME, VERBOSE, number_from_env,
-    route, users,
+    FIRST_SEED_ENV, RECEIVER_WITH_THREADS, SEEDS_DEFAULT, SEEDS_ENV, START_TIME, VERBOSE_ENV,
+    number_from_env, route, users,
 };
 
-/// The seed count multiplier, relative to the full cluster simulation.
+/// How many seeds this test runs for each seed of the full cluster simulation.
 const SEEDS_FACTOR: u64 = 20;
 const STEPS: u64 = 150;
-/// The number of rules. It's small so that silences often match.
-const RULES: u64 = 2;
+/// Kept small so that silences often match.
+const RULE_COUNT: u64 = 2;
 const RECEIVERS: [&str; 3] = ["pager", "chat", RECEIVER_WITH_THREADS];
 const OWNER: Owner = Owner {
     term: 1,
     member_id: 1,
-    run: 1,
+    run_id: 1,
 };
 
 #[derive(Default)]
-struct Triage {
+struct TriageSimulation {
     state: State,
     checker: NotificationChecker,
     records: Vec<Record>,
 }
 
-impl Triage {
+impl TriageSimulation {
     fn apply(&mut self, command: Command) {
         let records =
             self.state
@@ -54,7 +54,7 @@ impl Triage {
 
     fn admit(&mut self, parser: &Parser, step: u64, received_at: UnixMillis) {
         let name = format!("web-{}", rand::random_range(1..=3)).into();
-        let alert = random_alert(&name, rand::random_range(0..RULES), step);
+        let alert = random_alert(&name, rand::random_range(0..RULE_COUNT), step);
         let items = vec![Item::Alert(
             parser
                 .parse_alert(
@@ -81,7 +81,7 @@ impl Triage {
         let action = match self.checker.contents().choose(&mut rand::rng()) {
             Some(Content::Finding(finding)) if rand::random() => users::acknowledge(finding),
             Some(Content::Finding(finding)) if rand::random() => users::resolve(finding),
-            Some(_) | None => users::silence(at, RULES),
+            Some(_) | None => users::silence(at, RULE_COUNT),
         };
         self.checker.record_action(step, at, action.clone());
         self.apply(Command::UserAction {
@@ -99,7 +99,7 @@ impl Triage {
         self.apply(Command::Claim {
             at,
             owner: OWNER,
-            valid_ms: 1,
+            timeout_ms: 1,
             ids,
         });
     }
@@ -140,7 +140,7 @@ impl Triage {
 fn find_unnotified(seed: u64) -> Vec<String> {
     tiercel_interpose::simulate(seed, START_TIME);
     let parser = Parser::new(route());
-    let mut triage = Triage::default();
+    let mut triage = TriageSimulation::default();
     let mut now = UnixMillis(0).plus(START_TIME);
     let interval_ms_max = rand::random_range(50..800);
     let success_rate = rand::random();
@@ -153,7 +153,7 @@ fn find_unnotified(seed: u64) -> Vec<String> {
             3..=4 => triage.complete(now, success_rate),
             _ => triage.admit(&parser, step, now),
         }
-        if std::env::var_os(VERBOSE).is_some() {
+        if std::env::var_os(VERBOSE_ENV).is_some() {
             println!("seed {seed}, step {step}:\n{:#?}", triage.state);
         }
     }
@@ -172,8 +172,8 @@ fn find_unnotified(seed: u64) -> Vec<String> {
 
 #[test]
 fn no_seed_loses_a_notification() {
-    let first = number_from_env(FIRST_SEED, 1);
-    for seed in first..first + SEEDS_FACTOR * number_from_env(SEEDS, SEEDS_DEFAULT) {
+    let first = number_from_env(FIRST_SEED_ENV, 1);
+    for seed in first..first + SEEDS_FACTOR * number_from_env(SEEDS_ENV, SEEDS_DEFAULT) {
         // The RNG is thread-local, so each seed needs a fresh thread.
         let unnotified = std::thread::spawn(move || find_unnotified(seed))
             .join()

@@ -12,7 +12,7 @@ use tiercel_state::{
 };
 use uuid::Uuid;
 
-use super::agent::RULES;
+use super::agent::RULE_COUNT;
 use super::invariant_checker::InvariantChecker;
 use super::lan::Lan;
 use super::notification_checker::Subject;
@@ -31,7 +31,7 @@ pub(super) async fn run(lan: Lan, checker: InvariantChecker, busy_until: Instant
         let action = match checker.findings().choose(&mut rand::rng()) {
             Some(finding) if rand::random() => acknowledge(finding),
             Some(finding) if rand::random() => resolve(finding),
-            Some(_) | None => silence(leader.cluster.read(|state| state.now()), RULES),
+            Some(_) | None => silence(leader.cluster.read(|state| state.now()), RULE_COUNT),
         };
         let author = Author::new(AuthorKind::Certificate, "alice");
         let result = leader.cluster.apply_user_action(author, action).await;
@@ -72,7 +72,8 @@ pub(super) fn acknowledge(finding: &Finding) -> UserAction {
     decide(finding, Decision::Acknowledge)
 }
 
-/// Returns a decision on a finding's incident. The note records the origin that the user intended.
+/// Returns a decision on a finding's incident. The decision's note holds the finding's origin, so
+/// that the notification checker can detect a decision that suppresses alerts from another origin.
 fn decide(finding: &Finding, decision: Decision) -> UserAction {
     let seen = finding
         .incident

@@ -37,8 +37,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 const SERVER_DEFAULT: &str = "https://127.0.0.1:2802";
 
-/// The directory in which `tiercel-aggregator init` and `join --server` store root's admin
-/// credentials on a member.
+/// Where `tiercel-aggregator init` and `join --server` store the admin credentials that the root
+/// user can use on a member.
 const MEMBER_ADMIN_DIRECTORY: &str = "/etc/tiercel/admin";
 const MEMBER_CA: &str = "/etc/tiercel/certs/ca.pem";
 
@@ -74,8 +74,8 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Fills in the CA, admin certificate and default server from a member's local files, so that
-    /// root needs no configuration there. Does nothing if the user specified a CA or any
+    /// On a cluster member, fills in the CA, admin certificate and default server from local files,
+    /// so that the root user needs no configuration. Does nothing if the user specified a CA or any
     /// credentials, to avoid acting as admin by accident.
     pub(crate) fn with_member_defaults(self) -> Self {
         let directory = Path::new(MEMBER_ADMIN_DIRECTORY);
@@ -111,13 +111,12 @@ pub(crate) struct Client {
     credentials: Option<Credentials>,
 }
 
-/// A failed request. Polling commands keep going after `Unreachable`.
+/// A failed request. Commands that poll keep going after a `Transient` error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RequestError {
-    /// A failure that may be transient: the server is unreachable, timed out or returned a server
-    /// error.
+    /// A retry may succeed: the server is unreachable, timed out or returned a server error.
     #[error("{0:#}")]
-    Unreachable(anyhow::Error),
+    Transient(anyhow::Error),
     /// The server rejected the request, or one side rejected the other's certificate.
     #[error("{0:#}")]
     Rejected(anyhow::Error),
@@ -283,7 +282,7 @@ impl Client {
             .json()
             .await
             .with_context(|| format!("failed to read response from {}", self.server));
-        result.map_err(RequestError::Unreachable)
+        result.map_err(RequestError::Transient)
     }
 
     async fn send(&self, mut request: RequestBuilder) -> Result<Response, RequestError> {
@@ -301,11 +300,11 @@ impl Client {
     fn explain(&self, error: &reqwest::Error) -> RequestError {
         let server = self.proxies.describe_route(&self.server);
         if error.is_timeout() {
-            return RequestError::Unreachable(anyhow!("request to {server} timed out"));
+            return RequestError::Transient(anyhow!("request to {server} timed out"));
         }
         let Some(cause) = io_cause(error) else {
             let cause = root_cause(error);
-            return RequestError::Unreachable(anyhow!("request to {server} failed: {cause}"));
+            return RequestError::Transient(anyhow!("request to {server} failed: {cause}"));
         };
         if cause.kind() != io::ErrorKind::ConnectionRefused {
             return self.explain_handshake(&HandshakeError::from_io(cause));
@@ -316,7 +315,7 @@ impl Client {
         } else {
             "check that the aggregator is running and that this address matches listen.api"
         };
-        RequestError::Unreachable(anyhow!(
+        RequestError::Transient(anyhow!(
             "failed to connect to {server}: connection refused; {hint}"
         ))
     }
@@ -343,7 +342,7 @@ impl Client {
             HandshakeError::OtherProtocol | HandshakeError::Closed
         ) {
             let hint = "check that this address matches listen.api";
-            return RequestError::Unreachable(anyhow!("{prefix}: {error}; {hint}"));
+            return RequestError::Transient(anyhow!("{prefix}: {error}; {hint}"));
         }
 
         let hint = if *error == HandshakeError::UnknownAuthority {
@@ -353,7 +352,7 @@ impl Client {
         } else if is_rejected_by_server {
             "--cert must be a valid client certificate issued by this cluster's CA"
         } else {
-            return RequestError::Unreachable(anyhow!("{prefix}: {error}"));
+            return RequestError::Transient(anyhow!("{prefix}: {error}"));
         };
         RequestError::Rejected(anyhow!("{prefix}: {error}; {hint}"))
     }
@@ -434,7 +433,7 @@ fn session_cookie(response: &Response) -> Option<Secret> {
     Some(Secret(secret.to_owned()))
 }
 
-/// Converts an error response. Server errors other than 501 are `Unreachable`, because a retry may
+/// Converts an error response. Server errors other than 501 are `Transient`, because a retry may
 /// succeed.
 async fn error_from_response(response: Response) -> RequestError {
     let status = response.status();
@@ -447,7 +446,7 @@ async fn error_from_response(response: Response) -> RequestError {
     };
 
     if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED {
-        RequestError::Unreachable(error)
+        RequestError::Transient(error)
     } else {
         RequestError::Rejected(error)
     }

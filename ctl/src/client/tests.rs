@@ -148,7 +148,7 @@ async fn refused_connection_names_the_configuration_key() {
         &error,
         "connection refused; check that the aggregator is running and that this address matches listen.api",
     );
-    assert!(matches!(error, RequestError::Unreachable(_)));
+    assert!(matches!(error, RequestError::Transient(_)));
 }
 
 #[tokio::test]

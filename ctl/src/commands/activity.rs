@@ -9,7 +9,8 @@ use crate::client::Client;
 use crate::output::Output;
 use crate::table::Table;
 
-/// The maximum number of hosts listed per reason. `--output json` includes all of them.
+/// The maximum number of hostnames on each line that [`group_by_reason`] returns. `--output json`
+/// includes every host.
 const HOSTS_PER_REASON_MAX: usize = 10;
 
 #[derive(Debug, Subcommand)]
@@ -40,19 +41,19 @@ fn describe(search: &ActivitySearch) -> Vec<String> {
     }
     lines.push(search.summary.clone());
 
-    let missing = search
+    let not_searched = search
         .missing
         .iter()
         .map(|host| (&host.reason, &host.hostname));
-    lines.extend(group_by_reason("not searched", missing));
+    lines.extend(group_by_reason("not searched", not_searched));
 
     let searched = search.searched.iter();
-    let partial = searched.flat_map(|host| {
+    let partially_searched = searched.flat_map(|host| {
         host.warnings
             .iter()
             .map(|warning| (warning, &host.hostname))
     });
-    lines.extend(group_by_reason("partially searched", partial));
+    lines.extend(group_by_reason("partially searched", partially_searched));
     lines
 }
 

@@ -15,7 +15,7 @@ use crate::table::Table;
 const AGENTS: &str = "/api/v1/agents";
 const TOKENS: &str = "/api/v1/agent-tokens";
 
-/// Digests are truncated to this length in the list.
+/// `agents list` truncates the rules digest to this length.
 const SHORT_DIGEST_CHARS: usize = 12;
 
 #[derive(Debug, Subcommand)]
@@ -171,7 +171,7 @@ fn table(agents: &[Agent]) -> Table {
         "DROPPED",
         "NOTES",
     ])
-    .with_wide(&["KERNEL", "EVENTS", "ALERTS"]);
+    .with_wide_columns(&["KERNEL", "EVENTS", "ALERTS"]);
 
     for agent in agents {
         let rules = agent.rules_sha256.get(..SHORT_DIGEST_CHARS).unwrap_or("-");
@@ -290,7 +290,7 @@ mod tests {
     fn list_shows_how_an_agent_differs() {
         let connected =
             from_value(json!({"name": "web-2", "state": "connected", "version": "0.1.0"})).unwrap();
-        let lines = table(&[agent(), connected]).without_wide().lines();
+        let lines = table(&[agent(), connected]).without_wide_columns().lines();
         assert_eq!(
             lines[1],
             "web-1  offline    2026-11-23T12:00:00.000Z  0.1.0    0123456789ab  3        differs in: rules; missing hooks: io_uring, exec"

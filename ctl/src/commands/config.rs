@@ -22,11 +22,11 @@ const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(45);
 pub(crate) enum ConfigCommand {
     /// Print the aggregator.yaml sections that all members share.
     Show {
-        /// Earlier version to show.
+        /// Version to show [default: the current version].
         #[arg(value_name = "VERSION")]
         number: Option<u64>,
     },
-    /// Apply the shared sections of a file to all members.
+    /// Apply the shared sections of a configuration file to all members.
     Apply {
         /// A complete aggregator.yaml file or just its shared sections. Use - for standard input.
         file: PathBuf,
@@ -72,7 +72,7 @@ pub(crate) async fn run(
 }
 
 async fn show(client: &Client, version: Option<u64>, output: &mut Output) -> anyhow::Result<()> {
-    output.document(&get(client, version).await?, |config| lines(&config.text))
+    output.document(&fetch(client, version).await?, |config| lines(&config.text))
 }
 
 async fn apply(
@@ -87,7 +87,7 @@ async fn apply(
         dry_run,
         base_version: None,
     };
-    post(client, &config, output).await
+    submit(client, &config, output).await
 }
 
 async fn history(client: &Client, output: &mut Output) -> anyhow::Result<()> {
@@ -111,15 +111,15 @@ async fn rollback(
     };
 
     let config = NewConfig {
-        text: get(client, Some(version)).await?.text,
+        text: fetch(client, Some(version)).await?.text,
         file: format!("version {version}"),
         dry_run,
         base_version: None,
     };
-    post(client, &config, output).await
+    submit(client, &config, output).await
 }
 
-async fn get(client: &Client, version: Option<u64>) -> anyhow::Result<Config> {
+async fn fetch(client: &Client, version: Option<u64>) -> anyhow::Result<Config> {
     let query: Vec<_> = version
         .iter()
         .map(|version| ("version", version.to_string()))
@@ -133,9 +133,9 @@ async fn versions(client: &Client) -> anyhow::Result<Vec<ConfigVersion>> {
 }
 
 /// Submits a configuration and prints the result, or a diff for a dry run.
-async fn post(client: &Client, config: &NewConfig, output: &mut Output) -> anyhow::Result<()> {
+async fn submit(client: &Client, config: &NewConfig, output: &mut Output) -> anyhow::Result<()> {
     let before = if config.dry_run {
-        get(client, None).await?.text
+        fetch(client, None).await?.text
     } else {
         String::new()
     };
@@ -157,11 +157,11 @@ async fn post(client: &Client, config: &NewConfig, output: &mut Output) -> anyho
     })
 }
 
-/// Waits until the connected member has activated `version` or a later one, so that the user's next
-/// command sees the change.
+/// Waits until the member that the client is connected to has activated `version` or a later
+/// version, so that the user's next command sees the change.
 pub(super) async fn wait_until_active(client: &Client, version: u64) -> anyhow::Result<()> {
     let deadline = Instant::now() + ACTIVATION_TIMEOUT;
-    while get(client, None).await?.active_version < version {
+    while fetch(client, None).await?.active_version < version {
         ensure!(
             Instant::now() < deadline,
             "version {version} was applied, but is not active on the connected member; run \

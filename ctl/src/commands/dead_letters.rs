@@ -112,7 +112,7 @@ async fn list(client: &Client, filter: &Filter, output: &mut Output) -> anyhow::
 
 fn table(dead_letters: &[DeadLetter]) -> Table {
     let mut table = Table::new(&["ID", "RECEIVER", "REASON", "FAILED", "SUMMARY", "ERROR"])
-        .with_wide(&["ATTEMPTS", "CREATED"]);
+        .with_wide_columns(&["ATTEMPTS", "CREATED"]);
 
     for dead_letter in dead_letters {
         let notification = dead_letter.notification.as_ref();

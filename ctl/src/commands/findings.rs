@@ -11,7 +11,7 @@ const FINDINGS: &str = "/api/v1/findings";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum FindingsCommand {
-    /// List findings from the history, highest priority first. To triage a finding, use the
+    /// List findings from the alert history, highest priority first. To triage a finding, use the
     /// `incidents` commands on its incident.
     List(FindingsArguments),
 }
@@ -78,7 +78,7 @@ fn table(findings: &[Finding]) -> Table {
         "RULE",
         "RESOURCE",
     ])
-    .with_wide(&["FIRST SEEN", "ASSIGNEE", "ORIGIN"]);
+    .with_wide_columns(&["FIRST SEEN", "ASSIGNEE", "ORIGIN"]);
 
     for finding in findings {
         let incident = finding.incident.as_ref();

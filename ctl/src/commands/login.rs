@@ -67,8 +67,8 @@ fn read_or_prompt_password(arguments: &LoginArguments) -> anyhow::Result<Secret>
     Ok(Secret(input))
 }
 
-/// Ends the session on every member and removes the session file. A token remains valid until it is
-/// revoked.
+/// Ends the session on every member and removes the session file. If the user logged in with an API
+/// token, the token remains valid until it is revoked.
 pub(crate) async fn log_out(client: &Client, connection: &Connection) -> anyhow::Result<()> {
     let is_token = client
         .get::<Session>(SESSION, &[])

@@ -55,7 +55,7 @@ fn table(notifications: &[Notification]) -> Table {
     let mut table = Table::new(&[
         "ID", "RECEIVER", "STATE", "ATTEMPTS", "CREATED", "SUMMARY", "ERROR",
     ])
-    .with_wide(&["DUE AT"]);
+    .with_wide_columns(&["DUE AT"]);
 
     for notification in notifications {
         let id = notification.id.to_string();

@@ -20,7 +20,7 @@ enum Role {
 pub(crate) struct RevokeArguments {
     /// Certificate role. Remove an aggregator from the cluster before revoking its certificates.
     role: Role,
-    /// Certificate name.
+    /// Name of the agent, aggregator or client, as it appears in the certificate.
     name: String,
     /// Reason to record in the audit log.
     #[arg(long)]
@@ -35,7 +35,7 @@ pub(crate) async fn revoke(client: &Client, arguments: &RevokeArguments) -> anyh
         Role::Agent => (
             CertificateRole::Agent,
             "the node can rejoin with a new token (or, in Kubernetes, as a new node); also revoke \
-             any join tokens it had, because they can still enroll other names",
+             any join tokens it had, because they can still enroll agents under other names",
         ),
         Role::Aggregator => (
             CertificateRole::Aggregator,

@@ -57,7 +57,7 @@ async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
 
 fn table(routes: &[Route]) -> Table {
     let mut table =
-        Table::new(&["RECEIVER", "ALERTS", "ROUTE"]).with_wide(&["GROUP BY", "CONTINUE"]);
+        Table::new(&["RECEIVER", "ALERTS", "ROUTE"]).with_wide_columns(&["GROUP BY", "CONTINUE"]);
     for route in routes {
         let alerts = route.alerts.to_string();
         let group_by = route.group_by.as_ref().map(|labels| labels.join(", "));
@@ -159,9 +159,9 @@ fn outcome(result: &RouteTest) -> String {
             format!("inhibited by {}", optional(result.inhibited_by.as_ref()))
         }
         OutcomeKind::Duplicate => match &result.duplicate {
-            Some(first) => format!(
+            Some(duplicate) => format!(
                 "duplicate of {}; next notification after {}",
-                first.duplicate_of, first.until
+                duplicate.duplicate_of, duplicate.until
             ),
             None => "duplicate of -".to_owned(),
         },

@@ -15,7 +15,7 @@ use crate::table::Table;
 
 pub(super) const SILENCES: &str = "/api/v2/silences";
 
-/// How far back the preview looks.
+/// How far back `silence add` searches for alerts that the silence would have matched.
 const PREVIEW_SINCE: &str = "24h";
 
 /// The earliest time that RFC 3339 can't represent.

@@ -51,8 +51,8 @@ pub(crate) enum UserCommand {
 #[derive(Debug, Clone, Args)]
 #[group(required = true)]
 pub(crate) struct UserChangeArguments {
-    /// New role. This ends the user's sessions. Existing tokens can lose permissions but never gain
-    /// any.
+    /// New role. Changing the role ends the user's sessions. A lower role also restricts the user's
+    /// existing tokens, but a higher role doesn't give them more permissions.
     #[arg(long, value_parser = ROLES)]
     role: Option<String>,
 
@@ -112,16 +112,17 @@ pub(crate) struct NewTokenArguments {
     /// Token name; can contain letters, digits and . _ - + @.
     name: String,
 
-    /// Token owner, whose permissions the token can't exceed [default: the current user].
+    /// User who owns the token. The token never has more permissions than its owner [default: the
+    /// current user].
     #[arg(long)]
     user: Option<String>,
 
-    /// Role to grant; can't exceed the user's role.
+    /// Role to grant; can't be higher than the owner's role.
     #[arg(long, default_value = "viewer", value_parser = ROLES)]
     role: String,
 
     /// Condition that limits which alerts the token can access, such as 'k8s.ns.name = shop'
-    /// [default: the user's scope].
+    /// [default: the owner's scope].
     #[arg(
         long,
         value_name = "CONDITION",
@@ -266,7 +267,7 @@ fn user_table(users: &[User]) -> Table {
         "TOKENS",
         "SCOPE",
     ])
-    .with_wide(&["SUBJECT", "ISSUER"]);
+    .with_wide_columns(&["SUBJECT", "ISSUER"]);
 
     for user in users {
         let state = if user.disabled { "disabled" } else { "enabled" };

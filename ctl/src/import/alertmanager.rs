@@ -22,7 +22,7 @@ const CHART_CONFIG_PATHS: [&str; 1] = ["alertmanager.config"];
 const INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Each priority and the `severity` label that falcosidekick sends for it.
-const PRIORITIES: [(&str, &str); 8] = [
+const SEVERITY_BY_PRIORITY: [(&str, &str); 8] = [
     ("Emergency", "critical"),
     ("Alert", "critical"),
     ("Critical", "critical"),
@@ -54,7 +54,7 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
 
     let mut receivers = Vec::new();
     let mut names = ReceiverNames::new();
-    for receiver in root.items("receivers") {
+    for receiver in root.children_at("receivers") {
         let name = converter.take_text(&receiver, "name").unwrap_or_default();
         let converted = convert_receiver(&name, &receiver, converter);
         names.insert(name, converted.iter().map(receiver_name).collect());
@@ -78,8 +78,8 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
 
     target["receivers"] = receivers.into();
 
-    // Report every setting that wasn't read above. The conversion table has a reason for each
-    // top-level key.
+    // Report every setting that wasn't read above. The reason comes from the conversion table,
+    // which has an entry for each top-level key.
     converter.skip_unread(&root, Reason::ByTopKey(&TABLE["skipped"]));
     Ok(target)
 }
@@ -94,14 +94,14 @@ fn convert_receiver(name: &str, receiver: &Section<'_>, converter: &mut Converte
     // The table has conversion rules for each integration type, under keys such as `slack_configs`.
     let mut integrations = Vec::new();
     for (key, table) in rules(&TABLE["receivers"]) {
-        for integration in receiver.items(key) {
+        for integration in receiver.children_at(key) {
             integrations.extend(convert_integration(table, &integration, converter));
         }
     }
 
     // Routes may refer to this receiver, so it must exist even without an integration.
     if integrations.is_empty() {
-        converter.skip(
+        converter.report_setting(
             &receiver.path,
             "no supported integrations, so this receiver discards notifications",
         );
@@ -126,14 +126,14 @@ fn convert_integration<'t>(
     integration: &Section<'_>,
     converter: &mut Converter,
 ) -> Option<(&'t str, Value)> {
-    // For an unsupported integration, the table holds only a reason. Mark its settings as read so
-    // that they aren't reported twice.
+    // For an unsupported integration, the table holds only the reason for skipping it. Mark the
+    // integration's settings as read so that they aren't also reported individually.
     let Some(kind) = table["kind"].as_str() else {
         let reason = Rule::from_entry(table)
-            .and_then(Rule::reason)
+            .and_then(Rule::skip_reason)
             .unwrap_or_default();
         converter.mark_read(integration);
-        converter.skip(&integration.path, reason);
+        converter.report_setting(&integration.path, reason);
         return None;
     };
 
@@ -152,7 +152,7 @@ fn convert_integration<'t>(
 
     // A hint describes a manual step, and is reported along with the skipped settings.
     if let Some(hint) = table["hint"].as_str() {
-        converter.skip(&integration.path, hint);
+        converter.report_setting(&integration.path, hint);
     }
     Some((kind, options))
 }
@@ -189,19 +189,19 @@ fn convert_route(
     let time_intervals = take_time_intervals(source, converter);
 
     let mut children = Vec::new();
-    for child in source.items("routes") {
+    for child in source.children_at("routes") {
         children.push(convert_route(&child, Some(receiver), names, converter));
     }
 
     if receivers.len() > 1 {
-        // A Tiercel route has only one receiver, so add a catch-all child for each. These children
-        // come last, so they get the alerts that would have gone to the route's own receiver.
-        // Unlike in Alertmanager, they also get alerts that matched an earlier child with
+        // A Tiercel route has only one receiver, so add one catch-all child per receiver. These
+        // children come last, so they get the alerts that would have gone to the route's own
+        // receiver. Unlike in Alertmanager, they also get alerts that matched an earlier child with
         // `continue`, so report that difference.
         if children.iter().any(|child| child["continue"] == true) {
             let reason = "this route's receivers now also get alerts that match only child routes with \
                  `continue`";
-            converter.skip(&source.path, reason);
+            converter.report_setting(&source.path, reason);
         }
         for name in &receivers {
             let mut child = json!({"receiver": name, "continue": true});
@@ -218,8 +218,8 @@ fn convert_route(
     route
 }
 
-/// Converts a route's `group_by` and intervals. Unless it overrides them, the root route gets
-/// Alertmanager's defaults: a single group for all alerts, sent after 30 seconds.
+/// Converts a route's `group_by` and intervals. The root route falls back to Alertmanager's
+/// defaults: a single group for all alerts, sent after 30 seconds.
 fn convert_group_settings(
     source: &Section<'_>,
     is_root: bool,
@@ -268,7 +268,7 @@ fn convert_time_intervals(root: &Section<'_>, converter: &mut Converter) -> Vec<
 fn convert_inhibit_rules(root: &Section<'_>, converter: &mut Converter) -> Vec<Value> {
     let resolve_timeout = converter.take(root, "global.resolve_timeout");
     let mut rules = Vec::new();
-    for source in root.items("inhibit_rules") {
+    for source in root.children_at("inhibit_rules") {
         let mut rule = convert_inhibit_rule(&source, converter);
         if let Some(timeout) = &resolve_timeout {
             rule["resolve_timeout"] = convert_duration(timeout, converter);
@@ -282,7 +282,7 @@ fn convert_inhibit_rule(rule: &Section<'_>, converter: &mut Converter) -> Value 
     let source_matchers = or_all_alerts(convert_matchers(rule, "source_", converter));
     let target_matchers = or_all_alerts(convert_matchers(rule, "target_", converter));
     if let Some(name) = converter.take(rule, "name") {
-        converter.skip(&name.path, "inhibit rule names are not supported");
+        converter.report_setting(&name.path, "inhibit rule names are not supported");
     }
 
     let equal = converter.take_list(rule, "equal").unwrap_or_default();
@@ -299,7 +299,7 @@ fn convert_inhibit_rule(rule: &Section<'_>, converter: &mut Converter) -> Value 
 fn convert_label(label: &str, source: &Section<'_>, converter: &mut Converter) -> String {
     if is_ambiguous(label) {
         let reason = "treated as a custom field; if this is a Falco field, use its dotted name";
-        converter.skip(&format!("{} ({label})", source.path), reason);
+        converter.report_setting(&format!("{} ({label})", source.path), reason);
     }
     label_to_field(label)
 }
@@ -327,7 +327,7 @@ fn or_all_alerts(matchers: Vec<String>) -> Vec<String> {
 fn convert_duration(setting: &Section<'_>, converter: &mut Converter) -> Value {
     let text = setting.text();
     if humantime::parse_duration(&text).is_ok_and(|interval| interval > INTERVAL_MAX) {
-        converter.skip(&setting.path, "capped at the maximum interval of 1d");
+        converter.report_setting(&setting.path, "capped at the maximum interval of 1d");
         return "1d".into();
     }
     text.into()
@@ -425,7 +425,7 @@ impl<'a> Matcher<'a> {
         let Some(priorities) = self.matching_priorities() else {
             if self.label == "tags" {
                 let reason = "the matcher now applies to each tag instead of the whole list";
-                converter.skip(&path, reason);
+                converter.report_setting(&path, reason);
             }
             let field = convert_label(self.label, source, converter);
             return Some(format!("{field} {} {}", self.operator, self.value));
@@ -433,16 +433,17 @@ impl<'a> Matcher<'a> {
 
         if priorities.is_empty() {
             let reason = "matches no Falco alerts, so it was converted to `priority < emergency`";
-            converter.skip(&path, reason);
+            converter.report_setting(&path, reason);
             Some(MATCH_NOTHING.to_owned())
-        } else if priorities.len() < PRIORITIES.len() {
+        } else if priorities.len() < SEVERITY_BY_PRIORITY.len() {
             Some(format!("priority =~ \"{}\"", priorities.join("|")))
         } else {
             None
         }
     }
 
-    /// Returns the matching priorities, or `None` if the result depends on more than the priority.
+    /// Returns the alert priorities that satisfy this matcher, or `None` if the result depends on
+    /// more than the priority.
     ///
     /// Matchers on the `priority`, `severity` and `source` labels can't be copied, because
     /// falcosidekick's label values differ from our field values. An alert's priority determines
@@ -450,16 +451,16 @@ impl<'a> Matcher<'a> {
     /// instead.
     fn matching_priorities(&self) -> Option<Vec<String>> {
         let label_values = match self.label {
-            "priority" => PRIORITIES.map(|(priority, _)| priority),
-            "severity" => PRIORITIES.map(|(_, severity)| severity),
-            "source" => PRIORITIES.map(|_| "falco"),
+            "priority" => SEVERITY_BY_PRIORITY.map(|(priority, _)| priority),
+            "severity" => SEVERITY_BY_PRIORITY.map(|(_, severity)| severity),
+            "source" => SEVERITY_BY_PRIORITY.map(|_| "falco"),
             _ => return None,
         };
         let regex = self.regex()?;
         let is_negated = self.operator.starts_with('!');
 
         let mut priorities = Vec::new();
-        for ((priority, _), label_value) in PRIORITIES.iter().zip(label_values) {
+        for ((priority, _), label_value) in SEVERITY_BY_PRIORITY.iter().zip(label_values) {
             if regex.is_match(label_value) != is_negated {
                 priorities.push(priority.to_ascii_lowercase());
             }

@@ -1,5 +1,6 @@
-//! Drops invalid settings that would prevent the aggregators from starting. A working falcosidekick
-//! configuration can contain them, because there an invalid setting only breaks its own output.
+//! Drops invalid settings that would prevent the aggregators from starting. Even a working
+//! falcosidekick configuration can contain invalid settings, because in falcosidekick each one
+//! breaks only the output that it belongs to.
 
 use std::path::Path;
 use std::process::Command;
@@ -61,10 +62,10 @@ impl Checker<'_> {
             // shouldn't disable `tls`, for example.
             let reason = format!("ignored: {error}");
             if let Some(option) = self.invalid_option(&key, &section) {
-                converter.skip(&format!("{key}.{option}"), &reason);
+                converter.report_setting(&format!("{key}.{option}"), &reason);
                 remove(&mut converted[&key], option);
             } else {
-                converter.skip(&key, &reason);
+                converter.report_setting(&key, &reason);
                 remove(converted, &key);
             }
         }
@@ -99,7 +100,7 @@ impl Checker<'_> {
             let isolated =
                 json!({"route": route, "receivers": [discard_receiver("unused"), receiver]});
             if let Some(error) = self.validation_error(isolated)? {
-                converter.skip(
+                converter.report_setting(
                     &text(name),
                     &format!("this output will not receive alerts: {error}"),
                 );

@@ -21,12 +21,12 @@ pub(super) struct Converter {
     secrets_dir: PathBuf,
     /// Secret files referenced by the converted configuration.
     secrets: Vec<SecretFile>,
-    /// Paths of skipped settings, grouped by reason.
-    skipped: Vec<(String, Vec<String>)>,
+    /// Paths of the settings to list in the report, grouped by reason.
+    paths_by_reason: Vec<(String, Vec<String>)>,
     /// Lowercase paths of all settings that were read.
     read_paths: BTreeSet<String>,
-    /// Lowercase paths of all settings that were looked up. This lets the report point to a single
-    /// unknown setting instead of its entire section.
+    /// Lowercase paths of all settings that were looked up, whether or not the input contains them.
+    /// This lets the report point to a single unknown setting instead of its entire section.
     known_paths: BTreeSet<String>,
 }
 
@@ -46,7 +46,7 @@ impl Converter {
         Self {
             secrets_dir: secrets_dir.to_owned(),
             secrets: vec![],
-            skipped: vec![],
+            paths_by_reason: vec![],
             read_paths: BTreeSet::new(),
             known_paths: BTreeSet::new(),
         }
@@ -93,16 +93,16 @@ impl Converter {
     }
 
     /// Reports that the setting at `path` was skipped, or was imported with a caveat.
-    pub(super) fn skip(&mut self, path: &str, reason: &str) {
+    pub(super) fn report_setting(&mut self, path: &str, reason: &str) {
         match self
-            .skipped
+            .paths_by_reason
             .iter_mut()
             .find(|(existing, _)| existing == reason)
         {
             Some((_, paths)) if paths.iter().any(|existing| existing == path) => {}
             Some((_, paths)) => paths.push(path.to_owned()),
             None => self
-                .skipped
+                .paths_by_reason
                 .push((reason.to_owned(), vec![path.to_owned()])),
         }
     }
@@ -114,7 +114,7 @@ impl Converter {
         }
 
         for (name, entry) in rules(table) {
-            // A leading `/` refers to a shared setting outside the section.
+            // A rule name with a leading `/` refers to a shared setting outside the section.
             let shared_name = name.strip_prefix('/');
             let setting = match shared_name {
                 Some(name) => self.take(&Section::root(section.root), name),
@@ -153,7 +153,7 @@ impl Converter {
     ) {
         let (option, verb) = match rule {
             Rule::Ignore => return,
-            Rule::Skip { reason } => return self.skip(&setting.path, reason),
+            Rule::Skip { reason } => return self.report_setting(&setting.path, reason),
             Rule::Set { option, verb } => (option, verb),
         };
         if is_shared && has(target, option) {
@@ -206,7 +206,7 @@ impl Converter {
                 "Go templates are not supported here; add a receiver for each value of \
                      `{option}`"
             );
-            self.skip(&setting.path, &reason);
+            self.report_setting(&setting.path, &reason);
             return true;
         }
 
@@ -224,7 +224,7 @@ impl Converter {
             self.set_secret_file("url_file", setting, note, target);
         } else {
             let reason = format!("may contain a secret; set `{option}` manually");
-            self.skip(&setting.path, &reason);
+            self.report_setting(&setting.path, &reason);
         }
         true
     }
@@ -233,7 +233,7 @@ impl Converter {
     fn append(&mut self, option: &str, verb: Verb<'_>, setting: &Section<'_>, target: &mut Value) {
         let Some(base) = target[option].as_str() else {
             let reason = format!("append this value to the contents of `{option}_file`");
-            return self.skip(&setting.path, &reason);
+            return self.report_setting(&setting.path, &reason);
         };
 
         let suffix = setting.text();
@@ -267,7 +267,7 @@ impl Converter {
 
             let (address, query) = address.split_once('?').unwrap_or((address, ""));
             if !query.is_empty() {
-                self.skip(&setting.path, "URL query parameters are ignored");
+                self.report_setting(&setting.path, "URL query parameters are ignored");
             }
 
             // The path of an AMQP URL is the virtual host.
@@ -276,10 +276,10 @@ impl Converter {
                 let vhost = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
                 set(target, "vhost", vhost.as_ref().into());
             } else if !path.is_empty() {
-                self.skip(&setting.path, "the URL path is ignored");
+                self.report_setting(&setting.path, "the URL path is ignored");
             }
             if ["ws", "wss"].contains(&scheme) {
-                self.skip(
+                self.report_setting(
                     &setting.path,
                     "WebSocket is not supported; use the broker's native port",
                 );
@@ -288,7 +288,7 @@ impl Converter {
             let (credentials, host) = authority.rsplit_once('@').unwrap_or(("", authority));
             if !credentials.is_empty() {
                 let reason = "move the URL credentials to `username` and `password_file`";
-                self.skip(&setting.path, reason);
+                self.report_setting(&setting.path, reason);
             }
             hosts.push(host.to_owned());
         }
@@ -327,7 +327,7 @@ impl Converter {
         let snippet = if is_secret { "<redacted>" } else { unsupported };
         let reason =
             format!("cannot convert `{snippet}`; rewrite the template in Jinja and set `{option}`");
-        self.skip(path, &reason);
+        self.report_setting(path, &reason);
     }
 
     /// Adds the setting's entries, such as headers or labels, to `option`. Omits potential secrets.
@@ -341,7 +341,7 @@ impl Converter {
             if value.starts_with('%') && !is_header {
                 let reason =
                     format!("refers to an environment variable; add its value to `{option}`");
-                self.skip(&path, &reason);
+                self.report_setting(&path, &reason);
             } else if is_header && name == "authorization" && value.starts_with("Bearer ") {
                 let header = Section {
                     path,
@@ -350,21 +350,21 @@ impl Converter {
                 self.set_secret_file("bearer_token_file", &header, "(without `Bearer`)", target);
             } else if has_credentials(&value) || may_be_secret(&name, &value, is_header) {
                 let reason = format!("may contain a secret; add it to `{option}` manually");
-                self.skip(&path, &reason);
+                self.report_setting(&path, &reason);
             } else if !["labels", "annotations"].contains(&option) {
                 insert(target, option, &key, value);
             } else if is_valid_label(&key) {
                 // Our labels and annotations are templates, so the text must be escaped.
                 insert(target, option, &key, escape_jinja(&value));
             } else {
-                self.skip(&path, "invalid label name");
+                self.report_setting(&path, "invalid label name");
             }
         }
     }
 
     /// Registers a secret file for `setting` and points `option` at it, without writing the file
-    /// yet. `note` describes the expected contents to the user. Options derived from the same
-    /// setting share a file.
+    /// yet. `note` is shown to the user to describe what the file must contain. Options derived
+    /// from the same setting share a file.
     fn set_secret_file(
         &mut self,
         option: &str,
@@ -454,7 +454,7 @@ impl Converter {
             }
         } else {
             let text = self.explain(&path, reason);
-            self.skip(&section.path, &text);
+            self.report_setting(&section.path, &text);
         }
     }
 
@@ -493,9 +493,9 @@ impl Converter {
         tiercel_config::closest(name, &siblings).map(str::to_owned)
     }
 
-    /// Returns the skipped settings, one line per reason.
+    /// Returns the reported settings, one line per reason.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
-        self.skipped
+        self.paths_by_reason
             .iter()
             .map(|(reason, paths)| format!("{}: {reason}", paths.join(", ")))
     }
@@ -516,7 +516,7 @@ impl Converter {
             text.push_str(&format!("{}\n", line.trim_end()));
         }
 
-        if !self.skipped.is_empty() {
+        if !self.paths_by_reason.is_empty() {
             text.push_str("Not imported:\n");
         }
         text.extend(self.notes().map(|note| format!("  {note}\n")));

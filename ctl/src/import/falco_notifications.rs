@@ -31,8 +31,8 @@ pub(super) fn convert(
         .partition(|(name, _)| name.starts_with("FALCOSIDEKICK_UI_"));
     convert_user(values, ui_variables, converter, target);
 
-    // Work on a copy, so that the settings handled here can be removed before the outputs are
-    // converted.
+    // Work on a copy, so that the settings handled here can be removed before falcosidekick's
+    // outputs are converted to receivers.
     let mut config = converter
         .take(values, "falcosidekick.config")
         .map_or_else(|| json!({}), |config| config.value.clone());
@@ -45,9 +45,9 @@ pub(super) fn convert(
     remove_listener(&mut config, converter);
     convert_aws_role(&mut config, converter, target);
 
-    // Variables must override `config` even if the keys differ in case. Lookups are
-    // case-insensitive and use the first match, so merge the variables twice: first to put their
-    // keys in front, and last to overwrite identical keys.
+    // Environment variables must override `config` even if the keys differ in case. Lookups are
+    // case-insensitive and use the first match, so merge `overrides` twice: before `config` so that
+    // their keys come first, and after it so that they win when the keys are identical.
     let mut merged = overrides.clone();
     merge(&mut merged, config);
     merge(&mut merged, overrides);
@@ -63,8 +63,8 @@ pub(super) fn convert(
     }
 }
 
-/// Makes the falcosidekick-ui user the initial admin. The environment variable overrides the Helm
-/// value. Skips and reports a user that isn't available as `NAME:PASSWORD`.
+/// Makes the falcosidekick-ui user the initial admin. [`USER_VARIABLE`] overrides the Helm value.
+/// If a user is configured but no `NAME:PASSWORD` value is available, reports the setting instead.
 fn convert_user(
     values: &Section<'_>,
     ui_variables: Variables,
@@ -90,7 +90,7 @@ fn convert_user(
         let option = "aggregator.config.api.admin_password_file";
         converter.add_secret(option, SETTING, password, target);
     } else if user.is_some() || has_secret {
-        converter.skip(SETTING, "expected NAME:PASSWORD");
+        converter.report_setting(SETTING, "expected NAME:PASSWORD");
     }
 }
 
@@ -121,8 +121,9 @@ fn merge_variables(from_secret: Variables, extra: Variables, converter: &mut Con
         settings_from_variables(output_variables, converter),
     );
 
-    // Other unknown variables, such as proxy settings, are passed through to the aggregators. Use a
-    // throwaway converter to keep them out of the report.
+    // The remaining variables can include some that aren't falcosidekick settings, such as proxy
+    // variables. Those are passed through to the aggregators, so use a throwaway converter to keep
+    // them out of the report.
     let mut throwaway = Converter::new(Path::new(""));
     merge(
         &mut settings,
@@ -136,7 +137,7 @@ fn remove_listener(config: &mut Value, converter: &mut Converter) {
     for name in ["listenaddress", "listenport", "tlsserver"] {
         let removed = config[name].take();
         if removed["deploy"] == true {
-            converter.skip(
+            converter.report_setting(
                 "falcosidekick.config.tlsserver",
                 "agents always use TLS; set `aggregator.config.http_input.tls`",
             );
@@ -156,7 +157,7 @@ fn convert_aws_role(config: &mut Value, converter: &mut Converter, target: &mut 
     config["aws"]["useirsa"] = true.into();
     let annotations = json!({"eks.amazonaws.com/role-arn": config["aws"]["rolearn"]});
     set(target, "aggregator.serviceAccountAnnotations", annotations);
-    converter.skip(
+    converter.report_setting(
         "aws.rolearn",
         "update the role to trust the NAME-aggregator service account",
     );
@@ -172,17 +173,17 @@ fn add_to_aggregator(
 ) {
     let mut receivers = converted["receivers"].as_array().into_iter().flatten();
     let has_outputs = receivers.any(|receiver| receiver["name"] != "discard");
-    let has_own_receivers = values.get("aggregator.config.receivers").is_some();
-    if has_outputs && has_own_receivers {
+    let has_tiercel_receivers = values.get("aggregator.config.receivers").is_some();
+    if has_outputs && has_tiercel_receivers {
         let reason = "outputs are overridden by `aggregator.config.receivers`";
-        converter.skip("falcosidekick.config", reason);
+        converter.report_setting("falcosidekick.config", reason);
     } else if has_outputs && values.get("falcosidekick.enabled").is_none() {
         let reason =
             "unlike in Falco, outputs are enabled when this is unset; set it to true or false";
-        converter.skip("falcosidekick.enabled", reason);
+        converter.report_setting("falcosidekick.enabled", reason);
     }
 
-    let uses_outputs = has_outputs && !has_own_receivers;
+    let uses_outputs = has_outputs && !has_tiercel_receivers;
     for (key, section) in converted.as_object().into_iter().flatten() {
         let is_routing = key == "route" || key == "receivers";
         if uses_outputs || !is_routing {

@@ -28,7 +28,7 @@ const INSTALL_DIR: &str = "/etc/falco";
 const FALCO_CUSTOM_DIR: &str = "/etc/falco/rules.d";
 
 /// Where our chart mounts `customRules`.
-const CUSTOM_DIR: &str = "/etc/tiercel/rules.d";
+const TIERCEL_CUSTOM_DIR: &str = "/etc/tiercel/rules.d";
 
 /// A rule file that Falco loads by default, if it exists.
 const LOCAL_FILE: &str = "/etc/falco/falco_rules.local.yaml";
@@ -66,7 +66,11 @@ pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &
     select_files(&mut pull, files.pulled, rules_files.is_some(), converter);
 
     // Local files outside `customRules` may not exist.
-    if files.local.iter().any(|path| !path.starts_with(CUSTOM_DIR)) {
+    if files
+        .local
+        .iter()
+        .any(|path| !path.starts_with(TIERCEL_CUSTOM_DIR))
+    {
         set(target, "agent.config.rules.skip_missing", true.into());
     }
     set(target, "agent.config.rules.files", files.local.into());
@@ -76,7 +80,7 @@ pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &
     if values.value["rules"] == "builtin" {
         for path in ["falcoctl", "falco.rules_files"] {
             if let Some(unused) = values.get(path) {
-                converter.skip(&unused.path, "ignored because `rules` is `builtin`");
+                converter.report_setting(&unused.path, "ignored because `rules` is `builtin`");
             }
         }
     } else {
@@ -104,7 +108,7 @@ fn select_files(
         // Other artifacts may not contain the default file. An empty list loads all of their files.
         files.clear();
     } else if files.len() < artifact_count {
-        converter.skip(
+        converter.report_setting(
             "falcoctl.config.artifact.install.refs",
             "as in Falco, only the files in `falco.rules_files` are loaded",
         );
@@ -144,7 +148,7 @@ fn convert_falcoctl(
     if !install.is_enabled && interval == INTERVAL_DISABLED && !files.is_empty() {
         let reason = "the image does not include Falco's rules, so each node pulls them once; see \
              docs/tasks/air-gapped.md";
-        converter.skip("falcoctl.artifact.install.enabled", reason);
+        converter.report_setting("falcoctl.artifact.install.enabled", reason);
     }
 
     add_credentials(values, mounts, converter, &mut pull);
@@ -165,7 +169,7 @@ fn take_action(values: &Section<'_>, name: &str, converter: &mut Converter) -> A
         match argument.split('=').next() {
             Some("--plain-http") => plain_http |= !argument.ends_with("=false"),
             Some("--verbose" | "--log-format" | "--log-level") => {}
-            _ => converter.skip(&path, "use `falcoctl.config.artifact` instead"),
+            _ => converter.report_setting(&path, "use `falcoctl.config.artifact` instead"),
         }
     }
 
@@ -189,9 +193,10 @@ fn artifacts(actions: [&Action; 2], files: &[String], plugins: &[String]) -> Vec
     }
     references.retain(|reference| has_rules(reference, plugins));
 
-    // Falco's image ships `DEFAULT_FILE` and `AUDIT_FILE`, so the values can load them without
-    // naming an artifact. Add their artifacts unless a custom artifact might provide the files.
-    // Official artifacts have short names, while custom ones have a registry prefix.
+    // Falco's image ships `DEFAULT_FILE` and `AUDIT_FILE`, so the Helm values can list these files
+    // without naming an artifact. Add the official artifacts that contain them, unless a custom
+    // artifact might provide them instead. Official artifacts have short names, while custom ones
+    // have a registry prefix.
     let are_all_official = references.iter().all(|reference| !reference.contains('/'));
     let needs = |file: &str| files.iter().any(|listed| listed == file);
     if needs(DEFAULT_FILE) && (uses_defaults || are_all_official) {
@@ -229,15 +234,15 @@ fn report_custom_indexes(values: &Section<'_>, converter: &mut Converter) {
         .iter()
         .any(|index| index.value["url"] != DEFAULT_INDEX)
     {
-        converter.skip(
+        converter.report_setting(
             "falcoctl.config.indexes",
             "include the registry in `refs`, or set `agent.config.rules.pull.mirror`",
         );
     }
 }
 
-/// Sets `credentials_file` to a Docker config.json generated from falcoctl's logins. Falls back to
-/// a config.json mounted in the pod.
+/// Sets `credentials_file` to a Docker config.json generated from falcoctl's registry logins. Falls
+/// back to a config.json mounted in the pod.
 fn add_credentials(
     values: &Section<'_>,
     mounts: &[String],
@@ -301,7 +306,7 @@ fn report_falcoctl_variables(agent: &Value, converter: &mut Converter) {
     for variable in agent["env"].as_array().into_iter().flatten() {
         let name = text(&variable["name"]);
         if name.starts_with("FALCOCTL_ARTIFACT_") {
-            converter.skip(&name, "use `falcoctl.config.artifact` instead");
+            converter.report_setting(&name, "use `falcoctl.config.artifact` instead");
         }
     }
 }
@@ -315,9 +320,9 @@ fn mount_paths(agent: &Value, converter: &mut Converter) -> Vec<String> {
         let path = text(&mount["mountPath"]);
         let setting = format!("volumeMounts[{path}]");
         if !items("volumes").any(|volume| volume["name"] == mount["name"]) {
-            converter.skip(&setting, "volume not found in `mounts.volumes`");
+            converter.report_setting(&setting, "volume not found in `mounts.volumes`");
         } else if path.starts_with("/etc/falco/config.d") || path == "/etc/falco/falco.yaml" {
-            converter.skip(&setting, "use `agent.config` instead");
+            converter.report_setting(&setting, "use `agent.config` instead");
         } else {
             paths.push(path);
         }
@@ -349,14 +354,19 @@ fn classify_files(
     }
 
     // Report `customRules` if nothing loads them. At this point, their paths have already been
-    // rewritten to `CUSTOM_DIR`.
-    if !custom_rules.is_empty() && !files.local.iter().any(|path| path.starts_with(CUSTOM_DIR)) {
+    // rewritten to `TIERCEL_CUSTOM_DIR`.
+    if !custom_rules.is_empty()
+        && !files
+            .local
+            .iter()
+            .any(|path| path.starts_with(TIERCEL_CUSTOM_DIR))
+    {
         let reason = format!("`falco.rules_files` does not include {FALCO_CUSTOM_DIR}");
-        converter.skip("customRules", &reason);
+        converter.report_setting("customRules", &reason);
     }
     if files.pulled.is_empty() && files.local.is_empty() {
         let reason = "none of the files exist; using the built-in rules";
-        converter.skip("falco.rules_files", reason);
+        converter.report_setting("falco.rules_files", reason);
     }
     files
 }
@@ -380,7 +390,7 @@ impl RuleFiles {
             && custom_rules.iter().any(|(name, _)| *name == file_name);
         if is_custom_file || (is_custom_dir && !custom_rules.is_empty()) {
             self.local
-                .push(entry.replacen(FALCO_CUSTOM_DIR, CUSTOM_DIR, 1));
+                .push(entry.replacen(FALCO_CUSTOM_DIR, TIERCEL_CUSTOM_DIR, 1));
         }
 
         // The entry is either inside a mount or the parent directory of one.
@@ -395,7 +405,7 @@ impl RuleFiles {
             self.pulled.push(file_name.into_owned());
         } else {
             let setting = format!("falco.rules_files[{entry}]");
-            converter.skip(&setting, "path is not on a mounted volume");
+            converter.report_setting(&setting, "path is not on a mounted volume");
         }
     }
 }

@@ -16,9 +16,9 @@ use super::{falco_notifications, falco_rules};
 /// Our chart's default values.
 pub(super) const TIERCEL_VALUES: &str = include_str!("../../../deploy/helm/tiercel/values.yaml");
 
-/// Maps the Falco chart's values that configure Kubernetes objects to our equivalents. Our chart's
-/// templates use the same file.
-const OBJECT_VALUES: &str = include_str!("../../../deploy/helm/tiercel/falco-values.yaml");
+/// Maps Falco chart values to Tiercel chart values, for the values that configure Kubernetes
+/// objects. Our chart's templates use the same file.
+const OBJECT_VALUE_MAPPING: &str = include_str!("../../../deploy/helm/tiercel/falco-values.yaml");
 
 /// The CRI socket settings, each paired with one of Falco's default sockets.
 const CRI_SOCKETS: [(&str, &str); 7] = [
@@ -50,7 +50,7 @@ pub(super) fn convert(
     variables: Option<Variables>,
     converter: &mut Converter,
 ) -> anyhow::Result<Value> {
-    // The table covers values that don't need custom conversion code.
+    // This conversion table covers the values that don't need custom code.
     let table = parse(include_str!("falco_values.yaml"))?;
     let mut source = parse_values(text)?;
     remove_disabled_sidekick(&mut source, converter);
@@ -112,14 +112,14 @@ fn remove_disabled_web_ui(source: &mut Value, converter: &mut Converter) {
         return;
     };
 
-    let is_configured = web_ui["user"]
+    let is_customized = web_ui["user"]
         .as_str()
         .is_some_and(|user| user != "admin:admin")
         || is_set(&web_ui["ingress"]["enabled"])
         || is_set(&web_ui["existingSecret"])
         || is_set(&web_ui["redis"]["storageClass"]);
-    if is_configured {
-        converter.skip(
+    if is_customized {
+        converter.report_setting(
             "falcosidekick.webui",
             "`falcosidekick.webui.enabled` is false",
         );
@@ -136,7 +136,7 @@ fn copy_object_values(
     converter: &mut Converter,
     target: &mut Value,
 ) -> anyhow::Result<()> {
-    for (setting, option) in rules(&parse(OBJECT_VALUES)?) {
+    for (setting, option) in rules(&parse(OBJECT_VALUE_MAPPING)?) {
         // A path into a list, such as `hosts.0.host`, marks the whole list as read.
         converter.take(values, setting.split(".0.").next().unwrap_or(setting));
         let value = values.value.pointer(&pointer(setting));
@@ -165,7 +165,7 @@ fn convert_web_ui(values: &Section<'_>, converter: &mut Converter, target: &mut 
     let first_path = hosts[0]["paths"][0]["path"].as_str();
     if hosts.get(1).is_some() || first_path.is_some_and(|path| path != "/") {
         let reason = "the web UI is only served at / on the first host";
-        converter.skip("falcosidekick.webui.ingress.hosts", reason);
+        converter.report_setting("falcosidekick.webui.ingress.hosts", reason);
     }
 
     if web_ui["redis"]["storageEnabled"] == false {
@@ -194,7 +194,7 @@ fn report_unread(table: &Value, values: &Section<'_>, converter: &mut Converter)
         let Some(section) = name.strip_suffix(".else").and_then(|path| values.get(path)) else {
             continue;
         };
-        if let Some(reason) = Rule::from_entry(entry).and_then(Rule::reason) {
+        if let Some(reason) = Rule::from_entry(entry).and_then(Rule::skip_reason) {
             converter.skip_unread(&section, Reason::Text(reason));
         }
         converter.mark_read(&section);
@@ -205,8 +205,8 @@ fn report_unread(table: &Value, values: &Section<'_>, converter: &mut Converter)
 
 /// Converts Falco's own outputs, except for stdout and gRPC.
 fn convert_outputs(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
-    // `falco.json_output` applies to all outputs, and has already been converted to the stdout
-    // format.
+    // `falco.json_output` applies to all outputs. The conversion table has already mapped it to the
+    // stdout output's `format`, so read it from there.
     let stdout = &target["agent"]["config"]["outputs"]["stdout"];
     let format = if stdout["format"] == "json" {
         "json"
@@ -214,10 +214,11 @@ fn convert_outputs(values: &Section<'_>, converter: &mut Converter, target: &mut
         "text"
     };
 
-    // The syslog output isn't imported. Only report this if stdout is also disabled.
+    // The syslog output is never imported, but that is reported only if the stdout output is
+    // disabled.
     if converter.take_flag(values, "falco.syslog_output.enabled") && stdout["enabled"] == false {
         let reason = "add a `syslog` receiver";
-        converter.skip("falco.syslog_output.enabled", reason);
+        converter.report_setting("falco.syslog_output.enabled", reason);
     }
 
     let mut outputs = json!({});
@@ -256,7 +257,7 @@ fn file_output(values: &Section<'_>, mounts: &Value, converter: &mut Converter) 
     // The agent's root filesystem is read-only, so use the data directory.
     if path.is_absolute() {
         let reason = "path is not on a mounted volume; writing to /var/lib/tiercel instead";
-        converter.skip("falco.file_output.filename", reason);
+        converter.report_setting("falco.file_output.filename", reason);
     }
     Some(Path::new("/var/lib/tiercel").join(path.file_name().unwrap_or_default()))
 }
@@ -270,7 +271,7 @@ fn program_output(values: &Section<'_>, converter: &mut Converter) -> Option<Str
     }
 
     let reason = "the image only includes BusyBox; jq and curl are not available";
-    converter.skip("falco.program_output.program", reason);
+    converter.report_setting("falco.program_output.program", reason);
     Some(command)
 }
 
@@ -286,13 +287,14 @@ fn http_output(values: &Section<'_>, converter: &mut Converter) -> Option<String
     }
     let Some(url) = url else {
         if !has_sidekick {
-            converter.skip("falco.http_output.enabled", "no URL is set");
+            converter.report_setting("falco.http_output.enabled", "no URL is set");
         }
         return None;
     };
 
-    // The aggregators replace this Helm release's `RELEASE-falcosidekick` Service. Our chart passes
-    // the release name in the `release` value.
+    // The aggregators replace this Helm release's `RELEASE-falcosidekick` Service, so an output
+    // that points to it is no longer needed. Our chart passes the release name in the `release`
+    // value.
     let targets_sidekick = if has_sidekick {
         url.contains("falcosidekick")
     } else {
@@ -301,7 +303,7 @@ fn http_output(values: &Section<'_>, converter: &mut Converter) -> Option<String
     };
     if targets_sidekick {
         let reason = "agents send alerts directly to the aggregators";
-        converter.skip("falco.http_output.url", reason);
+        converter.report_setting("falco.http_output.url", reason);
         return None;
     }
     Some(url)
@@ -340,11 +342,11 @@ fn convert_grpc(
     if let Some(address) = &address
         && !address.ends_with(":5060")
     {
-        converter.skip("falco.grpc.bind_address", "the port is always 5060");
+        converter.report_setting("falco.grpc.bind_address", "the port is always 5060");
     }
 
-    // Falco also listens on the network if the socket path is empty. When running in a pod, leave
-    // that case to our chart, which opens the port only if certificates are available.
+    // Falco also listens on the network if the socket path is empty. When this conversion runs in a
+    // pod, leave that case to our chart, which opens the port only if certificates are available.
     let has_empty_socket_path = values.value["falco"]["grpc"]["unixSocketPath"] == "";
     if address.is_some() || (has_empty_socket_path && !is_in_pod) {
         set(
@@ -375,8 +377,8 @@ fn convert_plugins(values: &Section<'_>, converter: &mut Converter, target: &mut
                     audit_options(plugin),
                 );
             }
-            "container" | "k8smeta" => converter.skip(&path, "use `collectors` instead"),
-            _ => converter.skip(&path, "not supported"),
+            "container" | "k8smeta" => converter.report_setting(&path, "use `collectors` instead"),
+            _ => converter.report_setting(&path, "not supported"),
         }
     }
 }

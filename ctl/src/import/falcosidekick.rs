@@ -13,8 +13,9 @@ use super::options::{discard_receiver, remove, set};
 use super::rule::{Rule, Verb, rules};
 use super::section::Section;
 
-/// Paths to the configuration in the Falco and falcosidekick Helm values.
-const CHART_PATHS: [&str; 2] = ["falcosidekick.config", "config"];
+/// Paths to the falcosidekick configuration within the values of the Falco and falcosidekick Helm
+/// charts.
+const CHART_CONFIG_PATHS: [&str; 2] = ["falcosidekick.config", "config"];
 
 /// Valid `minimumpriority` values, apart from the `info` alias. With an invalid value,
 /// falcosidekick sends all alerts.
@@ -32,25 +33,25 @@ const PRIORITIES: [&str; 8] = [
 const DEFAULT_CERT_DIR: &str = "/etc/certs";
 
 /// A certificate or key file for mutual TLS.
-struct ClientFile {
+struct MutualTlsFile {
     setting: &'static str,
     option: &'static str,
     /// The filename to use in the certificate directory if the setting is missing.
     default_name: &'static str,
 }
 
-const CLIENT_FILES: [ClientFile; 3] = [
-    ClientFile {
+const MUTUAL_TLS_FILES: [MutualTlsFile; 3] = [
+    MutualTlsFile {
         setting: "mutualtlsclient.certfile",
         option: "cert_file",
         default_name: "client.crt",
     },
-    ClientFile {
+    MutualTlsFile {
         setting: "mutualtlsclient.keyfile",
         option: "key_file",
         default_name: "client.key",
     },
-    ClientFile {
+    MutualTlsFile {
         setting: "mutualtlsclient.cacertfile",
         option: "ca_file",
         default_name: "ca.crt",
@@ -72,8 +73,9 @@ const RESERVED_LABELS: [&str; 8] = [
 const DISABLED_REASON: &str = "disabled in falcosidekick";
 const UNUSED_REASON: &str = "not used by any output";
 
-/// The maximum number of disabled outputs to report. A file with more is assumed to be a copy of
-/// the chart defaults (for example, from `--reuse-values`), and none of them are reported.
+/// The maximum number of disabled outputs to report. If a file has more, it is assumed to be a copy
+/// of the chart defaults (for example, from `helm upgrade --reuse-values`), and its disabled
+/// outputs aren't reported at all.
 const DISABLED_OUTPUTS_MAX: usize = 20;
 
 static TABLE: LazyLock<Value> = LazyLock::new(|| {
@@ -94,13 +96,13 @@ pub(super) fn convert(input: Input, converter: &mut Converter) -> anyhow::Result
         .into_iter()
         .flat_map(|part| rules(&TABLE[part]))
         .map(|(name, _)| name);
-    expect_one_of(&source, settings.chain(CHART_PATHS), "falcosidekick")?;
+    expect_one_of(&source, settings.chain(CHART_CONFIG_PATHS), "falcosidekick")?;
 
-    let config = converter.unwrap_chart(Section::root(&source), &CHART_PATHS);
+    let config = converter.unwrap_chart(Section::root(&source), &CHART_CONFIG_PATHS);
     Ok(convert_section(&config, converter))
 }
 
-/// Converts the part of a file that contains the configuration.
+/// Converts the section of the input that holds the falcosidekick configuration.
 pub(super) fn convert_section(config: &Section<'_>, converter: &mut Converter) -> Value {
     let mut target = json!({});
     converter.apply(&TABLE["general"], config, &mut target);
@@ -176,7 +178,7 @@ pub(super) fn settings_from_variables(variables: Variables, converter: &mut Conv
             .find(|path| path.replace('.', "_").eq_ignore_ascii_case(&name));
         match path {
             Some(path) => set(&mut settings, path, value.trim_end().into()),
-            None => converter.skip(&name, "unknown variable"),
+            None => converter.report_setting(&name, "unknown variable"),
         }
     }
     settings
@@ -187,7 +189,7 @@ fn setting_paths() -> Vec<String> {
     let mut paths: Vec<String> = rules(&TABLE["general"])
         .map(|(name, _)| name.to_owned())
         .collect();
-    paths.extend(CLIENT_FILES.map(|file| file.setting.to_owned()));
+    paths.extend(MUTUAL_TLS_FILES.map(|file| file.setting.to_owned()));
     paths.push("mutualtlsfilespath".to_owned());
 
     for (section, table) in rules(&TABLE["outputs"]).chain(rules(&TABLE["providers"])) {
@@ -227,13 +229,13 @@ fn remove_unused_tls(config: &Section<'_>, converter: &mut Converter, target: &m
 
     if !is_enabled(config, "tlsserver.deploy") {
         if http_input.shift_remove("tls").is_some() {
-            converter.skip("tlsserver", DISABLED_REASON);
+            converter.report_setting("tlsserver", DISABLED_REASON);
         }
     } else if !is_enabled(config, "tlsserver.mutualtls")
         && let Some(Value::Object(tls)) = http_input.get_mut("tls")
         && tls.shift_remove("client_ca_file").is_some()
     {
-        converter.skip("tlsserver.cacertfile", DISABLED_REASON);
+        converter.report_setting("tlsserver.cacertfile", DISABLED_REASON);
     }
 
     if http_input.is_empty() {
@@ -261,11 +263,12 @@ fn convert_outputs(config: &Section<'_>, converter: &mut Converter, target: &mut
             continue;
         };
 
-        // Outputs without a `kind` are unsupported. The table gives the reason.
+        // An output is unsupported if its conversion table has no `kind` (receiver type). In that
+        // case, the table gives the reason.
         let Some(kind) = table["kind"].as_str() else {
-            let reason = rules(table).find_map(|(_, entry)| Rule::from_entry(entry)?.reason());
+            let reason = rules(table).find_map(|(_, entry)| Rule::from_entry(entry)?.skip_reason());
             converter.mark_read(&settings);
-            converter.skip(name, reason.unwrap_or_default());
+            converter.report_setting(name, reason.unwrap_or_default());
             continue;
         };
 
@@ -286,13 +289,14 @@ fn convert_outputs(config: &Section<'_>, converter: &mut Converter, target: &mut
 
 fn report_disabled(outputs: &[&str], config: &Section<'_>, converter: &mut Converter) {
     if outputs.len() > DISABLED_OUTPUTS_MAX {
-        // The file is a copy of the chart defaults, which also include these settings.
+        // The file is a copy of the chart defaults, which also include these settings. Mark them as
+        // read to keep them out of the report.
         for setting in ["mutualtlsfilespath", "aws.checkidentity", "aws.useirsa"] {
             converter.take(config, setting);
         }
     } else {
         for output in outputs {
-            converter.skip(output, DISABLED_REASON);
+            converter.report_setting(output, DISABLED_REASON);
         }
     }
 }
@@ -334,7 +338,7 @@ impl Output<'_> {
             && let Some(settings) = config.get(provider)
         {
             let table = &TABLE["providers"][provider];
-            add_credentials(table, &settings, converter, &mut options);
+            add_provider_settings(table, &settings, converter, &mut options);
         }
         if is_enabled(&self.settings, "mutualtls") {
             add_client_certificate(config, converter, &mut options);
@@ -342,7 +346,7 @@ impl Output<'_> {
 
         // Hints describe manual steps and are reported alongside skipped settings.
         if let Some(hint) = self.table["hint"].as_str() {
-            converter.skip(self.name, hint);
+            converter.report_setting(self.name, hint);
         }
         options
     }
@@ -354,7 +358,8 @@ impl Output<'_> {
             let mut name = self.name.replace('.', "-");
             if index > 0 {
                 let Some(url) = options["url"].as_str() else {
-                    converter.skip(&self.settings.path, "add a receiver for each address");
+                    converter
+                        .report_setting(&self.settings.path, "add a receiver for each address");
                     break;
                 };
                 let previous_address = &self.addresses[index - 1];
@@ -406,7 +411,8 @@ impl Routing {
     }
 
     /// Sets `route` and `receivers`. The root route needs a default receiver for unmatched alerts,
-    /// so reuse one that already gets every alert, or fall back to discarding them.
+    /// so reuse a receiver that already gets every alert. If there is none, add a `discard`
+    /// receiver.
     fn write(self, target: &mut Value) {
         let Self {
             mut receivers,
@@ -437,7 +443,7 @@ fn add_custom_labels(http_input: &Value, options: &mut Value) {
 }
 
 /// Adds cloud provider settings to a receiver without overwriting existing options.
-fn add_credentials(
+fn add_provider_settings(
     table: &Value,
     provider: &Section<'_>,
     converter: &mut Converter,
@@ -452,7 +458,7 @@ fn add_credentials(
         remove(&mut shared, "role_arn");
         remove(&mut shared, "external_id");
         if let Some(id) = provider.get("externalid") {
-            converter.skip(&id.path, "only used when assuming a role");
+            converter.report_setting(&id.path, "only used when assuming a role");
         }
     }
 
@@ -463,8 +469,9 @@ fn add_credentials(
     }
 }
 
-/// Returns an output's addresses, or `None` if it is disabled. The address is the first setting in
-/// the output's table. Only the Alertmanager output can have more than one.
+/// Returns an output's addresses, or `None` if the output is disabled. The first rule in the
+/// output's conversion table names the setting that holds the address. Only the Alertmanager output
+/// can have several addresses.
 fn addresses(output: &Section<'_>, table: &Value) -> Option<Vec<String>> {
     // For some outputs, the first setting is a boolean flag instead of an address.
     let (name, entry) = rules(table).next()?;
@@ -496,7 +503,7 @@ fn addresses(output: &Section<'_>, table: &Value) -> Option<Vec<String>> {
 
 /// Adds the mutual TLS files, which all outputs share, to a receiver's options.
 fn add_client_certificate(config: &Section<'_>, converter: &mut Converter, options: &mut Value) {
-    for file in CLIENT_FILES {
+    for file in MUTUAL_TLS_FILES {
         let path = converter
             .take_text(config, file.setting)
             .unwrap_or_else(|| {
@@ -516,7 +523,7 @@ fn priority_matcher(output: &Section<'_>, converter: &mut Converter) -> Option<S
         "info" => Some("priority <= informational".to_owned()),
         priority if PRIORITIES.contains(&priority) => Some(format!("priority <= {priority}")),
         _ => {
-            converter.skip(
+            converter.report_setting(
                 &setting.path,
                 "unknown priority (also ignored by falcosidekick)",
             );

@@ -211,7 +211,7 @@ fn split_words(text: &str) -> Result<Vec<&str>> {
 
 /// Converts a function call whose arguments have already been converted.
 fn convert_call(function: &str, arguments: &[String]) -> Result<String> {
-    // The priority is a number in falcosidekick, but a name in Tiercel, so a comparison with a
+    // The priority is a number in falcosidekick but a string in Tiercel, so a comparison with a
     // number cannot be converted.
     let has_priority = arguments.iter().any(|argument| argument == "priority");
     let has_number = arguments
@@ -278,7 +278,8 @@ fn quote(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// Converts `.Name` or `.Mapping.key`. `key` is the argument to `index` and may contain dots.
+/// Converts a field reference such as `.Rule` or `.Labels.rule`. For a call such as
+/// `index .OutputFields "proc.name"`, `key` is the second argument, whose dots are literal.
 fn convert_field(path: &str, key: Option<&str>, dot: Dot) -> Result<String> {
     let converted = path.strip_prefix('.').and_then(|path| {
         let names = path.split('.').filter(|name| !name.is_empty());
@@ -305,8 +306,8 @@ fn field_expression(dot: Dot, names: &[&str]) -> Option<String> {
         ) => name.to_ascii_lowercase(),
         (Dot::Event, ["Priority", "String"]) => "priority".to_owned(),
 
-        // In our templates, `event` is the reason for the notification. The alerts are either all
-        // resolved or all firing.
+        // In Tiercel's templates, `event` is the reason for the notification. A notification's
+        // alerts are either all resolved or all firing.
         (Dot::Notification | Dot::Alert, ["Status"]) => {
             r#"("resolved" if event == "resolved" else "firing")"#.to_owned()
         }
@@ -339,8 +340,8 @@ fn label_expression(subject: &str, name: &str) -> Option<String> {
         "SortedPairs" | "Names" | "Values" | "Remove" => None,
         "source" => Some(quote("falco")),
         "severity" => Some(format!("({subject} | label(\"severity\"))")),
-        // This could be a Falco field or a custom field. A wrong guess would render nothing, so
-        // skip the template and report it.
+        // The label could refer to a Falco field or a custom field. A wrong guess would render
+        // nothing, so report the label as unsupported.
         _ if is_ambiguous(name) => None,
         _ => Some(format!(
             "({subject} | label({}))",

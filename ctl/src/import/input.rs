@@ -63,8 +63,8 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Value> {
     Ok(document)
 }
 
-/// Fails if a non-empty file contains none of `settings`. It is probably the wrong file, and
-/// converting it would yield a configuration that discards all notifications.
+/// Fails if a non-empty file contains none of `settings`. In that case, the user probably passed
+/// the wrong file, and converting it would yield a configuration that discards all notifications.
 pub(super) fn expect_one_of<'a>(
     file: &Value,
     settings: impl IntoIterator<Item = &'a str>,

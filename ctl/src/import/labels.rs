@@ -35,7 +35,7 @@ pub(super) fn label_to_field(label: &str) -> String {
 /// Returns whether `label` could be either an uncommon Falco field or a custom field. The two look
 /// alike because falcosidekick replaces dots with underscores.
 pub(super) fn is_ambiguous(label: &str) -> bool {
-    const CLASSES: [&str; 10] = [
+    const FIELD_CLASSES: [&str; 10] = [
         "container",
         "ct",
         "evt",
@@ -49,7 +49,7 @@ pub(super) fn is_ambiguous(label: &str) -> bool {
     ];
 
     let class = label.split_once('_').map(|(class, _)| class);
-    class.is_some_and(|class| CLASSES.contains(&class)) && label_to_field(label) == label
+    class.is_some_and(|class| FIELD_CLASSES.contains(&class)) && label_to_field(label) == label
 }
 
 /// Adds a label for an output field, using falcosidekick's naming. Doesn't overwrite existing

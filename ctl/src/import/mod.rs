@@ -1,11 +1,13 @@
 //! The `config import` command, which converts other tools' configuration to Tiercel's format.
 //!
 //! Nothing is dropped silently: every setting is either converted or reported with a reason. Each
-//! tool has a module and a YAML table with one line per simple setting.
+//! tool has a conversion table, which is a YAML file with one rule per simple setting, and a module
+//! that handles the remaining settings.
 //!
-//! Start with [`rule`], which describes the tables. [`converter`] applies a table to a [`section`]
-//! of the imported file and writes the result using [`options`]. Throughout, a "setting" belongs to
-//! the other tool, an "option" belongs to Tiercel, and `target` is the configuration being built.
+//! Start with [`rule`], which describes the table format. [`converter`] applies a table to a
+//! [`section`] of the imported file and writes the result using [`options`]. Throughout, a
+//! "setting" belongs to the other tool, an "option" belongs to Tiercel, and `target` is the
+//! configuration being built.
 
 mod alertmanager;
 mod check;
@@ -64,17 +66,18 @@ pub(crate) struct ImportArguments {
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "secrets_dir")]
     output_dir: Option<PathBuf>,
 
-    /// For falco-values: generate only agent.yaml or aggregator.yaml, as the chart's pods do.
+    /// For falco-values: generate this daemon's configuration file instead of Helm values. The
+    /// Tiercel chart's pods use this option.
     #[arg(long, value_parser = ["agent", "aggregator"], requires = "variables")]
     daemon: Option<String>,
 
-    /// For falco-values: directory with one file for each key in the Secrets that `existingSecret`
-    /// refers to.
+    /// For falco-values: directory containing the data of the Kubernetes Secrets that
+    /// `existingSecret` refers to, with one file per key.
     #[arg(long, value_name = "DIRECTORY")]
     variables: Option<PathBuf>,
 
-    /// Validate with this tiercel-aggregator binary's `check` command, and omit any receivers and
-    /// sections that would prevent startup.
+    /// Path to a tiercel-aggregator binary. Validates the result with its `check` command, and
+    /// omits any receivers and sections that would prevent the aggregator from starting.
     #[arg(long, value_name = "BINARY", requires_all = ["output_dir", "daemon"])]
     check_with: Option<PathBuf>,
 }
@@ -93,7 +96,6 @@ enum ImportSource {
 /// Prints the converted configuration to stdout, or writes it to `--output-dir`. Any remaining
 /// manual steps go to stderr.
 pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::Result<()> {
-    // With `--daemon`, the result is that daemon's configuration file instead of Helm values.
     let output_dir = arguments.output_dir.as_ref();
     let daemon = arguments.daemon.as_deref();
 

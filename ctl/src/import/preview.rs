@@ -84,7 +84,8 @@ impl Preview {
         let mut falco = parse_values(if file.trim() == "null" { "{}" } else { file })?;
         falco["release"] = arguments.release.as_str().into();
 
-        // Run the same conversion as the pods, but without the Secret contents.
+        // Run the conversion that the chart's pods run at startup. The pods also read variables
+        // from Secrets, which aren't available here.
         let no_variables = Some(Vec::new());
         let tiercel = falco_values::convert(&falco.to_string(), no_variables, &mut converter)?;
         let release = Release {

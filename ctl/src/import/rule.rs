@@ -1,5 +1,5 @@
-//! The rules that make up the conversion tables. A table maps each source setting to one of the
-//! following:
+//! Parses the conversion tables, such as `falcosidekick.yaml`. A table maps each setting of the
+//! source tool to a rule that describes how to convert the setting to a Tiercel option:
 //!
 //! ```yaml
 //! channel: channel                        # copy the value to this option
@@ -15,9 +15,8 @@
 
 use serde_json::Value;
 
-/// Table keys that aren't settings: the receiver type, whether it is an archive, its fixed options,
-/// and a hint for the user.
-const RESERVED: [&str; 4] = ["kind", "archive", "options", "hint"];
+/// Table keys that describe the converted receiver instead of naming a setting.
+const RESERVED_KEYS: [&str; 4] = ["kind", "archive", "options", "hint"];
 
 /// What to do with one setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,11 +32,11 @@ pub(super) enum Rule<'a> {
 /// How a setting's value is converted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verb<'a> {
-    /// `OPTION`, without a verb: the same value.
+    /// `OPTION`, without a verb: the value, unchanged.
     Plain,
     /// `OPTION=PATTERN`: the pattern, with the value in place of `{}`.
     Fill { pattern: &'a str },
-    /// `copy`: the same value, even if it looks like a template or a secret.
+    /// `copy`: the value, unchanged, even if it looks like a template or a secret.
     Copy,
     /// `list`: a list. Also accepts a comma-separated string.
     List,
@@ -125,7 +124,7 @@ impl<'a> Rule<'a> {
         Some(rule.expect("built-in tables should contain only valid rules"))
     }
 
-    /// Returns the rule for `value` from an entry in a built-in table.
+    /// Returns the rule that a built-in table's `entry` specifies for `value`.
     pub(super) fn for_value(entry: &'a Value, value: &str) -> Self {
         let rule = match entry.as_object() {
             Some(choices) => choices
@@ -139,7 +138,7 @@ impl<'a> Rule<'a> {
     }
 
     /// Returns the reason if this rule skips the setting.
-    pub(super) fn reason(self) -> Option<&'a str> {
+    pub(super) fn skip_reason(self) -> Option<&'a str> {
         match self {
             Self::Skip { reason } => Some(reason),
             Self::Ignore | Self::Set { .. } => None,
@@ -174,7 +173,7 @@ pub(super) fn rules(table: &Value) -> impl Iterator<Item = (&str, &Value)> {
     let entries = table.as_object().into_iter().flatten();
     entries
         .map(|(name, entry)| (name.as_str(), entry))
-        .filter(|(name, _)| !RESERVED.contains(name))
+        .filter(|(name, _)| !RESERVED_KEYS.contains(name))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use tiercel_rest::Secret;
 use super::section::Section;
 
 /// Substrings of header and field names that suggest a secret.
-const SECRET_NAMES: [&str; 9] = [
+const SECRET_KEYWORDS: [&str; 9] = [
     "api",
     "auth",
     "tok",
@@ -100,10 +100,10 @@ pub(super) fn has_credentials(text: &str) -> bool {
 
 /// Returns whether a name-value pair looks like a secret.
 ///
-/// For headers, either a suspicious name or a suspicious value is enough. Other entries need both,
-/// because their values appear in every alert anyway.
+/// For headers, either a suspicious name or a suspicious value is enough. For other pairs, such as
+/// custom fields, both must be suspicious, because the value appears in every alert anyway.
 pub(super) fn may_be_secret(name: &str, value: &str, is_header: bool) -> bool {
-    let has_secret_name = SECRET_NAMES.iter().any(|word| name.contains(word));
+    let has_secret_name = SECRET_KEYWORDS.iter().any(|word| name.contains(word));
     let has_secret_value = has_token(value, TOKEN_CHARS_MIN);
     if is_header {
         has_secret_name || has_secret_value

@@ -76,7 +76,7 @@ impl<'a> Section<'a> {
     }
 
     /// Returns the children of the section at `path`.
-    pub(super) fn items(&self, path: &str) -> Vec<Self> {
+    pub(super) fn children_at(&self, path: &str) -> Vec<Self> {
         self.get(path)
             .map(|section| section.children())
             .unwrap_or_default()

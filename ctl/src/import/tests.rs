@@ -19,7 +19,7 @@ fn convert(
 const SECRET: &str = "xoxb0123456789abcdef0123";
 
 /// Imports `text` and snapshots the configuration and the report, separated by `---`. Replaces
-/// `SECRET` in `text` with a token and asserts that it doesn't leak into either.
+/// `SECRET` in `text` with a token and asserts that the token doesn't leak into the output.
 #[track_caller]
 fn check(source: ImportSource, text: &str, expected: Expect) {
     let mut converter = Converter::new(Path::new("/secrets"));
@@ -110,7 +110,7 @@ falcoctl: {artifact: {install: {enabled: false}}}
 
 #[test]
 fn reports_ignored_falco_values() {
-    // The input doesn't set anything in the output's `agent` section directly: enabling
+    // The output has an `agent` section even though the input has no agent settings: enabling
     // falcosidekick turns on JSON output, and `pull` gets the Falco chart's defaults.
     check(
         FalcoValues,
@@ -761,8 +761,9 @@ receivers: [{name: a, slack_configs: [{api_url: 'http://a/', channel: '#{{ .Comm
     );
 }
 
-/// Returns the report name (such as `receivers[team].url`) and JSON pointer of every scalar in
-/// `value`, prefixed with `name` and `pointer`.
+/// Returns the location of every scalar in `value`, both as it appears in reports
+/// (`receivers[team].url`) and as a JSON pointer. `name` and `pointer` give the location of `value`
+/// itself.
 fn leaves(value: &Value, name: &str, pointer: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     match value {
@@ -799,7 +800,7 @@ fn no_setting_is_silently_ignored() {
         include_str!("falcosidekick.yaml"),
         include_str!("alertmanager.yaml"),
     ];
-    // Hints apply to an entire output, so they don't count as reporting a setting.
+    // A hint is a general note about a whole receiver, so it doesn't count as reporting a setting.
     let hints: Vec<_> = tables
         .iter()
         .flat_map(|table| table.lines())

@@ -19,7 +19,7 @@ pub(super) fn unwrap(input: Input, converter: &mut Converter) -> anyhow::Result<
 
     let root = Section::root(&file);
     match file["kind"].as_str() {
-        Some("Secret" | "ConfigMap") => from_data(&root),
+        Some("Secret" | "ConfigMap") => from_secret_or_config_map(&root),
         Some("HelmRelease") => from_helm_release(&root, converter),
         _ if file["services"].is_object() => from_compose(&root, converter),
         _ => Ok(input),
@@ -28,7 +28,7 @@ pub(super) fn unwrap(input: Input, converter: &mut Converter) -> anyhow::Result<
 
 /// Returns the YAML file in a Secret or ConfigMap. If no key has a YAML extension, treats the
 /// entries as environment variables.
-fn from_data(object: &Section<'_>) -> anyhow::Result<Input> {
+fn from_secret_or_config_map(object: &Section<'_>) -> anyhow::Result<Input> {
     let mut entries = object
         .get("data")
         .map(|data| data.entries())
@@ -60,7 +60,7 @@ fn from_data(object: &Section<'_>) -> anyhow::Result<Input> {
 /// Returns the values in a Flux HelmRelease.
 fn from_helm_release(release: &Section<'_>, converter: &mut Converter) -> anyhow::Result<Input> {
     if let Some(values_from) = release.get("spec.valuesFrom") {
-        converter.skip(
+        converter.report_setting(
             &values_from.path,
             "import the referenced objects separately",
         );
@@ -73,7 +73,7 @@ fn from_helm_release(release: &Section<'_>, converter: &mut Converter) -> anyhow
 
 /// Returns falcosidekick's environment variables from a Compose file.
 fn from_compose(file: &Section<'_>, converter: &mut Converter) -> anyhow::Result<Input> {
-    let mut services = file.items("services");
+    let mut services = file.children_at("services");
     services.retain(|service| image_name(service) == Some("falcosidekick"));
     let [service] = &services[..] else {
         bail!(
@@ -84,7 +84,7 @@ fn from_compose(file: &Section<'_>, converter: &mut Converter) -> anyhow::Result
 
     for key in ["env_file", "volumes", "configs"] {
         if let Some(files) = service.get(key) {
-            converter.skip(
+            converter.report_setting(
                 &files.path,
                 "if these files contain settings, import them separately",
             );

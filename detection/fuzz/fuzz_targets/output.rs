@@ -1,4 +1,4 @@
-//! Fuzzes the format parser. Every accepted format must render without panicking.
+//! Fuzzes the parser for rule output formats. Every accepted format must render without panicking.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Compares values with constants.
+//! Compares field values with constants or with each other.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -89,10 +89,10 @@ pub(crate) enum Comparison {
     Bool(bool),
     /// One of several booleans.
     BoolIn(Vec<bool>),
-    /// An IP address in (`true`) or not in (`false`) the sorted list.
+    /// An IP address that is in the sorted list, or not in it if the flag is `false`.
     Address(Vec<IpAddr>, bool),
-    /// An IP address in (`true`) or not in (`false`) one of the networks, which are sorted and
-    /// disjoint.
+    /// An IP address that is in one of the networks, or in none of them if the flag is `false`. The
+    /// networks are sorted and disjoint.
     Network(Vec<IpNet>, bool),
 }
 
@@ -151,8 +151,8 @@ impl FromIterator<Box<[u8]>> for TextSet {
 }
 
 impl Comparison {
-    /// Appends patterns such that every value that passes the comparison matches at least one. The
-    /// rule index uses them to skip rules. Returns `None` if there are no suitable patterns or more
+    /// Appends the patterns that the rule index uses to skip rules: a value can pass the comparison
+    /// only if it matches one of them. Returns `None` if there are no suitable patterns or more
     /// than `COPIED_ITEMS_MAX`.
     pub(crate) fn patterns<'a>(&'a self, patterns: &mut Vec<Pattern<'a>>) -> Option<()> {
         let Self::Text(test) = self else { return None };
@@ -172,7 +172,8 @@ impl Comparison {
                 patterns.push(Pattern::Substring(finder.needle()))
             }
             TextTest::Glob(glob) => patterns.push(glob.pattern()?),
-            // Any path at or under `/etc/ssh` contains its last component, `ssh`.
+            // Use the last component of each path. For example, every path at or under `/etc/ssh`
+            // contains `ssh`.
             TextTest::PathMatch(paths) => {
                 let components = paths.last_components()?;
                 if components.len() > COPIED_ITEMS_MAX {

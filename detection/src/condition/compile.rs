@@ -3,7 +3,7 @@
 use super::CompileError;
 use super::constant::parse_constants;
 use super::plan::{NodeId, Plan};
-use super::predicate::{Check, Predicate, Quantified};
+use super::predicate::{Check, Predicate, QuantifiedComparison};
 use super::syntax::ast::{
     self, Expression, Function, Literal, Modifier, Operand, Operator, Right, Test,
 };
@@ -15,17 +15,17 @@ use crate::field::{FieldError, FieldFlags, FieldId, FieldRef, FieldType, Value, 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Type {
     kind: FieldType,
-    list: bool,
+    is_list: bool,
 }
 
 impl Type {
     const TEXT: Self = Self {
         kind: FieldType::Text,
-        list: false,
+        is_list: false,
     };
     const TEXT_LIST: Self = Self {
         kind: FieldType::Text,
-        list: true,
+        is_list: true,
     };
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn compile(expression: &Expression, plan: &mut Plan) -> Result<NodeId
             compile(body, plan).map_err(|error| error.in_macro(name))?
         }
         Expression::Check(check) => {
-            let predicate = predicate(check)?;
+            let predicate = compile_predicate(check)?;
 
             plan.add_test(dedup_key(check), predicate)
         }
@@ -66,10 +66,10 @@ fn compile_each(parts: &[Expression], plan: &mut Plan) -> Result<Vec<NodeId>, Co
     parts.iter().map(|part| compile(part, plan)).collect()
 }
 
-/// Returns the key used to share identical tests between rules. Tests with invalid UTF-8 have no
-/// key, because all invalid bytes print as U+FFFD.
+/// Returns the key used to share identical checks between rules. Checks with invalid UTF-8 have no
+/// key, because all invalid bytes print as U+FFFD, so different checks could collide.
 fn dedup_key(check: &ast::Check) -> Option<String> {
-    let side = match &check.test {
+    let prefix = match &check.test {
         Test::Exists => "exists",
         Test::Compare {
             right: Right::Literal(_) | Right::List(_),
@@ -82,7 +82,7 @@ fn dedup_key(check: &ast::Check) -> Option<String> {
             ..
         } => "value",
     };
-    Some(format!("{side}: {check}")).filter(|text| !text.contains('\u{fffd}'))
+    Some(format!("{prefix}: {check}")).filter(|text| !text.contains('\u{fffd}'))
 }
 
 /// Looks up a field, suggesting a similar name on failure.
@@ -119,8 +119,8 @@ fn compile_source(operand: &Operand) -> Result<(Source, Type), CompileError> {
                     format!("filter error: operator not supported for type of field '{field}'"),
                 )
             })?;
-            let list = field.is_list();
-            Ok((Source::Field(field), Type { kind, list }))
+            let is_list = field.is_list();
+            Ok((Source::Field(field), Type { kind, is_list }))
         }
         Operand::Transformer(transformer) => compile_transformer(transformer),
     }
@@ -137,9 +137,9 @@ fn compile_transformer(transformer: &ast::Transformer) -> Result<(Source, Type),
     let mut arguments = Vec::new();
     let mut types = Vec::new();
     for item in &transformer.arguments {
-        let (source, kind) = compile_argument(item, function)?;
+        let (source, argument_type) = compile_argument(item, function)?;
         arguments.push(source);
-        types.push(kind);
+        types.push(argument_type);
     }
     let mut result =
         result_type(function, &types).ok_or_else(|| invalid("does not support these arguments"))?;
@@ -149,7 +149,7 @@ fn compile_transformer(transformer: &ast::Transformer) -> Result<(Source, Type),
     if let Some(text) = &transformer.selector {
         let letter = text.parse::<char>();
         selector = Some(letter.map_err(|_| invalid("expects a single option letter in brackets"))?);
-        result.list = false;
+        result.is_list = false;
     }
 
     let source = Source::Apply(Box::new(Transform {
@@ -167,7 +167,7 @@ fn compile_argument(
 ) -> Result<(Source, Type), CompileError> {
     match item {
         ast::Argument::Field(name) => {
-            let (source, kind) = compile_source(&Operand::Field(name.clone()))?;
+            let (source, value_type) = compile_source(&Operand::Field(name.clone()))?;
             if has_flag(&source, FieldFlags::NO_TRANSFORM) {
                 let message = format!(
                     "filter error: field '{name}' does not support transformer '{}'",
@@ -175,7 +175,7 @@ fn compile_argument(
                 );
                 return Err(CompileError::new(name.offset, message));
             }
-            Ok((source, kind))
+            Ok((source, value_type))
         }
         ast::Argument::Transformer(inner) => compile_transformer(inner),
         ast::Argument::Literal(literal) => {
@@ -212,24 +212,24 @@ fn result_type(function: Function, arguments: &[Type]) -> Option<Type> {
             Some(*only)
         }
         (Function::Base64, [only]) if is_bytes(only) => Some(*only),
-        (Function::Length, [only]) if only.list || is_bytes(only) => Some(Type {
+        (Function::Length, [only]) if only.is_list || is_bytes(only) => Some(Type {
             kind: FieldType::Unsigned,
-            list: false,
+            is_list: false,
         }),
-        (Function::Join, [Type::TEXT, items]) if items.list => Some(Type::TEXT),
+        (Function::Join, [Type::TEXT, items]) if items.is_list => Some(Type::TEXT),
         (Function::Concatenate, [_, _, ..])
             if arguments.iter().all(|argument| *argument == Type::TEXT) =>
         {
             Some(Type::TEXT)
         }
-        (Function::GetOption, [words, Type::TEXT]) if words.list => Some(Type::TEXT_LIST),
+        (Function::GetOption, [words, Type::TEXT]) if words.is_list => Some(Type::TEXT_LIST),
         _ => None,
     }
 }
 
-/// Compiles one test, such as `proc.name in (sh, bash)`.
-pub(crate) fn predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
-    let (source, kind) = compile_source(&check.left)?;
+/// Compiles one check, such as `proc.name in (sh, bash)`.
+pub(crate) fn compile_predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
+    let (source, source_type) = compile_source(&check.left)?;
     if let Source::Field(field) = &source
         && field.field().flags.has(FieldFlags::PRINT_ONLY)
     {
@@ -252,18 +252,18 @@ pub(crate) fn predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
                     "filter error: evt.around supports only '='",
                 ));
             }
-            check_operator(*operator, kind)
+            check_operator(*operator, source_type)
                 .map_err(|message| CompileError::new(check.offset, message))?;
-            compile_comparison(&source, kind, *operator, *modifier, right)?
+            compile_comparison(&source, source_type, *operator, *modifier, right)?
         }
     };
     Ok(Predicate { source, check })
 }
 
-/// Compiles the operator and right-hand side of a test on `source`.
+/// Compiles the operator and right-hand side of a comparison whose left-hand side is `source`.
 fn compile_comparison(
     source: &Source,
-    kind: Type,
+    source_type: Type,
     operator: Operator,
     modifier: Option<Modifier>,
     right: &Right,
@@ -271,11 +271,17 @@ fn compile_comparison(
     let literals = match right {
         Right::Field(name) => {
             let right = Operand::Field(name.clone());
-            return compile_operand_comparison(source, kind, operator, &right, name.offset);
+            return compile_operand_comparison(source, source_type, operator, &right, name.offset);
         }
         Right::Transformer(transformer) => {
             let right = Operand::Transformer(transformer.clone());
-            return compile_operand_comparison(source, kind, operator, &right, transformer.offset);
+            return compile_operand_comparison(
+                source,
+                source_type,
+                operator,
+                &right,
+                transformer.offset,
+            );
         }
         Right::Literal(literal) => std::slice::from_ref(literal),
         Right::List(items) => items.as_slice(),
@@ -292,11 +298,15 @@ fn compile_comparison(
     };
 
     // For multivalued fields, `!=` must hold for every value. Other operators need only one match.
-    let every = operator == Operator::NotEqual
+    let all_must_match = operator == Operator::NotEqual
         && matches!(source, Source::Field(field) if is_multivalued(field));
     let quantified = |literals: &[Literal]| {
-        parse_constants(source, kind.kind, operator, literals)
-            .map(|comparison| Quantified { every, comparison })
+        parse_constants(source, source_type.kind, operator, literals).map(|comparison| {
+            QuantifiedComparison {
+                all_must_match,
+                comparison,
+            }
+        })
     };
     match modifier {
         // With `anyof`, `oneof` or `allof`, each constant is compared separately.
@@ -306,8 +316,8 @@ fn compile_comparison(
                 .map(|literal| quantified(std::slice::from_ref(literal)));
             Ok(Check::Each(modifier, each.collect::<Result<_, _>>()?))
         }
-        // List values are compared with the constants as a whole.
-        None if kind.list => {
+        // A list-valued field is compared with the whole list of constants, not item by item.
+        None if source_type.is_list => {
             let items = literals
                 .iter()
                 .map(|literal| Value::owned(literal.text().into_owned()))
@@ -324,13 +334,13 @@ fn compile_comparison(
 /// Compiles a comparison whose right-hand side is a field or transformer.
 fn compile_operand_comparison(
     source: &Source,
-    kind: Type,
+    source_type: Type,
     operator: Operator,
     right: &Operand,
     offset: usize,
 ) -> Result<Check, CompileError> {
     let reject = |message: String| Err(CompileError::new(offset, message));
-    let (right, right_kind) = self::compile_source(right)?;
+    let (right, right_type) = self::compile_source(right)?;
 
     // `NO_RIGHT` fields can only be compared with constants, regardless of which side they are on.
     if has_flag(source, FieldFlags::NO_RIGHT) || has_flag(&right, FieldFlags::NO_RIGHT) {
@@ -345,15 +355,16 @@ fn compile_operand_comparison(
             operator.text()
         ));
     }
-    if kind != right_kind {
+    if source_type != right_type {
         return reject("filter error: fields of different types cannot be compared".to_owned());
     }
 
     Ok(Check::Values(operator, right))
 }
 
-/// Returns whether the field has multiple values that must all satisfy `!=`. This applies to both
-/// endpoints of a connection, an address's hostnames and, in searches, an alert's tags.
+/// Returns whether the field has multiple values that must all satisfy `!=`. These are the fields
+/// that cover both endpoints of a connection, the hostnames of an address and, in searches, an
+/// alert's tags.
 pub(crate) fn is_multivalued(field: &FieldRef) -> bool {
     let has_both_endpoints = matches!(
         field.id,
@@ -362,7 +373,7 @@ pub(crate) fn is_multivalued(field: &FieldRef) -> bool {
     has_both_endpoints || field.id.is_hostname() || field.id == FieldId::AlertText
 }
 
-/// Rejects unknown event type names in equality tests.
+/// Rejects unknown event type names in equality comparisons.
 fn check_event_names(operator: Operator, literals: &[Literal]) -> Result<(), CompileError> {
     if !matches!(
         operator,
@@ -397,7 +408,7 @@ fn closest_event_name(text: &str) -> Option<&'static str> {
 }
 
 /// Fails if the type doesn't support the operator.
-fn check_operator(operator: Operator, kind: Type) -> Result<(), String> {
+fn check_operator(operator: Operator, value_type: Type) -> Result<(), String> {
     use Operator::{
         BytesContain, BytesStartWith, Contains, EndsWith, Equal, In, Intersects, NotEqual,
         StartsWith,
@@ -405,8 +416,8 @@ fn check_operator(operator: Operator, kind: Type) -> Result<(), String> {
 
     let is_equality = matches!(operator, Equal | NotEqual | In | Intersects);
 
-    let (allowed, type_name) = match kind.kind {
-        _ if kind.list => (matches!(operator, In | Intersects), "list"),
+    let (allowed, type_name) = match value_type.kind {
+        _ if value_type.is_list => (matches!(operator, In | Intersects), "list"),
         FieldType::Text | FieldType::Dynamic => {
             (!matches!(operator, BytesContain | BytesStartWith), "string")
         }

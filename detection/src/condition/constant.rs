@@ -17,14 +17,15 @@ use crate::field::{FieldId, FieldType, port_names};
 /// Maximum compiled regex size, so that a rule file can't exhaust memory.
 const REGEX_BYTES_MAX: usize = 1 << 20;
 
-/// Parses `literals` as `kind`, the type of `source`, and builds a comparison against them.
+/// Parses `literals` and builds a comparison between `source` and the parsed constants.
 pub(crate) fn parse_constants(
     source: &Source,
-    kind: FieldType,
+    field_type: FieldType,
     operator: Operator,
     literals: &[Literal],
 ) -> Result<Comparison, CompileError> {
-    // Matcher labels follow Alertmanager's semantics instead of Falco's.
+    // Label comparisons, as used in route and silence matchers, follow Alertmanager's semantics
+    // instead of Falco's.
     if let Source::Field(field) = source
         && matches!(field.id, FieldId::AlertLabel | FieldId::AlertLabelNumber)
         && let Some(literal) = literals.first()
@@ -39,9 +40,9 @@ pub(crate) fn parse_constants(
     // Addresses and networks always become a list. With `!=`, the value must not be in it.
     let should_contain = operator != Operator::NotEqual;
 
-    Ok(match kind {
+    Ok(match field_type {
         FieldType::Text | FieldType::Dynamic | FieldType::Bytes => {
-            let is_text = !matches!(kind, FieldType::Bytes);
+            let is_text = !matches!(field_type, FieldType::Bytes);
             Comparison::Text(text_test(operator, literals, is_text)?)
         }
         FieldType::Signed => match single_with_relation {

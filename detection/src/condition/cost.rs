@@ -1,5 +1,5 @@
-//! Estimates the cost and selectivity of tests. Estimates only affect evaluation order, never
-//! results.
+//! Estimates the cost and selectivity of tests such as `proc.name = sh`. Estimates affect
+//! performance, but never which events match.
 
 use super::compare::{Comparison, Relation, TextTest};
 use super::predicate::{Check, Predicate};
@@ -74,8 +74,8 @@ impl Cost {
         }
     }
 
-    /// Returns the expected cost of proving that the condition does not match. Conjunctions
-    /// evaluate the lowest rank first.
+    /// Returns the expected time spent per rejected event. A conjunction evaluates its parts in
+    /// order of increasing rank.
     pub(crate) fn rank(self) -> f64 {
         self.nanoseconds / (1.0 - self.probability).max(0.001)
     }
@@ -96,7 +96,7 @@ pub(crate) fn conjunction(parts: impl Iterator<Item = Cost>) -> Cost {
 }
 
 /// Estimates the cost of a disjunction of tests on one field.
-pub(crate) fn alternatives(tests: impl Iterator<Item = Cost>) -> Cost {
+pub(crate) fn disjunction(tests: impl Iterator<Item = Cost>) -> Cost {
     let mut any = Cost {
         nanoseconds: 1.0,
         probability: 0.0,

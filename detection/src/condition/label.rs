@@ -1,4 +1,5 @@
-//! Tests on a single alert label. Matchers compile to these.
+//! Compares an alert label with a constant. This is the compiled form of an Alertmanager-style
+//! matcher, such as `hostname =~ "web-.*"`.
 //!
 //! Labels follow Alertmanager's semantics, not Falco's: a missing label is the empty string, and
 //! regexes use Perl syntax.
@@ -12,8 +13,8 @@ use super::compare::{Comparison, Relation, TextTest};
 use super::syntax::ast::{self, Expression, FieldName, Literal, Operand, Operator, Right, Test};
 use crate::field::{FieldId, Value};
 
-/// Maximum compiled pattern size, so that a configuration can't exhaust memory.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
+/// Maximum compiled regex size, so that a matcher can't exhaust memory.
+const REGEX_BYTES_MAX: usize = 1 << 20;
 
 /// A `label operator value` test, which holds if any of the label's values match.
 #[derive(Debug, Clone)]
@@ -110,7 +111,7 @@ pub(crate) fn comparison(
 fn regex(pattern: &str) -> Result<Regex, String> {
     RegexBuilder::new(pattern)
         .dot_matches_new_line(true)
-        .size_limit(PATTERN_BYTES_MAX)
+        .size_limit(REGEX_BYTES_MAX)
         .build()
         .map_err(|error| format!("invalid regular expression: {error}"))
 }

@@ -5,8 +5,8 @@
 //! 1. `syntax` parses the source into an [`ast::Expression`].
 //! 2. `compile` checks fields and types, and adds the expression to a `Plan`. The plan is a single
 //!    graph for all rules, in which common subexpressions share a node.
-//! 3. `specialize` simplifies the plan for each event kind and orders its tests by cost. The
-//!    resulting `Program` is what runs for each event.
+//! 3. `specialize` simplifies the plan for each event kind and orders the operands of `and` and
+//!    `or` by cost. The resulting `Program` is what runs for each event.
 
 mod analysis;
 mod compare;

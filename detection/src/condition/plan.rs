@@ -12,7 +12,7 @@ use crate::field::Fields;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct NodeId(u32);
 
-/// Index of a test.
+/// Index of a test, such as `proc.name = sh`. Tests are the leaves of the graph.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct TestId(u32);
 
@@ -105,17 +105,17 @@ impl Plan {
         self.add(Node::Not(part))
     }
 
-    /// Adds a test, deduplicating by its canonical `text` if there is one.
-    pub(crate) fn add_test(&mut self, text: Option<String>, predicate: Predicate) -> NodeId {
-        let existing = text
+    /// Adds a test, or reuses an existing test with the same `dedup_key`.
+    pub(crate) fn add_test(&mut self, dedup_key: Option<String>, predicate: Predicate) -> NodeId {
+        let existing = dedup_key
             .as_ref()
-            .and_then(|text| self.test_ids.get(text))
+            .and_then(|key| self.test_ids.get(key))
             .copied();
         let id = existing.unwrap_or_else(|| {
             let id = TestId(index(self.tests.len()));
             self.tests.push(predicate);
-            if let Some(text) = text {
-                self.test_ids.insert(text, id);
+            if let Some(key) = dedup_key {
+                self.test_ids.insert(key, id);
             }
             id
         });

@@ -1,4 +1,4 @@
-//! Compiled predicates.
+//! Evaluates predicates, the individual tests that make up a condition.
 
 use super::compare::{Comparison, compare_values};
 use super::patterns::Pattern;
@@ -17,20 +17,21 @@ pub(crate) struct Predicate {
 #[derive(Debug, Clone)]
 pub(crate) enum Check {
     Exists,
-    /// The value is compared with constants.
-    Single(Quantified),
-    /// The value is compared with each of several constants.
-    Each(Modifier, Vec<Quantified>),
+    /// A single comparison with a constant or a set of constants, as with `=` or `in`.
+    Single(QuantifiedComparison),
+    /// One comparison per constant. The modifier (`anyof`, `oneof` or `allof`) determines how many
+    /// must match.
+    Each(Modifier, Vec<QuantifiedComparison>),
     /// The value is compared as a whole with another value: a field, a transformer result or a
     /// constant list.
     Values(Operator, Source),
 }
 
-/// A comparison on a possibly multivalued field. If `every` is set, all values must match;
-/// otherwise, one is enough.
+/// A comparison on a possibly multivalued field. One matching value is enough unless
+/// `all_must_match` is set.
 #[derive(Debug, Clone)]
-pub(crate) struct Quantified {
-    pub(crate) every: bool,
+pub(crate) struct QuantifiedComparison {
+    pub(crate) all_must_match: bool,
     pub(crate) comparison: Comparison,
 }
 
@@ -67,11 +68,17 @@ impl Predicate {
         }
     }
 
-    /// Returns the field if this test simply checks whether any of its values matches the
-    /// constants.
+    /// Returns the field if this test is a single comparison on an untransformed field, and one
+    /// matching value is enough.
     pub(crate) fn single_field(&self) -> Option<&FieldRef> {
         match (&self.source, &self.check) {
-            (Source::Field(field), Check::Single(Quantified { every: false, .. })) => Some(field),
+            (
+                Source::Field(field),
+                Check::Single(QuantifiedComparison {
+                    all_must_match: false,
+                    ..
+                }),
+            ) => Some(field),
             _ => None,
         }
     }
@@ -81,7 +88,7 @@ impl Predicate {
         matches!(&self.check, Check::Single(quantified) if quantified.comparison.holds(value))
     }
 
-    /// Calls `visit` with every field.
+    /// Calls `visit` with every field that the test reads.
     pub(crate) fn visit_fields(&self, visit: &mut impl FnMut(&FieldRef)) {
         self.source.visit_fields(visit);
         if let Check::Values(_, right) = &self.check {
@@ -104,7 +111,7 @@ impl Predicate {
 
         let mut patterns = Vec::new();
         for quantified in list {
-            if quantified.every {
+            if quantified.all_must_match {
                 return None;
             }
             quantified.comparison.patterns(&mut patterns)?;
@@ -113,9 +120,9 @@ impl Predicate {
     }
 
     #[inline]
-    fn satisfies<F: Fields>(&self, fields: &F, quantified: &Quantified) -> bool {
+    fn satisfies<F: Fields>(&self, fields: &F, quantified: &QuantifiedComparison) -> bool {
         let comparison = &quantified.comparison;
-        if !quantified.every {
+        if !quantified.all_must_match {
             return self
                 .source
                 .any_value(fields, |value| comparison.holds(value));

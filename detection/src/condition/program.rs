@@ -45,7 +45,7 @@ impl Link {
 /// A program step. Disjunctions are encoded using De Morgan's law: `a or b` is
 /// `not (not a and not b)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Operation {
+pub(crate) enum Step {
     /// Always true. Only used as a program's first step.
     Always,
     /// A conjunction of the conditions in this range of [`Program::parts`].
@@ -60,10 +60,10 @@ pub(crate) enum Operation {
 #[derive(Debug, Clone)]
 pub(crate) struct Program {
     pub(crate) plan: Arc<Plan>,
-    pub(crate) steps: Vec<Operation>,
-    /// The parts of [`Operation::All`].
+    pub(crate) steps: Vec<Step>,
+    /// The parts of every [`Step::All`].
     pub(crate) parts: Vec<Link>,
-    /// The tests of [`Operation::Any`].
+    /// The tests of every [`Step::Any`].
     pub(crate) alternatives: Vec<TestId>,
     /// Estimated cost of each step.
     pub(crate) costs: Vec<Cost>,
@@ -73,7 +73,8 @@ pub(crate) struct Program {
 /// tests sample every event, so that a few events are enough to change the evaluation order.
 const SAMPLE_INTERVAL: u64 = if cfg!(test) { 1 } else { 64 };
 
-/// Number of samples at which the measured probability has the same weight as the estimate.
+/// Number of samples at which a step's measured match probability has the same weight as its
+/// previous estimate.
 const PRIOR_WEIGHT: f64 = 16.0;
 
 /// Per-step statistics.
@@ -83,8 +84,8 @@ struct Counts {
     matched: u32,
 }
 
-/// Cached results for the current event. Entries are tagged with a round number, so the cache
-/// doesn't need to be cleared between events.
+/// Cached step results for the current event. Each evaluation of an event is a *round*. Entries are
+/// tagged with the round number, so the cache doesn't need to be cleared between events.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memo {
     round: u64,
@@ -96,7 +97,8 @@ pub(crate) struct Memo {
 }
 
 impl Memo {
-    /// Invalidates all results. Called for each event and each of its path aliases.
+    /// Starts a new round, which invalidates all cached results. Called for each event and each of
+    /// its path aliases.
     pub(crate) fn begin(&mut self, program: &Program) {
         self.round += 1;
         self.is_sampled = self.round.is_multiple_of(SAMPLE_INTERVAL);
@@ -106,7 +108,7 @@ impl Memo {
         }
     }
 
-    fn count(&mut self, index: usize, holds: bool) {
+    fn record_sample(&mut self, index: usize, holds: bool) {
         let counts = &mut self.counts[index];
         counts.evaluated = counts.evaluated.saturating_add(1);
         counts.matched = counts.matched.saturating_add(u32::from(holds));
@@ -135,19 +137,19 @@ impl Program {
 
     fn evaluate<F: Fields>(&self, index: usize, fields: &F, memo: &mut Memo) -> bool {
         let holds = match self.steps[index] {
-            Operation::Always => true,
-            Operation::All(first, end) => self.parts[first as usize..end as usize]
+            Step::Always => true,
+            Step::All(first, end) => self.parts[first as usize..end as usize]
                 .iter()
                 .all(|part| self.holds(*part, fields, memo)),
-            Operation::Test(test) => self.plan.test(test).holds(fields),
-            Operation::Any(first, end) => {
+            Step::Test(test) => self.plan.test(test).holds(fields),
+            Step::Any(first, end) => {
                 self.any(&self.alternatives[first as usize..end as usize], fields)
             }
         };
 
         memo.set(index, holds);
         if memo.is_sampled {
-            memo.count(index, holds);
+            memo.record_sample(index, holds);
         }
         holds
     }
@@ -155,7 +157,8 @@ impl Program {
     /// Reorders each conjunction using the statistics in `memo`, then resets the statistics.
     /// Reordering can't change any results, because tests have no side effects.
     pub(crate) fn reorder(&mut self, memo: &mut Memo) {
-        // Steps come after their parts, so the estimates for the parts are already updated.
+        // A conjunction comes after its parts in `steps`, so their costs are updated before its
+        // own.
         for (index, step) in self.steps.iter().enumerate() {
             let counts = memo
                 .counts
@@ -164,12 +167,12 @@ impl Program {
                 .unwrap_or_default();
 
             let mut cost = self.costs[index];
-            if let Operation::All(first, end) = *step {
+            if let Step::All(first, end) = *step {
                 let costs = &self.costs;
                 let cost_of = |link: &Link| costs[link.index()].negated_if(link.is_negated());
                 let parts = &mut self.parts[first as usize..end as usize];
 
-                // Evaluate cheap parts that are likely to fail first.
+                // Move parts that are cheap and likely to fail to the front.
                 parts.sort_unstable_by(|left, right| {
                     cost_of(left).rank().total_cmp(&cost_of(right).rank())
                 });
@@ -201,12 +204,12 @@ impl Program {
 
     /// Returns the parts of a conjunction, or `link` itself if it isn't a conjunction.
     pub(crate) fn conjuncts<'a>(&'a self, link: &'a Link) -> &'a [Link] {
-        match self.operation(*link) {
-            Operation::All(first, end) if !link.is_negated() => {
+        match self.step(*link) {
+            Step::All(first, end) if !link.is_negated() => {
                 &self.parts[first as usize..end as usize]
             }
-            Operation::Always if !link.is_negated() => &[],
-            Operation::Always | Operation::All(..) | Operation::Test(_) | Operation::Any(..) => {
+            Step::Always if !link.is_negated() => &[],
+            Step::Always | Step::All(..) | Step::Test(_) | Step::Any(..) => {
                 std::slice::from_ref(link)
             }
         }
@@ -214,11 +217,9 @@ impl Program {
 
     /// Returns the negated alternatives of a disjunction; empty for other conditions.
     pub(crate) fn negated_alternatives(&self, link: Link) -> &[Link] {
-        match self.operation(link) {
-            Operation::All(first, end) if link.is_negated() => {
-                &self.parts[first as usize..end as usize]
-            }
-            Operation::Always | Operation::All(..) | Operation::Test(_) | Operation::Any(..) => &[],
+        match self.step(link) {
+            Step::All(first, end) if link.is_negated() => &self.parts[first as usize..end as usize],
+            Step::Always | Step::All(..) | Step::Test(_) | Step::Any(..) => &[],
         }
     }
 
@@ -255,7 +256,7 @@ impl Program {
         &self.plan
     }
 
-    pub(crate) fn operation(&self, link: Link) -> Operation {
+    pub(crate) fn step(&self, link: Link) -> Step {
         self.steps[link.index()]
     }
 }

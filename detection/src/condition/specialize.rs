@@ -1,21 +1,23 @@
-//! Specializes a plan for each event kind. Event type tests are constant-folded, and cheap,
-//! selective tests are moved first. Reordering is safe because tests have no side effects.
+//! Compiles a [`Plan`] to a [`Program`], specializing the conditions for each event kind. Tests on
+//! the event kind (`evt.type`) are constant-folded, and cheap, selective tests are moved to the
+//! front. Reordering is safe because tests have no side effects.
 
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 use tiercel_alert::Timestamp;
 
-use super::cost::{Cost, alternatives, conjunction};
+use super::cost::{Cost, conjunction, disjunction};
 use super::plan::{Node, NodeId, Plan, TestId, index};
 use super::predicate::{Check, Predicate};
-use super::program::{Link, Operation, Program};
+use super::program::{Link, Program, Step};
 use super::transform::Source;
 use crate::event::EventKind;
 use crate::field::{Argument, FieldId, FieldRef, Fields, Value};
 
-/// A subset of events in which some fields have known values, so tests on them can be
-/// constant-folded. Each field must be single-valued and must not vary between path aliases.
+/// A subset of events, such as failed opens, in which some fields have known values. Tests on these
+/// fields can be constant-folded. Each field must be single-valued and must have the same value for
+/// all of an event's path aliases.
 #[derive(Debug)]
 pub(crate) struct Case(pub(crate) &'static [(FieldId, Value<'static>)]);
 
@@ -36,10 +38,10 @@ pub(crate) struct Compiler {
     conjunction_cache: FxHashMap<Box<[Link]>, Link>,
     test_cache: Vec<Option<Link>>,
     batch_cache: FxHashMap<Box<[TestId]>, Link>,
-    /// Whether to combine tests on the same field. Disabled when the program is only used to
-    /// compare conditions.
+    /// Whether to combine tests on the same field into a *batch*, which reads the field only once.
+    /// Disabled when the program is analyzed rather than evaluated.
     batching: bool,
-    /// Tests that depend only on the event type.
+    /// Tests that depend only on the event kind.
     kind_tests: Vec<TestId>,
     kind: Option<EventKind>,
     case: Option<&'static Case>,
@@ -49,11 +51,11 @@ pub(crate) struct Compiler {
 
 impl Compiler {
     /// Creates a compiler for `plan`. With `batching`, alternatives that test the same field are
-    /// combined into one operation.
+    /// combined into one step.
     pub(crate) fn new(plan: Arc<Plan>, batching: bool) -> Self {
         let kind_tests = plan
             .tests()
-            .filter(|(_, predicate)| tests_only_kind(predicate))
+            .filter(|(_, predicate)| depends_only_on_kind(predicate))
             .map(|(id, _)| id)
             .collect();
         let node_count = plan.node_count();
@@ -62,7 +64,7 @@ impl Compiler {
         // The first step of every program is `Always`, which is free and matches every event.
         let program = Program {
             plan,
-            steps: vec![Operation::Always],
+            steps: vec![Step::Always],
             parts: Vec::new(),
             alternatives: Vec::new(),
             costs: vec![Cost {
@@ -83,16 +85,17 @@ impl Compiler {
         }
     }
 
-    /// Evaluates all event type tests for `kind`. Kinds with the same signature compile to the same
-    /// conditions.
+    /// Returns the signature of `kind`: the results of all tests that depend only on the event
+    /// kind. Kinds with the same signature compile to the same conditions.
     pub(crate) fn signature(&self, kind: EventKind) -> Vec<bool> {
         self.kind_tests
             .iter()
-            .map(|test| self.program.plan.test(*test).holds(&OnlyKind(kind)))
+            .map(|test| self.program.plan.test(*test).holds(&KindOnlyEvent(kind)))
             .collect()
     }
 
-    /// Sets the event kind for subsequent conditions, or `None` if it is unknown.
+    /// Begins compiling conditions for events of the given `kind`. Pass `None` if the kind is
+    /// unknown.
     pub(crate) fn begin(&mut self, kind: Option<EventKind>) {
         self.begin_case(kind, None);
     }
@@ -106,7 +109,7 @@ impl Compiler {
 
     /// Adds a rule's condition.
     pub(crate) fn add(&mut self, root: NodeId) -> Link {
-        self.link(root)
+        self.compile_node(root)
     }
 
     pub(crate) fn program(&self) -> &Program {
@@ -123,48 +126,48 @@ impl Compiler {
     }
 
     /// Compiles a plan node for the current kind and case.
-    fn link(&mut self, id: NodeId) -> Link {
+    fn compile_node(&mut self, id: NodeId) -> Link {
         if let Some(link) = self.node_cache[id.index()] {
             return link;
         }
         let plan = self.program.plan.clone();
         let link = match plan.node(id) {
-            Node::And(parts) => self.join(parts, false),
+            Node::And(parts) => self.compile_conjunction(parts, false),
             // `a or b` is compiled as `not (not a and not b)`.
-            Node::Or(parts) => self.join(parts, true).not(),
-            Node::Not(part) => self.link(*part).not(),
-            Node::Test(test) => self.test(*test),
+            Node::Or(parts) => self.compile_conjunction(parts, true).not(),
+            Node::Not(part) => self.compile_node(*part).not(),
+            Node::Test(test) => self.compile_test(*test),
         };
         self.node_cache[id.index()] = Some(link);
         link
     }
 
     /// Compiles a conjunction of the parts, or of their negations.
-    fn join(&mut self, parts: &[NodeId], negated: bool) -> Link {
+    fn compile_conjunction(&mut self, parts: &[NodeId], negated: bool) -> Link {
         let mut links = Vec::new();
         for part in parts {
-            self.collect(*part, negated, &mut links);
+            self.collect_conjuncts(*part, negated, &mut links);
         }
         self.all(links)
     }
 
     /// Adds a conjunct to `links`, flattening nested conjunctions unless they are shared.
-    fn collect(&mut self, id: NodeId, negated: bool, links: &mut Vec<Link>) {
+    fn collect_conjuncts(&mut self, id: NodeId, negated: bool, links: &mut Vec<Link>) {
         let plan = self.program.plan.clone();
         match plan.node(id) {
-            Node::Not(part) => self.collect(*part, !negated, links),
+            Node::Not(part) => self.collect_conjuncts(*part, !negated, links),
             Node::And(parts) if !negated && !plan.is_shared(id) => {
                 parts
                     .iter()
-                    .for_each(|part| self.collect(*part, false, links));
+                    .for_each(|part| self.collect_conjuncts(*part, false, links));
             }
             Node::Or(parts) if negated && !plan.is_shared(id) => {
                 parts
                     .iter()
-                    .for_each(|part| self.collect(*part, true, links));
+                    .for_each(|part| self.collect_conjuncts(*part, true, links));
             }
             Node::And(_) | Node::Or(_) | Node::Test(_) => {
-                let link = self.link(id).negated_if(negated);
+                let link = self.compile_node(id).negated_if(negated);
                 links.push(link);
             }
         }
@@ -196,7 +199,7 @@ impl Compiler {
             return *only;
         }
 
-        // Evaluate cheap parts that are likely to fail first.
+        // Move parts that are cheap and likely to fail to the front.
         links.sort_by(|left, right| self.cost(*left).rank().total_cmp(&self.cost(*right).rank()));
         if let Some(cached) = self.conjunction_cache.get(links.as_slice()) {
             return *cached;
@@ -205,8 +208,8 @@ impl Compiler {
         let cost = conjunction(links.iter().map(|link| self.cost(*link)));
         let first = index(self.program.parts.len());
         self.program.parts.extend_from_slice(&links);
-        let operation = Operation::All(first, index(self.program.parts.len()));
-        let link = self.push(operation, cost);
+        let step = Step::All(first, index(self.program.parts.len()));
+        let link = self.push(step, cost);
         self.conjunction_cache.insert(links.into(), link);
         link
     }
@@ -219,7 +222,7 @@ impl Compiler {
         // Group the negated tests by field.
         let mut fields: Vec<(&FieldRef, Vec<TestId>)> = Vec::new();
         for link in links.iter().filter(|link| link.is_negated()) {
-            let Operation::Test(test) = self.program.operation(*link) else {
+            let Step::Test(test) = self.program.step(*link) else {
                 continue;
             };
             let Some(field) = plan.test(test).single_field() else {
@@ -231,12 +234,12 @@ impl Compiler {
             }
         }
 
-        // Replace each group with a single combined test.
+        // Replace each group with a single batch.
         for (_, mut tests) in fields.into_iter().filter(|(_, tests)| tests.len() > 1) {
             tests.sort_unstable();
-            links.retain(|link| match self.program.operation(*link) {
-                Operation::Test(test) => !(link.is_negated() && tests.contains(&test)),
-                Operation::Always | Operation::All(..) | Operation::Any(..) => true,
+            links.retain(|link| match self.program.step(*link) {
+                Step::Test(test) => !(link.is_negated() && tests.contains(&test)),
+                Step::Always | Step::All(..) | Step::Any(..) => true,
             });
             let link = self.any(tests).not();
             links.push(link);
@@ -248,7 +251,7 @@ impl Compiler {
         if let Some(cached) = self.batch_cache.get(tests.as_slice()) {
             return *cached;
         }
-        let cost = alternatives(
+        let cost = disjunction(
             tests
                 .iter()
                 .map(|test| Cost::estimate(self.program.plan.test(*test))),
@@ -256,22 +259,22 @@ impl Compiler {
         let first = index(self.program.alternatives.len());
         self.program.alternatives.extend_from_slice(&tests);
         let link = self.push(
-            Operation::Any(first, index(self.program.alternatives.len())),
+            Step::Any(first, index(self.program.alternatives.len())),
             cost,
         );
         self.batch_cache.insert(tests.into(), link);
         link
     }
 
-    /// Compiles a test, folding it to a constant if the current event kind or case (such as failed
-    /// opens) determines the result.
-    fn test(&mut self, id: TestId) -> Link {
+    /// Compiles a test, folding it to a constant if the current event kind or case determines the
+    /// result.
+    fn compile_test(&mut self, id: TestId) -> Link {
         let plan = self.program.plan.clone();
         let predicate = plan.test(id);
         if let Some(kind) = self.kind
-            && tests_only_kind(predicate)
+            && depends_only_on_kind(predicate)
         {
-            return if predicate.holds(&OnlyKind(kind)) {
+            return if predicate.holds(&KindOnlyEvent(kind)) {
                 Link::ALWAYS
             } else {
                 Link::NEVER
@@ -293,21 +296,20 @@ impl Compiler {
         if let Some(link) = self.test_cache[id.index()] {
             return link;
         }
-        let link = self.push(Operation::Test(id), Cost::estimate(predicate));
+        let link = self.push(Step::Test(id), Cost::estimate(predicate));
         self.test_cache[id.index()] = Some(link);
         link
     }
 
-    fn push(&mut self, operation: Operation, cost: Cost) -> Link {
+    fn push(&mut self, step: Step, cost: Cost) -> Link {
         let link = Link::new(index(self.program.steps.len()));
-        self.program.steps.push(operation);
+        self.program.steps.push(step);
         self.program.costs.push(cost);
         link
     }
 }
 
-/// Returns whether the test depends only on the event type.
-fn tests_only_kind(predicate: &Predicate) -> bool {
+fn depends_only_on_kind(predicate: &Predicate) -> bool {
     let is_event_type = matches!(
         &predicate.source,
         Source::Field(FieldRef {
@@ -318,10 +320,10 @@ fn tests_only_kind(predicate: &Predicate) -> bool {
     is_event_type && !matches!(predicate.check, Check::Values(..))
 }
 
-/// An event that has only a type.
-struct OnlyKind(EventKind);
+/// A stub event whose only field is `evt.type`.
+struct KindOnlyEvent(EventKind);
 
-impl Fields for OnlyKind {
+impl Fields for KindOnlyEvent {
     fn value(&self, field: &FieldRef) -> Option<Value<'_>> {
         (field.id == FieldId::EvtType).then(|| Value::text(self.0.name()))
     }

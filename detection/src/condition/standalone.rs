@@ -22,7 +22,7 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// Compiles a condition, allowing groups to nest up to `depth_max` levels. Falco uses
+    /// Compiles a condition, allowing parentheses to nest up to `depth_max` levels. Falco uses
     /// [`super::DEPTH_MAX`] for rules and 100 for other conditions.
     pub fn compile(text: &str, depth_max: usize) -> Result<Self, CompileError> {
         with_deep_stack(|| Self::from_expression(&parse(text, depth_max)?))

@@ -44,7 +44,8 @@ fn conditions_are_displayed_in_canonical_form() {
         "((a.b exists and a.c in (a, b)) or d.e = cat)",
     );
 
-    // Consecutive negations cancel in pairs, but not across parentheses. `not_macro` is a name.
+    // Consecutive negations cancel in pairs, but not across parentheses. `not_macro` is a macro
+    // name, not a negation.
     assert_canonical(
         "not not not not not(not not(not not_macro))",
         "not not not_macro",
@@ -97,7 +98,7 @@ fn nesting_within_the_limit_is_accepted() {
     assert_eq!(error.message, "exceeded max depth limit of 1000");
 }
 
-/// Alternates `and` and `or`, so that groups are not merged.
+/// The condition alternates `and` and `or`, so that its nested groups can't be flattened.
 #[test]
 fn conditions_of_maximum_depth_are_evaluated() {
     let open: String = (0..DEPTH_MAX)

@@ -1,4 +1,5 @@
-//! Transformer evaluation.
+//! Evaluates transformers, the functions that can be applied to fields, such as
+//! `tolower(proc.name)`.
 
 use std::borrow::Cow;
 
@@ -21,11 +22,11 @@ pub(crate) enum Source {
     Field(FieldRef),
     Constant(Value<'static>),
     List(Vec<Source>),
-    /// The result of a function.
+    /// The result of a transformer.
     Apply(Box<Transform>),
 }
 
-/// A function call.
+/// A call to a transformer.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Transform {
     pub(crate) function: Function,
@@ -34,7 +35,7 @@ pub(crate) struct Transform {
 }
 
 impl Source {
-    /// Returns the value for an event; `None` if a field is missing or the function fails.
+    /// Returns the value for an event, or `None` if a field is missing or a transformer fails.
     pub(crate) fn value<'a, F: Fields>(&'a self, fields: &'a F) -> Option<Value<'a>> {
         match self {
             Self::Field(field) => fields.value(field),
@@ -48,7 +49,8 @@ impl Source {
         }
     }
 
-    /// Returns whether `test` is true for any value.
+    /// Returns whether `test` is true for any of this source's values. Only a field can have more
+    /// than one value.
     #[inline]
     pub(crate) fn any_value<F: Fields>(
         &self,
@@ -69,7 +71,7 @@ impl Source {
         matches!(self, Self::Apply(transform) if transform.function == Function::ToLower)
     }
 
-    /// Calls `visit` with every field.
+    /// Calls `visit` for each field that this source reads.
     pub(crate) fn visit_fields(&self, visit: &mut impl FnMut(&FieldRef)) {
         match self {
             Self::Field(field) => visit(field),
@@ -167,8 +169,8 @@ struct ParsedOption {
     letter: char,
     /// The value, if the option takes one.
     value: Option<String>,
-    /// Whether the value is missing because the command line ended.
-    incomplete: bool,
+    /// Set if the option takes a value but is at the end of the command line.
+    value_missing: bool,
 }
 
 impl ParsedOption {
@@ -176,14 +178,14 @@ impl ParsedOption {
         Self {
             letter,
             value: None,
-            incomplete: false,
+            value_missing: false,
         }
     }
 
     /// Yields the option letter, followed by its value if any. If a required value is missing,
     /// yields only an empty string.
     fn into_values(self) -> impl Iterator<Item = String> {
-        let letter = (!self.incomplete).then(|| self.letter.to_string());
+        let letter = (!self.value_missing).then(|| self.letter.to_string());
         letter.into_iter().chain(self.value)
     }
 }
@@ -222,7 +224,7 @@ fn parse_options(words: &[String], optstring: &str) -> Vec<ParsedOption> {
                     };
                     options.push(ParsedOption {
                         letter,
-                        incomplete: value.is_none(),
+                        value_missing: value.is_none(),
                         value: Some(value.unwrap_or_default()),
                     });
                     break;

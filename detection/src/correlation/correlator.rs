@@ -1,4 +1,7 @@
-//! Turns step hits into correlation matches.
+//! Combines hits (matches of individual steps) into complete correlation matches.
+//!
+//! Between events, each correlation keeps its partial matches as entries in a [`SlotStore`], with
+//! one slot per key and step.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -72,13 +75,13 @@ pub(crate) struct Correlator {
 #[derive(Debug)]
 struct State {
     /// The index of the correlation in the rule set.
-    rule: usize,
+    rule_index: usize,
     correlation: Arc<Correlation>,
     within_ns: u64,
     store: SlotStore,
     counters: CorrelationCounters,
     /// When to next scan for expired entries.
-    expire_at: u64,
+    next_scan_at: u64,
     eviction_reported_at: Option<u64>,
 }
 
@@ -138,10 +141,10 @@ impl Correlator {
         views: &[F],
     ) -> (Vec<Match>, Vec<Eviction>) {
         let mut matches = Vec::new();
-        for hits in hits.chunk_by(|left, right| left.rule == right.rule) {
+        for hits in hits.chunk_by(|left, right| left.rule_index == right.rule_index) {
             let Ok(index) = self
                 .states
-                .binary_search_by_key(&hits[0].rule, |state| state.rule)
+                .binary_search_by_key(&hits[0].rule_index, |state| state.rule_index)
             else {
                 continue;
             };
@@ -209,14 +212,14 @@ impl Correlator {
 }
 
 impl State {
-    fn new(rule: usize, correlation: Arc<Correlation>) -> Self {
+    fn new(rule_index: usize, correlation: Arc<Correlation>) -> Self {
         Self {
-            rule,
+            rule_index,
             within_ns: u64::try_from(correlation.within.as_nanos()).unwrap_or(u64::MAX),
             correlation,
             store: SlotStore::default(),
             counters: CorrelationCounters::default(),
-            expire_at: 0,
+            next_scan_at: 0,
             eviction_reported_at: None,
         }
     }
@@ -226,7 +229,8 @@ impl State {
     fn add_ordered_hit<F: Fields>(&mut self, hit: Hit, fields: &F, now: u64) -> Option<Match> {
         let is_first = hit.step == 0;
 
-        // With `proc.akey`, pick the nearest ancestor that has a pending partial match.
+        // A step that is keyed by `proc.akey` has one key per ancestor process. Pick the nearest
+        // ancestor that has a pending partial match.
         let key = self.key(hit.step, fields, |state, key| {
             is_first || state.entry_time(slot(key, hit.step), now).is_some()
         })?;
@@ -270,7 +274,7 @@ impl State {
         // The first step can't use `proc.akey`, so there is no ancestor.
         let is_distinct = !distinct.is_empty();
         let ancestor = None;
-        let Some(value) = hash(distinct, fields, ancestor) else {
+        let Some(value) = hash_fields(distinct, fields, ancestor) else {
             self.counters.missing_key += 1;
             return None;
         };
@@ -378,11 +382,11 @@ impl State {
         let by = &self.correlation.steps[step].by;
         let mut key = None;
         match by.iter().find(|field| field.id == FieldId::ProcAkey) {
-            None => key = hash(by, fields, None),
+            None => key = hash_fields(by, fields, None),
             Some(ancestors) => {
                 // Stop immediately if there are no entries, since no ancestor can be usable.
                 fields.any_value(ancestors, |ancestor| {
-                    key = hash(by, fields, Some(ancestor));
+                    key = hash_fields(by, fields, Some(ancestor));
                     key.is_none_or(|key| self.store.bytes() == 0 || is_usable(self, key))
                 });
             }
@@ -413,14 +417,14 @@ impl State {
     }
 
     fn expire_if_due(&mut self, now: u64) {
-        if now >= self.expire_at {
+        if now >= self.next_scan_at {
             self.expire(now);
         }
     }
 
     fn expire(&mut self, now: u64) {
         self.counters.expired += self.store.expire(now.saturating_sub(self.within_ns));
-        self.expire_at = now.saturating_add((self.within_ns / 4).max(EXPIRY_INTERVAL_NS_MIN));
+        self.next_scan_at = now.saturating_add((self.within_ns / 4).max(EXPIRY_INTERVAL_NS_MIN));
     }
 }
 
@@ -430,7 +434,7 @@ fn slot(key: u128, step: usize) -> Slot {
 
 /// Hashes the event's `key_fields`, using `ancestor` for `proc.akey`. Values are hashed as strings
 /// so that fields of different types can match. Returns `None` if a field is missing.
-fn hash<F: Fields>(
+fn hash_fields<F: Fields>(
     key_fields: &[FieldRef],
     fields: &F,
     ancestor: Option<&Value<'_>>,
@@ -444,14 +448,14 @@ fn hash<F: Fields>(
         };
         let value_hash = match value.as_bytes() {
             Some(bytes) => xxh3_128_with_seed(bytes, position),
-            None => xxh3_128_with_seed(text(&value).as_bytes(), position),
+            None => xxh3_128_with_seed(value_to_string(&value).as_bytes(), position),
         };
         sum = sum.wrapping_add(value_hash);
     }
     Some(sum)
 }
 
-fn text(value: &Value<'_>) -> String {
+fn value_to_string(value: &Value<'_>) -> String {
     if let Value::Address(address) = value {
         address.to_string()
     } else {
@@ -465,11 +469,11 @@ fn owner<F: Fields>(fields: &F) -> Box<str> {
 
     let container = value(FieldId::ContainerId).filter(|id| id.as_bytes() != Some(b"host"));
     if let Some(container) = container {
-        return format!("container {}", text(&container)).into();
+        return format!("container {}", value_to_string(&container)).into();
     }
 
     match value(FieldId::UserUid).or_else(|| value(FieldId::KaUserName)) {
-        Some(user) => format!("user {}", truncate(&text(&user))).into(),
+        Some(user) => format!("user {}", truncate(&value_to_string(&user))).into(),
         None => "the node".into(),
     }
 }
@@ -477,7 +481,7 @@ fn owner<F: Fields>(fields: &F) -> Box<str> {
 /// Copies the event data needed for the correlation's alert.
 fn step_event<F: Fields>(correlation: &Correlation, step: usize, fields: &F) -> StepEvent {
     let values = correlation.steps[step]
-        .stored
+        .stored_fields
         .iter()
         .map(|(name, field)| (name.clone(), stored_value(fields, field)))
         .collect();

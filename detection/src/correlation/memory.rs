@@ -17,7 +17,8 @@ pub(super) type Slot = u128;
 
 #[derive(Debug)]
 pub(super) struct SlotEntry {
-    /// Nanoseconds on the source's clock. The entry expires once it is older than `within`.
+    /// The entry's timestamp on the event source's clock. The entry expires once it is older than
+    /// the correlation's `within` duration.
     pub(super) time_ns: u64,
     /// The container or user charged for the entry: `container 1a2b3c4d5e6f` or `user 1000`.
     pub(super) owner: Box<str>,
@@ -29,7 +30,8 @@ pub(super) enum Content {
     /// The events for the steps matched so far. Unordered correlations use a separate single-event
     /// entry for each step.
     Steps(Vec<StepEvent>),
-    /// The time and `distinct` hash of recent events for a step with `count`, oldest first.
+    /// The recent events for a step with `count`, oldest first. Each item is the event's time and
+    /// the hash of its `distinct` fields.
     Window(VecDeque<(u64, u128)>),
     /// A threshold has fired, and won't fire again for this key until the entry expires.
     Suppressed,
@@ -41,7 +43,7 @@ pub(crate) struct StepEvent {
     pub(crate) time: Timestamp,
     /// A short, human-readable description: `openat /tmp/x by cat /tmp/x`.
     pub(crate) summary: Box<str>,
-    /// The values of [`Step::stored`](super::Step::stored).
+    /// The values of [`Step::stored_fields`](super::Step::stored_fields).
     pub(crate) values: Box<[(Text, FieldValue)]>,
 }
 

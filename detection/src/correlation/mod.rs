@@ -1,7 +1,8 @@
 //! Correlations: sequences and thresholds that span multiple events.
 //!
-//! The engine evaluates step conditions along with the rules. A [`Correlator`] receives the
-//! resulting hits in event order and tracks partial matches.
+//! A correlation consists of steps, each with its own condition. The engine evaluates these
+//! conditions along with the rules and produces a [`Hit`] for each step that an event matches. A
+//! [`Correlator`] receives the hits in event order and tracks partial matches.
 
 mod correlator;
 mod memory;
@@ -20,9 +21,9 @@ use crate::field::FieldRef;
 pub const MEMORY_BYTES: usize = 8 << 20;
 
 /// Fields included in every correlation alert.
-pub(crate) const COUNT: &str = "correlation.count";
-pub(crate) const DURATION: &str = "correlation.duration";
-pub(crate) const STEPS: &str = "correlation.steps";
+pub(crate) const COUNT_FIELD: &str = "correlation.count";
+pub(crate) const DURATION_FIELD: &str = "correlation.duration";
+pub(crate) const STEPS_FIELD: &str = "correlation.steps";
 
 /// A correlation's steps and how their events are related. Partial matches survive a rule reload if
 /// this definition is unchanged.
@@ -46,18 +47,19 @@ pub(crate) struct Step {
     /// The number of events required, or the number of unique values if `distinct` is set.
     pub(crate) count: Option<usize>,
     pub(crate) distinct: Vec<FieldRef>,
-    /// The fields to save for the alert, each with its output name (`step1.fd.name`).
-    pub(crate) stored: Vec<(Text, FieldRef)>,
+    /// The fields to store for the alert, each with its name in the output (such as
+    /// `step1.fd.name`).
+    pub(crate) stored_fields: Vec<(Text, FieldRef)>,
 }
 
 /// A match of one step's condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hit {
     /// The index of the correlation in the rule set.
-    pub(crate) rule: usize,
+    pub(crate) rule_index: usize,
     pub(crate) step: usize,
-    /// Which of the file's paths matched: 0 for the path that the process passed to the syscall, or
-    /// higher for an alias such as a link target.
+    /// For a file event, which of the file's paths matched: 0 for the path that the process passed
+    /// to the syscall, or higher for an alias such as a link target.
     pub(crate) path_index: usize,
 }
 

@@ -34,8 +34,8 @@ fn engine(text: &str) -> Engine {
     engine_with(text, LoadOptions::default())
 }
 
-/// Returns a rule file with one correlation, extended with `keys`. The macros `a` through `d` match
-/// events with that letter.
+/// Returns a rule file with one correlation that includes the YAML keys in `keys`. The macros `a`
+/// through `d` each match events whose arguments contain that letter.
 fn correlation(keys: &str) -> String {
     let macros = ["a", "b", "c", "d"].map(|letter| {
         format!(
@@ -74,8 +74,8 @@ fn numeric_field(alert: &Alert, name: &str) -> u64 {
     alert.field(name).unwrap().to_string().parse().unwrap()
 }
 
-/// Runs a script and formats each alert as `(EVENTS from SECOND)`, showing each step's event and
-/// when the match started.
+/// Runs a script and formats each alert like `(a5 b12 from 5)`: the event that matched each step,
+/// then the second at which the match started.
 fn run(engine: &mut Engine, script: &str) -> String {
     let alerts = script
         .split(' ')
@@ -283,11 +283,11 @@ fn flood_evicts_own_entries_and_alerts_once_per_minute() {
     // seconds. Expect one eviction alert when memory fills up after two seconds, and another a
     // minute later.
     send("a", "quiet", 1, 0);
-    let reports: Vec<_> = (2..9_000)
+    let eviction_alerts: Vec<_> = (2..9_000)
         .flat_map(|pid| send("a", "noisy", pid, pid / 100))
         .collect();
-    assert_eq!(reports.len(), 2);
-    expect![[r#"{"hostname":"vm","output":"00:00:02.000000000: Error Correlation state full: 'c' is evicting the oldest events from container noisy and may miss matches. Investigate the event flood or increase rules.correlation_memory.","output_fields":{"correlation":"c","owner":"container noisy"},"priority":"Error","rule":"Correlation state full","source":"internal","tags":[],"time":"1970-01-01T00:00:02.000000000Z"}"#]].assert_eq(&reports[0].to_falco_json());
+    assert_eq!(eviction_alerts.len(), 2);
+    expect![[r#"{"hostname":"vm","output":"00:00:02.000000000: Error Correlation state full: 'c' is evicting the oldest events from container noisy and may miss matches. Investigate the event flood or increase rules.correlation_memory.","output_fields":{"correlation":"c","owner":"container noisy"},"priority":"Error","rule":"Correlation state full","source":"internal","tags":[],"time":"1970-01-01T00:00:02.000000000Z"}"#]].assert_eq(&eviction_alerts[0].to_falco_json());
 
     // The quiet process and the newest noisy process still raise an alert. The oldest noisy process
     // was evicted.
@@ -398,8 +398,8 @@ fn errors_have_position_and_hint() {
         &format!("examples: {{fires: [{{evt.type: execve}}]}}, {A_B}"),
     ];
 
-    // Invalid items that follow a valid correlation.
-    let changes = [
+    // Each of these is appended to a valid correlation.
+    let invalid_items = [
         "- {rule: c, condition: and a, override: {condition: append}}",
         "- {correlation: c, steps: [{condition: a}], override: {steps: append}}",
         "- {correlation: c, steps: [{condition: a}], override: {steps: replace}}",
@@ -409,7 +409,7 @@ fn errors_have_position_and_hint() {
     let texts = keys
         .map(correlation)
         .into_iter()
-        .chain(changes.map(|change| correlation(A_B) + change));
+        .chain(invalid_items.map(|change| correlation(A_B) + change));
 
     // Columns: source at the reported position, message, hint.
     check_errors(
@@ -418,7 +418,7 @@ fn errors_have_position_and_hint() {
         {correlation: c, | a correlation must have 1 to 8 steps, but this one has 0 | each step is a list item with a 'condition'
         {condition: a}]} | step 1 needs 'count' because it is the only step | to match a single event, use a rule instead
         {condition: b}]} | step 2 is missing 'by' | list the fields that related events share, such as [proc.tree], or use [] to correlate across the whole node
-        {condition: b, b | step 2 must have the same number of 'by' fields as step 1 | keys are compared field by field
+        {condition: b, b | step 2 must have the same number of 'by' fields as step 1 | the 'by' fields of different steps are compared by position
         {condition: b, c | step 2 cannot have 'count' | only the first step of an ordered correlation can count events
         {condition: a, c | step 1 cannot have 'count' | only the first step of an ordered correlation can count events
         1001}]} | 'count' must be between 2 and 1000 | omit 'count' to match a single event

@@ -44,7 +44,7 @@ fn engine(matching: Matching) -> Engine {
     Engine::new(rules, context())
 }
 
-fn pod() -> AuditEvent {
+fn privileged_pod_event() -> AuditEvent {
     let value = json!({
         "auditID": "1", "verb": "create", "responseObject": {"metadata": {"name": "web"}},
         "requestObject": {"spec": {"containers": [{"image": "nginx", "securityContext": {"privileged": true}}]}},
@@ -59,7 +59,11 @@ fn pod() -> AuditEvent {
 #[test]
 fn audit_events_only_match_audit_rules() {
     let mut alerts = Vec::new();
-    engine(Matching::First).evaluate_audit_event(&pod(), pod().time, &mut alerts);
+    engine(Matching::First).evaluate_audit_event(
+        &privileged_pod_event(),
+        privileged_pod_event().time,
+        &mut alerts,
+    );
     let [alert] = alerts.as_slice() else {
         panic!("{alerts:?}")
     };
@@ -81,7 +85,11 @@ fn audit_events_only_match_audit_rules() {
 #[test]
 fn all_matching_audit_rules_fire() {
     let mut alerts = Vec::new();
-    engine(Matching::All).evaluate_audit_event(&pod(), pod().time, &mut alerts);
+    engine(Matching::All).evaluate_audit_event(
+        &privileged_pod_event(),
+        privileged_pod_event().time,
+        &mut alerts,
+    );
     let rules: Vec<_> = alerts.iter().map(|alert| &*alert.rule).collect();
     assert_eq!(rules, ["Privileged pod", "Any request"]);
 }
@@ -118,7 +126,7 @@ fn future_timestamp_does_not_freeze_correlation_clock() {
         engine.evaluate_audit_event(
             &AuditEvent {
                 time: Timestamp(time * SECOND),
-                ..pod()
+                ..privileged_pod_event()
             },
             Timestamp(now * SECOND),
             &mut alerts,

@@ -3,7 +3,9 @@
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 
 use super::alert::{RuleCounter, build_alert};
-use crate::correlation::{COUNT, Correlator, DURATION, Eviction, Hit, Match, STEPS};
+use crate::correlation::{
+    COUNT_FIELD, Correlator, DURATION_FIELD, Eviction, Hit, Match, STEPS_FIELD,
+};
 use crate::field::Fields;
 use crate::output_context::OutputContext;
 use crate::rule::RuleSet;
@@ -11,7 +13,7 @@ use crate::rule::RuleSet;
 const STATE_FULL: &str = "Correlation state full";
 
 /// Creates a correlator for the enabled correlations whose rule index passes `include`.
-pub(super) fn correlator(rules: &RuleSet, include: impl Fn(usize) -> bool) -> Correlator {
+pub(super) fn new_correlator(rules: &RuleSet, include: impl Fn(usize) -> bool) -> Correlator {
     let selected_rules = rules
         .rules()
         .iter()
@@ -24,7 +26,7 @@ pub(super) fn correlator(rules: &RuleSet, include: impl Fn(usize) -> bool) -> Co
 }
 
 /// Builds an alert for each match and updates the rule counters.
-pub(super) fn alerts<F: Fields>(
+pub(super) fn match_alerts<F: Fields>(
     matches: Vec<Match>,
     views: &[F],
     rules: &RuleSet,
@@ -33,11 +35,13 @@ pub(super) fn alerts<F: Fields>(
 ) -> impl Iterator<Item = Alert> {
     matches.into_iter().map(move |completed_match| {
         let Hit {
-            rule, path_index, ..
+            rule_index,
+            path_index,
+            ..
         } = completed_match.hit;
-        counters[rule].matches += 1;
+        counters[rule_index].matches += 1;
         build_alert(
-            &rules.rules()[rule],
+            &rules.rules()[rule_index],
             &views[path_index],
             match_fields(completed_match),
             context,
@@ -71,9 +75,9 @@ fn match_fields(completed_match: Match) -> Vec<(Text, FieldValue)> {
     });
 
     let mut values = vec![
-        (COUNT.into(), FieldValue::Unsigned(count as u64)),
-        (DURATION.into(), FieldValue::Unsigned(duration_ns)),
-        (STEPS.into(), FieldValue::List(summaries.collect())),
+        (COUNT_FIELD.into(), FieldValue::Unsigned(count as u64)),
+        (DURATION_FIELD.into(), FieldValue::Unsigned(duration_ns)),
+        (STEPS_FIELD.into(), FieldValue::List(summaries.collect())),
     ];
     values.extend(steps.into_iter().flat_map(|step| step.values));
     values

@@ -46,7 +46,7 @@ fn field_and_values() -> impl Strategy<Value = (String, Vec<String>)> {
         })
 }
 
-/// Generates a random test, such as `proc.name = "cat"`.
+/// Generates a random field check, such as `proc.name = "cat"`.
 fn check() -> impl Strategy<Value = String> {
     let scalar_operator = prop::sample::select(vec![
         "=",
@@ -93,8 +93,8 @@ fn condition() -> impl Strategy<Value = String> {
     })
 }
 
-/// Generates a conjunction, which is the form that most rules take and the only form that is
-/// indexed.
+/// Generates a rule's condition as a conjunction. Most real rules take this form, and it is the
+/// only one that the engine indexes.
 fn rule() -> impl Strategy<Value = String> {
     prop::collection::vec(condition(), 1..5).prop_map(|parts| parts.join(" and "))
 }
@@ -157,7 +157,7 @@ fn fired_rules(rules: &RuleSet, events: &[FieldMap]) -> Vec<Vec<String>> {
     let evaluate = |event: &FieldMap| {
         let mut alerts = Vec::new();
         engine.evaluate_fields(event, &mut alerts);
-        // Vary the test order between events.
+        // Vary the order in which the checks are evaluated from one event to the next.
         engine.reorder();
         alerts.iter().map(|alert| alert.rule.to_string()).collect()
     };

@@ -20,8 +20,9 @@ use crate::rule::index::Slot;
 use crate::rule::rules_by_event::{Group, RulesByEvent};
 use crate::rule::{ExampleFailure, Matching, Rule, RuleSet};
 
-/// Number of events before the tests within each condition are first reordered. The interval then
-/// doubles, up to [`REORDER_EVENTS_MAX`].
+/// Number of events before the first reordering. The engine periodically reorders the tests (field
+/// comparisons) within each condition to speed up evaluation. The interval between reorderings
+/// doubles up to [`REORDER_EVENTS_MAX`].
 const REORDER_EVENTS_MIN: u64 = 8_192;
 
 /// Maximum number of events between reorderings.
@@ -36,7 +37,7 @@ pub struct Engine {
     counters: Vec<RuleCounter>,
     correlator: Correlator,
     scratch: Scratch,
-    evaluated: u64,
+    event_count: u64,
     /// The event count at which to next reorder the tests.
     reorder_at: u64,
 }
@@ -63,7 +64,7 @@ impl Engine {
             static_fields: rules.static_fields(),
             ..context
         });
-        let correlator = correlate::correlator(&rules, |_| true);
+        let correlator = correlate::new_correlator(&rules, |_| true);
 
         Self {
             rules: Arc::new(rules),
@@ -72,7 +73,7 @@ impl Engine {
             counters,
             correlator,
             scratch,
-            evaluated: 0,
+            event_count: 0,
             reorder_at: REORDER_EVENTS_MIN,
         }
     }
@@ -87,9 +88,9 @@ impl Engine {
             context: Arc::clone(&self.context),
             rules_by_event: self.rules_by_event.clone(),
             counters: vec![RuleCounter::default(); self.counters.len()],
-            correlator: correlate::correlator(&self.rules, |_| true),
+            correlator: correlate::new_correlator(&self.rules, |_| true),
             scratch: Scratch::default(),
-            evaluated: 0,
+            event_count: 0,
             reorder_at: REORDER_EVENTS_MIN,
         }
     }
@@ -111,9 +112,9 @@ impl Engine {
     /// matched. [`Matching::First`] applies per path, so a harmless path can't mask a match on
     /// another.
     pub fn evaluate_rules(&mut self, event: &Event, alerts: &mut Vec<Alert>) -> &[Hit] {
-        self.evaluated += 1;
+        self.event_count += 1;
 
-        if self.evaluated >= self.reorder_at {
+        if self.event_count >= self.reorder_at {
             self.reorder();
         }
 
@@ -145,7 +146,7 @@ impl Engine {
 
         scratch
             .hits
-            .sort_unstable_by_key(|hit| (hit.rule, hit.step));
+            .sort_unstable_by_key(|hit| (hit.rule_index, hit.step));
         &scratch.hits
     }
 
@@ -168,7 +169,7 @@ impl Engine {
 
         // Only correlation alerts get the event's context. Eviction alerts are unrelated to the
         // process that caused this event.
-        for mut alert in correlate::alerts(matches, &views, rules, context, counters) {
+        for mut alert in correlate::match_alerts(matches, &views, rules, context, counters) {
             add_context(&mut alert, event, context);
             alerts.push(alert);
         }
@@ -188,9 +189,9 @@ impl Engine {
         self.correlator.take_counters()
     }
 
-    /// Evaluates the next Kubernetes audit event and appends any alerts. The event time is capped
-    /// at `now` for correlations, so that a future timestamp can't push their clock ahead and
-    /// freeze it.
+    /// Evaluates the next Kubernetes audit event and appends any alerts. For correlations, the
+    /// event time is capped at `now`. Their clock never moves backward, so a future timestamp would
+    /// otherwise freeze it.
     pub fn evaluate_audit_event(
         &mut self,
         event: &AuditEvent,
@@ -200,10 +201,10 @@ impl Engine {
         self.correlator
             .advance(EventSource::KubernetesAudit, event.time.0.min(now.0));
         let context = Arc::clone(&self.context);
-        self.evaluate_in_order(&AuditEventView::new(event, &context), alerts);
+        self.evaluate_and_correlate(&AuditEventView::new(event, &context), alerts);
     }
 
-    /// Evaluates the next field map and appends the alerts.
+    /// Evaluates the next event, given as a map of field values, and appends any alerts.
     pub fn evaluate_fields(&mut self, fields: &FieldMap, alerts: &mut Vec<Alert>) {
         let is_audit = fields.kind() == Some(EventSource::audit_kind());
         let source = if is_audit {
@@ -212,11 +213,11 @@ impl Engine {
             EventSource::Syscall
         };
         self.correlator.advance(source, fields.time().0);
-        self.evaluate_in_order(fields, alerts);
+        self.evaluate_and_correlate(fields, alerts);
     }
 
-    /// Evaluates the rules and then the correlations for an event that has no aliases.
-    fn evaluate_in_order<F: Fields>(&mut self, fields: &F, alerts: &mut Vec<Alert>) {
+    /// Evaluates the rules and then the correlations for an event that has no path aliases.
+    fn evaluate_and_correlate<F: Fields>(&mut self, fields: &F, alerts: &mut Vec<Alert>) {
         let Self {
             rules,
             context,
@@ -231,15 +232,19 @@ impl Engine {
 
         let views = std::slice::from_ref(fields);
         let (matches, evictions) = correlator.correlate(&scratch.hits, views);
-        alerts.extend(correlate::alerts(matches, views, rules, context, counters));
+        alerts.extend(correlate::match_alerts(
+            matches, views, rules, context, counters,
+        ));
         alerts.extend(correlate::eviction_alerts(evictions, fields, context));
     }
 
     /// Reorders tests by cost and observed selectivity.
     fn reorder(&mut self) {
         self.rules_by_event.program.reorder(&mut self.scratch.memo);
-        self.reorder_at =
-            self.evaluated + self.evaluated.clamp(REORDER_EVENTS_MIN, REORDER_EVENTS_MAX);
+        self.reorder_at = self.event_count
+            + self
+                .event_count
+                .clamp(REORDER_EVENTS_MIN, REORDER_EVENTS_MAX);
     }
 
     /// Returns whether the event matches `rule` (an index into [`RuleSet::rules`]) or one of its
@@ -259,7 +264,7 @@ impl Engine {
                 memo.begin(program);
                 program.holds(entry.condition, &view, memo)
             };
-            holds(view) || (entry.reads_name && view.aliases().any(holds))
+            holds(view) || (entry.reads_file_name && view.aliases().any(holds))
         })
     }
 
@@ -295,19 +300,19 @@ impl Engine {
     }
 
     /// Returns whether the example's events trigger `rule`.
-    fn example_fires(&mut self, rule: usize, example: &Example) -> bool {
+    fn example_fires(&mut self, rule_index: usize, example: &Example) -> bool {
         let program = &self.rules_by_event.program;
         let Scratch {
             memo, candidates, ..
         } = &mut self.scratch;
-        let mut correlator = correlate::correlator(&self.rules, |index| index == rule);
+        let mut correlator = correlate::new_correlator(&self.rules, |index| index == rule_index);
 
         for event in example.events() {
             memo.begin(program);
             let mut hits = Vec::new();
             let group = self.rules_by_event.group(event.kind());
             for entry in group.candidates(&event, candidates) {
-                if entry.rule != rule || !program.holds(entry.condition, &event, memo) {
+                if entry.rule != rule_index || !program.holds(entry.condition, &event, memo) {
                     continue;
                 }
                 // Plain rules have no steps and fire immediately.
@@ -317,7 +322,7 @@ impl Engine {
 
                 // Examples have no path aliases.
                 hits.push(Hit {
-                    rule,
+                    rule_index,
                     step,
                     path_index: 0,
                 });
@@ -391,7 +396,7 @@ impl<'a> Evaluation<'a> {
         // (correlations and Sigma rules) don't take part in shadowing.
         let mut shadowing_rule: Option<&Rule> = None;
         for entry in self.group.candidates(fields, candidates) {
-            let is_already_tested = path_index > 0 && !entry.reads_name;
+            let is_already_tested = path_index > 0 && !entry.reads_file_name;
             let is_shadowed = shadowing_rule.is_some_and(|earlier| {
                 !entry.is_independent && earlier.hides(&self.rules.rules()[entry.rule])
             });
@@ -401,25 +406,32 @@ impl<'a> Evaluation<'a> {
             }
 
             // Record each step or rule only once, even if several paths match.
-            let rule = entry.rule;
+            let rule_index = entry.rule;
             if let Some(step) = entry.step {
-                if !hits.iter().any(|hit| hit.rule == rule && hit.step == step) {
+                if !hits
+                    .iter()
+                    .any(|hit| hit.rule_index == rule_index && hit.step == step)
+                {
                     hits.push(Hit {
-                        rule,
+                        rule_index,
                         step,
                         path_index,
                     });
                 }
-            } else if !fired.contains(&rule) {
-                let new_alert =
-                    build_alert(&self.rules.rules()[rule], fields, Vec::new(), self.context);
-                fired.push(rule);
-                self.counters[rule].matches += 1;
+            } else if !fired.contains(&rule_index) {
+                let new_alert = build_alert(
+                    &self.rules.rules()[rule_index],
+                    fields,
+                    Vec::new(),
+                    self.context,
+                );
+                fired.push(rule_index);
+                self.counters[rule_index].matches += 1;
                 alerts.push(new_alert);
             }
 
             if !entry.is_independent && self.rules.matching() == Matching::First {
-                shadowing_rule = Some(&self.rules.rules()[rule]);
+                shadowing_rule = Some(&self.rules.rules()[rule_index]);
             }
         }
     }

@@ -39,10 +39,10 @@ fn check_rule(yaml: &str, events: &str, expected: Expect) {
     for line in events.lines().filter(|line| !line.trim().is_empty()) {
         engine.evaluate_fields(&FieldMap::parse(line).unwrap(), &mut alerts);
     }
-    expected.assert_eq(&lines(&alerts));
+    expected.assert_eq(&output_lines(&alerts));
 }
 
-fn lines(alerts: &[Alert]) -> String {
+fn output_lines(alerts: &[Alert]) -> String {
     alerts
         .iter()
         .map(|alert| format!("{}\n", alert.output))
@@ -136,7 +136,7 @@ pub(crate) fn event(kind: EventKind, process: Process, parents: &[&str]) -> Even
         context: EventContext::default(),
         dns: None,
         path_aliases: Vec::new(),
-        details: None,
+        capture_details: None,
     }
 }
 
@@ -211,7 +211,7 @@ fn rule_fires_only_when_condition_matches() {
     );
 }
 
-const ORDERED: &str = "
+const OVERLAPPING_RULES: &str = "
 - rule: first
   desc: a test
   condition: evt.type = openat and fd.name startswith /etc
@@ -228,7 +228,7 @@ const ORDERED: &str = "
 fn only_first_matching_rule_fires() {
     let event = r#"{"evt.type":"openat","fd.name":"/etc/shadow"}"#;
     check_rule(
-        ORDERED,
+        OVERLAPPING_RULES,
         event,
         expect![[r#"
         00:00:00.000000000: Debug first /etc/shadow
@@ -244,7 +244,7 @@ fn match_all_mode_fires_every_matching_rule() {
         ..LoadOptions::default()
     };
 
-    let mut engine = engine(ORDERED, &options);
+    let mut engine = engine(OVERLAPPING_RULES, &options);
     let mut alerts = Vec::new();
     engine.evaluate_fields(
         &FieldMap::parse(r#"{"evt.type":"openat","fd.name":"/etc/shadow"}"#).unwrap(),
@@ -254,7 +254,7 @@ fn match_all_mode_fires_every_matching_rule() {
         00:00:00.000000000: Debug first /etc/shadow
         00:00:00.000000000: Emergency second /etc/shadow
     "#]]
-    .assert_eq(&lines(&alerts));
+    .assert_eq(&output_lines(&alerts));
     assert_eq!(
         engine
             .counters()
@@ -350,7 +350,7 @@ fn harmless_path_does_not_mask_alias() {
         10:33:53.419063181: Debug temporary /tmp/x
         10:33:53.419063181: Critical shadow /etc/shadow arg=/etc/shadow
     "#]]
-    .assert_eq(&lines(&alerts));
+    .assert_eq(&output_lines(&alerts));
 }
 
 #[test]
@@ -368,7 +368,7 @@ fn execve_output_includes_exe_flags() {
     expect![[r#"
         10:33:53.419063181: Warning Grep private keys or passwords activities found | evt_type=execve user=root user_uid=0 user_loginuid=-1 process=find proc_exepath=/usr/bin/find parent=actions.sh command=find /tmp/x-fb -name id_rsa terminal=0 exe_flags=EXE_WRITABLE container_id=host container_name=host container_image_repository= container_image_tag= k8s_pod_name=<NA> k8s_ns_name=<NA>
     "#]]
-    .assert_eq(&lines(&alerts));
+    .assert_eq(&output_lines(&alerts));
 }
 
 #[test]
@@ -419,7 +419,7 @@ fn packet_socket_output_matches_falco() {
     expect![[r#"
         10:33:53.419063181: Notice Packet socket was created in a container | socket_info=fd=3(<o>) domain=17(AF_PACKET) type=3 proto=768 flags=0(O_NONE) connection= lport=<NA> rport=<NA> fd_type=<NA> fd_proto=<NA> evt_type=socket user=root user_uid=0 user_loginuid=-1 process=pkt proc_exepath=/x/pkt parent=actions.sh command=pkt terminal=0 container_id=48c79bbc242d container_name=<NA> container_image_repository=<NA> container_image_tag=<NA> k8s_pod_name=<NA> k8s_ns_name=<NA>
     "#]]
-    .assert_eq(&lines(&alerts));
+    .assert_eq(&output_lines(&alerts));
 
     // Falco's JSON represents this socket's missing values in three different ways.
     let json = alerts[0].to_falco_json();
@@ -471,7 +471,7 @@ fn missing_fd_output_matches_falco() {
         10:33:53.419063181: Debug file=<NA> dir=<NA> type=<NA> args=res=0 path=x(/root/x)
         10:33:53.419063181: Debug file= dir=/ type=o args=res=0 path=x(/root/x)
     "#]]
-    .assert_eq(&lines(&alerts));
+    .assert_eq(&output_lines(&alerts));
 }
 
 #[test]
@@ -524,7 +524,7 @@ fn compares_both_endpoints() {
     expect![[r#"
         10:33:53.419063181: Debug cip=10.0.0.1 sip=1.1.1.1 lport=4000 rport=443 sproto=443 server=false
     "#]]
-    .assert_eq(&lines(&alerts));
+    .assert_eq(&output_lines(&alerts));
 }
 
 #[test]
@@ -563,5 +563,5 @@ fn unindexed_ancestor_fields_test_all_ancestors_but_not_self() {
     expect![[r#"
         10:33:53.419063181: Debug ancestors=bash sshd systemd session=systemd
     "#]]
-    .assert_eq(&lines(&alerts));
+    .assert_eq(&output_lines(&alerts));
 }

@@ -8,7 +8,7 @@ use tiercel_alert::Timestamp;
 pub struct AuditEvent {
     /// Per-agent sequence number, starting at 1 (`evt.num`).
     pub number: u64,
-    /// The stage timestamp (`evt.time`).
+    /// When the request reached this stage (`evt.time`).
     pub time: Timestamp,
     /// The JSON object from the audit log.
     pub value: Json,

@@ -1,4 +1,4 @@
-//! Event data that is only available in Falco captures.
+//! Event data that is only available in Falco capture files (`.scap`).
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use super::process::Process;
 pub struct CaptureDetails {
     /// Whether the event's thread is unknown, in which case the process fields are missing.
     pub unknown_thread: bool,
-    /// Whether Falco recorded only the syscall number.
+    /// Whether this is what Falco calls a generic event, for which it records only the syscall
+    /// number.
     pub generic: bool,
     /// The session leader, the process group leader in the PID namespace, and the process group
     /// leader on the host, in that order.
@@ -26,12 +27,12 @@ pub struct CaptureDetails {
     /// Nanoseconds since the previous event (`evt.deltatime`).
     pub since_previous_ns: u64,
     /// Number of threads (`proc.nthreads`).
-    pub threads: u64,
+    pub thread_count: u64,
     /// File descriptor limit (`proc.fdlimit`).
     pub fd_limit: i64,
     /// Number of open descriptors (`proc.fdopencount`).
     pub fd_count: u64,
-    /// Distinct types of open descriptors (`fd.types`). Empty if there is no descriptor table.
+    /// Distinct kinds of open descriptors (`fd.types`). Empty if there is no descriptor table.
     pub fd_kinds: Vec<FdKind>,
     /// Kind and name of descriptors 0, 1 and 2 (`proc.stdin.name`, ...).
     pub stdio: [Option<(FdKind, Text)>; 3],
@@ -40,7 +41,7 @@ pub struct CaptureDetails {
     /// The thread's major and minor page faults (`thread.pfmajor`, ...).
     pub page_faults: [u64; 2],
     /// Descriptors in a `poll` call (`fdlist.*`).
-    pub polled: Vec<PolledFd>,
+    pub polled_fds: Vec<PolledFd>,
 }
 
 /// A descriptor in a `poll` call.

@@ -19,9 +19,9 @@ pub enum Membership {
     /// Not a container.
     Host,
     Container {
-        /// The engine name that Falco uses.
+        /// The container engine (runtime), under the name that Falco uses for it.
         engine: &'static str,
-        /// Full ID.
+        /// The full container ID, or the container name for engines that don't use IDs.
         id: String,
     },
     Candidate(ContainerCandidate),
@@ -71,7 +71,7 @@ pub fn container_id_in_path(cgroup: &str) -> Option<String> {
     }
 }
 
-/// Returns whether `cgroup` is the container's top-level cgroup rather than a descendant.
+/// Returns whether `cgroup` is the top-level cgroup of container `id` rather than a descendant.
 pub fn is_container_root(cgroup: &str, id: &str) -> bool {
     let parent = cgroup.rsplit_once('/').map_or("", |(parent, _)| parent);
     !matches!(membership(parent), Membership::Container { id: parent_id, .. } if parent_id == id)
@@ -254,7 +254,7 @@ fn candidate_name(component: &str) -> Option<&str> {
     (!is_unit && is_name && !name.is_empty()).then_some(name)
 }
 
-/// Truncates a full ID to 12 digits. Other names are returned unchanged.
+/// Truncates a full container ID to 12 hex digits. Any other string is returned unchanged.
 pub fn short_id(id: &str) -> &str {
     if is_id(id) {
         &id[..SHORT_ID_LENGTH]
@@ -268,12 +268,12 @@ mod tests {
     use super::*;
 
     const ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
-    const OTHER: &str = "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5";
+    const OTHER_ID: &str = "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5";
 
-    /// `%` and `&` are placeholders for `ID` and `OTHER`.
+    /// In both arguments, `%` stands for `ID` and `&` for `OTHER_ID`.
     #[track_caller]
     fn check(cgroup: &str, expected: &str) {
-        let cgroup = cgroup.replace('%', ID).replace('&', OTHER);
+        let cgroup = cgroup.replace('%', ID).replace('&', OTHER_ID);
         let actual = match membership(&cgroup) {
             Membership::Host => "host".to_owned(),
             Membership::Container { engine, id } => format!("{engine} {id}"),
@@ -286,7 +286,7 @@ mod tests {
             }
         };
         assert_eq!(
-            actual.replace(ID, "%").replace(OTHER, "&"),
+            actual.replace(ID, "%").replace(OTHER_ID, "&"),
             expected,
             "{cgroup}"
         );
@@ -475,7 +475,7 @@ mod tests {
             ("/lxc/web/ns", "web", false),
         ] {
             assert_eq!(
-                is_container_root(&cgroup.replace('%', ID).replace('&', OTHER), id),
+                is_container_root(&cgroup.replace('%', ID).replace('&', OTHER_ID), id),
                 expected,
                 "{cgroup}"
             );

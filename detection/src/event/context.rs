@@ -1,4 +1,5 @@
-//! An event's position in the stream, and host data that is read on demand.
+//! An event's context: timing information from the event stream, and host data that is looked up on
+//! demand.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,23 +17,23 @@ pub struct IndicatorMatch {
     pub value: String,
 }
 
-/// An event's position in the stream, and a handle for host lookups.
+/// Timing information from the event stream, and a handle for looking up host data.
 #[derive(Debug, Clone, Default)]
 pub struct EventContext {
     /// Whether a lookup for the event timed out (`evt.is_incomplete`).
     pub is_incomplete: bool,
     /// Time of the first event in the stream (`evt.reltime`).
-    pub first: Timestamp,
+    pub first_event_time: Timestamp,
     /// Time of the previous event (`evt.deltatime`). The first event uses its own timestamp.
-    pub previous: Timestamp,
+    pub previous_event_time: Timestamp,
     /// Offset between the event's wall-clock time and its time since boot, or 0 if unknown. Unlike
     /// the wall clock, time since boot never jumps.
     pub boot_offset_ns: u64,
     /// Looks up data that isn't in the event. `None` if no rule needs host lookups or the event
     /// wasn't captured live.
     pub host: Option<Arc<dyn HostState>>,
-    /// Source addresses of the user's active logins, if the process runs under tmux or a similar
-    /// program (`origin.address`).
+    /// Source addresses of the user's open login sessions (`origin.address`). Only set if the
+    /// process runs under tmux or a similar program.
     pub open_logins: Option<Text>,
 }
 
@@ -73,10 +74,10 @@ pub trait HostState: std::fmt::Debug + Send + Sync {
     /// Returns the number of open descriptors (`proc.fdopencount`).
     fn fd_count(&self, event: &Event) -> Option<u64>;
 
-    /// Returns the distinct types of open descriptors (`fd.types`).
+    /// Returns the distinct kinds of open descriptors (`fd.types`).
     fn fd_kinds(&self, event: &Event) -> Option<Vec<FdKind>>;
 
-    /// Returns a descriptor's type and name (`proc.stdin.name`, ...).
+    /// Returns a descriptor's kind and name (`proc.stdin.name`, ...).
     fn descriptor(&self, event: &Event, number: u32) -> Option<(FdKind, Text)>;
 
     /// Returns the file's hex-encoded SHA-256 hash, if it is already available. Never blocks.
@@ -85,8 +86,8 @@ pub trait HostState: std::fmt::Debug + Send + Sync {
     /// Returns the threat indicator that matches the event (`indicator.*`).
     fn indicator(&self, event: &Event) -> Option<IndicatorMatch>;
 
-    /// Returns the hostnames used in rules that resolve to `address` (`fd.sip.name`, ...), if the
-    /// agent resolves them itself. Never blocks.
+    /// Returns the hostnames that appear in rules and resolve to `address` (`fd.sip.name`, ...).
+    /// Only available if the agent is configured to resolve these names itself. Never blocks.
     fn hostnames_for(&self, address: IpAddr) -> Option<Arc<[Text]>>;
 
     /// Returns whether any lookup for this event timed out on the current thread.

@@ -25,7 +25,8 @@ const RCODES: [&str; 16] = [
     "NXRRSET", "NOTAUTH", "NOTZONE", "DSOTYPENI", "RCODE12", "RCODE13", "RCODE14", "RCODE15",
 ];
 
-/// Second-level labels that many country code TLDs register domains under, as in `example.co.uk`.
+/// Second-level labels under which many country code TLDs register domains, such as the `co` in
+/// `example.co.uk`.
 const SECOND_LEVEL_LABELS: [&str; 8] = ["ac", "co", "com", "edu", "gov", "ne", "net", "org"];
 
 /// The payload of a packet sent to or received from port 53.
@@ -33,7 +34,8 @@ const SECOND_LEVEL_LABELS: [&str; 8] = ["ac", "co", "com", "edu", "gov", "ne", "
 pub struct DnsPacket<'a> {
     pub data: &'a [u8],
     pub server: IpAddr,
-    /// Whether the process received the packet rather than sent it.
+    /// Whether the packet is expected to be an answer, because the process received it rather than
+    /// sent it.
     pub is_answer: bool,
     pub is_over_tcp: bool,
 }
@@ -96,7 +98,7 @@ impl DnsPacket<'_> {
             name: format_name(&packet.questions.first()?.qname).into(),
             record_type: type_name(record_type).into(),
             rcode: is_answer.then(|| RCODES[usize::from(header[3] & 0xf)]),
-            addresses: addresses(&message[question_end..], answer_count),
+            addresses: parse_addresses(&message[question_end..], answer_count),
             server: self.server,
             is_server_configured: false,
             is_repeated: false,
@@ -110,11 +112,11 @@ impl DnsMessage {
     pub fn domain(&self) -> &str {
         let mut labels = self.name.rsplit('.');
         let is_country = labels.next().is_some_and(|tld| tld.len() == 2);
-        let is_registry = labels
+        let has_two_label_suffix = labels
             .next()
             .is_some_and(|second| is_country && SECOND_LEVEL_LABELS.contains(&second));
 
-        let kept_dots = if is_registry { 2 } else { 1 };
+        let kept_dots = if has_two_label_suffix { 2 } else { 1 };
         match self.name.rmatch_indices('.').nth(kept_dots) {
             Some((dot, _)) => &self.name[dot + 1..],
             None => &self.name,
@@ -170,7 +172,7 @@ fn type_name(number: u16) -> String {
 ///
 /// Records are parsed by hand because `Packet::parse` follows compression pointers in their names.
 /// With a long pointer chain, parsing a single message would take a millisecond.
-fn addresses(mut records: &[u8], count: u16) -> Vec<IpAddr> {
+fn parse_addresses(mut records: &[u8], count: u16) -> Vec<IpAddr> {
     let mut addresses = Vec::new();
     for _ in 0..count.min(RECORDS_MAX) {
         let Some((record_type, data, rest)) = split_record(records) else {

@@ -162,7 +162,7 @@ pub struct Socket {
     /// The DNS name that resolved to the remote address (`fd.rip.name`).
     pub remote_name: Option<Text>,
     /// Whether the server address belongs to this host (`fd.is_server`). `None` if the host's
-    /// addresses are unknown, in which case the field falls back to the role.
+    /// addresses are unknown, in which case `fd.is_server` is derived from `role`.
     pub server_is_local: Option<bool>,
     /// Whether connect returned 0 or EINPROGRESS, or the connection was accepted (`fd.connected`).
     pub connected: bool,

@@ -1,10 +1,10 @@
 //! Event kinds: the values of `evt.type`.
 //!
-//! The table covers every event in Falco's schema 4.5, every x86-64 syscall, and the DNS events.
-//! Using any other event type in a rule is an error. Using a known type that isn't captured is only
-//! a warning.
+//! There is a kind for every event in Falco's schema 4.5, every x86-64 syscall, and the DNS events.
+//! Using any other name in a rule is an error. Using a known kind that the agent doesn't capture
+//! only causes a warning.
 
-/// An event kind, represented as an index into the name table.
+/// An event kind, represented as an index into a sorted table of names.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct EventKind(u16);
 

@@ -108,17 +108,17 @@ pub struct Event {
     /// Alternate paths for a syscall that modifies files by name. Rules are evaluated against each
     /// alias.
     pub path_aliases: Vec<PathAlias>,
-    /// The event's position in the stream, and a handle for host lookups.
+    /// Timing information from the event stream, and a handle for looking up host data.
     pub context: EventContext,
-    /// Additional data that is only available in Falco captures.
-    pub details: Option<Box<CaptureDetails>>,
+    /// Additional data that is only available for events read from a Falco capture file.
+    pub capture_details: Option<Box<CaptureDetails>>,
 }
 
 impl Event {
     /// Returns the root of the event's process tree. Falco captures don't record the tree, so in
     /// that case it is derived from the current ancestors.
     pub fn tree(&self) -> ProcessKey {
-        if self.details.is_none() {
+        if self.capture_details.is_none() {
             return self.process.tree();
         }
 

@@ -17,11 +17,11 @@ pub enum Origin {
         user: Arc<User>,
         connection: Arc<SshConnection>,
     },
-    /// A login with no known address. The name distinguishes it from the user's other logins.
+    /// A login with no known client address. `name` distinguishes it from the user's other logins.
     LocalLogin { user: Arc<User>, name: Text },
-    /// A program such as tmux, which is shared by all of a user's logins.
+    /// A session in a program such as tmux, which any of the user's logins can attach to.
     SharedSession { user: Arc<User>, program: Text },
-    /// A scheduled job. The name is its command or its timer unit.
+    /// A scheduled job. `name` is the job's command or its timer unit.
     Job { user: Arc<User>, name: Text },
     Service {
         /// The unit name or, without systemd, the name of the process that init started.
@@ -65,7 +65,8 @@ impl Origin {
         }
     }
 
-    /// Returns whether a person may be typing the commands.
+    /// Returns whether this is a login or shared session, where a person may be typing the
+    /// commands.
     pub fn is_login(&self) -> bool {
         !matches!(self, Self::Job { .. } | Self::Service { .. })
     }

@@ -25,7 +25,8 @@ pub struct Parameter {
 /// cheaper than copying them every time the event is moved.
 pub type Parameters = Vec<Parameter>;
 
-/// A parameter value, with enough data to format both its raw and resolved forms.
+/// A parameter value, with enough data to print both its raw form (such as a UID) and its resolved
+/// form (such as the account name).
 #[derive(Debug, Clone)]
 pub enum ParameterValue {
     /// Not captured or empty; printed as `<NA>`.

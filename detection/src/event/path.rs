@@ -10,45 +10,45 @@ const UNKNOWN_DIRECTORY: &str = "<UNKNOWN>";
 /// is unknown; a relative path is then returned as `<UNKNOWN>/PATH`.
 pub fn absolute(directory: &str, path: &str) -> String {
     if path.starts_with('/') {
-        return clean(path);
+        return normalize(path);
     }
     if directory.is_empty() || !directory.starts_with('/') {
         return format!("{UNKNOWN_DIRECTORY}/{path}");
     }
     if path.is_empty() {
-        clean(directory)
+        normalize(directory)
     } else {
-        clean(&format!("{directory}/{path}"))
+        normalize(&format!("{directory}/{path}"))
     }
 }
 
 /// Returns whether a path is already absolute and normalized, which is the common case. The check
 /// is conservative: it returns false if any component starts with a dot.
-pub fn is_clean(path: &str) -> bool {
+pub fn is_normalized(path: &str) -> bool {
     path.starts_with('/')
         && (path.len() == 1 || !path.ends_with('/'))
         && !path.contains("//")
         && !path.contains("/.")
 }
 
-/// Normalizes an absolute path by resolving `.`, `..` and empty components. Relative paths are
-/// resolved against `/`.
-pub fn clean(path: &str) -> String {
-    let mut cleaned = String::with_capacity(path.len());
+/// Normalizes a path by resolving `.`, `..` and empty components. A relative path is resolved
+/// against `/`.
+pub fn normalize(path: &str) -> String {
+    let mut normalized = String::with_capacity(path.len());
     for component in path.split('/') {
         match component {
             "" | "." => {}
-            ".." => cleaned.truncate(cleaned.rfind('/').unwrap_or(0)),
+            ".." => normalized.truncate(normalized.rfind('/').unwrap_or(0)),
             name => {
-                cleaned.push('/');
-                cleaned.push_str(name);
+                normalized.push('/');
+                normalized.push_str(name);
             }
         }
     }
-    if cleaned.is_empty() {
-        cleaned.push('/');
+    if normalized.is_empty() {
+        normalized.push('/');
     }
-    cleaned
+    normalized
 }
 
 /// Collapses repeated slashes but keeps `.` and `..` (`fd.nameraw`).
@@ -99,20 +99,20 @@ mod tests {
                 expected,
                 "{directory:?} {given:?}"
             );
-            assert!(!is_clean(given) || given == expected, "{given:?}");
+            assert!(!is_normalized(given) || given == expected, "{given:?}");
         }
     }
 
     #[test]
     fn recognizes_normalized_paths() {
-        for (path, clean) in [
+        for (path, expected) in [
             ("/", true),
             ("/etc/shadow", true),
             ("/a/", false),
             ("/a/./b", false),
             ("a", false),
         ] {
-            assert_eq!(is_clean(path), clean, "{path:?}");
+            assert_eq!(is_normalized(path), expected, "{path:?}");
         }
     }
 

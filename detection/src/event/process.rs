@@ -39,7 +39,7 @@ impl std::fmt::Display for ProcessKey {
     }
 }
 
-/// A user or group, resolved against the account database that the process sees.
+/// A user or group, resolved against the account database that is visible to the process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
     /// Numeric ID; `u32::MAX` if unknown or unset.
@@ -167,8 +167,8 @@ pub struct Container {
     pub pod_objects: Arc<[KubernetesObject]>,
 }
 
-/// Maximum number of ancestors in an alert. Attacks that start in a container or login session
-/// rarely nest deeper.
+/// Maximum number of ancestor processes listed in an alert. Attacks that start in a container or
+/// login session rarely nest deeper.
 const SUMMARY_ANCESTORS_MAX: usize = 8;
 
 impl From<&Process> for ProcessSummary {
@@ -227,7 +227,7 @@ pub struct Process {
     pub user: Arc<User>,
     /// Effective group (`group.gid`, `group.name`).
     pub group: Arc<User>,
-    /// Audit user (`user.loginuid`, `user.loginname`); the ID is `u32::MAX` if unset.
+    /// Login user (`user.loginuid`, `user.loginname`); the ID is `u32::MAX` if unset.
     pub login_user: Arc<User>,
     /// Capability sets.
     pub capabilities: Capabilities,
@@ -255,7 +255,7 @@ pub struct Process {
     pub descriptors: Option<Arc<Descriptors>>,
     /// Whether the process has capabilities that no executable or syscall could have granted.
     pub unexplained_privileges: bool,
-    /// Time of the clone (`proc.pid.ts`); zero if unknown.
+    /// When the process was created (`proc.pid.ts`); zero if unknown.
     pub started_at: Timestamp,
     /// Start time of the PID namespace's init process (`proc.pidns_init_start_ts`); zero if
     /// unknown.
@@ -270,7 +270,7 @@ pub struct Process {
     pub cgroup: Text,
     /// `None` for host processes.
     pub container: Option<Arc<Container>>,
-    /// The original parent and its ancestors if that parent has exited, or empty otherwise. The
+    /// If the original parent has exited, that parent and its ancestors; otherwise empty. The
     /// kernel reparents orphans, so without this list a process could daemonize to hide what
     /// started it.
     pub exited_ancestors: Arc<[ProcessSummary]>,
@@ -312,8 +312,8 @@ impl Process {
         self.inherited_tree.unwrap_or(self.key)
     }
 
-    /// Initializes a new process's fork chain and tree. Its container and login user must already
-    /// be set.
+    /// Initializes a new process's fork chain and tree from `creator`, the process that forked it.
+    /// The new process's container and login user must already be set.
     pub fn descend_from(&mut self, creator: &Self) {
         self.fork_chain = std::iter::once(&creator.key)
             .chain(&*creator.fork_chain)
@@ -324,8 +324,9 @@ impl Process {
         self.inherited_tree = inherits.then(|| creator.tree());
     }
 
-    /// Returns whether this process belongs to its creator's tree. Init, services and their direct
-    /// children each start a new tree, as does a change of container or login user.
+    /// Returns whether this process belongs to its creator's tree. Children of init (services) and
+    /// their direct children each start a new tree, as does a process whose container or login user
+    /// differs from its creator's.
     pub(super) fn inherits_tree_from(
         &self,
         creator: &Self,

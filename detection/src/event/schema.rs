@@ -1,5 +1,5 @@
-//! Falco's event schema: each event's category, file descriptor usage and parameters, sorted by
-//! name.
+//! Falco's event schema: a table with each event kind's category, file descriptor usage and
+//! parameters.
 
 use super::EventKind;
 
@@ -31,7 +31,7 @@ pub struct Schema {
     /// `evt.category`.
     pub category: &'static str,
     /// Whether the event is a system call.
-    pub syscall: bool,
+    pub is_syscall: bool,
     /// Whether the event creates, uses or closes a descriptor, and therefore has `fd.*` fields.
     pub has_fd: bool,
     /// Whether the event reads from a descriptor (`evt.is_io_read`).
@@ -47,7 +47,7 @@ pub struct Schema {
 const GENERIC: Schema = Schema {
     name: "syscall",
     category: "other",
-    syscall: true,
+    is_syscall: true,
     has_fd: false,
     reads: false,
     writes: false,
@@ -79,7 +79,7 @@ impl EventKind {
     }
 }
 
-/// Maps each kind to its row. Computed at compile time.
+/// Maps each event kind to its position in [`ROWS`]. Computed at compile time.
 const INDEX: [u16; EventKind::COUNT] = index();
 
 const NO_ROW: u16 = u16::MAX;
@@ -92,7 +92,7 @@ const fn index() -> [u16; EventKind::COUNT] {
     let mut index = [NO_ROW; EventKind::COUNT];
     let mut kind = 0;
     let mut row = 0;
-    // Both tables are sorted by name.
+    // The event kinds and `ROWS` are both sorted by name, so one pass is enough.
     while row < ROWS.len() {
         if EventKind::name_matches(kind, ROWS[row].name) {
             index[kind] = row as u16;
@@ -120,7 +120,7 @@ const fn row(
     Schema {
         name,
         category,
-        syscall: flags & SYSCALL != 0,
+        is_syscall: flags & SYSCALL != 0,
         has_fd: flags & FD != 0,
         reads: flags & READS != 0,
         writes: flags & WRITES != 0,

@@ -10,11 +10,11 @@ struct Interpreter {
     names: &'static [&'static str],
     /// Short options that keep the interpreter from running a script file, usually because they
     /// take inline code or a module name, like `c` in `sh -c`.
-    inline: &'static str,
+    no_script_options: &'static str,
     /// Short options whose value is either attached (`-Xvalue`) or the next argument.
-    with_value: &'static str,
+    value_options: &'static str,
     /// Short options whose value must be attached (`-Xvalue`).
-    with_attached_value: &'static str,
+    attached_value_options: &'static str,
 }
 
 const SHELLS: &[&str] = &[
@@ -24,57 +24,57 @@ const SHELLS: &[&str] = &[
 const INTERPRETERS: [Interpreter; 8] = [
     Interpreter {
         names: SHELLS,
-        inline: "c",
-        with_value: "oO",
-        with_attached_value: "",
+        no_script_options: "c",
+        value_options: "oO",
+        attached_value_options: "",
     },
     Interpreter {
         names: &["python", "pypy", "platform-python"],
-        inline: "cmV",
-        with_value: "WX",
-        with_attached_value: "",
+        no_script_options: "cmV",
+        value_options: "WX",
+        attached_value_options: "",
     },
     Interpreter {
         names: &["perl"],
-        inline: "eE",
-        with_value: "I",
-        with_attached_value: "CDFMVdimx",
+        no_script_options: "eE",
+        value_options: "I",
+        attached_value_options: "CDFMVdimx",
     },
     Interpreter {
         names: &["ruby"],
-        inline: "e",
-        with_value: "CEIr",
-        with_attached_value: "FWix",
+        no_script_options: "e",
+        value_options: "CEIr",
+        attached_value_options: "FWix",
     },
     Interpreter {
         names: &["node", "nodejs"],
-        inline: "ep",
-        with_value: "Cr",
-        with_attached_value: "",
+        no_script_options: "ep",
+        value_options: "Cr",
+        attached_value_options: "",
     },
     Interpreter {
         names: &["php", "php-cgi"],
-        inline: "r",
-        with_value: "cdz",
-        with_attached_value: "",
+        no_script_options: "r",
+        value_options: "cdz",
+        attached_value_options: "",
     },
     Interpreter {
         names: &["lua", "luajit", "Rscript"],
-        inline: "e",
-        with_value: "l",
-        with_attached_value: "",
+        no_script_options: "e",
+        value_options: "l",
+        attached_value_options: "",
     },
     Interpreter {
         names: &["tclsh", "expect"],
-        inline: "c",
-        with_value: "",
-        with_attached_value: "",
+        no_script_options: "c",
+        value_options: "",
+        attached_value_options: "",
     },
 ];
 
 /// Long options that keep the interpreter from running a script file.
-const LONG_INLINE: [&str; 6] = ["check", "command", "eval", "help", "print", "version"];
-const LONG_WITH_VALUE: [&str; 7] = [
+const LONG_NO_SCRIPT_OPTIONS: [&str; 6] = ["check", "command", "eval", "help", "print", "version"];
+const LONG_VALUE_OPTIONS: [&str; 7] = [
     "check-hash-based-pycs",
     "import",
     "init-file",
@@ -175,8 +175,10 @@ impl Interpreter {
                 (_, Some("")) if is_shell => false,
                 // The first positional argument is the script.
                 (_, None | Some("")) => return Some(argument),
-                (Some(long), _) if LONG_INLINE.contains(&long.split('=').next()?) => return None,
-                (Some(long), _) => LONG_WITH_VALUE.contains(&long),
+                (Some(long), _) if LONG_NO_SCRIPT_OPTIONS.contains(&long.split('=').next()?) => {
+                    return None;
+                }
+                (Some(long), _) => LONG_VALUE_OPTIONS.contains(&long),
                 // With `-s`, a shell reads its script from standard input.
                 (None, Some(letters))
                     if is_shell && letters.contains('s') && !letters.contains('c') =>
@@ -184,12 +186,13 @@ impl Interpreter {
                     break;
                 }
                 (None, Some(letters)) => {
-                    // Skip boolean flags. The next option, if any, takes inline code or a value.
+                    // Short options can be combined, as in `-lc`. Skip to the first letter that
+                    // takes inline code or a value.
                     let rest = letters.trim_start_matches(|letter| !self.takes_value(letter));
-                    if rest.starts_with(|letter| self.inline.contains(letter)) {
+                    if rest.starts_with(|letter| self.no_script_options.contains(letter)) {
                         return None;
                     }
-                    rest.len() == 1 && self.with_value.contains(rest)
+                    rest.len() == 1 && self.value_options.contains(rest)
                 }
             };
             if consumes_next_argument {
@@ -201,9 +204,13 @@ impl Interpreter {
 
     /// Returns whether a short option takes inline code or a value.
     fn takes_value(&self, letter: char) -> bool {
-        [self.inline, self.with_value, self.with_attached_value]
-            .iter()
-            .any(|letters| letters.contains(letter))
+        [
+            self.no_script_options,
+            self.value_options,
+            self.attached_value_options,
+        ]
+        .iter()
+        .any(|letters| letters.contains(letter))
     }
 }
 
@@ -267,10 +274,10 @@ mod tests {
     fn finds_script_for_each_invocation_style() {
         for case in CASES.lines().skip(1) {
             let words: Vec<&str> = case.split_whitespace().collect();
-            let [program, exec_path, argv0, arguments @ .., input, expected] = &words[..] else {
+            let [program, exec_path, argv0, arguments @ .., stdin, expected] = &words[..] else {
                 panic!("{case}")
             };
-            let input = (*input != "-").then(|| (FdKind::File, Text::from(*input)));
+            let stdin = (*stdin != "-").then(|| (FdKind::File, Text::from(*stdin)));
             let process = Process {
                 exe_path: format!("/usr/bin/{program}").into(),
                 exe: (*argv0).into(),
@@ -280,7 +287,7 @@ mod tests {
                     .collect(),
                 cwd: "/dev/shm/d/".into(),
                 descriptors: Some(Arc::new(Descriptors {
-                    stdio: [input, None, None],
+                    stdio: [stdin, None, None],
                     ..Descriptors::default()
                 })),
                 ..Process::default()

@@ -1,8 +1,8 @@
-//! Maps syscall numbers to event types.
+//! Maps syscall numbers to event kinds.
 
 use super::{EventKind, kinds};
 
-/// Returns the event type for an x86-64 syscall number, or `None` if it is unknown.
+/// Returns the event kind for an x86-64 syscall number, or `None` if the number is unknown.
 pub fn kind_for_syscall(syscall: u32) -> Option<EventKind> {
     BY_NUMBER.get(syscall as usize).copied().flatten()
 }

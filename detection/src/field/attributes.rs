@@ -1,6 +1,6 @@
 //! Field attributes used in the catalog.
 
-/// A field class. `rules list --fields` prints classes in declaration order.
+/// A category of related fields. `rules list --fields` prints the classes in declaration order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
     Event,
@@ -80,7 +80,7 @@ pub enum FieldType {
     Network,
     /// Raw bytes.
     Bytes,
-    /// Depends on which event parameter the argument names.
+    /// The type of whichever event parameter the field's argument names, as in `evt.rawarg.res`.
     Dynamic,
 }
 
@@ -105,11 +105,11 @@ impl FieldFlags {
     /// Omitted from field listings.
     pub const HIDDEN: Self = Self(1 << 2);
     pub const DEPRECATED: Self = Self(1 << 3);
-    /// Not usable on the right-hand side of a comparison.
+    /// Can only be compared with constants, not with other fields.
     pub const NO_RIGHT: Self = Self(1 << 4);
     /// Not usable in a transformer.
     pub const NO_TRANSFORM: Self = Self(1 << 5);
-    /// Included in the output of every rule.
+    /// A suggested output field (Falco's term), which is appended to each rule's output.
     pub const SUGGESTED: Self = Self(1 << 6);
     pub const LIST: Self = Self(1 << 7);
     /// Accepted in rules, but not available in live events.

@@ -18,7 +18,7 @@ pub struct Field {
 }
 
 impl FieldId {
-    /// Returns whether the field is a path that a syscall wrote, removed or linked to.
+    /// Returns whether the field is a path that a syscall wrote to, removed or linked to.
     pub fn is_changed_path(self) -> bool {
         matches!(
             self,
@@ -137,7 +137,8 @@ fields! {
     EvtArg "evt.arg": Event Text "CHARBUF" Required [] "parameter selected by name (evt.arg.flags) or index (evt.arg[1]), as a string and \
          resolved if possible";
     EvtArgs "evt.args": Event Text "CHARBUF" None [] "all parameters as name=value, with the resolved value in parentheses";
-    EvtAround "evt.around": Event Unsigned "UINT64" Required [FILTER_ONLY NO_RIGHT NO_TRANSFORM] "whether the event is within the given number of milliseconds of the timestamp in brackets";
+    EvtAround "evt.around": Event Unsigned "UINT64" Required [FILTER_ONLY NO_RIGHT NO_TRANSFORM] "whether the event is within N milliseconds of a timestamp, written as \
+         evt.around[TIMESTAMP]=N";
     EvtAsynctype "evt.asynctype": Event Text "CHARBUF" None [] "name of a non-syscall event: path_changed, or an async event from a capture file";
     EvtBuffer "evt.buffer": Event Bytes "BYTEBUF" None [] "first bytes of the data that was read or written";
     EvtBuflen "evt.buflen": Event Unsigned "UINT64" None [] "number of bytes in evt.buffer";
@@ -460,8 +461,8 @@ fields! {
     KaVerb "ka.verb": KubernetesAudit Text "CHARBUF" None [] "request verb: get, list, watch, create, update, patch, delete, ...";
     OriginAddress "origin.address": Origin Text "CHARBUF" None [] "SSH client address; under tmux, screen or systemd --user, the addresses of all the \
          user's active SSH logins, sorted and separated by a comma and a space";
-    OriginEntry "origin.entry": Origin Text "CHARBUF" None [] "entry point through which a service launched the process: CGI program NAME, program NAME \
-         or command COMMAND";
+    OriginEntry "origin.entry": Origin Text "CHARBUF" None [] "entry point through which a service launched the process: `CGI program NAME`, `program \
+         NAME` or `command COMMAND`";
     OriginKind "origin.kind": Origin Text "CHARBUF" None [] "origin type: login, job or service";
     OriginName "origin.name": Origin Text "CHARBUF" None [] "unit name for a service; command or timer unit for a job; `tmux`, `screen` or `systemd \
          --user` for processes running under those programs; console or session name for a login \
@@ -501,7 +502,7 @@ fields! {
     ProcExeline "proc.exeline": Process Text "CHARBUF" None [] "full command line, including argv[0]";
     ProcExepath "proc.exepath": Process Text "CHARBUF" None [] "executable path, as resolved by the kernel";
     ProcFdlimit "proc.fdlimit": Process Signed "INT64" None [ON_DEMAND] "open file descriptor limit";
-    ProcFdopencount "proc.fdopencount": Process Unsigned "UINT64" None [ON_DEMAND] "number of open file descriptors; for execve, as of the event";
+    ProcFdopencount "proc.fdopencount": Process Unsigned "UINT64" None [ON_DEMAND] "number of open file descriptors; for execve, the number at the time of the event";
     ProcFdusage "proc.fdusage": Process Double "DOUBLE" None [ON_DEMAND] "open file descriptors as a percentage of the limit";
     ProcHasUnexplainedPrivileges "proc.has_unexplained_privileges": Process Bool "BOOL" None [] "whether the process has capabilities that no executable or syscall could have granted";
     ProcIsArgsTruncated "proc.is_args_truncated": Process Bool "BOOL" None [] "whether the arguments reached the 4096-byte capture limit";
@@ -521,8 +522,9 @@ fields! {
          across execs";
     ProcLoginshellid "proc.loginshellid": Process Signed "INT64" None [] "PID of the oldest ancestor whose name ends in sh";
     ProcName "proc.name": Process Text "CHARBUF" None [] "process name, at most 15 bytes";
-    ProcNchilds "proc.nchilds": Process Unsigned "UINT64" None [ON_DEMAND] "number of threads, excluding the main thread; for execve, as of the event";
-    ProcNthreads "proc.nthreads": Process Unsigned "UINT64" None [ON_DEMAND] "number of threads; for execve, as of the event";
+    ProcNchilds "proc.nchilds": Process Unsigned "UINT64" None [ON_DEMAND] "number of threads, excluding the main thread; for execve, the number at the time of the \
+         event";
+    ProcNthreads "proc.nthreads": Process Unsigned "UINT64" None [ON_DEMAND] "number of threads; for execve, the number at the time of the event";
     ProcPcmdline "proc.pcmdline": Process Text "CHARBUF" None [] "parent's name and arguments";
     ProcPcommandline "proc.pcommandline": Process Text "CHARBUF" None [] "parent's proc.commandline";
     ProcPexe "proc.pexe": Process Text "CHARBUF" None [] "parent's argv[0]";

@@ -11,10 +11,10 @@ use crate::event::{EventKind, ParameterType};
 /// Minimum Jaro-Winkler similarity for suggesting a field name.
 const SIMILARITY_MIN: f64 = 0.88;
 
-/// Maximum index in an argument.
+/// Largest index allowed in brackets, as in `proc.aname[2]`.
 const INDEX_MAX: u32 = 65_535;
 
-/// Fields whose argument follows a dot.
+/// Fields whose argument follows a dot, as in `evt.arg.flags`.
 const DOTTED: [(&str, FieldId); 14] = [
     ("evt.arg", FieldId::EvtArg),
     ("evt.rawarg", FieldId::EvtRawarg),
@@ -79,7 +79,7 @@ pub enum FieldError {
 impl FieldRef {
     /// Finds the field with this name and bracketed argument.
     pub fn find(name: &str, argument: Option<&str>) -> Result<Self, FieldError> {
-        if let Ok(index) = ROWS.binary_search_by(|row| row.name.cmp(name)) {
+        if let Ok(index) = ROWS.binary_search_by(|field| field.name.cmp(name)) {
             return with_brackets(IDS[index], argument);
         }
         let dotted = DOTTED
@@ -124,7 +124,8 @@ impl FieldRef {
         }
     }
 
-    /// Returns whether conditions and outputs see the same single value.
+    /// Returns whether the field has a single value, so that a condition tests the same value that
+    /// an output shows.
     pub(crate) fn is_single_valued(&self) -> bool {
         let field = self.field();
         let matches_any_ancestor = self.argument == Argument::None
@@ -159,9 +160,11 @@ impl std::fmt::Display for FieldRef {
 
 /// Returns the most similar field name, or `None` if no name is close enough to suggest.
 pub fn closest(name: &str) -> Option<&'static str> {
-    let visible = ROWS.iter().filter(|row| !row.flags.has(FieldFlags::HIDDEN));
+    let visible = ROWS
+        .iter()
+        .filter(|field| !field.flags.has(FieldFlags::HIDDEN));
     visible
-        .map(|row| (strsim::jaro_winkler(name, row.name), row.name))
+        .map(|field| (strsim::jaro_winkler(name, field.name), field.name))
         .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
         .max_by(|left, right| left.0.total_cmp(&right.0))
         .map(|(_, name)| name)
@@ -229,8 +232,8 @@ fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldE
     }
 }
 
-/// For audit fields, an optional argument is always an index and a required argument is always a
-/// key.
+/// Returns whether this is a Kubernetes audit field that takes an index. For audit fields, an
+/// optional argument is always an index and a required argument is always a key.
 fn takes_audit_index(field: &Field) -> bool {
     field.class == Class::KubernetesAudit && field.argument == ArgumentRule::Optional
 }
@@ -336,7 +339,7 @@ mod tests {
 
     #[test]
     fn errors_explain_the_cause() {
-        for (name, text) in [
+        for (name, expected) in [
             ("proc.nam", "nonexistent field proc.nam"),
             ("proc.name[1]", "does not take an argument"),
             ("evt.arg", "must be expressed explicitly"),
@@ -348,7 +351,7 @@ mod tests {
             ("container.mount", "requires an argument"),
         ] {
             let error = FieldRef::parse(name).unwrap_err().to_string();
-            assert!(error.contains(text), "{name}: {error}");
+            assert!(error.contains(expected), "{name}: {error}");
         }
         assert_eq!(closest("proc.nmae"), Some("proc.name"));
     }

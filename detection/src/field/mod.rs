@@ -132,7 +132,7 @@ pub trait Fields {
     /// Conditions use this method.
     fn any_value(&self, field: &FieldRef, test: impl FnMut(&Value<'_>) -> bool) -> bool;
 
-    /// Returns the event type. If it is `None`, the event is evaluated against every rule.
+    /// Returns the event kind. If it is `None`, the event is evaluated against every rule.
     fn kind(&self) -> Option<EventKind>;
 
     /// Returns the event's timestamp.

@@ -6,19 +6,19 @@ use super::{FieldError, FieldRef};
 pub struct Property {
     pub name: &'static str,
     /// Whether the property can have multiple values.
-    pub list: bool,
+    pub is_list: bool,
     pub description: &'static str,
 }
 
-const fn property(name: &'static str, list: bool, description: &'static str) -> Property {
+const fn property(name: &'static str, is_list: bool, description: &'static str) -> Property {
     Property {
         name,
-        list,
+        is_list,
         description,
     }
 }
 
-/// All alert properties other than output fields.
+/// All alert properties. An alert's output fields are also searchable, but aren't listed here.
 pub const PROPERTIES: [Property; 13] = [
     property("rule", false, "rule name"),
     property(
@@ -55,7 +55,7 @@ pub const PROPERTIES: [Property; 13] = [
     property("assignee", false, "user assigned to the incident"),
 ];
 
-/// Returns whether an agent's alerts can have a field with this name.
+/// Returns whether `name` is a property, or a field that can appear in an alert from an agent.
 pub(crate) fn is_known(name: &str) -> bool {
     let name = split_step(name).map_or(name, |(_, field)| field);
     let is_synthetic = ["correlation.", "sigma."]
@@ -66,8 +66,8 @@ pub(crate) fn is_known(name: &str) -> bool {
         || !matches!(FieldRef::find(name, None), Err(FieldError::Unknown(_)))
 }
 
-/// Splits a name into a zero-based step index and a field name: `step2.proc.name` becomes
-/// `(1, "proc.name")`.
+/// Splits a correlation field name into a zero-based step index and a plain field name:
+/// `step2.proc.name` becomes `(1, "proc.name")`.
 pub(crate) fn split_step(name: &str) -> Option<(usize, &str)> {
     let (number, field) = name.strip_prefix("step")?.split_once('.')?;
     Some((number.parse::<usize>().ok()?.checked_sub(1)?, field))

@@ -48,7 +48,7 @@ pub fn reference() -> String {
                 text,
                 "| `{}{}`{} | {} | {description} |",
                 field.name,
-                argument(field),
+                argument_suffix(field),
                 annotations(field),
                 field.type_name
             )
@@ -58,7 +58,7 @@ pub fn reference() -> String {
     text
 }
 
-fn argument(field: &Field) -> &'static str {
+fn argument_suffix(field: &Field) -> &'static str {
     match field.argument {
         ArgumentRule::None => "",
         ArgumentRule::Optional => "[N]?",

@@ -51,7 +51,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Converts the value for `output_fields`.
+    /// Converts the value to the form stored in an alert's `output_fields`.
     pub fn to_field_value(&self) -> FieldValue {
         match self {
             Self::Text(text) => FieldValue::Text(text.as_ref().into()),

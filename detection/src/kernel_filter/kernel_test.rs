@@ -17,8 +17,8 @@ pub enum Quantity {
     DescriptorKind,
     /// The socket protocol, as an index into [`PROTOCOLS`].
     Protocol,
-    /// The local or remote port. The test passes if either is in the set, and fails if the
-    /// descriptor has no ports.
+    /// The local or remote port. A test passes if either port matches, and fails if the descriptor
+    /// has no ports.
     Port,
     /// 1 if the event changed the descriptor's name, otherwise 0. Only datagrams with a destination
     /// address change the name.
@@ -70,10 +70,10 @@ pub const PROTOCOLS: [L4Protocol; 5] = [
 /// An opened file has three: the path as passed, the kernel-resolved path, and the canonical path
 /// for its device and inode.
 ///
-/// An open is therefore never filtered if its path is truncated, if rules refer to the file's
-/// device and inode, or if the file is a regular file with multiple hard links (whose names are
-/// resolved in user space). Relative and unnormalized paths can only be filtered by tests that
-/// don't depend on component order.
+/// An open event is therefore never filtered by path if its path is truncated, if rules refer to
+/// the file's device and inode, or if the file is a regular file with multiple hard links (whose
+/// names are resolved in user space). Relative and unnormalized paths can only be filtered by tests
+/// that don't depend on the order of the path's components.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathSubject {
     /// All of the descriptor's names: the passed path made absolute, the kernel-resolved path, and
@@ -87,15 +87,14 @@ pub enum PathSubject {
 /// A test that a BPF program can run. Unknown values pass, except for [`Quantity::Port`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KernelTest {
-    /// The number must be in the set.
+    /// The quantity must be in one of the ranges.
     Number(Quantity, Ranges),
-    /// The parameter must have at least one of the given bits set.
+    /// The parameter must have at least one of the bits in `mask` set.
     Bits {
         parameter: &'static str,
         /// The flag encoding, or `None` for a plain number.
         table: Option<&'static FlagTable>,
-        /// The bit mask.
-        any: u64,
+        mask: u64,
     },
     /// The path or one of its aliases must match the patterns.
     Path(PathSubject, PathPatterns),
@@ -112,11 +111,11 @@ impl KernelTest {
             Self::Bits {
                 parameter,
                 table,
-                any,
-            } => bits(event, parameter, *table).is_some_and(|bits| bits & any == 0),
+                mask,
+            } => bits(event, parameter, *table).is_some_and(|bits| bits & mask == 0),
             Self::Path(subject, patterns) => {
                 let fails = |name: &Text| !patterns.is_match(name);
-                names(event, *subject)
+                path_and_aliases(event, *subject)
                     .is_some_and(|(first, others)| fails(first) && others.iter().all(fails))
             }
         }
@@ -128,7 +127,7 @@ impl KernelTest {
             (Self::Number(ours, inner), Self::Number(theirs, outer)) => {
                 ours == theirs && inner.is_subset(outer)
             }
-            (Self::Bits { any: inner, .. }, Self::Bits { any: outer, .. }) => {
+            (Self::Bits { mask: inner, .. }, Self::Bits { mask: outer, .. }) => {
                 self.has_same_subject(other) && inner & !outer == 0
             }
             (Self::Path(ours, inner), Self::Path(theirs, outer)) => {
@@ -152,13 +151,13 @@ impl KernelTest {
                 Self::Bits {
                     parameter,
                     table,
-                    any: left,
+                    mask: left,
                 },
-                Self::Bits { any: right, .. },
+                Self::Bits { mask: right, .. },
             ) => Some(Self::Bits {
                 parameter,
                 table: *table,
-                any: left | right,
+                mask: left | right,
             }),
             (Self::Path(subject, left), Self::Path(_, right)) => {
                 left.union(right).map(|merged| Self::Path(*subject, merged))
@@ -219,7 +218,7 @@ fn number(event: &Event, quantity: Quantity) -> Option<i64> {
                     .into(),
             )
         }
-        // Comparisons on these fields are false if the event has no process.
+        // If the event has no process, the user and container are unknown.
         Quantity::User => has_process(event).then(|| event.process.user.id.into()),
         Quantity::InContainer => {
             has_process(event).then(|| event.process.container.is_some().into())
@@ -240,7 +239,7 @@ fn number(event: &Event, quantity: Quantity) -> Option<i64> {
 
 fn has_process(event: &Event) -> bool {
     !event
-        .details
+        .capture_details
         .as_ref()
         .is_some_and(|details| details.unknown_thread)
 }
@@ -284,25 +283,25 @@ fn plain_number(value: &ParameterValue) -> Option<i64> {
     clippy::wildcard_enum_match_arm,
     reason = "the other values are not bit masks"
 )]
-fn bits(event: &Event, name: &str, expected: Option<&'static FlagTable>) -> Option<u64> {
+fn bits(event: &Event, name: &str, expected_table: Option<&'static FlagTable>) -> Option<u64> {
     match parameter_value(event, name)? {
         ParameterValue::Flags(bits, table) | ParameterValue::Enum(bits, table) => {
-            Some(*bits).filter(|_| expected.is_none_or(|expected| expected == *table))
+            Some(*bits).filter(|_| expected_table.is_none_or(|expected| expected == *table))
         }
         ParameterValue::Mode(mode) => {
             let table = crate::event::flags::CHMOD_MODE;
-            Some((*mode).into()).filter(|_| expected.is_none_or(|expected| expected == table))
+            Some((*mode).into()).filter(|_| expected_table.is_none_or(|expected| expected == table))
         }
         ParameterValue::Unsigned(bits)
         | ParameterValue::Hex(bits)
-        | ParameterValue::Octal(bits) => Some(*bits).filter(|_| expected.is_none()),
+        | ParameterValue::Octal(bits) => Some(*bits).filter(|_| expected_table.is_none()),
         _ => None,
     }
 }
 
 /// Returns the selected path and its aliases, or `None` if the kernel can't know them all. For
 /// example, user space derives additional names from relative and unnormalized paths.
-fn names(event: &Event, subject: PathSubject) -> Option<(&Text, &[Text])> {
+fn path_and_aliases(event: &Event, subject: PathSubject) -> Option<(&Text, &[Text])> {
     let fd = event.fd.as_ref();
     let aliases = fd.map_or(&[][..], |fd| fd.aliases.as_slice());
     match subject {

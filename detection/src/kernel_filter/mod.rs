@@ -2,8 +2,9 @@
 //! that no rule can match.
 //!
 //! A filter accepts a superset of the matching events. Anything the kernel can't test (process
-//! names, container metadata, ancestors) is assumed to match, as are unknown values. Backends skip
-//! tests that they don't support. See [`PathSubject`] for when it is safe to filter by path.
+//! names, container metadata, ancestors) is assumed to match, as are unknown values. Capture
+//! backends skip tests that they don't support. See [`PathSubject`] for when it is safe to filter
+//! by path.
 
 mod kernel_test;
 mod patterns;
@@ -18,7 +19,8 @@ pub(crate) use terms::Terms;
 
 use crate::event::{Event, EventKind};
 
-/// The filter for one event kind. An event passes if any term is true.
+/// The filter for one event kind, as a list of alternatives ([`Term`]s). An event passes the filter
+/// if it passes every test in at least one term.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KindFilter {
     terms: Vec<Term>,
@@ -56,7 +58,8 @@ impl KindFilter {
     }
 }
 
-/// One filter per event kind.
+/// The kernel filters on event values, such as arguments and results. There is one filter per event
+/// kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValueFilters(pub(crate) Vec<KindFilter>);
 

@@ -6,14 +6,16 @@ use tiercel_alert::Text;
 /// out of the filter.
 const PATHS_MAX: usize = 1_024;
 
-/// Maximum number of suffixes and substrings. Merging filters compares each one against every other
-/// pattern.
+/// Maximum number of suffixes and substrings. The limit is low because merging two filters compares
+/// each suffix and substring against every other pattern.
 const SUFFIXES_AND_SUBSTRINGS_MAX: usize = 128;
 
-/// Shorter substrings, such as `.so`, match too many paths to be useful.
+/// Minimum length of a selective substring. Shorter ones, such as `.so`, match too many paths to be
+/// useful.
 const SELECTIVE_BYTES_MIN: usize = 4;
 
-/// A set of patterns, any of which can match. Each list is sorted, with redundant patterns removed.
+/// A set of path patterns. A path matches the set if it matches any pattern. Each list is sorted,
+/// with redundant patterns removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PathPatterns {
     exact: Vec<Text>,

@@ -59,9 +59,9 @@ impl Term {
             }
         }
 
-        // If the term is full, evict the descriptor test to make room for a path test. The
-        // descriptor test only rejects failed syscalls, which are rare, so the path test is far
-        // more selective.
+        // If the term is full, evict the `Quantity::Descriptor` test to make room for a path test.
+        // The former only rejects failed syscalls, which are rare, so the path test is far more
+        // selective.
         if self.0.len() == TESTS_MAX
             && is_path(&test)
             && let Some(index) = self.0.iter().position(|existing| {
@@ -150,8 +150,8 @@ impl Terms {
             for right in &other.0 {
                 product.add(left.and(right));
                 if product.0.len() > DRAFT_TERMS_MAX {
-                    // The product is too large, so keep only the smaller side. This is safe because
-                    // it accepts a superset.
+                    // The product is too large, so return the operand with fewer terms. This is
+                    // safe because either operand accepts every event that the product would.
                     return if self.0.len() <= other.0.len() {
                         self
                     } else {
@@ -205,7 +205,7 @@ fn passes_every_read(test: &KernelTest) -> bool {
         }
         KernelTest::Number(Quantity::DescriptorKind, ranges) => ranges.contains(FILE),
         KernelTest::Number(quantity, _) => *quantity == Quantity::InContainer,
-        KernelTest::Bits { any, .. } => any & access::READ != 0,
+        KernelTest::Bits { mask, .. } => mask & access::READ != 0,
         KernelTest::Path(..) => false,
     }
 }

@@ -235,18 +235,21 @@ impl Generator {
     }
 
     fn open_flags(&mut self) -> ParameterValue {
-        let linux = self.pick(&[0, 1, 2, 3]) | self.pick(&[0, 0o1100]);
+        let linux_flags = self.pick(&[0, 1, 2, 3]) | self.pick(&[0, 0o1100]);
         let created = self.chance(50);
         match self.below(10) {
             0 => ParameterValue::Unsigned(self.pick(&[0, 1, 2, 4])),
-            _ => ParameterValue::Flags(ppm_open_flags(linux, created, false, false), FILE_FLAGS),
+            _ => ParameterValue::Flags(
+                ppm_open_flags(linux_flags, created, false, false),
+                FILE_FLAGS,
+            ),
         }
     }
 
     /// Generates parameters for an event kind. Most are realistic, but a few have unexpected types.
     fn parameters(&mut self, kind: EventKind, result: i64) -> Parameters {
         let res = ("res", ParameterValue::Errno(result));
-        let octal = (
+        let octal_mode = (
             "mode",
             ParameterValue::Octal(self.pick(&[0, 0o644, 0o755, 0o4000])),
         );
@@ -257,7 +260,7 @@ impl Generator {
             )
         };
         let list = match kind {
-            kinds::CREAT => vec![("name", self.path_value()), octal],
+            kinds::CREAT => vec![("name", self.path_value()), octal_mode],
             kinds::FCHMOD => vec![res, mode(self)],
             kinds::CHMOD => vec![res, ("filename", self.path_value()), mode(self)],
             kinds::RENAME => vec![
@@ -299,7 +302,7 @@ impl Generator {
             _ => vec![
                 ("name", self.path_value()),
                 ("flags", self.open_flags()),
-                octal,
+                octal_mode,
             ],
         };
 
@@ -385,7 +388,7 @@ impl Generator {
             result: self.chance(90).then_some(result),
             parameters: self.parameters(kind, result),
             fd: self.chance(85).then(|| self.descriptor(kind, result)),
-            details: self.chance(10).then(|| Box::new(no_process)),
+            capture_details: self.chance(10).then(|| Box::new(no_process)),
             ..blank(kind, self.process(), &[])
         }
     }
@@ -464,7 +467,7 @@ fn filter_contains_the_necessary_tests() {
         &KernelTest::Bits {
             parameter: "flags",
             table: None,
-            any: write_flag
+            mask: write_flag
         }
     );
 

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use tiercel_alert::{Text, Timestamp};
 
-/// Output data that doesn't come from the event.
+/// The settings used to render every rule output.
 #[derive(Debug, Clone)]
 pub struct OutputContext {
     /// The node name (`evt.hostname`, `hostname`).
     pub hostname: Text,
     /// The time zone for local times.
     pub time_zone: jiff::tz::TimeZone,
-    /// The format of each line's timestamp prefix.
+    /// The format of the timestamp at the start of each output.
     pub time_format: TimeFormat,
     /// The `static.*` field names and values. The engine copies them from its rule set.
     pub static_fields: Arc<[(Text, Text)]>,
@@ -40,7 +40,7 @@ impl OutputContext {
             .map(|(_, value)| &**value)
     }
 
-    /// Formats a line's timestamp prefix.
+    /// Formats the timestamp at the start of an output.
     pub fn format_timestamp(&self, time: Timestamp) -> String {
         match self.time_format {
             TimeFormat::TimeOfDay => time::time_of_day(time, &self.time_zone),
@@ -49,7 +49,7 @@ impl OutputContext {
     }
 }
 
-/// The format of each line's timestamp prefix.
+/// The format of the timestamp at the start of each output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TimeFormat {
     /// `13:53:31.726060287`, local time.

@@ -42,8 +42,8 @@ impl Builder {
         }
     }
 
-    /// Warns about output or correlation key fields that live events never have. `consequence` is
-    /// appended to the message.
+    /// Warns about any of `fields` (from an output or a correlation key) that live events never
+    /// have. `consequence` is appended to the message.
     pub(crate) fn warn_unavailable_fields(
         &mut self,
         item: &RuleItem,
@@ -68,13 +68,13 @@ impl Builder {
             self.report_rule(item, condition, warning);
             return;
         };
-        let Some(body) = self.find_macro(&name).cloned() else {
+        let Some(macro_item) = self.find_macro(&name).cloned() else {
             return;
         };
 
-        if self.reported_warnings.insert((name, warning.offset)) {
-            let text = self.substitute_lists(body.condition);
-            self.report("macro", &body.name, &text, warning);
+        if self.reported_macro_warnings.insert((name, warning.offset)) {
+            let text = self.substitute_lists(macro_item.condition);
+            self.report("macro", &macro_item.name, &text, warning);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Builds rules from items: substitutes lists, expands macros, and compiles conditions and outputs.
+//! Builds rules from the items in rule files: substitutes lists, expands macros, and compiles
+//! conditions and outputs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ use crate::sigma;
 /// limit.
 const EVENT_KINDS_MAX: usize = 100;
 
-/// Longer conditions are assumed to contain a threat feed and aren't linted.
+/// Conditions longer than this are assumed to contain a threat feed and aren't linted.
 const LINTED_BYTES_MAX: usize = 1 << 20;
 
 /// Appended to rule outputs so that alerts identify the container and pod.
@@ -70,7 +71,7 @@ impl Builder {
             overlaps: OverlappingRules::default(),
             literal_paths: BTreeSet::new(),
             hostnames: BTreeSet::new(),
-            reported_warnings: FxHashSet::default(),
+            reported_macro_warnings: FxHashSet::default(),
             run_lints,
         };
         builder.resolve_lists();
@@ -206,7 +207,8 @@ impl Builder {
         Some(rule)
     }
 
-    /// Parses a condition, expands its macros, and adds it to the plan.
+    /// Parses a condition, expands its macros, and compiles it into the evaluation plan that all
+    /// rules share.
     fn compile_condition(
         &mut self,
         item: &RuleItem,
@@ -250,7 +252,7 @@ impl Builder {
         let compiled = CompiledCondition {
             root,
             kinds,
-            reads_name: fields.iter().any(depends_on_name),
+            reads_file_name: fields.iter().any(depends_on_file_name),
         };
         Ok(ResolvedCondition {
             expression,
@@ -268,7 +270,7 @@ impl Builder {
         options: &LoadOptions,
     ) -> Result<Rule, Problem> {
         let (output, format) = self.compile_output(item, source, options)?;
-        let extra_fields = added_fields(item, source, options)?;
+        let extra_fields = parse_extra_fields(item, source, options)?;
 
         for (condition, text) in conditions {
             self.register_condition(item, source, condition, text, options);
@@ -287,7 +289,7 @@ impl Builder {
             .iter()
             .flat_map(|correlation| &correlation.steps)
         {
-            used_fields.extend(step.stored.iter().map(|(_, field)| field.clone()));
+            used_fields.extend(step.stored_fields.iter().map(|(_, field)| field.clone()));
             key_fields.extend(step.by.iter().chain(&step.distinct).cloned());
         }
         if item.enabled {
@@ -422,7 +424,7 @@ impl Builder {
             text.push_str(&addition.text);
         }
         if item.sigma.is_some() {
-            text.push_str(&format!(" author=%{}", sigma::AUTHOR));
+            text.push_str(&format!(" author=%{}", sigma::AUTHOR_FIELD));
         }
 
         let format = parse_format(&text, source, |rest| variable_name_len(item, source, rest))?;
@@ -532,7 +534,7 @@ fn correlation(
     for name in format.variable_names().collect::<BTreeSet<_>>() {
         if let Some((step, field)) = split_step(name) {
             steps[step]
-                .stored
+                .stored_fields
                 .extend(FieldRef::parse(field).map(|field| (name.clone(), field)));
         }
     }
@@ -558,8 +560,11 @@ fn constants(item: &RuleItem) -> Vec<(Text, FieldValue)> {
         .filter(|author| !author.is_empty())
         .collect();
     vec![
-        (sigma::AUTHOR.into(), text_or_missing(&authors.join(", "))),
-        (sigma::ID.into(), text_or_missing(&sigma.id)),
+        (
+            sigma::AUTHOR_FIELD.into(),
+            text_or_missing(&authors.join(", ")),
+        ),
+        (sigma::ID_FIELD.into(), text_or_missing(&sigma.id)),
     ]
 }
 
@@ -576,10 +581,10 @@ fn text_or_missing(text: &str) -> FieldValue {
 fn variable_name_len(item: &RuleItem, source: EventSource, text: &str) -> Option<usize> {
     let mut names = Vec::new();
     if item.correlation.is_some() {
-        names.extend([correlation::COUNT, correlation::DURATION]);
+        names.extend([correlation::COUNT_FIELD, correlation::DURATION_FIELD]);
     }
     if item.sigma.is_some() {
-        names.extend([sigma::AUTHOR, sigma::ID]);
+        names.extend([sigma::AUTHOR_FIELD, sigma::ID_FIELD]);
     }
     if let Some(name) = names.into_iter().find(|name| text.starts_with(name)) {
         return Some(name.len());
@@ -623,9 +628,9 @@ fn additions<'a>(
         .filter(|addition| addition.applies_to(item.name.value(), &item.source, &item.tags))
 }
 
-/// Parses the fields that `append_output` adds to a rule. Formatted fields are paired with their
-/// keys.
-fn added_fields(
+/// Parses the extra fields that `append_output` adds to a rule's alerts. Returns `(key, format)`
+/// pairs, where `key` is `None` for a plain field, which is stored under its own name.
+fn parse_extra_fields(
     item: &RuleItem,
     source: EventSource,
     options: &LoadOptions,
@@ -673,7 +678,8 @@ fn parse_format(
     Ok(format)
 }
 
-/// Rejects `proc.akey`, which is only valid in `by`, and `static.*` fields that aren't configured.
+/// Rejects unconfigured `static.*` fields, and `proc.akey`, which is only valid in a correlation's
+/// `by`.
 fn check_usable(field: &FieldRef, options: &LoadOptions) -> Result<(), Problem> {
     if field.id == FieldId::ProcAkey {
         let error = Problem::new(
@@ -694,7 +700,7 @@ fn check_usable(field: &FieldRef, options: &LoadOptions) -> Result<(), Problem> 
 }
 
 /// Returns whether a field's value can differ between a file's aliases.
-fn depends_on_name(field: &FieldRef) -> bool {
+fn depends_on_file_name(field: &FieldRef) -> bool {
     matches!(
         field.id,
         FieldId::FdName

@@ -33,7 +33,7 @@ pub(crate) struct Builder {
     pub(super) hostnames: BTreeSet<Text>,
     /// The macro name and offset of each warning reported so far. A warning inside a macro is
     /// reported once, no matter how many rules use the macro.
-    pub(super) reported_warnings: FxHashSet<(Arc<str>, usize)>,
+    pub(super) reported_macro_warnings: FxHashSet<(Arc<str>, usize)>,
     pub(super) run_lints: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The source form of rules, macros and lists, kept for [`super::RuleSet::describe`].
+//! Rules, macros and lists as written in the rule files, kept for [`super::RuleSet::describe`].
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub(crate) struct ListDefinition {
     pub(crate) resolved: Arc<Items>,
 }
 
-/// The macros, lists and requirements in the rule files.
+/// The macros, lists and version requirements in the rule files.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Definitions {
     pub(crate) macros: Vec<MacroDefinition>,

@@ -1,4 +1,6 @@
 //! Indexes rules by field value, so that evaluation can skip rules that can't match an event.
+//!
+//! Rules are grouped by event type, and each group has its own [`Index`].
 
 use std::rc::Rc;
 
@@ -25,7 +27,7 @@ pub(crate) struct Index {
     lookups: Vec<Lookup>,
 }
 
-/// The lookup for one field.
+/// Maps the values of one field to the rules that might match.
 #[derive(Debug)]
 struct Lookup {
     field: Source,
@@ -75,12 +77,12 @@ impl Mode {
 type Postings<'a> = FxHashMap<&'a [u8], Vec<Slot>>;
 
 impl Index {
-    /// Builds the index. `necessary` has one entry per rule, in definition order. A rule can only
-    /// match if at least one of its necessary tests passes. A rule with `None` can't be indexed and
-    /// is evaluated for every event.
-    pub(crate) fn new(program: &Program, necessary: Vec<Option<Rc<NecessaryTests>>>) -> Self {
+    /// Builds the index. `necessary_tests` has one entry per rule, in definition order. Each entry
+    /// is a set of field tests, at least one of which must pass for the rule to match. A rule with
+    /// `None` can't be indexed and is always evaluated.
+    pub(crate) fn new(program: &Program, necessary_tests: Vec<Option<Rc<NecessaryTests>>>) -> Self {
         // A lookup only pays off if enough rules use it.
-        let indexed = prune_underused_lookups(program, necessary);
+        let indexed = prune_underused_lookups(program, necessary_tests);
         let mut unindexed = Vec::new();
         let mut builders: Vec<LookupBuilder<'_>> = Vec::new();
 
@@ -261,10 +263,10 @@ fn patterns<'a>(
 /// rule can push another lookup below its threshold, so this iterates to a fixed point.
 fn prune_underused_lookups(
     program: &Program,
-    mut necessary: Vec<Option<Rc<NecessaryTests>>>,
+    mut necessary_tests: Vec<Option<Rc<NecessaryTests>>>,
 ) -> Vec<Option<Rc<NecessaryTests>>> {
     loop {
-        let lookups_by_rule: Vec<Vec<(&Source, Mode)>> = necessary
+        let lookups_by_rule: Vec<Vec<(&Source, Mode)>> = necessary_tests
             .iter()
             .map(|necessary| required_lookups(program, necessary.as_deref()))
             .collect();
@@ -280,19 +282,19 @@ fn prune_underused_lookups(
         underused.retain(|((_, mode), rules)| *rules < mode.rules_min());
 
         let mut dropped = false;
-        for (necessary, lookups) in necessary.iter_mut().zip(&lookups_by_rule) {
+        for (necessary, lookups) in necessary_tests.iter_mut().zip(&lookups_by_rule) {
             if underused.iter().any(|(key, _)| lookups.contains(key)) {
                 *necessary = None;
                 dropped = true;
             }
         }
         if !dropped {
-            return necessary;
+            return necessary_tests;
         }
     }
 }
 
-/// Returns the distinct field and mode pairs that the tests use.
+/// Returns the distinct (field, mode) pairs that the tests use.
 fn required_lookups<'a>(
     program: &'a Program,
     necessary: Option<&NecessaryTests>,

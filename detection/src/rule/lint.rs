@@ -33,8 +33,8 @@ impl Builder {
             return;
         };
 
-        // Look for two required tests that are mutually exclusive. If both are inside macros,
-        // there's no offset, so point at the start of the condition.
+        // Look for two comparisons that must both be true but are mutually exclusive. If both come
+        // from macros, the conflict has no offset, so point at the start of the condition.
         if let Some(conflict) = find_contradiction(&[], &requirements(&expression)) {
             let offset = conflict.offset.unwrap_or(0);
             let message = format!("the rule never matches: {}", conflict.message);

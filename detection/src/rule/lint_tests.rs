@@ -117,8 +117,8 @@ fn shadowing_is_not_reported_if_only_the_later_rule_uses_fd_name() {
 
 #[test]
 fn conditions_that_always_or_never_match_are_reported() {
-    // When two tests on a string field are mutually exclusive, the lint names both and points at
-    // one of them.
+    // When two comparisons on a string field are mutually exclusive, the lint names both and points
+    // at one of them.
     check(
         &rule(
             "r",
@@ -134,7 +134,7 @@ fn conditions_that_always_or_never_match_are_reported() {
         "3:61 LINT_NEVER_TRUE the rule never matches: 'fd.name = /etc/x' and 'not fd.name startswith /etc' are mutually exclusive",
     );
 
-    // Other constant conditions are reported at the rule's name.
+    // Other conditions that never match are reported at the rule's name.
     check(
         &rule(
             "r",

@@ -1,8 +1,9 @@
 //! Rule file loading: parses YAML, merges lists, macros, exceptions and overrides, and reports
 //! errors with source positions.
 //!
-//! Loading has two phases. The `file` module decodes the items in every file and applies overrides.
-//! The `build` module then turns each item into a [`Rule`] with a compiled condition and output.
+//! Loading has two phases. The `file` module decodes the items (rules, macros and lists) in every
+//! file and applies overrides. The `build` module then turns each rule item into a [`Rule`] with a
+//! compiled condition and output.
 
 mod availability;
 mod build;
@@ -87,15 +88,16 @@ impl RuleSet {
         (report, lints)
     }
 
-    /// Merges the files in order and compiles the rules. Also runs the lints if `lint` is set.
-    fn load_and_lint(files: &[RuleFile], options: &LoadOptions, lint: bool) -> LoadResult {
+    /// Merges the files in order and compiles the rules. Also lints each item if `run_lints` is
+    /// set.
+    fn load_and_lint(files: &[RuleFile], options: &LoadOptions, run_lints: bool) -> LoadResult {
         let mut merged = file::merge::MergedItems::new(options.plugins_missing);
         for file in files {
             merged.add_file(&file.name, &file.text);
         }
         merged.resolve_sigma_correlations();
 
-        let mut builder = builder::Builder::new(merged, lint);
+        let mut builder = builder::Builder::new(merged, run_lints);
         builder.overlaps = overlaps::OverlappingRules::find(files, &mut builder, options);
         let rules = builder.build_rules(options);
         let definitions = Arc::new(builder.definitions());

@@ -6,7 +6,7 @@ use crate::correlation;
 use crate::event::{EventSource, KindSet};
 use crate::wildcard::matches_wildcard;
 
-/// How many rules can match an event.
+/// Whether an event raises an alert for the first matching rule or for all matching rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Matching {
     /// Only the first matching rule, in definition order, raises an alert.
@@ -24,7 +24,7 @@ pub struct LoadOptions {
     pub minimum_sigma_level: Priority,
     /// The memory limit for all correlation state, in bytes.
     pub correlation_memory: usize,
-    /// How many rules can match an event.
+    /// Whether an event raises an alert for the first matching rule or for all matching rules.
     pub matching: Matching,
     /// Whether to add container and Kubernetes fields to every rule's output, as Falco does by
     /// default.
@@ -44,8 +44,8 @@ pub struct LoadOptions {
     /// Whether any configured plugin isn't built in. If so, rules with unknown fields are skipped
     /// with a warning.
     pub plugins_missing: bool,
-    /// Whether the agent runs without the Kubernetes API. If so, rules with fields that require it
-    /// get a warning.
+    /// Whether the agent runs without the Kubernetes API. If so, a rule gets a warning if it uses a
+    /// field that requires the API.
     pub kubernetes_api_disabled: bool,
 }
 
@@ -68,7 +68,7 @@ impl Default for LoadOptions {
     }
 }
 
-/// Enables or disables rules (Falco's `rules`).
+/// Enables or disables rules, like an entry in Falco's `rules` setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleOverride {
     pub selector: Selector,
@@ -109,7 +109,7 @@ pub(crate) fn is_enabled(
     last.map_or(enabled_by_default, |rule_override| rule_override.enabled)
 }
 
-/// Extra output for selected rules (Falco's `append_output`).
+/// Extra output for selected rules, like an entry in Falco's `append_output` setting.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OutputAddition {
     /// If set, selects only the rule with this name.

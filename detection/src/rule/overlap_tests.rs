@@ -170,7 +170,7 @@ fn official_files_define_all_overlapping_rules_without_conflicts() {
     }
 
     // If the built-in and official files shared a macro or list name, loading them together could
-    // change their conditions.
+    // change some rules' conditions.
     let conditions = |files: &[RuleFile]| {
         let rules = load(files, Matching::First);
         Vec::from_iter(rules.rules().iter().map(|rule| rule.condition.clone()))
@@ -206,8 +206,8 @@ fn builtin_warning_does_not_hide_a_builtin_error() {
         override: {condition: replace, priority: replace}\n  condition: open_read\n  priority: ERROR";
     let files = [builtin_files(), vec![file("own.yaml", priority_override)]].concat();
 
-    let reported = rules_fired_by_read(&load(&files, Matching::First), "cat", "/etc/shadow");
-    assert_eq!(reported.len(), 2, "{reported:?}");
+    let fired = rules_fired_by_read(&load(&files, Matching::First), "cat", "/etc/shadow");
+    assert_eq!(fired.len(), 2, "{fired:?}");
 }
 
 #[test]

@@ -22,11 +22,12 @@ pub(super) struct OverlappingRules(FxHashMap<String, OverlappingRule>);
 
 #[derive(Debug)]
 struct OverlappingRule {
-    /// The priority and condition as published by Falco, before any changes from later files.
+    /// The priority and `published_condition` are as published by Falco, before any changes from
+    /// later files.
     priority: Priority,
-    published: Expression,
-    /// The effective condition, or `None` if the operator disabled the rule.
-    current: Option<Expression>,
+    published_condition: Expression,
+    /// The condition after all files are merged, or `None` if the operator disabled the rule.
+    effective_condition: Option<Expression>,
 }
 
 impl OverlappingRules {
@@ -87,17 +88,17 @@ impl OverlappingRule {
 
         Some(Self {
             priority: published.priority,
-            published: isolated.resolved_condition(name)?,
-            current: combined.resolved_condition(name).filter(|_| is_enabled),
+            published_condition: isolated.resolved_condition(name)?,
+            effective_condition: combined.resolved_condition(name).filter(|_| is_enabled),
         })
     }
 
     /// Returns the condition that suppresses a built-in rule with this priority.
     fn suppression_condition(&self, priority: Priority) -> Expression {
-        let published = self.published.clone();
-        match &self.current {
-            Some(current) if !self.priority.is_at_least(priority) => {
-                Expression::And(vec![published, Expression::Not(current.clone().into())])
+        let published = self.published_condition.clone();
+        match &self.effective_condition {
+            Some(effective) if !self.priority.is_at_least(priority) => {
+                Expression::And(vec![published, Expression::Not(effective.clone().into())])
             }
             _ => published,
         }

@@ -71,9 +71,11 @@ impl Code {
         self <= Self::Validate
     }
 
-    /// Returns whether the code is a lint, which only `rules check` reports. The codes for
-    /// unavailable fields, uncaptured event types and replaced built-in items also have a `LINT_`
-    /// prefix, but they're ordinary warnings and are reported on every load.
+    /// Returns whether the code is a lint, which only `rules check` reports.
+    ///
+    /// Not every code whose name starts with `LINT_` is a lint in this sense. The codes for
+    /// unavailable fields, uncaptured event types and replaced built-in items are ordinary
+    /// warnings, which are reported on every load.
     pub fn is_lint(self) -> bool {
         self >= Self::LintAppendOr
     }
@@ -133,7 +135,7 @@ impl Code {
             Self::LintDeadException => ("LINT_DEAD_EXCEPTION", "Exception never matches"),
             Self::ReplacesBuiltin => ("LINT_REPLACES_BUILTIN", "Replaces a built-in item"),
             Self::LintShadowed => ("LINT_SHADOWED", "Rule is shadowed by an earlier rule"),
-            Self::LintEventType => ("LINT_EVENT_TYPE", "Test matches no event type"),
+            Self::LintEventType => ("LINT_EVENT_TYPE", "Comparison matches no event type"),
             Self::LintUnfiltered => (
                 "LINT_UNFILTERED",
                 "Condition prevents kernel filtering of file reads",
@@ -188,7 +190,7 @@ impl Diagnostic {
             .map(|location| location.item_name.as_str())
     }
 
-    /// Returns the diagnostic in Falco's JSON format. `hint` is an extension.
+    /// Returns the diagnostic in Falco's JSON format, plus a `hint` key that Falco doesn't have.
     pub fn to_json(&self) -> Value {
         let locations: Vec<Value> = self
             .locations
@@ -376,7 +378,7 @@ impl LoadReport {
         self.files.iter().flat_map(|file| &file.warnings)
     }
 
-    /// Returns the result in Falco's JSON format. `hint` is an extension.
+    /// Returns the report in Falco's JSON format. See [`Diagnostic::to_json`].
     pub fn to_json(&self) -> Value {
         let results: Vec<Value> = self.files.iter().map(FileReport::to_json).collect();
         json!({"falco_load_results": results})
@@ -414,7 +416,7 @@ impl std::fmt::Display for LoadReport {
 
 /// Returns the line at `offset` with a caret below the position.
 pub(crate) fn snippet(text: &str, offset: usize) -> String {
-    let offset = floor_boundary(text, offset);
+    let offset = floor_char_boundary(text, offset);
     let start = text[..offset].rfind('\n').map_or(0, |newline| newline + 1);
     let line = text[start..].lines().next().unwrap_or_default();
     let column = text[start..offset].chars().count();
@@ -429,7 +431,7 @@ pub(crate) fn snippet(text: &str, offset: usize) -> String {
 }
 
 /// Returns the last character boundary at or before the offset.
-pub(crate) fn floor_boundary(text: &str, offset: usize) -> usize {
+pub(crate) fn floor_char_boundary(text: &str, offset: usize) -> usize {
     (0..=offset.min(text.len()))
         .rev()
         .find(|at| text.is_char_boundary(*at))

@@ -42,7 +42,7 @@ impl Builder {
             // definition.
             let visible_list = |item| {
                 let index = *index_by_name.get(item)?;
-                (lists[index].order.index < list.order.visibility).then_some(index)
+                (lists[index].order.index < list.order.visibility_limit).then_some(index)
             };
 
             // Avoid copying a list that has no nested lists.
@@ -114,14 +114,14 @@ impl Builder {
         }
     }
 
-    /// Replaces macro names with their conditions. Only macros defined before `visibility` in the
-    /// load order can be used.
+    /// Replaces macro names with their conditions. Only macros defined before `visibility_limit` in
+    /// the load order can be used.
     pub(crate) fn resolve(
         &mut self,
         expression: Expression,
-        visibility: usize,
+        visibility_limit: usize,
     ) -> Result<Expression, MacroError> {
-        self.resolve_within_limit(expression, visibility)
+        self.resolve_within_limit(expression, visibility_limit)
             .map(|(expression, _)| expression)
     }
 
@@ -131,9 +131,9 @@ impl Builder {
     fn resolve_within_limit(
         &mut self,
         expression: Expression,
-        visibility: usize,
+        visibility_limit: usize,
     ) -> Result<(Expression, ExpandedSize), MacroError> {
-        let (expression, size) = self.resolve_part(expression, visibility)?;
+        let (expression, size) = self.resolve_subexpression(expression, visibility_limit)?;
         if size.depth > DEPTH_MAX {
             return Err(MacroError::TooDeep(0));
         }
@@ -144,27 +144,27 @@ impl Builder {
     }
 
     /// Expands the macros in a subexpression and returns the result and its size.
-    fn resolve_part(
+    fn resolve_subexpression(
         &mut self,
-        part: Expression,
-        visibility: usize,
+        expression: Expression,
+        visibility_limit: usize,
     ) -> Result<(Expression, ExpandedSize), MacroError> {
-        Ok(match part {
-            Expression::And(parts) => {
-                let (parts, size) = self.resolve_operands(parts, visibility)?;
-                (Expression::And(parts), size)
+        Ok(match expression {
+            Expression::And(operands) => {
+                let (operands, size) = self.resolve_operands(operands, visibility_limit)?;
+                (Expression::And(operands), size)
             }
-            Expression::Or(parts) => {
-                let (parts, size) = self.resolve_operands(parts, visibility)?;
-                (Expression::Or(parts), size)
+            Expression::Or(operands) => {
+                let (operands, size) = self.resolve_operands(operands, visibility_limit)?;
+                (Expression::Or(operands), size)
             }
-            Expression::Not(part) => {
-                let (part, size) = self.resolve_part(*part, visibility)?;
-                (Expression::Not(Box::new(part)), size)
+            Expression::Not(operand) => {
+                let (operand, size) = self.resolve_subexpression(*operand, visibility_limit)?;
+                (Expression::Not(Box::new(operand)), size)
             }
             Expression::Macro(name, offset) => {
                 let name: Arc<str> = name.into();
-                let (body, size) = self.resolve_macro(&name, offset, visibility)?;
+                let (body, size) = self.resolve_macro(&name, offset, visibility_limit)?;
                 (Expression::Expanded(name, body), size)
             }
             other @ (Expression::Expanded(..) | Expression::Check(_)) => (
@@ -203,31 +203,30 @@ impl Builder {
     /// Expands the operands of an `and` or `or` and returns them with their combined size.
     fn resolve_operands(
         &mut self,
-        parts: Vec<Expression>,
-        visibility: usize,
+        operands: Vec<Expression>,
+        visibility_limit: usize,
     ) -> Result<(Vec<Expression>, ExpandedSize), MacroError> {
         let mut total = ExpandedSize {
             depth: 1,
             comparisons: 0,
         };
-        let resolved = parts.into_iter().map(|part| {
-            let (part, size) = self.resolve_part(part, visibility)?;
+        let resolved = operands.into_iter().map(|operand| {
+            let (operand, size) = self.resolve_subexpression(operand, visibility_limit)?;
             total.depth = total.depth.max(size.depth + 1);
             total.comparisons = total.comparisons.saturating_add(size.comparisons);
-            Ok(part)
+            Ok(operand)
         });
         let resolved = resolved.collect::<Result<_, _>>()?;
         Ok((resolved, total))
     }
 
     /// Returns the expanded condition of the macro referenced at `offset`. The result is cached, so
-    /// errors are reported only once. `visibility` is the referencing item's position in the load
-    /// order.
+    /// errors are reported only once.
     fn resolve_macro(
         &mut self,
         name: &Arc<str>,
         offset: usize,
-        visibility: usize,
+        visibility_limit: usize,
     ) -> Result<(Arc<Expression>, ExpandedSize), MacroError> {
         self.used_macros.insert(name.clone());
         let order = self.find_macro(name).map(|item| item.order);
@@ -236,14 +235,16 @@ impl Builder {
         // A macro is `Resolving` while its own condition is being expanded, so seeing that state
         // here indicates a cycle.
         match (state, order) {
-            (Some(MacroState::Resolved(body, size)), Some(order)) if order.index < visibility => {
+            (Some(MacroState::Resolved(body, size)), Some(order))
+                if order.index < visibility_limit =>
+            {
                 Ok((body, size))
             }
             (Some(MacroState::Failed), _) => Err(MacroError::Invalid(name.to_string(), offset)),
             (Some(MacroState::Resolving), _) => Err(MacroError::Cycle(name.to_string(), offset)),
-            (Some(MacroState::Parsed(body)), Some(order)) if order.index < visibility => {
+            (Some(MacroState::Parsed(body)), Some(order)) if order.index < visibility_limit => {
                 self.macros.insert(name.clone(), MacroState::Resolving);
-                match self.resolve_within_limit(body, order.visibility) {
+                match self.resolve_within_limit(body, order.visibility_limit) {
                     Ok((body, size)) => {
                         let body = Arc::new(body);
                         self.macros

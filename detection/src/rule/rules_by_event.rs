@@ -1,4 +1,5 @@
-//! Groups rules by event kind.
+//! Groups rules by event kind, so that an event is only evaluated against rules that can match its
+//! kind.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use crate::condition::{Case, Compiler, Link, NecessaryTestsCache, Program};
 use crate::event::{EventKind, KindSet, kinds};
 use crate::field::{FieldId, Fields, Value};
 
-/// Common kinds of `open` calls, each of which gets a smaller rule group. Most events are read-only
+/// Common cases of `open` calls, each of which gets a smaller rule group. Most events are read-only
 /// or failed opens, which most file rules can't match. The first applicable case wins.
 static OPEN_CASES: [Case; 3] = [
     Case(&[NO_DESCRIPTOR, NO_WRITE, FAILED]),
@@ -28,7 +29,8 @@ pub(crate) struct RulesByEvent {
     groups: Arc<Groups>,
 }
 
-/// The rule groups, which are unaffected by reordering the program's tests.
+/// The rule groups. They can be shared between clones because reordering the tests in a [`Program`]
+/// doesn't affect them.
 #[derive(Debug)]
 struct Groups {
     /// Maps each event kind to an index into `distinct`.
@@ -38,7 +40,7 @@ struct Groups {
     fallback: Group,
 }
 
-/// The rules for a set of event kinds that all rules treat alike.
+/// The rules that can match an event kind. Kinds that no rule distinguishes share a group.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     /// The rules, in definition order.
@@ -53,10 +55,10 @@ pub(crate) struct Group {
 pub(crate) struct GroupedRule {
     /// Index in the rule set.
     pub(crate) rule: usize,
-    /// The step, if the rule is a correlation.
+    /// The step index, if the rule is a correlation.
     pub(crate) step: Option<usize>,
     pub(crate) condition: Link,
-    pub(crate) reads_name: bool,
+    pub(crate) reads_file_name: bool,
     pub(crate) is_independent: bool,
     pub(crate) is_builtin: bool,
 }
@@ -72,8 +74,9 @@ impl RulesByEvent {
 
         let fallback = Group::new(rules, None, None, &mut compiler, &mut cache);
 
-        // Event kinds that no rule distinguishes share a group. A kind's signature records which
-        // event type tests and kind sets accept it.
+        // Event kinds that no rule distinguishes share a group. Such kinds have the same signature:
+        // one flag for each event type test and each of the `kind_sets`, set if it accepts the
+        // kind.
         let kind_sets = distinct_kind_sets(rules);
         let mut group_by_signature: FxHashMap<Vec<bool>, usize> = FxHashMap::default();
         let mut groups = Vec::new();
@@ -118,8 +121,8 @@ impl RulesByEvent {
         })
     }
 
-    /// Returns the most specific group for an event, preferring a matching case over the group for
-    /// its kind.
+    /// Returns the most specific group for an event: the subgroup for the first case that applies,
+    /// or else the group for the event's kind.
     pub(crate) fn group_for<F: Fields>(&self, fields: &F) -> &Group {
         let group = self.group(fields.kind());
         group
@@ -174,7 +177,7 @@ impl Group {
                         rule: index,
                         step: rule.correlation.is_some().then_some(step),
                         condition,
-                        reads_name: unspecialized.reads_name,
+                        reads_file_name: unspecialized.reads_file_name,
                         is_independent: rule.is_independent,
                         is_builtin: rule.is_builtin,
                     });

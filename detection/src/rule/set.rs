@@ -51,15 +51,16 @@ pub struct Rule {
     /// Whether the rule is exempt from [`Matching::First`], so that it neither hides nor is hidden
     /// by other rules. True for correlations and Sigma rules.
     pub(crate) is_independent: bool,
-    /// Whether the rule is built in. Built-in rules are harder to hide; see [`Self::hides`].
+    /// Whether the rule is built in. A built-in rule can fire even if an earlier rule matched; see
+    /// [`Self::hides`].
     pub(crate) is_builtin: bool,
     /// Fields with the same value in all of the rule's alerts, such as `sigma.author`.
     pub(crate) constants: Vec<(Text, FieldValue)>,
     /// All fields in the condition and the output.
     pub(super) fields: BTreeSet<FieldId>,
     pub(super) format: Format,
-    /// Extra `output_fields` entries. With a key, the format renders to one string. Without a key,
-    /// each of its fields is added separately.
+    /// Extra `output_fields` entries. If an entry has a key, its format is rendered as one string
+    /// under that key. Otherwise, each field in the format is added separately.
     pub(super) extra_fields: Vec<(Option<Text>, Format)>,
     pub(super) definition: RuleDefinition,
 }
@@ -71,15 +72,17 @@ pub(crate) struct CompiledCondition {
     pub(crate) kinds: KindSet,
     /// Whether the result can depend on which of a file's names is used, such as a symlink or its
     /// target.
-    pub(crate) reads_name: bool,
+    pub(crate) reads_file_name: bool,
 }
 
 impl Rule {
-    /// Returns whether a match on this rule hides `later` under [`Matching::First`].
+    /// Returns whether a match on this rule hides `later` (keeps it from firing) under
+    /// [`Matching::First`].
     ///
-    /// A later rule is normally hidden. A more severe built-in rule still fires, unless this rule
-    /// is also built in and the later rule is at most a warning. For example, "Scheduled job
-    /// changed" hides "File written under /etc", but a notice never hides a reverse shell.
+    /// `later` is hidden unless it's a built-in rule with a higher priority than this rule, so a
+    /// notice never hides a reverse shell. Between two built-in rules, `later` must also have a
+    /// priority of at least Error to fire. This lets a specific rule such as "Scheduled job
+    /// changed" hide a general one such as "File written under /etc".
     pub(crate) fn hides(&self, later: &Self) -> bool {
         let supersedes_general_rule =
             self.is_builtin && !later.priority.is_at_least(Priority::Error);
@@ -162,7 +165,8 @@ impl RuleSet {
         &self.rules
     }
 
-    /// Returns how many rules can match an event.
+    /// Returns whether an event raises an alert for the first matching rule or for all matching
+    /// rules.
     pub fn matching(&self) -> Matching {
         self.matching
     }

@@ -41,7 +41,7 @@ fn rejects_fields_from_other_sources() {
     );
     check("evt.type = open", "syscall", "%proc.name", "");
 
-    // These conditions use a field from the other source.
+    // A condition can't use a field from a different source.
     check(
         "ka.verb = get",
         "syscall",
@@ -73,7 +73,7 @@ fn rejects_fields_from_other_sources() {
         "nonexistent field proc.name",
     );
 
-    // These outputs use a field from the other source.
+    // An output can't use a field from a different source.
     check(
         "ka.verb = get",
         "k8s_audit",
@@ -129,8 +129,8 @@ fn rule_only_requires_events_from_its_source() {
 
 #[test]
 fn comparing_audit_field_to_na_is_unsafe() {
-    // A missing field has no value, so comparing an audit field to the string `<NA>` triggers a
-    // warning.
+    // A missing field has no value and never equals the string `<NA>`, so comparing an audit field
+    // to `<NA>` triggers a warning.
     for condition in [
         "ka.verb = <NA>",
         "ka.verb == <NA>",

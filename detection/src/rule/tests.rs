@@ -85,7 +85,7 @@ fn check_load(yaml: &str, expected: &str) {
     assert_eq!(load(yaml), expected.trim_end());
 }
 
-/// Checks the canonical condition of `test_rule` with an exception.
+/// Adds `exception` to a rule and checks the resulting condition.
 #[track_caller]
 fn check_exception(condition: &str, exception: &str, expected: &str) {
     let yaml = format!(
@@ -532,8 +532,9 @@ fn error_affects_only_its_rule() {
 #[test]
 fn error_in_folded_macro_points_at_source() {
     // The typos `opneat` (line 6) and `fd.nmae` (line 16) are in conditions whose offsets shift
-    // because of `>` folding and list substitution. The report must still point at the original
-    // lines. Only each rule's first error is reported, so the other typos don't appear.
+    // because of YAML's `>` folding and list substitution. The report must still point at the
+    // original lines. Only the first error in each rule is reported, so the other typos don't
+    // appear.
     let yaml = "- list: names\n  items: [aaaaaaaaaa, bbbbbbbbbb]\n- macro: opened\n  condition: >\n    evt.type in (open,\n      opneat) and proc.name in (names)\n- rule: r\n  desc: d\n  condition: opened and fd.nmae = /x\n  output: o\n  priority: INFO\n- rule: s\n  desc: d\n  condition: >\n    evt.type = open and\n    proc.name in (names) and fd.nmae = /x\n  output: o %proc.nmae\n  priority: INFO\n";
     let files = [RuleFile {
         name: "rules.yaml".into(),

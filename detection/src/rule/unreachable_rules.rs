@@ -13,14 +13,15 @@ pub(crate) enum Reachability {
     Never,
     /// Every event matches.
     Always,
-    /// Every event that matches also matches this earlier rule.
+    /// Every event that matches also matches the earlier rule at this index.
     ShadowedBy(usize),
 }
 
 /// Returns the index and reachability of each enabled rule that provably never matches, always
 /// matches or is shadowed.
 pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
-    // Conditions are compared test by test, so the tests must not be batched.
+    // Conditions are compared one field test at a time, so the compiler must not merge their tests
+    // into batches.
     let batch_tests = false;
     let rules_by_event = RulesByEvent::new(rules, batch_tests);
 
@@ -36,8 +37,9 @@ pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
         }
     }
 
-    // The fallback group keeps the event type tests, so a condition that's always true there
-    // matches every event.
+    // The fallback group, which is used for events of an unknown kind, is the only group whose
+    // conditions still test the event type. A condition that's always true there matches every
+    // event.
     let fallback_entries = &rules_by_event.group(None).entries;
     let mut results = Vec::new();
     for (index, rule) in rules.rules().iter().enumerate() {
@@ -60,8 +62,8 @@ pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
 
 /// Pairs each rule in a group with an earlier rule that shadows it, if any.
 fn find_shadowing(program: &Program, group: &Group) -> Vec<(usize, Option<usize>)> {
-    // A custom rule doesn't always hide a built-in rule, so custom and built-in rules are compared
-    // separately.
+    // A custom rule doesn't always keep a later built-in rule from firing, so custom and built-in
+    // rules are compared separately.
     let mut custom_and_builtin = [EarlierRules::default(), EarlierRules::default()];
     let mut results = Vec::new();
     for entry in &group.entries {
@@ -69,7 +71,7 @@ fn find_shadowing(program: &Program, group: &Group) -> Vec<(usize, Option<usize>
         if entry.is_independent {
             results.push((entry.rule, None));
         } else {
-            results.push((entry.rule, earlier.find_covering(program, entry)));
+            results.push((entry.rule, earlier.find_shadowing_rule(program, entry)));
             earlier.add(program, *entry);
         }
     }
@@ -101,7 +103,7 @@ impl EarlierRules {
     }
 
     /// Returns the first earlier rule that matches every event that `entry` matches.
-    fn find_covering(&self, program: &Program, entry: &GroupedRule) -> Option<usize> {
+    fn find_shadowing_rule(&self, program: &Program, entry: &GroupedRule) -> Option<usize> {
         let premises = program.conjuncts(&entry.condition);
         let candidates = premises
             .iter()
@@ -111,9 +113,10 @@ impl EarlierRules {
         self.always
             .iter()
             .chain(candidates)
-            // A rule that reads the file name is also evaluated for the file's aliases, so it can
-            // only be shadowed by a rule that does the same.
-            .filter(|other| other.reads_name || !entry.reads_name)
+            // A rule that reads the file name is also evaluated for the file's other names, such as
+            // a symlink's target. It can therefore only be shadowed by a rule that also reads the
+            // file name.
+            .filter(|other| other.reads_file_name || !entry.reads_file_name)
             .filter(|other| {
                 let conjuncts = program.conjuncts(&other.condition);
                 conjuncts

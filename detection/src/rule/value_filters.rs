@@ -9,8 +9,9 @@ use crate::event::EventKind;
 use crate::kernel_filter::{KindFilter, Terms, ValueFilters};
 
 impl RuleSet {
-    /// Returns conservative filters: an event is rejected only if no enabled rule could match it
-    /// under any of the file's names.
+    /// Returns the kernel filter for each event kind. The filters are conservative: they reject an
+    /// event only if no enabled rule could match it. If the event involves a file with several
+    /// names, such as a symlink and its target, that must hold for every name.
     pub fn value_filters(&self) -> ValueFilters {
         let mut compiler = Compiler::new(Arc::clone(self.plan()), false);
         let mut filters = Vec::new();
@@ -27,8 +28,8 @@ impl RuleSet {
 }
 
 impl Rule {
-    /// Returns the kernel tests for all of the rule's conditions. Call [`Compiler::begin`] with the
-    /// same event kind first.
+    /// Returns the kernel filter terms that accept any event of this kind that the rule might
+    /// match. Call [`Compiler::begin`] with the same event kind first.
     pub(super) fn prefilter(&self, kind: EventKind, compiler: &mut Compiler) -> Terms {
         let mut terms = Terms::none();
         for condition in &self.conditions {

@@ -1,4 +1,5 @@
-//! Label names: the alert properties used for matching, grouping and inhibition.
+//! Checks label names and suggests corrections. A label is an alert property or output field that
+//! is used for matching, grouping or inhibition.
 
 use crate::field::{FieldFlags, FieldId, FieldRef};
 
@@ -32,8 +33,11 @@ const SYNONYMS: [(&str, &str); 20] = [
 
 const EDIT_DISTANCE_MAX: usize = 2;
 
-/// Returns a hint if `name` isn't a known label, unless it looks like a third-party field. An
-/// unknown label is still valid, because third-party senders can post alerts with arbitrary fields.
+/// Returns a hint for an unknown label. Returns `None` if `name` is known or looks like a
+/// third-party field.
+///
+/// An unknown label isn't an error, because third-party senders can post alerts with arbitrary
+/// fields.
 pub fn hint(name: &str) -> Option<String> {
     if COMMON.contains(&name) || FieldRef::parse(name).is_ok() {
         return None;
@@ -70,9 +74,9 @@ pub fn suggest(name: &str) -> Option<&'static str> {
     (distance <= EDIT_DISTANCE_MAX.min(normalized.len() / 4)).then_some(label)
 }
 
-/// Returns whether `name` could be a typo for `known`, which requires the part before or after the
-/// first dot to be identical. Third-party fields often just happen to look similar: `cgroup.id`
-/// isn't a misspelling of `group.gid`.
+/// Returns whether `name` could be a typo for `known`. If `name` contains a dot, the two must be
+/// identical either before or after the first dot. This rules out third-party fields that just
+/// happen to look similar: `cgroup.id` isn't a misspelling of `group.gid`.
 fn could_be_typo(name: &str, known: &str) -> bool {
     let Some((class, rest)) = name.split_once('.') else {
         return true;

@@ -38,12 +38,12 @@ impl From<CompileError> for MatcherError {
     }
 }
 
-/// A condition on one alert property.
+/// A condition on one alert property, written as `key operator value`.
 ///
 /// The key is `rule`, `priority`, `source`, `hostname`, `tags` or any output field.
 ///
 /// - Regular expressions are fully anchored. `.` also matches line breaks, so a process can't evade
-///   a matcher by putting one in its command line.
+///   a matcher by putting a line break in its command line.
 /// - Priorities are ordered as in syslog: `priority <= warning` matches warnings and anything more
 ///   severe.
 /// - `tags` matches if any tag matches. A negated operator matches if no tag does.
@@ -156,8 +156,8 @@ impl Matcher {
         self.accepts_value(Some(Value::text(text)))
     }
 
-    /// Returns whether a node's labels match. A missing label is treated as empty.
-    pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
+    /// Returns whether a node's labels match. A missing label is treated as an empty string.
+    pub fn matches_node_labels(&self, labels: &BTreeMap<String, String>) -> bool {
         self.accepts(labels.get(&self.key).map_or("", String::as_str))
     }
 
@@ -351,7 +351,7 @@ mod tests {
             assert!(is_match(text), "{text}");
         }
 
-        // A regular expression must match the whole value.
+        // These don't match. Note that a regular expression must match the whole value.
         for text in [
             "priority < warning",
             "rule =~ Read",

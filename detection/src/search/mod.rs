@@ -1,7 +1,8 @@
-//! Alert conditions for searches and routes.
+//! Conditions on alerts, as used in searches and routes.
 //!
-//! Alert conditions use the same operators as rules. In addition to event fields, they can test
-//! alert properties and third-party fields. A bare word or quoted string is a free-text search.
+//! These conditions use the same operators as rules. In addition to event fields, they can test
+//! alert properties, such as `rule` and `priority`, and third-party fields. A bare word or quoted
+//! string is a free-text search.
 
 pub mod label;
 pub mod matcher;
@@ -33,15 +34,16 @@ const DEPTH_MAX: usize = 100;
 /// Maximum condition length in bytes, so that a client can't exhaust memory.
 const LENGTH_MAX: usize = 8 << 10;
 
-/// The maximum number of per-word patterns for a multi-word search. See [`SearchField::words`].
+/// The maximum number of per-word patterns for a multi-word search. See
+/// [`SearchField::word_patterns`].
 const WORDS_MAX: usize = 3;
 
 /// The field that matches the name of any ancestor process, as in rules.
-pub const ANCESTORS: &str = "proc.aname";
+pub const ANCESTOR_NAME_FIELD: &str = "proc.aname";
 
 /// Returns whether an output field holds the name of the parent process or another ancestor.
 pub fn is_ancestor_name_field(field: &str) -> bool {
-    field == "proc.pname" || field.starts_with(ANCESTORS)
+    field == "proc.pname" || field.starts_with(ANCESTOR_NAME_FIELD)
 }
 
 /// Named lists for use in conditions, as in `proc.name in (shells)`.
@@ -52,7 +54,7 @@ pub type Lists = BTreeMap<String, Vec<String>>;
 pub enum SearchErrorKind {
     /// The input failed to parse.
     Syntax,
-    /// No alert has the field.
+    /// The field name isn't recognized.
     UnknownField,
     /// The operator or value is incompatible with the field.
     InvalidValue,
@@ -110,12 +112,11 @@ pub struct SearchCondition {
     expression: Expression,
     condition: Condition,
     fields: Vec<SearchField>,
-    /// The cached result of [`Self::independent_parts`], which a search needs for each block of
-    /// alerts.
+    /// The result of [`Self::independent_parts`], cached because a search calls it repeatedly.
     parts: OnceLock<Option<Parts>>,
 }
 
-/// The parts of a condition.
+/// The operands of a condition's top-level `and` or `or`.
 #[derive(Debug, Clone)]
 pub enum Parts {
     /// All parts must match.
@@ -132,8 +133,8 @@ pub const WORD_SEPARATORS: [char; 4] = [' ', '=', ',', ')'];
 pub struct SearchField {
     reference: FieldRef,
     name: String,
-    text: Option<Regex>,
-    words: Vec<Regex>,
+    free_text_pattern: Option<Regex>,
+    word_patterns: Vec<Regex>,
 }
 
 impl SearchField {
@@ -160,18 +161,19 @@ impl SearchField {
     /// Returns the pattern for a free-text search, or `None` for a real field. When evaluating a
     /// free-text search, the caller supplies `Some` with any value if the alert contains the text,
     /// and `None` otherwise.
-    pub fn text(&self) -> Option<&Regex> {
-        self.text.as_ref()
+    pub fn free_text_pattern(&self) -> Option<&Regex> {
+        self.free_text_pattern.as_ref()
     }
 
-    /// Returns patterns for the longest words in [`Self::text`]. Empty unless the text contains one
-    /// of the [`WORD_SEPARATORS`].
-    pub fn words(&self) -> &[Regex] {
-        &self.words
+    /// Returns patterns for the longest words of a free-text search. Empty unless the search text
+    /// contains one of the [`WORD_SEPARATORS`].
+    pub fn word_patterns(&self) -> &[Regex] {
+        &self.word_patterns
     }
 
-    /// Whether the field is a matcher label, meaning one of [`label::COMMON`] or an output field.
-    /// Unlike other fields, a label can match when it's missing.
+    /// Whether the field is a label in an Alertmanager-style matcher. A label is one of
+    /// [`label::COMMON`] or an output field. Unlike other fields, it can match even when it's
+    /// missing.
     pub fn is_label(&self) -> bool {
         matches!(
             self.reference.id,
@@ -205,7 +207,7 @@ impl SearchField {
     /// Extracts this field from an alert, without applying [`Self::convert`].
     fn extract<'a>(&self, alert: &'a Alert) -> Option<Value<'a>> {
         // A free-text field has a value only if the text occurs somewhere in the alert.
-        if let Some(text) = &self.text {
+        if let Some(pattern) = &self.free_text_pattern {
             let properties = [alert.message(), &alert.rule, &alert.hostname];
             let mut haystacks = properties
                 .into_iter()
@@ -214,8 +216,8 @@ impl SearchField {
                 .fields
                 .iter()
                 .flat_map(|(_, value)| value.to_strings());
-            let is_found = haystacks.any(|property| text.is_match(property.as_bytes()))
-                || values.any(|value| text.is_match(value.as_bytes()));
+            let is_found = haystacks.any(|property| pattern.is_match(property.as_bytes()))
+                || values.any(|value| pattern.is_match(value.as_bytes()));
             return is_found.then_some(Value::Bool(true));
         }
 
@@ -225,7 +227,7 @@ impl SearchField {
             name if self.is_label() || label::COMMON.contains(&name) => read_label(alert, name),
             "output" => Some(Value::text(alert.message())),
             "tactic" => Some(Value::List(alert.tactics().map(Value::text).collect())),
-            ANCESTORS => {
+            ANCESTOR_NAME_FIELD => {
                 let fields = alert
                     .fields
                     .iter()
@@ -326,7 +328,7 @@ impl SearchCondition {
             .unwrap_or_else(|| vec![self.clone()])
     }
 
-    /// Returns the parts of this condition if they have no fields in common.
+    /// Returns the operands of the top-level `and` or `or` if they have no fields in common.
     pub fn independent_parts(&self) -> Option<&Parts> {
         self.parts.get_or_init(|| self.split()).as_ref()
     }
@@ -449,15 +451,15 @@ fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
         .filter(|word| *word != name)
         .collect();
     words.sort_by_key(|word| std::cmp::Reverse(word.len()));
-    let words = words
+    let word_patterns = words
         .into_iter()
         .take(WORDS_MAX)
         .map(text_pattern)
         .collect::<Result<_, _>>()?;
 
     Ok(SearchField {
-        text: text.map(text_pattern).transpose()?,
-        words,
+        free_text_pattern: text.map(text_pattern).transpose()?,
+        word_patterns,
         reference,
         name,
     })
@@ -569,8 +571,8 @@ fn expand_lists(expression: &mut Expression, lists: &Lists) {
     }
 }
 
-/// Rewrites alert-only names as internal fields with an argument, so that the rule compiler accepts
-/// the condition.
+/// Rewrites names that only exist for alerts, such as `rule`, as internal `Alert*` fields so that
+/// the rule compiler accepts the condition.
 fn resolve(expression: &mut Expression) -> Result<(), SearchError> {
     match expression {
         Expression::And(parts) | Expression::Or(parts) => parts.iter_mut().try_for_each(resolve),
@@ -626,9 +628,9 @@ fn resolve_arguments(transformer: &mut Transformer) -> Result<(), SearchError> {
         .try_for_each(resolve_argument)
 }
 
-/// Rewrites an alert property or third-party field as the argument of an internal field. The
-/// internal field is numeric if `as_number` is set, as it is for `<` and `>`, and a string
-/// otherwise. Event fields are left unchanged.
+/// Replaces an alert property or third-party field with an internal field that takes the original
+/// name as its argument. The internal field is `AlertNumber` if `as_number` is set (for comparisons
+/// such as `<` and `>`), and `AlertText` otherwise. Event fields are left unchanged.
 fn resolve_field(field: &mut FieldName, as_number: bool) -> Result<(), SearchError> {
     let error = match FieldRef::find(&field.name, field.argument.as_deref()) {
         Ok(_) => return Ok(()),

@@ -75,8 +75,8 @@ fn searches_match_properties_and_free_text() {
         assert!(matches_sample_alert(text), "{text}");
     }
 
-    // Null and `<NA>` both count as missing, and any comparison with a missing field is false, even
-    // `!=`.
+    // These don't match. Note that null and `<NA>` both count as missing, and any comparison with a
+    // missing field is false, even `!=`.
     for text in [
         "priority < warning",
         "priority > warning",

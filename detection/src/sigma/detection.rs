@@ -1,6 +1,6 @@
-//! Translates the `detection` section: the condition and the selections it references.
+//! Translates a Sigma rule's `detection` section: the condition and the selections it references.
 
-use tiercel_config::yaml::{Node, NodeValue, offset_in};
+use tiercel_config::yaml::{Node, NodeValue, offset_in_source};
 
 use super::value::{self, join};
 use super::{Category, SigmaError};
@@ -9,8 +9,9 @@ use crate::wildcard::matches_wildcard;
 /// Maximum nesting depth of parentheses and negations.
 const DEPTH_MAX: usize = 64;
 
-/// Maximum size of the translated condition, which inlines a selection at every reference.
-const BYTES_MAX: usize = 4 << 20;
+/// Maximum size of the translated condition. It can be much larger than the original because a
+/// selection is inlined at every reference.
+const TRANSLATED_BYTES_MAX: usize = 4 << 20;
 
 /// Translates a Sigma rule's `detection` into a native condition, restricted to the events in
 /// `category`.
@@ -54,8 +55,8 @@ fn missing_condition(detection: &Node) -> SigmaError {
     )
 }
 
-/// A recursive descent parser for one Sigma condition. Each method returns the translation of the
-/// input it consumed. `is_negated` is true inside an odd number of `not`s.
+/// A recursive descent parser for one Sigma condition. Each parsing method returns the translation
+/// of the input it consumed. Their `is_negated` parameter is true inside an odd number of `not`s.
 struct Parser<'a> {
     detection: &'a Node,
     category: Category,
@@ -104,7 +105,7 @@ impl<'a> Parser<'a> {
 
     /// Parses a negation, a parenthesized condition or a selection reference.
     fn operand(&mut self, is_negated: bool, depth: usize) -> Result<String, SigmaError> {
-        if depth > DEPTH_MAX || self.translated_bytes > BYTES_MAX {
+        if depth > DEPTH_MAX || self.translated_bytes > TRANSLATED_BYTES_MAX {
             return Err(self.error("the condition is too large", "split the rule"));
         }
 
@@ -121,7 +122,7 @@ impl<'a> Parser<'a> {
         }
 
         let keyword = self.take_quantifier();
-        self.selections(keyword, is_negated)
+        self.selection_reference(keyword, is_negated)
     }
 
     /// Consumes an optional `1 of`, `any of` or `all of` and returns the keyword that joins the
@@ -140,7 +141,7 @@ impl<'a> Parser<'a> {
     /// Parses a selection reference and translates it. `keyword` is `None` for a plain name, `or`
     /// after `1 of`, and `and` after `all of`. After a quantifier, the name is a pattern or `them`,
     /// and the matching selections are joined with `keyword`.
-    fn selections(
+    fn selection_reference(
         &mut self,
         keyword: Option<&str>,
         is_negated: bool,
@@ -162,7 +163,7 @@ impl<'a> Parser<'a> {
         });
 
         let parts = selected
-            .map(|(_, selection)| self.selection(selection, is_negated))
+            .map(|(_, selection)| self.translate_selection(selection, is_negated))
             .collect::<Result<Vec<_>, _>>()?;
         if parts.is_empty() {
             let names = all.map(|(name, _)| name).collect::<Vec<_>>().join(", ");
@@ -180,7 +181,11 @@ impl<'a> Parser<'a> {
 
     /// Translates a selection. A map matches if all its fields match, and a list of maps matches
     /// if any map does.
-    fn selection(&self, selection: &Node, is_negated: bool) -> Result<String, SigmaError> {
+    fn translate_selection(
+        &self,
+        selection: &Node,
+        is_negated: bool,
+    ) -> Result<String, SigmaError> {
         let mut alternatives = Vec::new();
         for map in value::items(selection)? {
             if map.entries().is_empty() {
@@ -214,11 +219,11 @@ impl<'a> Parser<'a> {
         &self.rest[..end.map_or(self.rest.len(), |end| end.max(1))]
     }
 
-    /// Consumes `word` and returns true if it's the next token.
-    fn take(&mut self, word: &str) -> bool {
-        let is_next = self.peek() == word;
+    /// Consumes the next token if it equals `token`, and returns whether it did.
+    fn take(&mut self, token: &str) -> bool {
+        let is_next = self.peek() == token;
         if is_next {
-            self.rest = &self.rest[word.len()..];
+            self.rest = &self.rest[token.len()..];
         }
         is_next
     }
@@ -234,7 +239,7 @@ impl<'a> Parser<'a> {
         let bytes_read = value.len() - self.rest.len();
 
         SigmaError {
-            offset: offset + offset_in(raw, value, bytes_read),
+            offset: offset + offset_in_source(raw, value, bytes_read),
             ..SigmaError::invalid(self.condition, message, hint)
         }
     }

@@ -17,7 +17,8 @@ pub(crate) enum Category {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Type {
     Text,
-    /// An executable path. Holds the corresponding process name field, such as `proc.name`.
+    /// An executable path. The string is the field that holds the same process's name, such as
+    /// `proc.name`.
     Image(&'static str),
     /// A hostname, which is always lowercase and doesn't support transformers.
     Hostname,
@@ -65,8 +66,8 @@ const UNSUPPORTED_FIELDS: &str = "Company Computer CreationUtcTime Description D
     FileVersion IntegrityLevel LogonGuid OriginalFileName ParentUser Product Protocol QueryResults QueryStatus \
     SourceHostname SourceIp SourceIsIpv6 SourcePort SourcePortName TerminalSessionId UtcTime answer md5 sha1";
 
-/// A `logsource` that the agent has no events for. The load report groups skipped rules by its
-/// `Display` output.
+/// A `logsource` that the agent has no events for. The `Display` output is the name under which the
+/// load report counts the skipped rules.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UnsupportedSource {
     /// A Linux service or category, such as `auditd`.
@@ -101,9 +102,11 @@ impl Category {
         }
     }
 
-    /// Returns the condition that selects this category's events. It uses negations such as
-    /// `not evt.failed = true`, which hold for a missing field, so that example events can omit
-    /// fields like `evt.failed`. The negations don't prevent kernel filtering.
+    /// Returns the condition that selects this category's events.
+    ///
+    /// It says `not evt.failed = true` rather than `evt.failed = false`, and likewise for other
+    /// fields, because the negated form also holds when the field is missing. This lets example
+    /// events omit those fields. The negations don't prevent kernel filtering.
     pub(super) fn condition(self) -> &'static str {
         match self {
             Self::ProcessCreation => "evt.type in (execve, execveat) and not evt.failed = true",

@@ -20,11 +20,11 @@ pub const LEVELS: [(&str, Priority); 5] = [
 
 /// The lowest level that an agent loads by default (medium). Rules below this level match routine
 /// administrative activity.
-pub const DEFAULT_LEVEL: Priority = Priority::Warning;
+pub const DEFAULT_LEVEL_MIN: Priority = Priority::Warning;
 
 /// Fields added to every Sigma alert. The SigmaHQ rule license requires attributing the author.
-pub(crate) const AUTHOR: &str = "sigma.author";
-pub(crate) const ID: &str = "sigma.id";
+pub(crate) const AUTHOR_FIELD: &str = "sigma.author";
+pub(crate) const ID_FIELD: &str = "sigma.id";
 
 /// An error translating a Sigma rule.
 #[derive(Debug)]

@@ -226,8 +226,8 @@ fn duplicate_titles_and_names_do_not_overwrite_rules() {
         ["a", "a (2)", "a (3)"]
     );
 
-    // The correlation file already defines a rule named `a`, so a second one makes the reference
-    // ambiguous. The second case has an unrelated error: Sigma spells `group_by` as `group-by`.
+    // In the first case, both files define a rule named `a`, so the correlation's reference to it
+    // is ambiguous. The second case has an unrelated error: `group_by` should be `group-by`.
     let count = "type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}";
     for (files, expected) in [
         (
@@ -389,10 +389,10 @@ fn alert_credits_author_despite_overrides() {
 fn report_accounts_for_every_rule() {
     let low = |name| process_rule(name, "User: a") + "level: low\n";
 
-    // Both `same` rules load, the second with its ID appended. Overriding the first one's priority
-    // doesn't lower its level. `raised` loads because the last file raises its priority. `low` is
-    // below the minimum level, `audit` and `windows` have unsupported log sources, and `company`
-    // uses an unsupported field.
+    // Both rules titled `same` load, the second with its ID appended to its name. The first still
+    // loads after an override lowers its priority, because its Sigma level is unchanged. `raised`
+    // loads because the last file raises its priority. `low` is below the minimum level, `audit`
+    // and `windows` have unsupported log sources, and `company` uses an unsupported field.
     let files = [
         &process_rule("same", "User: a"),
         &process_rule("same", "User: a").replace("id-same", "other"),
@@ -613,7 +613,7 @@ fn sigmahq_results_match_pysigma() {
 
     // Each line holds an event and the IDs of the rules that pySigma matched.
     let cases = std::fs::read_to_string(directory.join("sigma-events.jsonl")).unwrap();
-    let mut matches = 0;
+    let mut match_count = 0;
     for line in cases.lines() {
         let case: Value = serde_json::from_str(line).unwrap();
         let alerts = evaluate(
@@ -637,11 +637,11 @@ fn sigmahq_results_match_pysigma() {
                 .iter()
                 .all(|alert| alert.output.contains(" author=") && !alert.output.ends_with("<NA>"))
         );
-        matches += alerts.len();
+        match_count += alerts.len();
     }
 
     // Guard against a truncated test data file.
-    assert_eq!((cases.lines().count(), matches), (2_083, 1_738));
+    assert_eq!((cases.lines().count(), match_count), (2_083, 1_738));
 }
 
 #[test]

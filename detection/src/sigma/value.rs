@@ -1,4 +1,4 @@
-//! Translates `Field|modifier: values`.
+//! Translates one entry of a Sigma selection, `Field|modifier: values`, into a rule condition.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -29,15 +29,15 @@ const UNSUPPORTED_MODIFIERS: &str =
     "base64 base64offset day expand hour minute month utf16 utf16be utf16le week wide windash year";
 
 /// The kernel truncates process names to this length.
-const NAME_BYTES_MAX: usize = 15;
+const PROCESS_NAME_BYTES_MAX: usize = 15;
 
 /// A field with its modifiers.
 struct Field<'a> {
     category: Category,
-    name: &'static str,
+    native_name: &'static str,
     kind: Type,
     /// One of [`COMPARISON_MODIFIERS`]; empty for equality.
-    comparison: &'a str,
+    comparison_modifier: &'a str,
     modifiers: Vec<&'a str>,
     /// Whether the match is inverted by `not` or `neq`.
     is_negated: bool,
@@ -46,11 +46,11 @@ struct Field<'a> {
 /// One element of a wildcard pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GlobToken {
-    Character(char),
-    /// `?`, any one character.
-    One,
-    /// `*`, any number of characters.
-    Any,
+    Literal(char),
+    /// The `?` wildcard.
+    AnyCharacter,
+    /// The `*` wildcard.
+    AnyString,
 }
 
 /// A comparison in native condition syntax.
@@ -81,17 +81,17 @@ pub(super) fn translate_entry(
 ) -> Result<String, SigmaError> {
     let field = Field::parse(category, key, is_negated)?;
 
-    let mut per_value = Vec::new();
+    let mut alternatives_per_value = Vec::new();
     for value in items(values)? {
         if field.kind == Type::Hash && is_unsupported_hash(value) {
             continue;
         }
         let alternatives = field.alternatives(value)?;
         field.check_compiles(&alternatives, key, value)?;
-        per_value.push(alternatives);
+        alternatives_per_value.push(alternatives);
     }
 
-    if per_value.is_empty() {
+    if alternatives_per_value.is_empty() {
         return Err(SigmaError {
             is_unsupported: true,
             ..SigmaError::invalid(
@@ -105,12 +105,15 @@ pub(super) fn translate_entry(
     // One matching value is enough, unless the `all` modifier is set. `neq` negates the result but
     // never matches a missing field.
     let test = if field.has_modifier("all") {
-        join(per_value.into_iter().map(any_of).collect(), "and")
+        join(
+            alternatives_per_value.into_iter().map(any_of).collect(),
+            "and",
+        )
     } else {
-        any_of(per_value.concat())
+        any_of(alternatives_per_value.concat())
     };
     Ok(if field.has_modifier("neq") {
-        format!("({} exists and not ({test}))", field.name)
+        format!("({} exists and not ({test}))", field.native_name)
     } else {
         test
     })
@@ -145,7 +148,7 @@ pub(super) fn join(mut parts: Vec<String>, keyword: &str) -> String {
 }
 
 /// Joins comparisons with `or`. Where possible, comparisons with the same left-hand side and
-/// operator are merged into one list test.
+/// operator are merged into one comparison against a list.
 fn any_of(comparisons: Vec<Comparison>) -> String {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for Comparison {
@@ -181,7 +184,7 @@ impl<'a> Field<'a> {
     /// Parses `Name|modifier|modifier` and checks that the modifiers are compatible.
     fn parse(category: Category, key: &'a Node, is_negated: bool) -> Result<Self, SigmaError> {
         let mut words = key.scalar().unwrap_or_default().split('|');
-        let (name, kind) = category.field(words.next().unwrap_or_default(), key)?;
+        let (native_name, kind) = category.field(words.next().unwrap_or_default(), key)?;
         let modifiers: Vec<_> = words.collect();
 
         let supported = [&COMPARISON_MODIFIERS[..], &OPTION_MODIFIERS].concat();
@@ -199,10 +202,10 @@ impl<'a> Field<'a> {
             .iter()
             .copied()
             .filter(|word| COMPARISON_MODIFIERS.contains(word));
-        let comparison = comparisons.next().unwrap_or_default();
+        let comparison_modifier = comparisons.next().unwrap_or_default();
 
         // `i`, `m` and `s` are regex flags. `fieldref` treats the value as a field name.
-        let incompatible_modifiers: &[&str] = match comparison {
+        let incompatible_modifiers: &[&str] = match comparison_modifier {
             "re" => &["fieldref"],
             "cidr" | "exists" => &["fieldref", "i", "m", "s"],
             _ => &["i", "m", "s"],
@@ -225,9 +228,9 @@ impl<'a> Field<'a> {
         let is_negated = is_negated != modifiers.contains(&"neq");
         Ok(Self {
             category,
-            name,
+            native_name,
             kind,
-            comparison,
+            comparison_modifier,
             modifiers,
             is_negated,
         })
@@ -251,9 +254,13 @@ impl<'a> Field<'a> {
         };
 
         let message = error.message.trim_start_matches("filter error: ");
-        let hint = format!("{} maps to {}", key.scalar().unwrap_or_default(), self.name);
+        let hint = format!(
+            "{} maps to {}",
+            key.scalar().unwrap_or_default(),
+            self.native_name
+        );
         Err(SigmaError {
-            // This is how the regex crate's look-around and backreference errors end.
+            // The `regex` crate's errors for look-around and backreferences end with this text.
             is_unsupported: error.message.ends_with("not supported"),
             ..SigmaError::invalid(value, message, hint)
         })
@@ -264,7 +271,9 @@ impl<'a> Field<'a> {
         let value = match &node.value {
             NodeValue::Scalar(value) => value,
             // In Sigma, `Field: null` means that the field does not exist.
-            NodeValue::Null if self.comparison.is_empty() && !self.has_modifier("fieldref") => {
+            NodeValue::Null
+                if self.comparison_modifier.is_empty() && !self.has_modifier("fieldref") =>
+            {
                 return Ok(vec![self.exists(false)]);
             }
             NodeValue::Null | NodeValue::Sequence(_) | NodeValue::Mapping(_) => {
@@ -273,23 +282,24 @@ impl<'a> Field<'a> {
         };
         let is_plain = !value.contains(['*', '?']) && !self.has_modifier("fieldref");
 
-        let comparison = match (self.comparison, self.kind) {
+        let comparison = match (self.comparison_modifier, self.kind) {
             // An always-true field such as `Initiated` is mapped to a field that always exists.
             ("exists", _) | (_, Type::AlwaysTrue) => {
                 let should_exist = value.to_ascii_lowercase().parse();
                 self.exists(should_exist.map_err(|_| invalid_value(node, "true or false"))?)
             }
 
-            // The destination is the only address field, and its network is `fd.snet`.
+            // `DestinationIp` is the only address field. The native field for its network is
+            // `fd.snet`.
             ("cidr", Type::Address) => Comparison::new("fd.snet", "=", quote(value)),
             ("cidr", _) => return Err(invalid_value(node, "an IP address field for cidr")),
             ("lt", _) => self.number_comparison("<", value, node)?,
             ("lte", _) => self.number_comparison("<=", value, node)?,
             ("gt", _) => self.number_comparison(">", value, node)?,
             ("gte", _) => self.number_comparison(">=", value, node)?,
-            // An empty comparison means equality.
+            // Without a comparison modifier, test for equality.
             ("", Type::Number | Type::Address) if is_plain => {
-                Comparison::new(self.name, "=", quote(value))
+                Comparison::new(self.native_name, "=", quote(value))
             }
             ("re", _) => self.regex_comparison(value),
             (_, Type::Hash) if is_plain => {
@@ -304,7 +314,11 @@ impl<'a> Field<'a> {
 
     fn exists(&self, should_exist: bool) -> Comparison {
         let negation = if should_exist { "" } else { "not " };
-        Comparison::new(format!("{negation}{}", self.name), "exists", String::new())
+        Comparison::new(
+            format!("{negation}{}", self.native_name),
+            "exists",
+            String::new(),
+        )
     }
 
     /// Translates `lt`, `lte`, `gt` and `gte`.
@@ -327,7 +341,7 @@ impl<'a> Field<'a> {
                 .map_err(|_| invalid_value(node, "an integer"))?;
             number.to_string()
         };
-        Ok(Comparison::new(self.name, operator, right))
+        Ok(Comparison::new(self.native_name, operator, right))
     }
 
     /// Translates `re`, using the `i`, `m` and `s` modifiers as regex flags.
@@ -341,14 +355,18 @@ impl<'a> Field<'a> {
         } else {
             format!("(?{flags}){pattern}")
         };
-        Comparison::new(as_text(self.name, self.kind), "rcontains", quote(&regex))
+        Comparison::new(
+            as_text(self.native_name, self.kind),
+            "rcontains",
+            quote(&regex),
+        )
     }
 
     /// Translates `fieldref`, which compares this field with another field as strings.
     fn field_comparison(&self, other: &str, node: &Node) -> Result<Comparison, SigmaError> {
         let operator = COMPARISON_MODIFIERS
             .into_iter()
-            .find(|modifier| *modifier == self.comparison)
+            .find(|modifier| *modifier == self.comparison_modifier)
             .unwrap_or("=");
 
         // A field on the right-hand side needs `val()` unless it's inside a transformer.
@@ -359,7 +377,7 @@ impl<'a> Field<'a> {
         }
 
         Ok(Comparison::new(
-            self.lowercase_unless_cased(as_text(self.name, self.kind)),
+            self.lowercase_unless_cased(as_text(self.native_name, self.kind)),
             operator,
             right,
         ))
@@ -368,7 +386,7 @@ impl<'a> Field<'a> {
     /// Translates a string value, which may contain wildcards, into alternative comparisons. Both
     /// sides are lowercased unless the `cased` modifier is set.
     fn text_alternatives(&self, value: &str) -> Vec<Comparison> {
-        let left = self.lowercase_unless_cased(as_text(self.name, self.kind));
+        let left = self.lowercase_unless_cased(as_text(self.native_name, self.kind));
         let glob = if self.has_modifier("cased") {
             parse_glob(value)
         } else {
@@ -376,10 +394,10 @@ impl<'a> Field<'a> {
         };
 
         // Leading and trailing `*` wildcards reduce to `endswith`, `startswith` or `contains`.
-        let has_leading_wildcard = ["contains", "endswith"].contains(&self.comparison)
-            || glob.first() == Some(&GlobToken::Any);
-        let has_trailing_wildcard = ["contains", "startswith"].contains(&self.comparison)
-            || glob.last() == Some(&GlobToken::Any);
+        let has_leading_wildcard = ["contains", "endswith"].contains(&self.comparison_modifier)
+            || glob.first() == Some(&GlobToken::AnyString);
+        let has_trailing_wildcard = ["contains", "startswith"].contains(&self.comparison_modifier)
+            || glob.last() == Some(&GlobToken::AnyString);
         let glob = without_outer_stars(&glob);
 
         // Wildcards in the middle of the value need a regular expression.
@@ -405,8 +423,9 @@ impl<'a> Field<'a> {
     }
 
     /// Returns an extra process name comparison for `Image|endswith: /name`. Symlinks are resolved
-    /// in the executable path, so a rule for `/sh` would otherwise miss `/usr/bin/dash`. Negated
-    /// tests are excluded because a process could rename itself to evade the rule.
+    /// in the executable path, so a rule for `/sh` would otherwise miss `/usr/bin/dash`. Returns
+    /// `None` if the match is negated, because a process could then evade the rule by renaming
+    /// itself.
     fn process_name_comparison(&self, suffix: &str) -> Option<Comparison> {
         let Type::Image(name_field) = self.kind else {
             return None;
@@ -416,7 +435,7 @@ impl<'a> Field<'a> {
             return None;
         }
 
-        let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
+        let name = &name[..name.floor_char_boundary(PROCESS_NAME_BYTES_MAX)];
         Some(Comparison::new(
             self.lowercase_unless_cased(name_field.to_owned()),
             "=",
@@ -442,7 +461,8 @@ fn invalid_value(node: &Node, expected: &str) -> SigmaError {
     )
 }
 
-/// Returns the field as a string operand, using `join` to convert numbers and addresses.
+/// Returns the field as a string operand, using the `join()` transformer to convert numbers and
+/// addresses.
 fn as_text(field: &str, kind: Type) -> String {
     if matches!(kind, Type::Number | Type::Address) {
         format!("join(\"\", ({field}))")
@@ -458,20 +478,20 @@ fn parse_glob(value: &str) -> Vec<GlobToken> {
     let mut characters = value.chars().peekable();
     while let Some(character) = characters.next() {
         glob.push(match character {
-            '*' => GlobToken::Any,
-            '?' => GlobToken::One,
+            '*' => GlobToken::AnyString,
+            '?' => GlobToken::AnyCharacter,
             '\\' => {
                 let escaped = characters.next_if(|next| "*?\\".contains(*next));
-                GlobToken::Character(escaped.unwrap_or('\\'))
+                GlobToken::Literal(escaped.unwrap_or('\\'))
             }
-            other => GlobToken::Character(other),
+            other => GlobToken::Literal(other),
         });
     }
     glob
 }
 
 fn without_outer_stars(mut glob: &[GlobToken]) -> &[GlobToken] {
-    while let [GlobToken::Any, rest @ ..] | [rest @ .., GlobToken::Any] = glob {
+    while let [GlobToken::AnyString, rest @ ..] | [rest @ .., GlobToken::AnyString] = glob {
         glob = rest;
     }
     glob
@@ -480,19 +500,19 @@ fn without_outer_stars(mut glob: &[GlobToken]) -> &[GlobToken] {
 /// Returns the pattern as a literal string, or `None` if it contains a wildcard.
 fn to_literal(glob: &[GlobToken]) -> Option<String> {
     glob.iter()
-        .map(|part| match part {
-            GlobToken::Character(character) => Some(*character),
-            GlobToken::One | GlobToken::Any => None,
+        .map(|token| match token {
+            GlobToken::Literal(character) => Some(*character),
+            GlobToken::AnyCharacter | GlobToken::AnyString => None,
         })
         .collect()
 }
 
 fn to_regex(glob: &[GlobToken]) -> String {
     glob.iter()
-        .map(|part| match part {
-            GlobToken::Character(character) => regex::escape(character.encode_utf8(&mut [0; 4])),
-            GlobToken::One => ".".to_owned(),
-            GlobToken::Any => ".*".to_owned(),
+        .map(|token| match token {
+            GlobToken::Literal(character) => regex::escape(character.encode_utf8(&mut [0; 4])),
+            GlobToken::AnyCharacter => ".".to_owned(),
+            GlobToken::AnyString => ".*".to_owned(),
         })
         .collect()
 }

@@ -52,7 +52,7 @@ fn event(kind: EventKind, result: i64, parameters: Vec<(&'static str, ParameterV
         context: EventContext::default(),
         dns: None,
         path_aliases: Vec::new(),
-        details: Some(Box::new(CaptureDetails {
+        capture_details: Some(Box::new(CaptureDetails {
             fd_kinds: vec![FdKind::File],
             ..CaptureDetails::default()
         })),
@@ -112,22 +112,22 @@ fn file(number: i64, name: &str) -> FileDescriptor {
 }
 
 /// Returns an `open` event with `O_RDWR | O_CREAT`.
-pub(crate) fn open(number: i64, name: &str) -> Event {
+pub(crate) fn open(fd_number: i64, name: &str) -> Event {
     let flags = ppm_open_flags(0o102, false, false, false);
     let parameters = vec![
-        ("fd", fd_parameter(number, FdKind::File, name)),
+        ("fd", fd_parameter(fd_number, FdKind::File, name)),
         ("name", path_parameter(name)),
         ("flags", ParameterValue::Flags(flags, FILE_FLAGS)),
         ("mode", ParameterValue::Mode(0)),
     ];
     Event {
-        fd: Some(file(number, name)),
-        ..event(kinds::OPEN, number, parameters)
+        fd: Some(file(fd_number, name)),
+        ..event(kinds::OPEN, fd_number, parameters)
     }
 }
 
-/// Returns a connection from port 54321 to port 443. Neither address is local, so Falco treats the
-/// server as the local end.
+/// Returns a `connect` event from port 54321 to port 443. Neither address belongs to the host, so
+/// Falco treats the server as the local end.
 pub(crate) fn connect(client: &str, server: &str) -> Event {
     let endpoint = |address: &str, port| Endpoint {
         address: address.parse::<IpAddr>().expect("valid IP address"),
@@ -185,7 +185,7 @@ pub(crate) fn socket() -> Event {
     };
     Event {
         fd: Some(fd),
-        details: Some(Box::new(details)),
+        capture_details: Some(Box::new(details)),
         ..event(kinds::SOCKET, 4, parameters)
     }
 }

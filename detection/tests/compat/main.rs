@@ -1,8 +1,9 @@
 //! Runs the test cases in `$TIERCEL_COMPAT_DIR/cases/*.jsonl`, which pair conditions with Falco's
 //! results.
 //!
-//! Each line's keys determine what is tested, and new files are picked up automatically. The
-//! submodules provide fixtures and test behavior that the case files don't cover.
+//! Each line is one case, whose `kind` selects the operation to test. New files are picked up
+//! automatically. The submodules contain fixtures and additional tests for behavior that the case
+//! files don't cover.
 
 #![expect(clippy::unwrap_used, reason = "invalid test data fails the test")]
 #![expect(clippy::print_stdout, reason = "the tests print their results")]
@@ -183,8 +184,8 @@ fn run_file(path: &Path) -> (Vec<String>, usize) {
         .enumerate()
         .filter(|(_, line)| !line.trim().is_empty())
         .collect();
-    let failures = lines.iter().filter_map(|(number, line)| {
-        let location = format!("{file}:{}", number + 1);
+    let failures = lines.iter().filter_map(|(index, line)| {
+        let location = format!("{file}:{}", index + 1);
         match serde_json::from_str::<Case>(line) {
             Ok(case) => case
                 .run()

@@ -4,7 +4,7 @@ use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
 /// Checks that the error points at the start of the word `wrong`.
 #[track_caller]
-fn check(yaml: &str) {
+fn assert_error_position(yaml: &str) {
     let files = [RuleFile {
         name: "rules.yaml".into(),
         text: yaml.into(),
@@ -57,7 +57,7 @@ fn compat_errors_point_at_source() {
         "evt.type = open and tolower(wrong.field) = x",
         "evt.type = open and proc.name = val(wrong.field)",
     ] {
-        check(&rule(condition));
+        assert_error_position(&rule(condition));
     }
 }
 
@@ -69,27 +69,27 @@ fn compat_macro_errors_point_into_macro() {
         ">\n    proc.name = a\n    and wrong.field = x",
         "wrong",
     ] {
-        check(&format!(
+        assert_error_position(&format!(
             "- macro: m\n  condition: {condition}\n{rule_using_macro}"
         ));
     }
     // The error is in a nested macro.
     let inner = "- macro: n\n  condition: proc.name = a and wrong.field = x\n- macro: m\n  condition: (n or proc.name = b)\n";
-    check(&format!("{inner}{rule_using_macro}"));
+    assert_error_position(&format!("{inner}{rule_using_macro}"));
 }
 
 #[test]
 fn compat_error_positions_survive_lists_appends_and_exceptions() {
     let list = "- list: names\n  items: [a, b, c, d, e, f, g]\n";
-    check(&format!(
+    assert_error_position(&format!(
         "{list}{}",
         rule("evt.type = open and proc.name in (names) and wrong.field = x")
     ));
     let append = "- rule: r\n  condition: and wrong.field = x\n  override: {condition: append}\n";
-    check(&format!("{}{append}", rule("evt.type = open")));
+    assert_error_position(&format!("{}{append}", rule("evt.type = open")));
     let with_exception = rule("evt.type = open and wrong.field = x").replace(
         "  priority: INFO\n",
         "  priority: INFO\n  exceptions:\n    - {name: e, fields: [proc.name], values: [[a]]}\n",
     );
-    check(&with_exception);
+    assert_error_position(&with_exception);
 }

@@ -1,5 +1,5 @@
-//! Tests for condition semantics: types, operators, modifiers, missing values, transformers and
-//! names.
+//! Tests for condition semantics: types, operators, modifiers, missing values, transformers, field
+//! name resolution and formatting.
 
 use tiercel_detection::FieldMap;
 use tiercel_detection::condition::{Condition, DEPTH_MAX, parse};
@@ -41,11 +41,13 @@ fn check(cases: &[(&str, bool)]) {
 fn check_invalid(cases: &[(&str, &str)]) {
     let failures: Vec<String> = cases
         .iter()
-        .filter_map(|(text, reason)| match Condition::compile(text, DEPTH_MAX) {
-            Ok(_) => Some(format!("{text}: unexpectedly compiled")),
-            Err(error) if error.message.contains(reason) => None,
-            Err(error) => Some(format!("{text}: expected '{reason}', found '{error}'")),
-        })
+        .filter_map(
+            |(text, expected)| match Condition::compile(text, DEPTH_MAX) {
+                Ok(_) => Some(format!("{text}: unexpectedly compiled")),
+                Err(error) if error.message.contains(expected) => None,
+                Err(error) => Some(format!("{text}: expected '{expected}', found '{error}'")),
+            },
+        )
         .collect();
     println!("passed {} of {}", cases.len() - failures.len(), cases.len());
     assert!(failures.is_empty(), "{}", failures.join("\n"));
@@ -274,7 +276,7 @@ fn compat_missing_values_match_nothing() {
 
 #[test]
 fn compat_transformers_match_falco() {
-    // The `PATH` in `EVENT` is `/bin/sh`, Base64-encoded.
+    // The value of `proc.env[PATH]` in `EVENT` is `/bin/sh`, Base64-encoded.
     check(&[
         ("toupper(proc.name) = MYEXE", true),
         ("tolower(proc.pname) = val(proc.name)", true),

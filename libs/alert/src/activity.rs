@@ -8,7 +8,7 @@ impl Alert {
         self.first_text(&["proc.cmdline", "proc.name"])
     }
 
-    /// The target file, or the server end of a connection.
+    /// The object that the process acted on: a file, or the server end of a connection.
     pub fn object(&self) -> Option<&str> {
         let object = self.first_text(&[
             "fs.path.written",
@@ -25,8 +25,8 @@ impl Alert {
         }
     }
 
-    /// The command, followed by its target ([`Self::object`]) unless the command already mentions
-    /// it. Falls back to the rule's message if both are missing.
+    /// The command, followed by the [object](Self::object) unless the command already mentions that
+    /// object. Falls back to the rule's message if both are missing.
     pub fn activity(&self) -> String {
         match (self.command(), self.object()) {
             (Some(command), Some(object)) if !command.contains(object) => {

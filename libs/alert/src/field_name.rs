@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-/// Limits for the per-thread cache. Field names are sender-controlled, but a fleet's rules only use
-/// a few hundred short ones.
+/// Limits for the per-thread classification cache. The cache must be bounded because an alert's
+/// sender chooses the field names. In practice, a fleet's rules use only a few hundred short names.
 const CACHED_NAMES_MAX: usize = 1_024;
 const CACHED_NAME_BYTES_MAX: usize = 128;
 
@@ -34,7 +34,7 @@ pub(super) struct Classification {
 pub(super) enum FieldClass {
     /// Changes with every occurrence, like a timestamp or PID.
     Volatile,
-    /// Differs between instances of a resource, like a container ID.
+    /// Differs between instances of the same workload or container, like a container ID.
     Instance,
     /// Name or namespace of a pod.
     Pod,
@@ -132,7 +132,8 @@ impl FieldName {
         let mut characters = name.chars().peekable();
         let mut previous = ' ';
         while let Some(character) = characters.next() {
-            // Consecutive capitals form an acronym, unless a lowercase letter follows.
+            // A capital that follows another capital continues an acronym, unless the next letter
+            // is lowercase.
             let is_acronym = previous.is_uppercase()
                 && !characters.peek().is_some_and(|next| next.is_lowercase());
             let starts_word = character.is_uppercase() && previous.is_alphanumeric() && !is_acronym;
@@ -187,8 +188,8 @@ impl FieldName {
         let class = match self.as_str() {
             "ct.id" | "fd.uid" | "correlation.steps" => FieldClass::Volatile,
             "fs.key" | "proc.key" | "proc.pkey" | "proc.tree" => FieldClass::Volatile,
-            // A hash is missing if it wasn't computed in time, and the path already identifies the
-            // program.
+            // These hashes are missing from an alert if they weren't computed in time. Ignoring
+            // them is safe because the path already identifies the program.
             "proc.exe.sha256" | "proc.script.sha256" => FieldClass::Volatile,
             // A single DNS lookup queries multiple record types and possibly multiple servers, so
             // these fields vary between alerts for the same lookup.
@@ -199,8 +200,9 @@ impl FieldName {
             "k8s.ns.name" | "k8s.pod.name" | "k8smeta.ns.name" | "k8smeta.pod.name" => {
                 FieldClass::Pod
             }
-            // These fields must not affect the fingerprint, because their values change while the
-            // API server is down. The workload is already part of the resource.
+            // These fields must not affect the fingerprint, because they have different values
+            // while the Kubernetes API server is down. The fingerprint already covers the workload
+            // through the alert's resource.
             "k8smeta.workload.kind" | "k8smeta.workload.name" | "evt.is.incomplete" => {
                 FieldClass::Volatile
             }

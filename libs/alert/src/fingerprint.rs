@@ -1,9 +1,9 @@
 //! Alert fingerprinting: deciding which alerts belong to the same finding.
 //!
-//! Everything in an alert contributes to its identity, except volatile values that change with
-//! every occurrence. For every source, a rule's output therefore defines what counts as one
-//! finding. When in doubt, we treat an alert as a new finding: grouping keeps extra notifications
-//! in check, but an attack mistaken for a duplicate would go unnoticed.
+//! Everything in an alert contributes to its fingerprint, except volatile values that change with
+//! every occurrence. The fields in a rule's output therefore define what counts as one finding,
+//! regardless of the event source. When in doubt, we treat an alert as a new finding: notification
+//! grouping limits the extra noise, whereas an attack mistaken for a duplicate would go unnoticed.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -20,14 +20,14 @@ use super::resource::without_random_suffix;
 use super::{Alert, FieldValue, LIST_DEPTH_MAX, Origin, OriginKind, Text};
 
 /// The start of Linux's ephemeral port range (`net.ipv4.ip_local_port_range`).
-const CLIENT_PORT_MIN: u64 = 32_768;
+const EPHEMERAL_PORT_MIN: u64 = 32_768;
 
 /// Event IDs up to this value identify an event type, as on Windows. Larger IDs are counters.
 const EVENT_TYPE_ID_MAX: u64 = 99_999;
 
 /// Maximum JSON nesting depth. Deeper objects are treated as plain text, so their volatile members
 /// aren't excluded.
-const DEPTH_MAX: usize = 4;
+const JSON_DEPTH_MAX: usize = 4;
 
 /// Identifies a finding. All alerts in a finding have the same fingerprint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -48,7 +48,8 @@ impl std::str::FromStr for Fingerprint {
     }
 }
 
-/// A fingerprint that ignores the resource, so the same activity has the same key everywhere.
+/// A fingerprint that ignores where the alert happened. The same activity has the same key on every
+/// host and workload, which shows how far it has spread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SpreadKey(pub u128);
@@ -109,8 +110,8 @@ impl Alert {
 
         // An agent rule's message is a fixed template filled in from the fields, so it adds no
         // information. For other alerts, the words in the message matter too.
-        let is_from_rule = sender_kind == "agent" && &*self.source == "syscall";
-        if !is_from_rule || self.fields.is_empty() {
+        let is_from_agent_rule = sender_kind == "agent" && &*self.source == "syscall";
+        if !is_from_agent_rule || self.fields.is_empty() {
             builder.add_message_words();
         }
 
@@ -181,7 +182,7 @@ impl FingerprintBuilder<'_> {
             // Exclude a port if another field has the full connection, or if it's high enough to be
             // an ephemeral client port.
             FieldClass::Port => {
-                self.has_connection || number.is_some_and(|port| port >= CLIENT_PORT_MIN)
+                self.has_connection || number.is_some_and(|port| port >= EPHEMERAL_PORT_MIN)
             }
             // Exclude a hostname if the alert also has the address.
             FieldClass::Hostname => {
@@ -215,7 +216,7 @@ impl FingerprintBuilder<'_> {
 
     /// Adds a string value, which may be nested JSON, a connection or plain text.
     fn add_text(&mut self, key: &str, class: FieldClass, text: &str, depth: usize) {
-        match parse_nested_json(text).filter(|_| depth < DEPTH_MAX) {
+        match parse_nested_json(text).filter(|_| depth < JSON_DEPTH_MAX) {
             Some(Value::Object(members)) => {
                 // Sort the members so that their order doesn't affect the fingerprint.
                 let members: BTreeMap<String, Value> = members.into_iter().collect();
@@ -230,20 +231,20 @@ impl FingerprintBuilder<'_> {
             }
             None => match split_connection(text) {
                 Some((client, server)) => self.add_connection(client, server),
-                None => self.add_without_hostname(&stable_part(class, text)),
+                None => self.add_with_hostname_masked(&stable_part(class, text)),
             },
         }
     }
 
-    /// Adds a string with the hostname masked. Many commands contain the hostname, and the resource
-    /// already distinguishes hosts.
-    fn add_without_hostname(&mut self, text: &str) {
+    /// Adds a string with the alert's hostname masked. Many commands contain the hostname, and the
+    /// resource already distinguishes hosts.
+    fn add_with_hostname_masked(&mut self, text: &str) {
         self.activity
             .push(&mask_hostname(text, &self.alert.hostname));
     }
 
-    /// Adds a connection, omitting the client port and the resource's own address. `client` and
-    /// `server` are the two sides of `ADDRESS:PORT->ADDRESS:PORT`.
+    /// Adds a connection, omitting the client port and, if it can be identified, the local address.
+    /// `client` and `server` are the two sides of `ADDRESS:PORT->ADDRESS:PORT`.
     fn add_connection(&mut self, client: &str, server: &str) {
         // A Unix socket is written as two kernel addresses and a path. Only the path is stable.
         if let Some((_, path)) = server.split_once(' ') {
@@ -255,8 +256,8 @@ impl FingerprintBuilder<'_> {
             .map_or(client, |(address, _)| address);
         let port = server.rsplit_once(':').map_or("", |(_, port)| port);
 
-        // Work out which end the resource is on by checking whether the server port is local or
-        // remote.
+        // Determine which end raised the alert by checking whether the server port is the local or
+        // the remote port.
         let is_server_port = |name| {
             self.alert
                 .field(name)
@@ -298,7 +299,7 @@ impl FingerprintBuilder<'_> {
         // Falco can omit the fields. In that case the message is all we have, so its numbers matter
         // too.
         if fields.is_empty() {
-            return self.add_without_hostname(&normalize(self.alert.message()));
+            return self.add_with_hostname_masked(&normalize(self.alert.message()));
         }
 
         // `NA` comes from `<NA>`, which the output shows for a missing value.
@@ -340,8 +341,8 @@ fn stable_part(class: FieldClass, text: &str) -> Cow<'_, str> {
                 .into()
         }
         FieldClass::Command => normalize(text),
-        // A single word is an object name, so keep its numbers and UUIDs and strip only timestamps
-        // and random suffixes.
+        // A single word is treated as a name, such as a bucket's, so keep its numbers and UUIDs and
+        // strip only timestamps and random suffixes.
         _ if text.bytes().all(|byte| byte.is_ascii_digit()) => text.into(),
         _ if is_word(text) => mask_timestamps(without_random_suffix(text).unwrap_or(text)),
         FieldClass::Volatile

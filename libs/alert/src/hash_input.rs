@@ -2,8 +2,8 @@
 
 use sha1::{Digest as _, Sha1};
 
-/// The algorithm version. It seeds the hash so that fingerprints from different versions don't
-/// collide.
+/// The version of the fingerprinting algorithm. It seeds the hash so that fingerprints from
+/// different versions don't collide.
 const FINGERPRINT_VERSION: u64 = 1;
 
 /// A sequence of strings to hash. Each string is length-prefixed, so the encoding is unambiguous.
@@ -28,7 +28,8 @@ impl HashInput {
     }
 
     /// Returns a cryptographic hash. It is slower than `hash` but resists second-preimage attacks,
-    /// so an attacker can't craft a job name whose alerts join someone else's incident.
+    /// so an attacker can't hide alerts in an unrelated incident by crafting a job name with the
+    /// same hash.
     pub(super) fn secure_hash(&self) -> u128 {
         let digest = Sha1::digest(&self.bytes);
         u128::from_be_bytes(*digest.first_chunk().expect("a SHA-1 digest is 20 bytes"))

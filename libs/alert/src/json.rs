@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use super::{Alert, FieldValue, Priority, Text, Timestamp};
 
-/// The maximum list nesting depth. Deeper lists are converted to strings. No field in the catalog
-/// is nested deeper than a list of strings.
+/// The maximum list nesting depth. Deeper lists are converted to strings. Tiercel's own fields
+/// never contain nested lists.
 pub const LIST_DEPTH_MAX: usize = 8;
 
 /// An error parsing an alert from JSON.
@@ -23,13 +23,13 @@ pub enum AlertParseError {
     #[error(
         "failed to parse alert: unknown priority '{0}', expected emergency, alert, critical, error, warning, notice, informational or debug"
     )]
-    Priority(String),
+    InvalidPriority(String),
     /// `rule` is missing or empty.
     #[error("failed to parse alert: 'rule' is missing or empty")]
-    Rule,
+    MissingRule,
 }
 
-/// The optional keys of a JSON line (Falco's `json_include_*`).
+/// Selects the optional keys to include in a JSON alert, like Falco's `json_include_*` settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JsonKeys {
     /// `output`: the full output line.
@@ -128,10 +128,10 @@ impl Alert {
 
         let priority = text("priority");
         let priority = parse_priority(&priority)
-            .ok_or_else(|| AlertParseError::Priority(priority.into_owned()))?;
+            .ok_or_else(|| AlertParseError::InvalidPriority(priority.into_owned()))?;
         let rule = text("rule");
         if rule.is_empty() {
-            return Err(AlertParseError::Rule);
+            return Err(AlertParseError::MissingRule);
         }
 
         let fields = document
@@ -177,9 +177,9 @@ impl Alert {
 }
 
 impl FieldValue {
-    /// Converts a JSON value. Objects, which Falco never emits, and lists nested deeper than
-    /// `depth` are converted to strings.
-    pub fn from_json(value: &Value, depth: usize) -> Self {
+    /// Converts a JSON value. Objects (which Falco never emits) and lists nested deeper than
+    /// `depth_max` are converted to strings.
+    pub fn from_json(value: &Value, depth_max: usize) -> Self {
         match value {
             Value::Null => Self::Missing,
             Value::Bool(value) => Self::Bool(*value),
@@ -189,10 +189,10 @@ impl FieldValue {
                 (None, None) => Self::Float(number.as_f64().unwrap_or(f64::NAN)),
             },
             Value::String(text) => Self::Text(text.as_str().into()),
-            Value::Array(items) if depth > 0 => Self::List(
+            Value::Array(items) if depth_max > 0 => Self::List(
                 items
                     .iter()
-                    .map(|item| Self::from_json(item, depth - 1))
+                    .map(|item| Self::from_json(item, depth_max - 1))
                     .collect(),
             ),
             Value::Array(_) | Value::Object(_) => Self::Text(value.to_string().into()),

@@ -1,5 +1,5 @@
 //! Repairs the invalid JSON that some programs emit. An attacker often controls part of an alert
-//! and must not be able to suppress it by injecting an invalid value.
+//! and must not be able to suppress the alert by injecting an invalid value.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -57,7 +57,8 @@ pub fn repair(text: &str) -> Option<RepairedJson> {
 /// Like [`repair`], but also bounds the memory needed to parse the result.
 ///
 /// A nested object or array with more than `values_max` keys and values is converted to a string.
-/// The input is rejected if the top-level container has more than four times that many in total.
+/// The input is rejected if the top-level object or array still has more than `4 * values_max` keys
+/// and values, including nested ones.
 pub fn repair_with_limit(text: &str, values_max: usize) -> Result<RepairedJson, RepairError> {
     let mut repairer = Repairer {
         text,
@@ -183,13 +184,13 @@ impl Repairer<'_> {
                 let value = quoting.start..bracket.end;
                 self.quoting = None;
                 self.replace(value.clone(), &quoted(&self.text[value]));
-                self.count_values(1);
+                self.add_to_value_count(1);
             }
             return Ok(());
         }
 
         let container = self.open_containers.pop().ok_or(RepairError::Incomplete)?;
-        self.count_values(container.value_count + 1);
+        self.add_to_value_count(container.value_count + 1);
 
         // Remove a trailing comma.
         let before = self.text[..bracket.start].trim_end();
@@ -211,23 +212,23 @@ impl Repairer<'_> {
         container.value_count += 1;
 
         let raw = &self.text[token.clone()];
-        let valid = repair_value(raw);
+        let repaired = repair_value(raw);
         let is_key = self.text[token.end..].trim_start().starts_with(':');
         if is_key {
-            self.current_key = serde_json::from_str(&valid).unwrap_or_default();
+            self.current_key = serde_json::from_str(&repaired).unwrap_or_default();
         }
 
         if is_key && !container.keys.insert(self.current_key.clone()) {
             self.replace(token, &quoted(&format!("{} (duplicate)", self.current_key)));
-        } else if valid != raw {
-            self.replace(token, &valid);
+        } else if repaired != raw {
+            self.replace(token, &repaired);
         }
         Ok(())
     }
 
-    fn count_values(&mut self, values: usize) {
+    fn add_to_value_count(&mut self, count: usize) {
         if let Some(container) = self.open_containers.last_mut() {
-            container.value_count += values;
+            container.value_count += count;
         }
     }
 
@@ -348,7 +349,7 @@ mod tests {
                 r#"{"a":"None","b":"0x1f","c":"007","d":"1e999"}"#,
                 "a b c d",
             ),
-            // `a` is the largest 64-bit integer. `b` and `c` are just out of range.
+            // `a` is `u64::MAX`. `b` and `c` are just outside the range of 64-bit integers.
             (
                 r#"{"a":18446744073709551615,"b":18446744073709551616,"c":-9223372036854775809}"#,
                 r#"{"a":18446744073709551615,"b":"18446744073709551616","c":"-9223372036854775809"}"#,

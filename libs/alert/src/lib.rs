@@ -1,11 +1,12 @@
 //! Alerts: rule matches with Falco-compatible output fields.
 //!
 //! Agents, aggregators and the CLI share these types. Start with [`Alert`], [`Priority`] and
-//! [`FieldValue`] in this file. `json.rs` reads and writes alerts in Falco's JSON format.
+//! [`FieldValue`] in this file. `json.rs` reads and writes alerts in Falco's JSON format, and a
+//! [`Redactor`] masks the secrets in an alert.
 //!
-//! The rest of the crate decides which alerts belong together. [`Alert::identity`] computes the
+//! Most other modules decide which alerts belong together. [`Alert::identity`] computes the
 //! [`Origin`] shared by all alerts in an incident and the [`Fingerprint`] shared by all alerts in a
-//! finding. A [`Redactor`] masks secrets in an alert.
+//! finding.
 //!
 //! This crate must not perform I/O, read the clock or depend on other workspace crates.
 

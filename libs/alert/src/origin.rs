@@ -12,8 +12,8 @@ use super::normalize::mask_hostname;
 use super::resource::infer_workload;
 use super::{Alert, Text};
 
-/// The maximum length of each origin field. These strings are sender-controlled and stored in the
-/// replicated state. The origin key is computed before truncation.
+/// The maximum length of each origin field. The alert's sender controls these strings, and they're
+/// stored in the replicated state. The origin key is computed before truncation.
 const TEXT_BYTES_MAX: usize = 200;
 
 /// Who or what is behind an alert. Fields that don't apply to the origin's kind are empty.
@@ -32,7 +32,8 @@ pub struct Origin {
     pub name: Text,
 }
 
-/// A hash of an [`Origin`]'s fields and its sender kind.
+/// A hash of an [`Origin`]'s fields and the kind of sender that delivered the alert, such as
+/// `agent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct OriginKey(pub u128);
@@ -53,8 +54,8 @@ pub struct OriginKey(pub u128);
 #[strum(serialize_all = "snake_case")]
 pub enum OriginKind {
     /// All logins by one user from one address. For a process running under `tmux`, `screen` or
-    /// `systemd --user`, the name is that program. For a login without an address, the name is the
-    /// terminal or session.
+    /// `systemd --user`, [`Origin::name`] is that program. For a login without an address, the name
+    /// is the terminal or session.
     Login,
     /// All runs of a scheduled job. The name is its command or its timer unit.
     Job,
@@ -72,7 +73,8 @@ pub enum OriginKind {
     Host,
     /// A Tiercel component that the cluster reports on. The name is the component name.
     Component,
-    /// Alerts from a sender that has exhausted its state quota. The host is the sender.
+    /// Alerts from a sender that has exhausted its quota in the replicated state. [`Origin::host`]
+    /// holds the sender's name.
     Overflow,
 }
 
@@ -105,7 +107,7 @@ impl<'a> OriginParts<'a> {
     }
 
     /// Returns hash input that is the same for this origin on every host. The hostname is masked in
-    /// the name because a job's command often includes it, as in `backup --to /srv/web-1`.
+    /// `name` because a job's command often includes the hostname, as in `backup --to /srv/web-1`.
     pub(super) fn host_independent_hash_input(self, sender_kind: &str) -> HashInput {
         let name = &mask_hostname(self.name, self.host);
         OriginParts { name, ..self }.hash_input_without_host(sender_kind)
@@ -149,7 +151,7 @@ fn truncate(text: &str) -> Text {
 }
 
 impl Origin {
-    /// Returns the origin for alerts from a sender that has exhausted its state quota.
+    /// Returns the [`OriginKind::Overflow`] origin for a sender.
     pub fn overflow(sender_kind: &str, sender: &str) -> Self {
         OriginParts::named(OriginKind::Overflow, sender, "").to_origin(sender_kind)
     }
@@ -208,8 +210,8 @@ impl Alert {
     /// Returns `NAMESPACE/WORKLOAD` for the pod where the event happened, or for an audit event's
     /// target pod.
     ///
-    /// The workload is always inferred from the pod name, because audit events don't include it.
-    /// This gives a pod's audit events and syscalls the same origin.
+    /// Audit events don't name the workload. It's therefore always inferred from the pod name, so
+    /// that a pod's audit events and syscalls have the same origin.
     pub fn workload(&self) -> Option<String> {
         let (namespace, pod) = self.own_or_target_pod()?;
         Some(format!("{namespace}/{}", infer_workload(pod)))
@@ -307,9 +309,10 @@ impl Alert {
     }
 
     fn is_syscall(&self) -> bool {
-        // Like falcosidekick, the HTTP input defaults a missing source to `syscalls`. A `response`
-        // alert records an action, such as a pause. Treating it as a syscall gives it the same
-        // origin as the alerts about the action's target.
+        // Like falcosidekick, the HTTP input defaults a missing source to `syscalls`.
+        //
+        // A `response` alert records an action, such as pausing a container. It's treated as a
+        // syscall alert so that it has the same origin as the alerts about the action's target.
         matches!(&*self.source, "syscall" | "syscalls" | "" | "response")
     }
 

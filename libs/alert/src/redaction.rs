@@ -17,7 +17,8 @@ use crate::{Alert, FieldValue, Text};
 pub const MASK: &str = "***";
 
 // Any HTTP input client can send arbitrary strings. These limits keep the running time linear.
-/// The maximum number of secret-bearing fields to search for in the output.
+/// The maximum number of fields with secrets whose values are searched for in the alert's output
+/// line.
 const OUTPUT_SEARCHES_MAX: usize = 64;
 /// The maximum number of occurrences of one field to mask in the output.
 const OCCURRENCES_MAX: usize = 8;
@@ -33,8 +34,8 @@ const VALUE: &str = r#"[^\s'"`;&|<>()]"#;
 /// match.
 const NAME: &str = r"(?i:[\w.-]*(?:pass(?:word|wd|phrase)|secret|token|[_.-]pass|(?:db|store)pass|_pwd|(?:[_.-]|api|access|secret)key(?:_base)?))";
 
-/// Matches any intervening arguments. Command lines don't preserve quoting, so an argument can
-/// contain `&` or `;`.
+/// Matches the arguments between a program name and the option that takes a secret. Command lines
+/// don't preserve quoting, so an argument can contain `&` or `;`.
 const ARGUMENTS: &str = r"(?: (?:[^\n ]| [^\n&|])*?)?";
 
 /// The built-in secret patterns. Each has one capture group, which is the secret. `{value}`,
@@ -135,7 +136,7 @@ impl PartialEq for SecretPattern {
 /// Masks secrets that match the built-in or user-defined patterns.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Redactor {
-    pub patterns: Vec<SecretPattern>,
+    pub user_patterns: Vec<SecretPattern>,
 }
 
 impl Redactor {
@@ -150,8 +151,9 @@ impl Redactor {
             output_secrets.retain(|secret| !is_labeled_field(output, secret, &field_values));
         }
 
-        // Some secrets can be recognized only from the field name or the program, and the output
-        // may show neither. Mask a field's secrets wherever the output repeats the field's value.
+        // Some secrets can only be recognized from the field name or the program name, and the
+        // output line may include neither. Find these secrets in each field, and mask them wherever
+        // the field's value appears in the output line too.
         let programs = program_names(alert);
         let mut remaining_searches = 0..OUTPUT_SEARCHES_MAX;
         for (name, value) in &mut alert.fields {
@@ -186,15 +188,15 @@ impl Redactor {
         mask_ranges(text, self.find(text))
     }
 
-    /// Like [`Self::find`], but also uses the field name and the alert's programs as context.
+    /// Like [`Self::find`], but also uses the field name and the alert's program names as context.
     fn find_in_field(&self, name: &str, text: &str, programs: &[Text]) -> Vec<Range<usize>> {
         let mut secrets = self.find(text);
         if !text.is_empty() && is_secret_field(name) {
             secrets.push(0..text.len());
         }
 
-        // Whether `-pX` is a password depends on the program, which an argument list doesn't
-        // include.
+        // Whether `-pX` is a password depends on the program. Argument list fields such as
+        // `proc.args` omit the program, so prepend each candidate before searching.
         for program in programs.iter().filter(|_| name.ends_with("args")) {
             let start = program.len() + " ".len();
             let command_secrets = self.find(&format!("{program} {text}"));
@@ -220,14 +222,15 @@ impl Redactor {
             secrets.extend(values.map(|value| truncate_at_expansion(text, value)));
         }
 
-        for pattern in &self.patterns {
+        for pattern in &self.user_patterns {
             pattern.find_in(text, &mut secrets);
         }
         secrets
     }
 }
 
-/// Returns the alert's program names, or nothing if it has no argument list field.
+/// Returns the names and executable paths of the alert's processes. Returns an empty list if the
+/// alert has no argument list field, such as `proc.args`.
 fn program_names(alert: &Alert) -> Vec<Text> {
     if !alert.fields.iter().any(|(name, _)| name.ends_with("args")) {
         return Vec::new();
@@ -278,8 +281,9 @@ fn truncate_at_expansion(text: &str, secret: Range<usize>) -> Range<usize> {
     secret.start..secret.start + length
 }
 
-/// Returns whether a field name marks the entire value as a secret, like `proc.env[DB_PASSWORD]` or
-/// `api_key`. Dotted names such as `proc.key` are rule language fields and are excluded.
+/// Returns whether a field name, such as `proc.env[DB_PASSWORD]` or `api_key`, marks the entire
+/// value as a secret. Dotted names such as `proc.key` are built into the rule language and aren't
+/// treated as secrets.
 fn is_secret_field(field: &str) -> bool {
     let argument = field
         .strip_suffix(']')
@@ -321,15 +325,15 @@ fn mask_ranges(text: &str, mut secrets: Vec<Range<usize>>) -> Option<String> {
     secrets.sort_by_key(|secret| secret.start);
 
     let mut masked = String::with_capacity(text.len());
-    let mut copied = 0;
+    let mut copied_up_to = 0;
     for secret in secrets {
-        if secret.start >= copied {
-            masked.push_str(&text[copied..secret.start]);
+        if secret.start >= copied_up_to {
+            masked.push_str(&text[copied_up_to..secret.start]);
             masked.push_str(MASK);
         }
-        copied = copied.max(secret.end);
+        copied_up_to = copied_up_to.max(secret.end);
     }
-    masked.push_str(&text[copied..]);
+    masked.push_str(&text[copied_up_to..]);
     Some(masked)
 }
 
@@ -448,7 +452,7 @@ mod tests {
         let patterns =
             ["pin (\\d+)", "ACME-[0-9]+", "z*"].map(|pattern| SecretPattern::new(pattern).unwrap());
         let redactor = Redactor {
-            patterns: patterns.into(),
+            user_patterns: patterns.into(),
         };
 
         let text = redactor.mask("pay pin 1234 ACME-77 token=a");

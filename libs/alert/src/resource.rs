@@ -1,4 +1,4 @@
-//! An alert's resource: where it happened, in operator-friendly terms.
+//! Determines an alert's resource: the workload, container or host where the alert happened.
 
 use super::{Alert, FieldValue};
 
@@ -22,16 +22,16 @@ impl Alert {
     /// Returns the resource: a pod's workload (shared by all replicas), a container on a host, or a
     /// host.
     ///
-    /// Numbers in container names are kept. Docker Compose uses them for replicas, but people also
-    /// use them to distinguish customers.
+    /// Numbers in container names are kept, so `app-1` and `app-2` are different resources. They
+    /// could be Docker Compose replicas, but they could also serve different customers.
     pub(super) fn resource(&self, sender: &str) -> String {
         if let Some((namespace, pod)) = self.pod() {
-            let owner = self
+            let workload = self
                 .text("k8smeta.workload.name")
                 .or_else(|| self.text("k8smeta.deployment.name"));
             return format!(
                 "{namespace}/{}",
-                owner.unwrap_or_else(|| infer_workload(pod))
+                workload.unwrap_or_else(|| infer_workload(pod))
             );
         }
 
@@ -66,7 +66,8 @@ impl Alert {
         names.iter().find_map(|name| self.text(name))
     }
 
-    /// Returns the hostname. Hostnames aren't unique, so the sender name is appended if it differs.
+    /// Returns the hostname. Hostnames aren't unique, so `sender`, the name of the agent or client
+    /// that delivered the alert, is appended if it differs.
     pub(super) fn host(&self, sender: &str) -> String {
         let hostname = &*self.hostname;
         match sender.strip_prefix(hostname) {
@@ -108,18 +109,19 @@ pub(super) fn infer_workload(pod: &str) -> &str {
     })
 }
 
-/// Strips the generated suffix from a Deployment or CronJob pod name. The suffix is the pod
-/// template hash or the scheduled time in minutes, followed by five random characters. This pattern
-/// is distinctive enough not to match other names.
+/// Strips the generated suffix from a Deployment or CronJob pod name, or returns `None` if there
+/// isn't one. The suffix has two parts: the pod template hash (Deployment) or scheduled time in
+/// minutes (CronJob), and then five random characters. Other names are unlikely to match this
+/// pattern.
 pub(super) fn without_random_suffix(pod: &str) -> Option<&str> {
     let (name, _) = pod
         .rsplit_once('-')
         .filter(|(_, suffix)| is_random(suffix))?;
-    let (owner, generation) = name.rsplit_once('-')?;
+    let (workload, hash_or_time) = name.rsplit_once('-')?;
     let is_hash =
-        matches!(generation.len(), 6..=10) && consists_of(generation, TEMPLATE_HASH_ALPHABET);
-    let is_minute = matches!(generation.len(), 8..=10) && is_number(generation);
-    (!owner.is_empty() && (is_hash || is_minute)).then_some(owner)
+        matches!(hash_or_time.len(), 6..=10) && consists_of(hash_or_time, TEMPLATE_HASH_ALPHABET);
+    let is_scheduled_time = matches!(hash_or_time.len(), 8..=10) && is_number(hash_or_time);
+    (!workload.is_empty() && (is_hash || is_scheduled_time)).then_some(workload)
 }
 
 /// Returns whether `suffix` could be the five random characters that Kubernetes appends. An
@@ -155,7 +157,7 @@ mod tests {
 
     #[test]
     fn infers_workload_from_pod_name() {
-        for (pod, owner) in [
+        for (pod, workload) in [
             ("nginx-676b6c5bbc-4xc6t", "nginx"),
             ("falco-k8saudit-eks-96d7f6f99-vwjgc", "falco-k8saudit-eks"),
             ("node-exporter-x7k2p", "node-exporter"),
@@ -167,7 +169,7 @@ mod tests {
             ("web-proxy", "web-proxy"),
             ("shop-a", "shop-a"),
         ] {
-            assert_eq!(infer_workload(pod), owner, "{pod}");
+            assert_eq!(infer_workload(pod), workload, "{pod}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 /// Escapes line breaks, terminal control characters and bidirectional formatting characters. Uses
-/// JSON escapes, so a line of JSON or YAML keeps its meaning.
+/// JSON escape sequences, so a line of JSON or YAML still parses to the same value.
 pub fn escape_controls(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

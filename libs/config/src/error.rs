@@ -65,7 +65,7 @@ impl ConfigError {
 /// snippet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigWarning {
-    /// The location, message and hint on one line, for logging.
+    /// The location, message and help text on one line, for logging.
     pub line: String,
     report: String,
 }

@@ -20,7 +20,7 @@ impl KeyHashes {
     /// Adds a hash for every value in `node`. List items are hashed individually if they all have a
     /// `name`; otherwise the list is hashed as a whole.
     fn add(&mut self, node: &Node, key: &str) {
-        let item_name = |item: &Node| {
+        let item_key = |item: &Node| {
             item.get("name")
                 .and_then(Node::scalar)
                 .map(|name| format!("{key}[{name}]"))
@@ -32,10 +32,10 @@ impl KeyHashes {
                 }
             }
             NodeValue::Sequence(items)
-                if !items.is_empty() && items.iter().all(|item| item_name(item).is_some()) =>
+                if !items.is_empty() && items.iter().all(|item| item_key(item).is_some()) =>
             {
                 for item in items {
-                    self.add(item, &item_name(item).unwrap_or_default());
+                    self.add(item, &item_key(item).unwrap_or_default());
                 }
             }
             NodeValue::Null
@@ -50,8 +50,8 @@ impl KeyHashes {
     }
 
     /// Returns the keys that were added, removed or changed, such as `route.routes` or
-    /// `receivers[pager].webhook.url`. A named item that was added or removed is reported as a
-    /// single key, such as `receivers[pager]`.
+    /// `receivers[pager].webhook.url`. If a list item with a `name` was added or removed, it's
+    /// reported as a single key, such as `receivers[pager]`.
     pub fn changed(&self, new: &Self) -> Vec<String> {
         let keys: BTreeSet<&String> = self.0.keys().chain(new.0.keys()).collect();
         let changed = keys

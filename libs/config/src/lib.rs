@@ -105,11 +105,11 @@ pub use redaction::Redaction;
 pub use units::{ByteSize, ParseUnitError, TimeSpan};
 
 /// Returns the best "did you mean" suggestion for `name`, if any candidate is close enough.
-pub fn closest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
+pub fn closest<'a>(name: &str, candidates: &[&'a str]) -> Option<&'a str> {
     /// High enough that `ring_size` doesn't suggest `source`.
     const SIMILARITY_MIN: f64 = 0.7;
 
-    let scored = known
+    let scored = candidates
         .iter()
         .map(|candidate| (strsim::jaro_winkler(name, candidate), *candidate));
     scored

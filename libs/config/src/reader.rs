@@ -1,8 +1,8 @@
 //! A serde deserializer for YAML nodes.
 //!
-//! Serde stops at the first error, so [`Document::read`](crate::Document::read) retries after each
-//! one. Keys that have already been reported are read as empty values, which exposes the next
-//! error.
+//! Serde stops at the first error, so [`Document::read`](crate::Document::read) reports the error,
+//! hides the offending key and retries. Hidden keys are skipped or read as empty values, which lets
+//! serde reach the next error.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ use crate::closest;
 use crate::yaml::{Node, NodeValue};
 
 /// The struct name that serde passes when deserializing a [`Located`].
-const LOCATED: &str = "Located";
+const LOCATED_STRUCT_NAME: &str = "Located";
 
 /// A value and the key it came from, for reporting validation errors after deserialization.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -65,8 +65,8 @@ pub(crate) struct ReadError {
     pub(crate) key: Option<String>,
     /// Whether the error is in the key itself rather than its value.
     pub(crate) is_key_error: bool,
-    /// Whether the type rejected the empty placeholder for an invalid value. Such errors are
-    /// suppressed because the invalid value has already been reported.
+    /// Whether the target type rejected the empty value that was substituted for an invalid one.
+    /// The error is suppressed in that case, because the invalid value has already been reported.
     pub(crate) is_cascading: bool,
     missing_key: Option<&'static str>,
     unknown_key: Option<String>,
@@ -80,8 +80,8 @@ pub(crate) struct Reader<'a> {
     /// The node. `None` reads as an empty value of any type.
     pub(crate) node: Option<&'a Node>,
     pub(crate) key: String,
-    /// The keys whose errors have been reported. They are skipped or read as empty values.
-    pub(crate) reported: &'a BTreeSet<String>,
+    /// The keys to skip or read as empty values.
+    pub(crate) hidden_keys: &'a BTreeSet<String>,
 }
 
 /// A mapping entry or list item.
@@ -119,8 +119,8 @@ pub(crate) fn children<'a>(node: &'a Node, key: &str) -> Vec<Child<'a>> {
 }
 
 impl Node {
-    /// Converts the node to JSON. Scalars that look like numbers or booleans are converted
-    /// accordingly.
+    /// Converts the node to JSON. Scalars that look like integers or booleans become JSON numbers
+    /// or booleans.
     pub fn to_json(&self) -> serde_json::Value {
         read(self).unwrap_or_default()
     }
@@ -131,7 +131,7 @@ pub(crate) fn read<T: DeserializeOwned>(node: &Node) -> Result<T, ReadError> {
     Reader {
         node: Some(node),
         key: String::new(),
-        reported: &BTreeSet::new(),
+        hidden_keys: &BTreeSet::new(),
     }
     .read(PhantomData)
 }
@@ -179,17 +179,17 @@ impl<'a> Reader<'a> {
         Self {
             node,
             key,
-            reported: self.reported,
+            hidden_keys: self.hidden_keys,
         }
     }
 
-    fn unreported_children(&self) -> Vec<Child<'a>> {
-        let mut all = self
+    fn visible_children(&self) -> Vec<Child<'a>> {
+        let mut visible = self
             .node
             .map(|node| children(node, &self.key))
             .unwrap_or_default();
-        all.retain(|child| !self.reported.contains(&child.key));
-        all
+        visible.retain(|child| !self.hidden_keys.contains(&child.key));
+        visible
     }
 
     /// Returns a mapping's entries. `fields` lists the target struct's fields, if any.
@@ -201,7 +201,7 @@ impl<'a> Reader<'a> {
         }
 
         let mut readers: Vec<(&'a str, Self)> = Vec::new();
-        for child in self.unreported_children() {
+        for child in self.visible_children() {
             let name = scalar_or_empty(child.name);
             if readers.iter().any(|(other, _)| *other == name) {
                 let error = ReadError {
@@ -213,11 +213,11 @@ impl<'a> Reader<'a> {
             readers.push((name, self.child(Some(child.value), child.key)));
         }
 
-        // Supply an empty value (`None`) for each reported field, and for all fields if the mapping
-        // itself is `None`. Otherwise serde would report those fields again as missing.
+        // Supply an empty value (`None`) for each hidden field, and for all fields if the mapping
+        // itself is `None`. Otherwise serde would report those fields as missing.
         for name in fields {
             let key = join_key(&self.key, name);
-            if self.node.is_none() || self.reported.contains(&key) {
+            if self.node.is_none() || self.hidden_keys.contains(&key) {
                 readers.push((name, self.child(None, key)));
             }
         }
@@ -236,7 +236,7 @@ impl<'a> Reader<'a> {
             }
             Some(node) if node.scalar().is_some() => vec![("", self.clone())],
             Some(_) | None => self
-                .unreported_children()
+                .visible_children()
                 .into_iter()
                 .map(|item| ("", self.child(Some(item.value), item.key)))
                 .collect(),
@@ -336,7 +336,7 @@ impl<'de> Deserializer<'de> for Reader<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, ReadError> {
-        if name == LOCATED {
+        if name == LOCATED_STRUCT_NAME {
             return visitor.visit_seq(LocatedFields {
                 key: self.key.clone(),
                 value: Some(self),

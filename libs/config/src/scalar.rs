@@ -5,18 +5,18 @@
 /// This counts non-whitespace characters, which are the same in both, since folding and indentation
 /// affect only whitespace. The opening quote is skipped, and an escape sequence counts as the
 /// character it represents.
-pub fn offset_in(source: &str, value: &str, value_offset: usize) -> usize {
+pub fn offset_in_source(source: &str, value: &str, value_offset: usize) -> usize {
     let before = value.get(..value_offset).unwrap_or(value);
     let index = before.chars().filter(|c| !c.is_whitespace()).count();
 
-    let body = body_start(source);
+    let start = content_start(source);
     let quote = source
         .chars()
         .next()
         .filter(|first| matches!(first, '"' | '\''));
     let mut offsets = NonWhitespaceOffsets {
-        rest: &source[body..],
-        offset: body,
+        rest: &source[start..],
+        offset: start,
         quote,
     };
     offsets.nth(index).unwrap_or(0)
@@ -73,7 +73,7 @@ fn scan_escape(text: &str) -> (usize, bool) {
 }
 
 /// Returns the offset of a scalar's content, after any opening quote or block scalar header.
-fn body_start(source: &str) -> usize {
+fn content_start(source: &str) -> usize {
     match source.chars().next() {
         Some('"' | '\'') => 1,
         Some('>' | '|') => source.find('\n').map_or(0, |newline| newline + 1),

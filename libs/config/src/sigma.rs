@@ -30,8 +30,8 @@ pub fn is_file(text: &str) -> bool {
 
 /// Recursively lists the files under `root`, skipping hidden directories such as `.git`.
 ///
-/// Follows symlinks, because mounted ConfigMaps are made of them. No directory is read twice, and
-/// symlinks to an ancestor of `root` are ignored.
+/// Follows symlinks, because the entries of a mounted ConfigMap are symlinks. No directory is read
+/// twice, and symlinks to an ancestor of `root` are ignored.
 ///
 /// # Errors
 ///

@@ -27,8 +27,8 @@ pub enum ParseUnitError {
     Size(String),
 }
 
-/// Size units, in increasing powers of 1024.
-const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
+/// In increasing powers of 1024.
+const SIZE_UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
 
 impl TryFrom<String> for TimeSpan {
     type Error = ParseUnitError;
@@ -52,7 +52,7 @@ impl TryFrom<String> for ByteSize {
         let unit = Some(unit.trim())
             .filter(|unit| !unit.is_empty())
             .unwrap_or("B");
-        let power = UNITS.iter().position(|known| {
+        let power = SIZE_UNITS.iter().position(|known| {
             unit.eq_ignore_ascii_case(known) || unit.eq_ignore_ascii_case(&known.replace('i', ""))
         });
         let factor = power.map(|power| 1_u64 << (10 * power));
@@ -74,10 +74,10 @@ impl fmt::Display for TimeSpan {
 
 impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let power = (0..UNITS.len())
+        let power = (0..SIZE_UNITS.len())
             .rfind(|power| self.0 > 0 && self.0.is_multiple_of(1 << (10 * power)))
             .unwrap_or(0);
-        write!(f, "{}{}", self.0 >> (10 * power), UNITS[power])
+        write!(f, "{}{}", self.0 >> (10 * power), SIZE_UNITS[power])
     }
 }
 

@@ -10,7 +10,7 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{Budget, DuplicateKeyPolicy, Options, Spanned};
 
-pub use crate::scalar::offset_in;
+pub use crate::scalar::offset_in_source;
 
 /// A node of a YAML document.
 #[derive(Debug, Clone)]
@@ -66,8 +66,8 @@ pub fn parse(text: &str) -> Result<Vec<Node>, SyntaxError> {
     parse_with(&text, DuplicateKeyPolicy::Error)
 }
 
-/// The maximum number of comments per file that [`blank_comment`] works around. Each one costs
-/// another parse.
+/// The maximum number of attached comments (see [`is_attached_comment`]) that [`parse`] tolerates
+/// in a file. The file has to be parsed again for each one.
 const ATTACHED_COMMENTS_MAX: usize = 64;
 
 /// Returns whether a comment starts at `offset`, immediately after a bracket or quote. YAML
@@ -94,12 +94,12 @@ pub(crate) fn parse_with(
     let documents: Vec<RawNode> =
         serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
             // Scanner errors have a character offset but no byte offset.
-            let characters = error
+            let char_offset = error
                 .location()
                 .map_or(0, |location| usize_or_zero(Some(location.span().offset())));
             let offset = text
                 .char_indices()
-                .nth(characters)
+                .nth(char_offset)
                 .map_or(text.len(), |(offset, _)| offset);
             SyntaxError {
                 offset,
@@ -170,8 +170,8 @@ impl Node {
 enum RawValue {
     Null,
     Text(String),
-    /// A number or boolean, whose text must be recovered from the source.
-    Typed,
+    /// The original text must be recovered from the source.
+    NumberOrBool,
     Sequence(Vec<RawNode>),
     Mapping(Vec<(RawNode, RawNode)>),
 }
@@ -196,8 +196,8 @@ impl<'de> Deserialize<'de> for RawNode {
     }
 }
 
-/// Converts a raw node. The parser discards the spelling of numbers and booleans, so they are
-/// copied from `text`, which is the entire file.
+/// Converts a raw node. The parser discards the original spelling of numbers and booleans, so it is
+/// recovered from `text`, which is the entire file.
 fn convert_node(raw: RawNode, text: &str) -> Node {
     let RawNode {
         offset,
@@ -207,7 +207,7 @@ fn convert_node(raw: RawNode, text: &str) -> Node {
     let value = match parsed {
         RawValue::Null => NodeValue::Null,
         RawValue::Text(scalar) => NodeValue::Scalar(scalar),
-        RawValue::Typed => NodeValue::Scalar(
+        RawValue::NumberOrBool => NodeValue::Scalar(
             text.get(offset..offset + length)
                 .unwrap_or_default()
                 .trim()
@@ -259,19 +259,19 @@ impl<'de> Visitor<'de> for RawValueVisitor {
     }
 
     fn visit_bool<E>(self, _: bool) -> Result<RawValue, E> {
-        Ok(RawValue::Typed)
+        Ok(RawValue::NumberOrBool)
     }
 
     fn visit_i64<E>(self, _: i64) -> Result<RawValue, E> {
-        Ok(RawValue::Typed)
+        Ok(RawValue::NumberOrBool)
     }
 
     fn visit_u64<E>(self, _: u64) -> Result<RawValue, E> {
-        Ok(RawValue::Typed)
+        Ok(RawValue::NumberOrBool)
     }
 
     fn visit_f64<E>(self, _: f64) -> Result<RawValue, E> {
-        Ok(RawValue::Typed)
+        Ok(RawValue::NumberOrBool)
     }
 
     fn visit_str<E>(self, text: &str) -> Result<RawValue, E> {

@@ -10,8 +10,9 @@ use crate::directory::rename_durably;
 /// Owner-only access. Our files hold secrets, or alerts with other users' command lines.
 pub const PRIVATE_FILE_MODE: u32 = 0o600;
 
-/// Appended to a file's name while it is being written. A crash can leave such a file behind until
-/// the next write to the same path, so callers that never reuse a path must clean up at startup.
+/// The extension that is appended to the destination's name to form the temporary file's name.
+/// After a crash, the temporary file remains until the next write to the same destination, so
+/// callers that never reuse a destination must clean up at startup.
 pub const TEMPORARY_EXTENSION: &str = "partial";
 
 /// Large files are synced in chunks of this size, which an SSD writes in a few milliseconds.

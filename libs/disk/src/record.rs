@@ -19,7 +19,7 @@ pub struct Record<'a> {
 }
 
 impl Record<'_> {
-    /// Returns the size on disk.
+    /// Returns the length on disk, including the header.
     pub fn length(&self) -> usize {
         HEADER_BYTES + self.payload.len()
     }
@@ -30,8 +30,8 @@ impl Record<'_> {
 pub enum ParseResult<'a> {
     /// A valid record.
     Record(Record<'a>),
-    /// The input ends mid-record. `needed` is the record's total size, assuming its length field is
-    /// valid.
+    /// The input ends mid-record. `needed` is the record's total length according to its header, or
+    /// [`HEADER_BYTES`] if the header itself is incomplete.
     Incomplete { needed: usize },
     /// The length or checksum is invalid.
     Corrupt,
@@ -55,11 +55,11 @@ pub fn parse(bytes: &[u8]) -> ParseResult<'_> {
         };
     };
     let Header {
-        length,
+        payload_length,
         checksum: expected,
         sequence,
     } = Header::parse(header);
-    let size = usize::try_from(length).unwrap_or(usize::MAX);
+    let size = usize::try_from(payload_length).unwrap_or(usize::MAX);
     if size == 0 || size > PAYLOAD_BYTES_MAX {
         return ParseResult::Corrupt;
     }
@@ -68,7 +68,7 @@ pub fn parse(bytes: &[u8]) -> ParseResult<'_> {
         None => ParseResult::Incomplete {
             needed: HEADER_BYTES + size,
         },
-        Some(payload) if checksum(length, sequence, payload) == expected => {
+        Some(payload) if checksum(payload_length, sequence, payload) == expected => {
             ParseResult::Record(Record { sequence, payload })
         }
         Some(_) => ParseResult::Corrupt,
@@ -95,10 +95,11 @@ pub fn find(
     })
 }
 
-/// Returns the record length from the possibly corrupt header at the start of `bytes`.
+/// Returns a record's total length according to the possibly corrupt header at the start of
+/// `bytes`.
 pub fn claimed_length(bytes: &[u8]) -> Option<usize> {
     let header = Header::parse(bytes.first_chunk()?);
-    usize::try_from(header.length)
+    usize::try_from(header.payload_length)
         .ok()
         .filter(|length| *length > 0)
         .map(|length| HEADER_BYTES + length)
@@ -111,7 +112,7 @@ pub fn claimed_sequence(header: &[u8; HEADER_BYTES]) -> u64 {
 
 /// The on-disk record header.
 struct Header {
-    length: u32,
+    payload_length: u32,
     checksum: u32,
     sequence: u64,
 }
@@ -120,7 +121,7 @@ impl Header {
     fn parse(bytes: &[u8; HEADER_BYTES]) -> Self {
         let [a, b, c, d, e, f, g, h, sequence @ ..] = *bytes;
         Self {
-            length: u32::from_le_bytes([a, b, c, d]),
+            payload_length: u32::from_le_bytes([a, b, c, d]),
             checksum: u32::from_le_bytes([e, f, g, h]),
             sequence: u64::from_le_bytes(sequence),
         }

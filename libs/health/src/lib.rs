@@ -138,11 +138,12 @@ impl Components {
         });
     }
 
-    /// Reports data loss. An otherwise healthy component is shown as degraded for `duration`.
+    /// Reports a one-time problem, such as data loss. An otherwise healthy component is shown as
+    /// degraded for `duration`.
     pub fn warn(&self, name: &str, reason: &str, duration: Duration) {
-        self.update(name, |entry| {
+        self.update(name, |tracked| {
             let now = Instant::now();
-            let active = entry.warning.as_ref().filter(|(until, _)| now < *until);
+            let active = tracked.warning.as_ref().filter(|(until, _)| now < *until);
             let since_ms = active.map_or_else(now_ms, |(_, warning)| warning.since_ms);
             let warning = Component {
                 name: name.to_owned(),
@@ -150,12 +151,12 @@ impl Components {
                 reason: truncate_reason(reason),
                 since_ms,
             };
-            entry.warning = Some((now + duration, warning));
+            tracked.warning = Some((now + duration, warning));
         });
     }
 
-    /// Records a heartbeat. The component is considered failed unless it reports progress again
-    /// within `timeout`.
+    /// Records that the component made progress. It is considered failed unless it reports progress
+    /// again within `timeout`.
     pub fn record_progress(&self, name: &str, timeout: Duration) {
         let reason = format!("no progress for more than {}s", timeout.as_secs());
         let stalled = Component {
@@ -164,20 +165,20 @@ impl Components {
             reason,
             since_ms: now_ms(),
         };
-        self.update(name, |entry| {
-            entry.stall = Some((Instant::now() + timeout, stalled))
+        self.update(name, |tracked| {
+            tracked.stall = Some((Instant::now() + timeout, stalled))
         });
     }
 
     /// Overwrites a component with the state reported by another process.
-    pub fn adopt(&self, component: Component) {
+    pub fn overwrite(&self, component: Component) {
         self.0
             .lock()
             .insert(component.name.clone(), TrackedComponent::new(component));
     }
 
     pub fn retain(&self, keep: impl Fn(&Component) -> bool) {
-        self.0.lock().retain(|_, entry| keep(&entry.component));
+        self.0.lock().retain(|_, tracked| keep(&tracked.component));
     }
 
     /// Returns all components, sorted by name.
@@ -189,7 +190,7 @@ impl Components {
         self.0
             .lock()
             .values()
-            .map(|entry| entry.effective_at(now).clone())
+            .map(|tracked| tracked.effective_at(now).clone())
             .collect()
     }
 
@@ -258,7 +259,7 @@ mod tests {
             reason: "403".to_owned(),
             since_ms: 7,
         };
-        components.adopt(failed.clone());
+        components.overwrite(failed.clone());
         components.set("a", State::Failed, "500");
         assert_eq!(
             components.all(),

@@ -15,8 +15,8 @@ use crate::options::{HttpOptions, OptionError, parse_url};
 use crate::proxy::Proxies;
 use crate::tls;
 
-/// The maximum number of redirects to follow. This allows, for example, one from `http` to `https`
-/// and another to a new path.
+/// The maximum number of redirects to follow. This is enough for, say, a redirect from `http` to
+/// `https` followed by one to a new path.
 const REDIRECTS_MAX: usize = 3;
 
 /// Caps `Retry-After` so that a bogus value can't stall deliveries for a day.
@@ -25,9 +25,9 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// The maximum response body size. The response to a batch of 10,000 alerts can be a few megabytes.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// How much of an error response body is read, and how much is quoted in the error message.
+/// How much of an error response body is read, and how much of that is quoted in the error message.
 const ERROR_BODY_BYTES_MAX: usize = 4096;
-const ERROR_BODY_CHARS_MAX: usize = 200;
+const EXCERPT_CHARS_MAX: usize = 200;
 
 /// Sends requests to one server.
 pub struct HttpClient {
@@ -135,8 +135,8 @@ impl HttpClient {
         url
     }
 
-    /// Resolves a reference against the configured URL, as a browser would. Returns `None` if it is
-    /// invalid or points to a different server.
+    /// Resolves an absolute or relative URL against the configured URL, as a browser would. Returns
+    /// `None` if the result is invalid or points to a different server.
     pub fn resolve_url(&self, reference: &str) -> Option<Url> {
         self.url
             .join(reference)
@@ -183,8 +183,9 @@ impl HttpClient {
     fn transport_error(&self, error: &reqwest::Error) -> RequestError {
         let cause = root_cause(error);
         let tls_error = cause.downcast_ref::<TlsError>();
-        // In TLS 1.3 the client may send its request before the server rejects the client
-        // certificate.
+        // In TLS 1.3, the server's rejection of the client certificate can arrive after the request
+        // was sent. It isn't reported as a connection error then, but the server still hasn't
+        // processed the request.
         let is_rejected = matches!(tls_error, Some(TlsError::AlertReceived(_)));
 
         let tls_error = tls_error.map(|error| tls::describe(&HandshakeError::from_tls(error)));
@@ -353,7 +354,7 @@ async fn read_excerpt(mut response: Response) -> String {
     text.trim()
         .chars()
         .map(|c| if c.is_control() { ' ' } else { c })
-        .take(ERROR_BODY_CHARS_MAX)
+        .take(EXCERPT_CHARS_MAX)
         .collect()
 }
 

@@ -18,8 +18,8 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// Headers that the HTTP library sets and that the `headers` option must not override.
 const RESERVED_HEADERS: [&str; 3] = ["content-length", "host", "transfer-encoding"];
 
-/// HTTP client settings. Certificate verification can't be disabled; instead, add the server's own
-/// certificate to `ca_file`.
+/// HTTP client settings. Certificate verification can't be disabled. To trust a self-signed server
+/// certificate, add it to `ca_file`.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct HttpOptions {

@@ -20,7 +20,7 @@ impl Proxies {
     ) -> (ClientBuilder, Self) {
         match proxy_url {
             _ if is_local(server) => (builder.no_proxy(), Self(Matcher::builder().build())),
-            None if is_kubernetes_service(server) || is_excluded(server, &no_proxy()) => {
+            None if is_kubernetes_service(server) || is_excluded(server, &no_proxy_from_env()) => {
                 (builder.no_proxy(), Self(Matcher::builder().build()))
             }
             None => (builder, Self(Matcher::from_env())),
@@ -61,7 +61,7 @@ impl Proxies {
 /// or loopback.
 pub fn is_confidential(url: &Url) -> bool {
     let is_loopback =
-        || host(url) == "localhost" || address(url).is_some_and(|address| address.is_loopback());
+        || host(url) == "localhost" || ip_address(url).is_some_and(|address| address.is_loopback());
     url.scheme() == "https" || (url.scheme() == "http" && is_loopback())
 }
 
@@ -69,7 +69,7 @@ fn is_local(url: &Url) -> bool {
     // All subdomains of `localhost` are loopback names (RFC 6761, section 6.3).
     host(url) == "localhost"
         || host(url).ends_with(".localhost")
-        || address(url).is_some_and(|address| match address {
+        || ip_address(url).is_some_and(|address| match address {
             IpAddr::V4(address) => address.is_loopback() || address.is_link_local(),
             IpAddr::V6(address) => address.is_loopback(),
         })
@@ -88,14 +88,14 @@ fn host(url: &Url) -> &str {
         .trim_end_matches('.')
 }
 
-fn address(url: &Url) -> Option<IpAddr> {
+fn ip_address(url: &Url) -> Option<IpAddr> {
     host(url)
         .parse::<IpAddr>()
         .ok()
         .map(|address| address.to_canonical())
 }
 
-fn no_proxy() -> String {
+fn no_proxy_from_env() -> String {
     let variables = ["NO_PROXY", "no_proxy"]
         .into_iter()
         .filter_map(|name| std::env::var(name).ok());

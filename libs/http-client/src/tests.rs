@@ -317,22 +317,22 @@ async fn accepts_server_certificate_in_ca_file() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
 
-    let request_args = "-newkey rsa:2048 -nodes -subj /CN=localhost -keyout server.key";
-    let self_signed =
-        format!("req -x509 {request_args} -addext subjectAltName=DNS:localhost -out server.crt");
+    let req_args = "-newkey rsa:2048 -nodes -subj /CN=localhost -keyout server.key";
+    let create_self_signed =
+        format!("req -x509 {req_args} -addext subjectAltName=DNS:localhost -out server.crt");
 
     // Signing this CSR produces a certificate without SANs, which OpenSSL before 3.2 encodes as
     // X.509 v1.
-    let without_extensions = format!("req {request_args} -out server.csr");
+    let create_csr = format!("req {req_args} -out server.csr");
 
-    // `other.crt` has the same name as the server certificate but a different key.
-    openssl(directory, &self_signed);
+    // `other.crt` has the same subject as the server certificate but a different key.
+    openssl(directory, &create_self_signed);
     fs::rename(directory.join("server.crt"), directory.join("other.crt")).unwrap();
 
     for commands in [
-        vec![&*self_signed],
+        vec![&*create_self_signed],
         vec![
-            &without_extensions,
+            &create_csr,
             "x509 -req -in server.csr -signkey server.key -out server.crt",
         ],
     ] {
@@ -353,7 +353,7 @@ async fn accepts_server_certificate_in_ca_file() {
             };
             post(&options).await.unwrap();
 
-            // The certificate is accepted only for its own name.
+            // The certificate is accepted only for the hostname that it was issued for.
             let other_name = HttpOptions {
                 url: Some(format!("https://127.0.0.1:{port}/")),
                 ..options.clone()

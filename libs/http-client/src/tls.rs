@@ -266,11 +266,11 @@ fn verify_pinned(
     server_name: &ServerName<'_>,
     now: UnixTime,
 ) -> Result<(), TlsError> {
-    let seconds = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    if seconds < certificate.validity().not_before.timestamp() {
+    let now_secs = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    if now_secs < certificate.validity().not_before.timestamp() {
         return Err(CertificateError::NotValidYet.into());
     }
-    if seconds > certificate.validity().not_after.timestamp() {
+    if now_secs > certificate.validity().not_after.timestamp() {
         return Err(CertificateError::Expired.into());
     }
 

@@ -1,4 +1,5 @@
-//! Request and response bodies with deadlines and memory accounting.
+//! Request and response bodies with timeouts and memory accounting. The memory that a body occupies
+//! is *charged* to the client's connection (see [`Charge`]).
 
 use std::future::Future as _;
 use std::mem;
@@ -89,11 +90,10 @@ impl Blocks {
     }
 }
 
-/// Estimates a request body's buffering overhead. The factor is applied to the number of bytes
-/// received, capped at the maximum size of hyper's read buffer. It covers the read buffer itself,
-/// the allocations left behind as it grows, chunks in transit to the handler, and unused space in
-/// the last block.
-const READ_BUFFERS_FACTOR: usize = 4;
+/// The estimated overhead of receiving a request body, as a multiple of the size of hyper's read
+/// buffer. The overhead consists of the read buffer itself, the allocations left behind as it
+/// grows, chunks in transit to the handler, and unused space in the last block.
+const READ_OVERHEAD_FACTOR: usize = 4;
 
 /// The request body passed to the router.
 pub(crate) struct RequestBody {
@@ -101,13 +101,14 @@ pub(crate) struct RequestBody {
     progress: Progress,
     /// The charge for the bytes received so far. The server holds it until the handler responds.
     charge: Arc<Charge>,
-    /// The maximum charge for a message that has been announced but not yet sent. The gRPC service
-    /// rejects larger messages anyway, so announcing one must not evict other clients.
+    /// The maximum charge for a gRPC message whose length prefix has arrived, but whose content
+    /// hasn't. The gRPC service rejects larger messages anyway, so announcing a huge length must
+    /// not cause other clients to be evicted.
     announced_bytes_max: usize,
     /// The maximum size of the connection's read buffer.
     read_buffer_bytes_max: usize,
     timeout: Duration,
-    /// The timeout timer, started when the server first has to wait for the client.
+    /// Expires `timeout` after the server first has to wait for the client.
     deadline: Option<Pin<Box<Sleep>>>,
     on_timeout: Box<dyn Fn() + Send + Sync>,
 }
@@ -146,9 +147,9 @@ impl RequestBody {
         match &mut self.progress {
             Progress::Buffered(received) => {
                 *received += data.len();
-                let read_buffer = (*received).min(self.read_buffer_bytes_max);
+                let read_buffer_bytes = (*received).min(self.read_buffer_bytes_max);
                 self.charge
-                    .set(*received + READ_BUFFERS_FACTOR * read_buffer);
+                    .set(*received + READ_OVERHEAD_FACTOR * read_buffer_bytes);
             }
             Progress::Grpc(message) => {
                 if message.advance(data) {
@@ -262,8 +263,8 @@ pub(crate) struct ResponseBody {
     /// The maximum charge per chunk. Without this cap, a backup larger than the listener's memory
     /// limit could never be downloaded.
     pub(crate) charge_max: usize,
-    /// The charge for the request itself, held for the lifetime of the response.
-    pub(crate) _request: Charge,
+    /// Held for the lifetime of the response.
+    pub(crate) _request_charge: Charge,
 }
 
 /// A response chunk, which hyper drops after writing it to the connection.

@@ -106,9 +106,9 @@ fn is_unreachable(error: &(dyn Error + 'static)) -> bool {
 /// The h2 crate keeps up to 107 request paths in its HPACK table, and each path pins the entire
 /// buffer it arrived in, so these bytes can outlive their requests.
 #[derive(Debug, Clone)]
-struct ReceivedBytes(Arc<Mutex<Option<Charge>>>);
+struct ReceivedBytesCharge(Arc<Mutex<Option<Charge>>>);
 
-impl ReceivedBytes {
+impl ReceivedBytesCharge {
     /// Wraps `stream` so that every byte read from it is charged to `account`.
     fn meter(stream: Box<dyn Stream>, account: Arc<Account>) -> (Box<dyn Stream>, Self) {
         let received = Self(Arc::new(Mutex::new(Some(Charge::new(account, 0)))));
@@ -127,9 +127,10 @@ impl ReceivedBytes {
 }
 
 /// Marks a request as having a valid token or session. From then on, its connection is charged only
-/// for in-flight requests; otherwise a browser's charge would grow all day.
+/// for in-flight requests instead of for every byte received, so that a long-lived browser
+/// connection doesn't eventually hit the memory limit.
 pub fn mark_authenticated(request: &Parts) {
-    if let Some(received) = request.extensions.get::<ReceivedBytes>() {
+    if let Some(received) = request.extensions.get::<ReceivedBytesCharge>() {
         *received.lock() = None;
     }
 }
@@ -140,9 +141,9 @@ pub(crate) struct Shared {
     pub(crate) span: Span,
     pub(crate) limits: Limits,
     pub(crate) router: Router,
-    /// Set if TLS is enabled. Tracks its connections in `anonymous`.
+    /// Set if TLS is enabled. Handshakes in progress count toward `anonymous_peers`.
     pub(crate) handshaker: Option<Handshaker>,
-    pub(crate) anonymous: PendingPeers,
+    pub(crate) anonymous_peers: PendingPeers,
     pub(crate) ledger: Ledger,
     pub(crate) rejections: Rejections,
     pub(crate) stop: CancellationToken,
@@ -175,7 +176,7 @@ struct Connection {
     address: SocketAddr,
     peer: Option<Peer>,
     account: Arc<Account>,
-    received: Option<ReceivedBytes>,
+    received: Option<ReceivedBytesCharge>,
     has_seen_request: AtomicBool,
     close_watcher: CloseWatcher,
 }
@@ -215,7 +216,8 @@ impl Shared {
         }
     }
 
-    /// Peeks at the first byte of a plaintext connection to detect clients that are using TLS.
+    /// Sets up a plaintext connection. Peeks at the first byte to reject clients that are using
+    /// TLS.
     async fn establish_plain(
         &self,
         stream: TcpStream,
@@ -247,7 +249,7 @@ impl Shared {
     }
 
     fn add_anonymous(&self, address: SocketAddr) -> Option<PendingPeer> {
-        let pending = self.anonymous.add(address.ip());
+        let pending = self.anonymous_peers.add(address.ip());
         if pending.is_none() {
             self.report(address, Violation::AnonymousConnections);
         }
@@ -265,10 +267,10 @@ impl Shared {
 
         let (account, evicted) = credential.open_account(&self.ledger, address);
         let account = Arc::new(account);
-        // Anonymous HTTP/2 clients are charged for every byte they send. See `ReceivedBytes`.
+        // Anonymous HTTP/2 clients are charged for every byte they send. See `ReceivedBytesCharge`.
         let is_anonymous = matches!(credential, Credential::None(_));
         let (stream, received) = if is_http2 && is_anonymous {
-            let (stream, received) = ReceivedBytes::meter(stream, account.clone());
+            let (stream, received) = ReceivedBytesCharge::meter(stream, account.clone());
             (stream, Some(received))
         } else {
             (stream, None)
@@ -354,13 +356,13 @@ impl Credential {
     ) -> (Account, tokio::sync::oneshot::Receiver<Violation>) {
         match self {
             Self::None(_) => ledger.open(Client::Anonymous(address.ip())),
-            // Key the account by identity rather than certificate, because an agent can get any
-            // number of certificates by renewing. Expired certificates use a separate account, so
-            // an attacker holding one can't evict the agent's connections.
+            // Identify the client by its identity rather than its certificate, because an agent can
+            // get any number of certificates by renewing. Expired certificates count as a separate
+            // client, so an attacker who holds one can't evict the agent's connections.
             Self::Tiercel(peer) => {
                 let has_expired = peer.not_after < std::time::SystemTime::now();
-                let account = format!("{} {has_expired}", peer.identity);
-                ledger.open(Client::Authenticated(account.as_bytes()))
+                let client_id = format!("{} {has_expired}", peer.identity);
+                ledger.open(Client::Authenticated(client_id.as_bytes()))
             }
             Self::ThirdParty(certificate) => ledger.open(Client::Authenticated(certificate)),
         }
@@ -375,8 +377,7 @@ impl Credential {
     }
 }
 
-/// Returns the hyper configuration for a connection.
-fn configure(limits: &Limits, is_http2: bool) -> Builder<TokioExecutor> {
+fn connection_builder(limits: &Limits, is_http2: bool) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http2()
@@ -419,7 +420,7 @@ fn configure(limits: &Limits, is_http2: bool) -> Builder<TokioExecutor> {
 impl Connection {
     /// Serves HTTP on the stream until either side closes it.
     async fn run(self: Arc<Self>, stream: Box<dyn Stream>, is_http2: bool) -> Result<(), BoxError> {
-        let builder = configure(&self.shared.limits, is_http2);
+        let builder = connection_builder(&self.shared.limits, is_http2);
         let stop = self.shared.stop.clone();
         let service = service_fn(move |request| self.clone().respond(request));
         let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service));
@@ -476,7 +477,7 @@ impl Connection {
                 inner,
                 account: self.account.clone(),
                 charge_max: limits.buffered_bytes_max / 4,
-                _request: head_charge,
+                _request_charge: head_charge,
             }))
         }
     }
@@ -503,15 +504,15 @@ impl Connection {
 
 /// Estimates a request's memory usage, excluding its body.
 fn head_size(head: &Parts) -> usize {
-    let url = head
+    let url_bytes = head
         .uri
         .path_and_query()
         .map_or(0, |url| url.as_str().len());
-    let headers: usize = head
+    let header_bytes: usize = head
         .headers
         .iter()
         .map(|(name, value)| name.as_str().len() + value.len() + HEADER_OVERHEAD_BYTES)
         .sum();
 
-    REQUEST_OVERHEAD_BYTES + url + headers
+    REQUEST_OVERHEAD_BYTES + url_bytes + header_bytes
 }

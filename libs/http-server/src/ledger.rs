@@ -40,7 +40,7 @@ impl Ledger {
             hasher: RandomState::new(),
             by_client: HashMap::new(),
             buffered_bytes: 0,
-            last_connection: 0,
+            last_connection_id: 0,
         })))
     }
 
@@ -120,8 +120,8 @@ struct ClientKey(u64);
 #[derive(Debug, Clone, Copy)]
 struct AccountKey {
     client: ClientKey,
-    /// Connections are numbered in the order in which they were opened.
-    connection: u64,
+    /// IDs increase in the order in which connections are opened.
+    connection_id: u64,
 }
 
 #[derive(Debug)]
@@ -139,7 +139,7 @@ struct Accounts {
     by_client: HashMap<ClientKey, BTreeMap<u64, AccountState>>,
     /// The total across all accounts.
     buffered_bytes: usize,
-    last_connection: u64,
+    last_connection_id: u64,
 }
 
 impl Accounts {
@@ -148,22 +148,25 @@ impl Accounts {
             Client::Anonymous(address) => self.hasher.hash_one(source_network(address)),
             Client::Authenticated(identity) => self.hasher.hash_one(identity),
         };
-        self.last_connection += 1;
+        self.last_connection_id += 1;
         let key = AccountKey {
             client: ClientKey(hash),
-            connection: self.last_connection,
+            connection_id: self.last_connection_id,
         };
 
         let connections = self.by_client.entry(key.client).or_default();
-        connections.insert(key.connection, AccountState { bytes: 0, evict });
+        connections.insert(key.connection_id, AccountState { bytes: 0, evict });
 
         // A client with too many connections loses its oldest one, which may be left over from
         // before the client restarted.
         if matches!(client, Client::Authenticated(_))
             && connections.len() > self.connections_per_certificate_max
-            && let Some((&connection, _)) = connections.first_key_value()
+            && let Some((&connection_id, _)) = connections.first_key_value()
         {
-            let oldest = AccountKey { connection, ..key };
+            let oldest = AccountKey {
+                connection_id,
+                ..key
+            };
             self.evict(oldest, Violation::CertificateConnections);
         }
         key
@@ -173,11 +176,12 @@ impl Accounts {
     /// the limits.
     fn resize_charge(&mut self, key: AccountKey, previous: usize, bytes: usize) {
         let connections = self.by_client.get_mut(&key.client);
-        let Some(entry) = connections.and_then(|accounts| accounts.get_mut(&key.connection)) else {
+        let Some(account) = connections.and_then(|accounts| accounts.get_mut(&key.connection_id))
+        else {
             // The connection was evicted, and its requests are being dropped.
             return;
         };
-        entry.bytes = entry.bytes - previous + bytes;
+        account.bytes = account.bytes - previous + bytes;
         self.buffered_bytes = self.buffered_bytes - previous + bytes;
 
         while self.exceeds_limits(key.client)
@@ -204,38 +208,41 @@ impl Accounts {
             .iter()
             .max_by_key(|(_, accounts)| total_bytes(accounts))?;
 
-        let busy = connections.values().filter(|entry| entry.bytes > 0).count();
-        let average = total_bytes(connections).checked_div(busy)?;
-        let is_small = |entry: &AccountState| entry.bytes <= average / 2;
-        let (connection, _) = connections.iter().find(|(_, entry)| !is_small(entry))?;
+        let busy_count = connections
+            .values()
+            .filter(|account| account.bytes > 0)
+            .count();
+        let average = total_bytes(connections).checked_div(busy_count)?;
+        let is_small = |account: &AccountState| account.bytes <= average / 2;
+        let (connection_id, _) = connections.iter().find(|(_, account)| !is_small(account))?;
 
         Some(AccountKey {
             client: *client,
-            connection: *connection,
+            connection_id: *connection_id,
         })
     }
 
     fn evict(&mut self, key: AccountKey, reason: Violation) {
-        if let Some(entry) = self.remove(key) {
+        if let Some(account) = self.remove(key) {
             // Sending fails only if the connection has already closed.
-            _ = entry.evict.send(reason);
+            _ = account.evict.send(reason);
         }
     }
 
     fn remove(&mut self, key: AccountKey) -> Option<AccountState> {
         let connections = self.by_client.get_mut(&key.client)?;
-        let entry = connections.remove(&key.connection)?;
+        let account = connections.remove(&key.connection_id)?;
         if connections.is_empty() {
             self.by_client.remove(&key.client);
         }
 
-        self.buffered_bytes -= entry.bytes;
-        Some(entry)
+        self.buffered_bytes -= account.bytes;
+        Some(account)
     }
 }
 
 fn total_bytes(connections: &BTreeMap<u64, AccountState>) -> usize {
-    connections.values().map(|entry| entry.bytes).sum()
+    connections.values().map(|account| account.bytes).sum()
 }
 
 #[cfg(test)]

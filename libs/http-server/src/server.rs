@@ -24,9 +24,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The maximum number of accepted connections whose tasks haven't started yet. Additional
 /// connections wait in the kernel's backlog. Without this limit, a burst of new connections would
-/// start before the evicted connections had a chance to close, and both would hold memory at the
-/// same time.
-const UNSTARTED_MAX: usize = 32;
+/// allocate memory before the connections that they evict have released theirs.
+const UNSTARTED_CONNECTIONS_MAX: usize = 32;
 
 /// How long to wait for in-flight requests during shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,8 +42,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates a plaintext server. `key` is the listener's configuration key, which identifies it
-    /// in logs.
+    /// Creates a plaintext server. `key` is the configuration key that sets the listener's address.
+    /// It identifies the listener in logs.
     pub fn new(key: &'static str, limits: Limits, router: Router, rejections: Rejections) -> Self {
         Self {
             key,
@@ -88,9 +87,9 @@ impl Server {
     ) -> io::Result<impl Future<Output = ()> + Send + use<>> {
         let acceptor = Acceptor::new(listener)?;
 
-        let anonymous = PendingPeers::new(self.limits.anonymous_connections_max);
+        let anonymous_peers = PendingPeers::new(self.limits.anonymous_connections_max);
         let handshaker = self.tls.map(|config| {
-            Handshaker::new(config, anonymous.clone(), self.rejections.clone())
+            Handshaker::new(config, anonymous_peers.clone(), self.rejections.clone())
                 .with_redirect(self.redirects_to_https)
         });
         let shared = Shared {
@@ -98,7 +97,7 @@ impl Server {
             limits: self.limits,
             router: self.router,
             handshaker,
-            anonymous,
+            anonymous_peers,
             ledger: Ledger::new(&self.limits),
             rejections: self.rejections,
             stop,
@@ -114,7 +113,7 @@ impl Server {
     ///
     /// Fails if the threads can't be spawned.
     pub fn start(self, listener: Listener, threads: usize) -> io::Result<RunningServer> {
-        let runtime = runtime(threads)?;
+        let runtime = build_runtime(threads)?;
         let running = RunningServer::default();
         let serving = {
             let _entered = runtime.enter();
@@ -157,7 +156,7 @@ impl RunningServer {
     }
 }
 
-fn runtime(threads: usize) -> io::Result<Runtime> {
+fn build_runtime(threads: usize) -> io::Result<Runtime> {
     let mut builder = if threads == 1 {
         Builder::new_current_thread()
     } else {
@@ -173,7 +172,7 @@ fn runtime(threads: usize) -> io::Result<Runtime> {
 /// Accepts connections until the server is stopped. Dropping this future closes all of them.
 async fn accept_loop(acceptor: Acceptor, shared: Arc<Shared>) {
     let mut connections = JoinSet::new();
-    let unstarted = Arc::new(Semaphore::new(UNSTARTED_MAX));
+    let unstarted = Arc::new(Semaphore::new(UNSTARTED_CONNECTIONS_MAX));
 
     loop {
         let next = async {

@@ -96,10 +96,10 @@ impl TestServer {
     }
 }
 
-/// Returns a `/count` request with a `Content-Length` of `length` and a body of `sent` bytes.
-fn upload_request(length: usize, sent: usize) -> Vec<u8> {
-    let headers = format!("host: a\r\nconnection: close\r\ncontent-length: {length}");
-    let body = "x".repeat(sent);
+/// Returns a `/count` request, which is incomplete if `body_bytes` is less than `content_length`.
+fn upload_request(content_length: usize, body_bytes: usize) -> Vec<u8> {
+    let headers = format!("host: a\r\nconnection: close\r\ncontent-length: {content_length}");
+    let body = "x".repeat(body_bytes);
     format!("POST /count HTTP/1.1\r\n{headers}\r\n\r\n{body}").into_bytes()
 }
 

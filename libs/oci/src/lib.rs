@@ -26,7 +26,7 @@ const LAYER_TYPE: &str = "application/vnd.cncf.falco.rulesfile.layer.v1+tar.gz";
 /// The registry for the official Falco rules, which falcoctl's short names resolve to.
 const OFFICIAL_HOST: &str = "ghcr.io/";
 
-/// The maximum size of a response and of its unpacked contents. Falco's largest file is 90 kB.
+/// The maximum size of a response and of its unpacked contents. Falco's largest rule file is 90 kB.
 const BYTES_MAX: u64 = 4 << 20;
 
 /// The maximum number of requests per download: an anonymous attempt, an authenticated retry, and
@@ -83,7 +83,7 @@ struct Layer {
 }
 
 #[derive(Deserialize)]
-struct Token {
+struct TokenResponse {
     token: Option<String>,
     access_token: Option<String>,
 }
@@ -238,8 +238,8 @@ async fn download(url: Url, registry: &Registry) -> anyhow::Result<Vec<u8>> {
             && *response.url() == url
             && !has_tried_credentials
         {
-            // The challenge comes from the registry itself, not a redirect target. It requires
-            // either a bearer token or basic auth.
+            // The registry itself, rather than a redirect target, requires authentication. Its
+            // challenge specifies either a bearer token or basic auth.
             has_tried_credentials = true;
             match header(&response, WWW_AUTHENTICATE).strip_prefix("Bearer ") {
                 Some(challenge) => {
@@ -271,10 +271,11 @@ async fn fetch_token(challenge: &str, registry: &Registry) -> anyhow::Result<Str
     let response = with_basic_auth(get(&url, registry)?, registry)
         .send()
         .await?;
-    let Token {
+    let TokenResponse {
         token,
         access_token,
-    } = serde_json::from_slice(&read_body(response).await?).context("invalid token")?;
+    } = serde_json::from_slice(&read_body(response).await?)
+        .context("invalid response from the token service")?;
     token
         .or(access_token)
         .context("the token service returned no token")

@@ -17,8 +17,8 @@ pub fn open(path: &Path) -> io::Result<BufReader<File>> {
     Ok(BufReader::with_capacity(READ_BYTES, File::open(path)?))
 }
 
-/// A buffered reader that returns contiguous slices. It grows only as data is read, so a corrupt
-/// length can't make it allocate more than the input contains.
+/// A buffered reader that returns contiguous slices. The buffer grows only as data is read, so a
+/// corrupt length field in the input can't cause a huge allocation.
 pub struct ReadBuffer {
     input: Box<dyn BufRead + Send>,
     bytes: Vec<u8>,
@@ -89,10 +89,10 @@ impl ReadBuffer {
     }
 }
 
-/// Reads a little-endian `u32` at offset `at`. Returns `None` if it is out of bounds.
+/// Reads a little-endian `u32` at `offset`. Returns `None` if it is out of bounds.
 #[inline]
-pub fn read_u32_le(bytes: &[u8], at: usize) -> Option<u32> {
-    Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?))
+pub fn read_u32_le(bytes: &[u8], offset: usize) -> Option<u32> {
+    Some(u32::from_le_bytes(*bytes.get(offset..)?.first_chunk()?))
 }
 
 #[cfg(test)]

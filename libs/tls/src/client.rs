@@ -54,21 +54,21 @@ const GREETING_BYTES_MAX: usize = 1024;
 /// hostname, and have the `aggregator` role and our trust domain.
 #[derive(Debug, Clone)]
 pub struct ClientTls {
-    current: CurrentCredentials,
+    credentials: CurrentCredentials,
 }
 
 impl ClientTls {
     /// Creates a client that presents our certificate.
     pub fn new(credentials: &Credentials) -> Self {
         Self {
-            current: credentials.current(),
+            credentials: credentials.current(),
         }
     }
 
     /// Creates a client without a certificate, for API access with a token.
     pub fn anonymous(ca: &Path) -> Result<Self, TlsFileError> {
         Ok(Self {
-            current: CurrentCredentials::anonymous(ca)?,
+            credentials: CurrentCredentials::anonymous(ca)?,
         })
     }
 
@@ -137,8 +137,8 @@ impl ClientTls {
             .with_protocol_versions(versions)
             .expect("the ring provider has cipher suites for TLS 1.2 and 1.3")
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(MemberVerifier(self.current.clone())))
-            .with_client_cert_resolver(Arc::new(CurrentCertificate(self.current.clone())));
+            .with_custom_certificate_verifier(Arc::new(MemberVerifier(self.credentials.clone())))
+            .with_client_cert_resolver(Arc::new(CurrentCertificate(self.credentials.clone())));
         config.alpn_protocols = alpn.iter().map(|name| name.to_vec()).collect();
 
         // A resumed session would skip certificate verification, so it could outlive the
@@ -232,7 +232,7 @@ where
     F: Future<Output = io::Result<Vec<SocketAddr>>>,
 {
     loop {
-        // Completes with the new addresses once DNS stops returning any of the current ones.
+        // Completes with the new addresses once DNS returns none of the current ones.
         let moved = async {
             loop {
                 tokio::time::sleep(RESOLVE_INTERVAL).await;
@@ -346,8 +346,8 @@ impl ServerCertVerifier for MemberVerifier {
         loaded
             .ca
             .verify_server(end_entity, intermediates, Some(server_name), now)?;
-        let ours = loaded.key_pair.as_ref().map(|key_pair| &key_pair.identity);
-        check_peer(end_entity, intermediates, ours, &[Role::Aggregator])
+        let our_identity = loaded.key_pair.as_ref().map(|key_pair| &key_pair.identity);
+        check_peer(end_entity, intermediates, our_identity, &[Role::Aggregator])
             .map_err(HandshakeError::into_tls_error)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -362,7 +362,7 @@ impl ServerCertVerifier for MemberVerifier {
             .0
             .load()
             .ca
-            .clients
+            .client_verifier
             .verify_tls12_signature(message, certificate, signature)
     }
 
@@ -376,12 +376,17 @@ impl ServerCertVerifier for MemberVerifier {
             .0
             .load()
             .ca
-            .clients
+            .client_verifier
             .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.0.load().ca.clients.supported_verify_schemes()
+        self.0
+            .0
+            .load()
+            .ca
+            .client_verifier
+            .supported_verify_schemes()
     }
 }
 

@@ -15,8 +15,8 @@ use super::identity::{Identity, Role, ca_role_constraint};
 use super::rejections::Rejections;
 use super::reloading::FileStamp;
 
-/// A shared handle to a process's certificates. [`Credentials::reload`] affects every listener and
-/// connector created from it, but not existing connections.
+/// A shared handle to a process's certificate, key and CA. [`Credentials::reload`] affects every
+/// listener and connector created from this handle, but not existing connections.
 #[derive(Debug, Clone)]
 pub struct Credentials {
     files: Arc<TlsFiles>,
@@ -50,7 +50,7 @@ impl Credentials {
 
     fn verify_loaded(
         &self,
-        loaded: &LoadedCertificates,
+        loaded: &LoadedCredentials,
         address: Option<&str>,
     ) -> Result<(), TlsFileError> {
         let Err(error) = loaded.verify(self.role, address, UnixTime::now()) else {
@@ -73,8 +73,8 @@ impl Credentials {
         })
     }
 
-    /// Reloads the files. Keeps the previous certificates if a file is invalid or peers would
-    /// reject the new certificate.
+    /// Reloads the files. Keeps the previous credentials if a file is invalid or peers would reject
+    /// the new certificate.
     pub fn reload(&self) -> Result<(), TlsFileError> {
         let loaded = read(&self.files, self.role)?;
         self.verify_loaded(&loaded, None)?;
@@ -84,7 +84,7 @@ impl Credentials {
 
     /// Reloads the files if any of them has changed. Returns whether they were reloaded.
     pub fn refresh(&self) -> Result<bool, TlsFileError> {
-        if self.current.0.load().stamp == stamp(&self.files) {
+        if self.current.0.load().stamps == file_stamps(&self.files) {
             return Ok(false);
         }
         self.reload().map(|()| true)
@@ -139,49 +139,49 @@ impl Credentials {
 
 /// The metadata used to detect changes to the CA, certificate and key files. A missing file is
 /// `None`.
-type Stamp = [Option<FileStamp>; 3];
+type FileStamps = [Option<FileStamp>; 3];
 
-fn stamp(files: &TlsFiles) -> Stamp {
+fn file_stamps(files: &TlsFiles) -> FileStamps {
     [&files.ca, &files.certificate, &files.key].map(|path| FileStamp::for_path(path))
 }
 
-fn read(files: &TlsFiles, role: Role) -> Result<LoadedCertificates, TlsFileError> {
+fn read(files: &TlsFiles, role: Role) -> Result<LoadedCredentials, TlsFileError> {
     // Read the metadata before the content, so that the next refresh notices a file that changes
     // while it is being read.
-    let stamp = stamp(files);
+    let stamps = file_stamps(files);
     let ca = CaVerifiers::load(&files.ca)?;
     let key_pair = KeyPair::load(&files.certificate, &files.key, role)?;
-    Ok(LoadedCertificates {
+    Ok(LoadedCredentials {
         ca,
         key_pair: Some(key_pair),
-        stamp,
+        stamps,
     })
 }
 
-/// The active certificates, shared by all listeners and connectors.
+/// The most recently loaded credentials, shared by all listeners and connectors.
 #[derive(Debug, Clone)]
-pub(super) struct CurrentCredentials(pub(super) Arc<ArcSwap<LoadedCertificates>>);
+pub(super) struct CurrentCredentials(pub(super) Arc<ArcSwap<LoadedCredentials>>);
 
 impl CurrentCredentials {
     /// Loads only the CA, for clients without a certificate.
     pub(super) fn anonymous(ca: &Path) -> Result<Self, TlsFileError> {
-        let loaded = LoadedCertificates {
+        let loaded = LoadedCredentials {
             ca: CaVerifiers::load(ca)?,
             key_pair: None,
-            stamp: Stamp::default(),
+            stamps: FileStamps::default(),
         };
         Ok(Self(Arc::new(ArcSwap::from_pointee(loaded))))
     }
 }
 
 #[derive(Debug)]
-pub(super) struct LoadedCertificates {
+pub(super) struct LoadedCredentials {
     pub(super) ca: CaVerifiers,
     pub(super) key_pair: Option<KeyPair>,
-    stamp: Stamp,
+    stamps: FileStamps,
 }
 
-impl LoadedCertificates {
+impl LoadedCredentials {
     /// Verifies our certificate the way a peer would. `address` is our advertised `host:port`, if
     /// known. This is a no-op for a client without a certificate.
     fn verify(&self, role: Role, address: Option<&str>, now: UnixTime) -> Result<(), TlsError> {

@@ -71,11 +71,11 @@ impl FalcoClientVerifier {
     /// Verifies an X.509 v1 certificate's validity period and signature. With no extensions, there
     /// is nothing else to check.
     fn verify_v1(&self, certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), TlsError> {
-        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        if now < certificate.validity().not_before.timestamp() {
+        let now_secs = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        if now_secs < certificate.validity().not_before.timestamp() {
             return Err(CertificateError::NotValidYet.into());
         }
-        if now > certificate.validity().not_after.timestamp() {
+        if now_secs > certificate.validity().not_after.timestamp() {
             return Err(CertificateError::Expired.into());
         }
 
@@ -120,7 +120,7 @@ impl ClientCertVerifier for FalcoClientVerifier {
         }
 
         self.ca
-            .clients
+            .client_verifier
             .verify_client_cert(end_entity, intermediates, now)
     }
 
@@ -131,7 +131,7 @@ impl ClientCertVerifier for FalcoClientVerifier {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
         self.ca
-            .clients
+            .client_verifier
             .verify_tls12_signature(message, certificate, signature)
     }
 
@@ -148,6 +148,6 @@ impl ClientCertVerifier for FalcoClientVerifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.ca.clients.supported_verify_schemes()
+        self.ca.client_verifier.supported_verify_schemes()
     }
 }

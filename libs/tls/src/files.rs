@@ -91,7 +91,7 @@ const OID_ED25519: &str = "1.3.101.112";
 #[derive(Debug)]
 pub(super) struct CaVerifiers {
     /// Verifies client certificates, as well as both client and server handshake signatures.
-    pub(super) clients: Arc<dyn ClientCertVerifier>,
+    pub(super) client_verifier: Arc<dyn ClientCertVerifier>,
     roots: Arc<RootCertStore>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
@@ -120,11 +120,12 @@ impl CaVerifiers {
         let roots = Arc::new(roots);
         let provider = super::provider();
         let algorithms = provider.signature_verification_algorithms;
-        let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider)
-            .build()
-            .map_err(|error| error.to_string())?;
+        let client_verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider)
+                .build()
+                .map_err(|error| error.to_string())?;
         Ok(Self {
-            clients,
+            client_verifier,
             roots,
             algorithms,
         })
@@ -138,7 +139,7 @@ impl CaVerifiers {
         now: UnixTime,
     ) -> Result<(), TlsError> {
         let result = self
-            .clients
+            .client_verifier
             .verify_client_cert(certificate, intermediates, now);
         result.map_err(|error| clarify_error(error, certificate))?;
         check_peer_key(certificate)
@@ -239,8 +240,8 @@ fn check_peer_key(certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
     check_key(&parsed).map_err(|reason| HandshakeError::UnsupportedKey(reason).into_tls_error())
 }
 
-/// Replaces an obscure rustls error, such as `UnsupportedCertVersion`, with the certificate's
-/// identity error, if there is one.
+/// If rustls reports an obscure error, such as `UnsupportedCertVersion`, for a certificate that has
+/// no valid Tiercel identity, reports the problem with the identity instead.
 fn clarify_error(error: TlsError, certificate: &[u8]) -> TlsError {
     match (
         HandshakeError::from_tls(&error),
@@ -307,14 +308,14 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Tls
         .map_err(invalid_key)?;
 
     // The chain must start with the leaf certificate, but some tools write the CA first.
-    let leaf = chain
+    let leaf_index = chain
         .iter()
         .position(|candidate| has_key(candidate, &*signer))
         .ok_or_else(|| TlsFileError::Mismatch {
             certificate: certificate.into(),
             key: key.into(),
         })?;
-    chain.swap(0, leaf);
+    chain.swap(0, leaf_index);
     Ok(CertifiedKey::new(chain, signer))
 }
 
@@ -325,7 +326,7 @@ fn has_key(certificate: &CertificateDer<'_>, signer: &dyn SigningKey) -> bool {
     };
     signer
         .public_key()
-        .is_some_and(|ours| *ours == *parsed.public_key().raw)
+        .is_some_and(|public_key| *public_key == *parsed.public_key().raw)
 }
 
 /// Returns an error if a third-party certificate is expired or not yet valid.
@@ -468,7 +469,7 @@ fn warn_if_readable_by_others(path: &Path) {
     }
 }
 
-/// Returns whether anyone other than the file's owner and this process can access it.
+/// Returns whether a key file is accessible to anyone other than its owner and this process.
 fn is_too_permissive(mode: u32, owner: u32, is_our_group: bool) -> bool {
     // Kubernetes Secret files are owned by root, and the pod reads them through its group.
     let allow_group = owner == 0 && is_our_group;

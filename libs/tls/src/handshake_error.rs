@@ -1,4 +1,4 @@
-//! TLS handshake errors.
+//! TLS handshake errors and timeouts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,10 +41,9 @@ pub enum HandshakeError {
     NoIdentity(IdentityError),
     /// The certificate's key type or signature algorithm is unsupported.
     UnsupportedKey(String),
-    /// The certificate is valid, but its role isn't allowed here.
+    /// The certificate is valid, but its role isn't one of the `accepted` roles.
     WrongRole {
         identity: Identity,
-        /// The allowed roles.
         accepted: Vec<Role>,
     },
     /// The certificate belongs to another installation that uses the same CA.
@@ -145,7 +144,8 @@ impl HandshakeError {
                 ))
             }
             CertificateError::UnsupportedSignatureAlgorithmContext { .. } => Self::UnsupportedKey(
-                "certificate has an unsupported signature; sign it with SHA-256".to_owned(),
+                "certificate uses an unsupported signature algorithm; sign it with SHA-256"
+                    .to_owned(),
             ),
             // Our own verifiers pass their reason through rustls inside `Other`.
             CertificateError::Other(other) => match other.0.downcast_ref::<Self>() {

@@ -47,7 +47,7 @@ impl Handshaker {
         }
     }
 
-    /// Performs a handshake. If it fails, the reason is counted and logged.
+    /// Performs a handshake. On failure, counts and logs the reason and returns `None`.
     pub async fn complete(
         &self,
         socket: TcpStream,
@@ -100,8 +100,8 @@ impl Handshaker {
     }
 }
 
-/// Responds to a plaintext GET request with a redirect. If the client sends anything else, returns
-/// `false` without consuming it.
+/// Responds to a plaintext GET request with a redirect and returns `true`. If the client sends
+/// anything else, returns `false` without consuming any data.
 async fn redirect(socket: &mut TcpStream) -> io::Result<bool> {
     const HEAD_BYTES_MAX: usize = 16 << 10;
     let mut first = [0];

@@ -72,7 +72,7 @@ impl HttpsFiles {
         let ca = self.client_ca.as_ref();
         let ca = ca.ok_or(TlsError::NoCertificatesPresented)?.get();
         let ca = ca.map_err(|error| TlsError::General(error.to_string()))?;
-        Ok(ca.clients.clone())
+        Ok(ca.client_verifier.clone())
     }
 }
 

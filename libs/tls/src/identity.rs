@@ -129,8 +129,9 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Creates an identity. Fails if a part is empty, is too long or contains invalid characters.
-    /// Clients default to the `viewer` role; see [`Identity::with_client_role`].
+    /// Creates an identity. Fails if the trust domain or name is empty, is too long or contains
+    /// invalid characters. Clients default to the `viewer` role; see
+    /// [`Identity::with_client_role`].
     pub fn new(trust_domain: &str, role: Role, name: &str) -> Result<Self, IdentityError> {
         check_trust_domain(trust_domain)?;
         check_part(name).map_err(|reason| IdentityError::Name {
@@ -164,14 +165,14 @@ impl Identity {
             return Err(IdentityError::Version);
         }
         if certificate.is_ca() {
-            return Err(IdentityError::Authority);
+            return Err(IdentityError::CaCertificate);
         }
 
         let mut uris = uris(&certificate)?.into_iter();
         match (uris.next(), uris.next()) {
             (Some(uri), None) => uri.parse(),
             (Some(_), Some(_)) => Err(IdentityError::Ambiguous),
-            (None, _) => Err(IdentityError::Absent),
+            (None, _) => Err(IdentityError::Missing),
         }
     }
 
@@ -296,7 +297,8 @@ fn check_part(text: &str) -> Result<(), &'static str> {
 }
 
 /// A hint on how to issue a certificate with an identity.
-const ISSUE_HINT: &str = "issue one with `tiercel-certs issue`, or with openssl and subjectAltName=URI:spiffe://TRUST_DOMAIN/ROLE/NAME";
+const ISSUE_HINT: &str = "issue a new certificate with `tiercel-certs issue`, or with openssl and \
+     subjectAltName=URI:spiffe://TRUST_DOMAIN/ROLE/NAME";
 
 /// An error parsing an identity from a certificate or string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -307,10 +309,10 @@ pub enum IdentityError {
     #[error("certificate is X.509 version 1, which cannot hold an identity; {ISSUE_HINT}")]
     Version,
     #[error("expected a peer certificate, found a CA certificate; {ISSUE_HINT}")]
-    Authority,
+    CaCertificate,
     /// The certificate has no SAN URI.
     #[error("certificate has no identity; {ISSUE_HINT}")]
-    Absent,
+    Missing,
     #[error("certificate has more than one identity (SAN URI)")]
     Ambiguous,
     /// The certificate was issued by a CA that is restricted to a different role.

@@ -14,7 +14,8 @@ use super::identity::Identity;
 #[derive(Debug, Clone)]
 pub struct Peer {
     pub identity: Arc<Identity>,
-    /// When the certificate became valid. Revocations are matched against this time.
+    /// When the certificate became valid. Used to determine whether it was issued before a
+    /// revocation.
     pub not_before: SystemTime,
     /// When the certificate expires.
     pub not_after: SystemTime,
@@ -41,7 +42,8 @@ impl Peer {
     }
 }
 
-/// Returns the peer that sent a gRPC request. A request without a peer must be rejected.
+/// Returns the peer that sent a gRPC request, or an `UNAUTHENTICATED` status if the client has no
+/// Tiercel certificate.
 pub fn peer<T>(request: &Request<T>) -> Result<&Peer, Status> {
     request
         .extensions()

@@ -1,9 +1,11 @@
-//! Limits connections that haven't authenticated yet.
+//! Limits pending connections, which are those that haven't authenticated yet.
 //!
-//! Opening a connection costs a peer nothing, so unauthenticated connections have their own limit.
-//! At the limit, a new connection evicts the oldest one from the network with the most connections.
-//! A network is *known* if its most recent peer authenticated. Known networks are evicted last,
-//! unless they hold more than an eighth of all connections.
+//! Opening a connection costs a peer nothing, so pending connections have their own limit. They are
+//! grouped by source network: a single IPv4 address or an IPv6 /64. At the limit, a new connection
+//! evicts the oldest one from the network with the most connections.
+//!
+//! A network is *known* if its most recent peer authenticated. A known network's connections are
+//! evicted last, unless they take up more than an eighth of the limit.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -110,8 +112,7 @@ struct Table {
 #[derive(Debug)]
 struct Connection {
     protected_until: Instant,
-    /// Dropping this sender signals eviction.
-    _open: oneshot::Sender<()>,
+    _evict_on_drop: oneshot::Sender<()>,
 }
 
 impl Table {
@@ -131,12 +132,12 @@ impl Table {
             self.remove_failed(network, id);
         }
 
-        let (open, evicted) = oneshot::channel();
+        let (evict_on_drop, evicted) = oneshot::channel();
         self.last_id += 1;
         self.count += 1;
         let connection = Connection {
             protected_until: now,
-            _open: open,
+            _evict_on_drop: evict_on_drop,
         };
         self.networks
             .entry(network)
@@ -148,12 +149,12 @@ impl Table {
     /// Picks a connection to evict in favor of a new one from the `newcomer` network. Returns
     /// `None` if the new connection should be rejected instead.
     fn pick_victim(&self, newcomer: IpAddr, now: Instant) -> Option<(IpAddr, u64)> {
-        // Evict from the highest-ranked network. Spared networks rank below all others; after that,
-        // networks rank by connection count. Ties go against the network with the oldest connection
-        // (the lowest ID).
+        // Evict from the highest-ranked network. Networks are ranked by connection count, except
+        // that known networks are spared by ranking them below all others. In a tie, pick the
+        // network with the oldest connection (the lowest ID).
         let rank = |network: &IpAddr, count: usize| {
-            // Spare a known network only while it holds at most an eighth of all connections, so
-            // that it can't crowd out every unknown network.
+            // Spare a known network only while it takes up at most an eighth of the limit, so that
+            // it can't crowd out every unknown network.
             let is_spared = self.known.contains(network) && count <= self.connections_max / 8;
             (!is_spared, count)
         };

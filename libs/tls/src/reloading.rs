@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 /// The metadata that changes when a file is modified or replaced.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct FileStamp {
-    changed_seconds: i64,
-    changed_nanoseconds: i64,
-    bytes: u64,
+    ctime_secs: i64,
+    ctime_nanos: i64,
+    size: u64,
     inode: u64,
 }
 
@@ -20,9 +20,9 @@ impl FileStamp {
     pub(super) fn for_path(path: &Path) -> Option<Self> {
         let metadata = std::fs::metadata(path).ok()?;
         Some(Self {
-            changed_seconds: metadata.ctime(),
-            changed_nanoseconds: metadata.ctime_nsec(),
-            bytes: metadata.len(),
+            ctime_secs: metadata.ctime(),
+            ctime_nanos: metadata.ctime_nsec(),
+            size: metadata.len(),
             inode: metadata.ino(),
         })
     }

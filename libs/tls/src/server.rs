@@ -21,18 +21,18 @@ use super::identity::{Identity, IdentityError, Role, ca_role_constraint};
 /// A listener's TLS settings: our certificate and the allowed peer roles.
 #[derive(Debug, Clone)]
 pub struct ServerTls {
-    current: CurrentCredentials,
+    credentials: CurrentCredentials,
     allowed_roles: Arc<[Role]>,
-    accepts_expired: bool,
+    allow_expired: bool,
 }
 
 impl ServerTls {
     /// Creates settings that accept peers with any of the given roles.
     pub fn new(credentials: &Credentials, allowed_roles: &[Role]) -> Self {
         Self {
-            current: credentials.current(),
+            credentials: credentials.current(),
             allowed_roles: allowed_roles.into(),
-            accepts_expired: false,
+            allow_expired: false,
         }
     }
 
@@ -41,7 +41,7 @@ impl ServerTls {
     #[must_use]
     pub fn allow_expired(self) -> Self {
         Self {
-            accepts_expired: true,
+            allow_expired: true,
             ..self
         }
     }
@@ -68,16 +68,16 @@ impl ServerTls {
         protocols: &[&[u8]],
     ) -> ServerConfig {
         let verifier = ClientVerifier {
-            current: self.current.clone(),
+            credentials: self.credentials.clone(),
             allowed_roles: Arc::clone(&self.allowed_roles),
-            accepts_expired: self.accepts_expired,
+            allow_expired: self.allow_expired,
             client_auth,
         };
         let mut config = ServerConfig::builder_with_provider(super::provider())
             .with_protocol_versions(versions)
             .expect("the ring provider has cipher suites for TLS 1.2 and 1.3")
             .with_client_cert_verifier(Arc::new(verifier))
-            .with_cert_resolver(Arc::new(CurrentCertificate(self.current.clone())));
+            .with_cert_resolver(Arc::new(CurrentCertificate(self.credentials.clone())));
         config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
 
         // Disable session resumption. A resumed session skips certificate verification, so it could
@@ -88,12 +88,12 @@ impl ServerTls {
     }
 }
 
-/// Checks the trust domain and role of a peer whose chain has already been verified. If we have an
-/// identity, the peer must share its trust domain.
+/// Checks the role and trust domain of a peer whose chain has already been verified. The trust
+/// domain must match that of `our_identity`, and isn't checked if `our_identity` is `None`.
 pub(super) fn check_peer(
     certificate: &[u8],
     intermediates: &[CertificateDer<'_>],
-    ours: Option<&Identity>,
+    our_identity: Option<&Identity>,
     allowed_roles: &[Role],
 ) -> Result<Identity, HandshakeError> {
     let identity = Identity::from_certificate(certificate).map_err(HandshakeError::NoIdentity)?;
@@ -110,7 +110,7 @@ pub(super) fn check_peer(
         }));
     }
 
-    if let Some(ours) = ours
+    if let Some(ours) = our_identity
         && ours.trust_domain() != identity.trust_domain()
     {
         return Err(HandshakeError::WrongTrustDomain {
@@ -149,9 +149,9 @@ impl ResolvesServerCert for CurrentCertificate {
 /// Verifies a client against the current CA on each handshake, then checks its identity.
 #[derive(Debug)]
 struct ClientVerifier {
-    current: CurrentCredentials,
+    credentials: CurrentCredentials,
     allowed_roles: Arc<[Role]>,
-    accepts_expired: bool,
+    allow_expired: bool,
     client_auth: ClientAuth,
 }
 
@@ -173,14 +173,14 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, TlsError> {
         let time = match not_after(end_entity) {
-            Some(expiry) if self.accepts_expired => now.min(unix_time(expiry)),
+            Some(expiry) if self.allow_expired => now.min(unix_time(expiry)),
             Some(_) | None => now,
         };
 
-        let loaded = self.current.0.load();
+        let loaded = self.credentials.0.load();
         loaded.ca.verify_client(end_entity, intermediates, time)?;
-        let ours = loaded.key_pair.as_ref().map(|key_pair| &key_pair.identity);
-        check_peer(end_entity, intermediates, ours, &self.allowed_roles)
+        let our_identity = loaded.key_pair.as_ref().map(|key_pair| &key_pair.identity);
+        check_peer(end_entity, intermediates, our_identity, &self.allowed_roles)
             .map_err(HandshakeError::into_tls_error)?;
         Ok(ClientCertVerified::assertion())
     }
@@ -191,11 +191,11 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        self.current
+        self.credentials
             .0
             .load()
             .ca
-            .clients
+            .client_verifier
             .verify_tls12_signature(message, certificate, signature)
     }
 
@@ -205,15 +205,20 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        self.current
+        self.credentials
             .0
             .load()
             .ca
-            .clients
+            .client_verifier
             .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.current.0.load().ca.clients.supported_verify_schemes()
+        self.credentials
+            .0
+            .load()
+            .ca
+            .client_verifier
+            .supported_verify_schemes()
     }
 }

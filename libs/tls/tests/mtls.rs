@@ -575,18 +575,18 @@ fn load_errors_include_path_and_reason() {
     );
 }
 
-/// A shell prelude that creates a CA and a key with openssl instead of our own tools. `authority`
-/// regenerates the CA with a given key type. `issue` signs `cert.pem` for `key.pem`, with the SANs
-/// in `$names` and the extensions in `$more`.
+/// A shell prelude that creates a CA and a key with openssl instead of our own tools. Scripts can
+/// call `create_ca` to replace the CA, and `issue` to create `cert.pem` for `key.pem` with the SANs
+/// in `$names` and any `$extensions`.
 const OPENSSL_PRELUDE: &str = r#"
-authority() { openssl req -x509 -newkey $1 -nodes -subj /O=Lab/CN=lab.example -keyout ca.key -out ca.pem; }
+create_ca() { openssl req -x509 -newkey $1 -nodes -subj /O=Lab/CN=lab.example -keyout ca.key -out ca.pem; }
 names=URI:spiffe://lab/aggregator/one,DNS:localhost
 issue() {
     openssl req -new -key key.pem -subj /CN=one -out csr.pem
-    printf "subjectAltName=$names\n$more\n" > extensions
+    printf "subjectAltName=$names\n$extensions\n" > extensions
     openssl x509 -req -in csr.pem -CA ca.pem -CAkey ca.key -set_serial 2 -extfile extensions -out cert.pem "$@"
 }
-authority "ec -pkeyopt ec_paramgen_curve:P-256"
+create_ca "ec -pkeyopt ec_paramgen_curve:P-256"
 openssl ecparam -name prime256v1 -genkey -out key.pem
 "#;
 
@@ -636,7 +636,7 @@ fn openssl_certificates_are_accepted() {
         "issue",
         "openssl genrsa -traditional -out key.pem 2048; issue",
         "openssl genpkey -algorithm ed25519 -out key.pem; issue",
-        "authority rsa:2048; issue -sha512",
+        "create_ca rsa:2048; issue -sha512",
         "issue; sed -i 's/$/\\r/' *.pem",
         "issue; cat ca.pem cert.pem > chain.pem; mv chain.pem cert.pem",
         "issue; cat cert.pem >> key.pem; cp key.pem cert.pem",
@@ -657,7 +657,7 @@ fn bad_certificates_produce_helpful_errors() {
             "its type is not supported; use ECDSA P-256",
         ),
         (
-            "authority rsa:1024; issue",
+            "create_ca rsa:1024; issue",
             "key type is not supported (RSA with 1024 bits)",
         ),
         (
@@ -687,7 +687,7 @@ fn bad_certificates_produce_helpful_errors() {
         ),
         (
             "names=DNS:localhost; issue",
-            "certificate has no identity; issue one with `tiercel-certs issue`, or with openssl",
+            "certificate has no identity; issue a new certificate with `tiercel-certs issue`",
         ),
         (
             "names=URI:spiffe://lab/aggregator/one; issue",
@@ -698,19 +698,19 @@ fn bad_certificates_produce_helpful_errors() {
             "add the name with `tiercel-certs renew",
         ),
         (
-            "more=basicConstraints=CA:TRUE; issue",
+            "extensions=basicConstraints=CA:TRUE; issue",
             "expected a peer certificate, found a CA certificate",
         ),
         (
-            "more=extendedKeyUsage=serverAuth; issue",
+            "extensions=extendedKeyUsage=serverAuth; issue",
             "client authentication",
         ),
         (
             "issue -sha1",
-            "certificate has an unsupported signature; sign it with SHA-256",
+            "certificate uses an unsupported signature algorithm; sign it with SHA-256",
         ),
         (
-            "issue; authority ed25519",
+            "issue; create_ca ed25519",
             "cert.pem: not issued by the CA in",
         ),
         (
@@ -724,11 +724,15 @@ fn bad_certificates_produce_helpful_errors() {
 
 #[tokio::test]
 async fn falco_clients_need_ca_signed_certificate() {
-    // `named` and `version-1` are signed by the trusted CA, and `authority` is that CA itself.
-    // `wrong-ca` is signed by a second CA with the same name, and `stolen` is a valid certificate
-    // with the wrong key. Signing without extensions produces X.509 v1, and the final sleep lets
-    // `expired` expire.
-    const CLIENTS: &str = "
+    // Creates a certificate and key for each of these clients:
+    // - `named` (with a SAN) and `version-1` (without extensions, so X.509 v1) are signed by the
+    //   trusted CA.
+    // - `authority` is the trusted CA itself.
+    // - `expired` expires during the final sleep.
+    // - `self-signed` has no CA.
+    // - `wrong-ca` is signed by a second CA with the same name.
+    // - `stolen` is a valid certificate with the wrong key.
+    const CREATE_CLIENTS_SCRIPT: &str = "
         client() {
             name=$1; shift
             openssl ecparam -name prime256v1 -genkey -noout -out $name.key
@@ -736,7 +740,7 @@ async fn falco_clients_need_ca_signed_certificate() {
             openssl x509 -req -in $name.csr -CA ca.pem -CAkey ca.key -set_serial 3 -out $name.pem \"$@\"
         }
         names=DNS:localhost; issue; cp cert.pem named.pem; cp key.pem named.key
-        cp ca.pem trusted.pem; cp ca.pem authority.pem; cp ca.key authority.key
+        cp ca.pem trusted.pem; cp ca.pem create_ca.pem; cp ca.key authority.key
         client version-1
         client expired -days 0
         openssl x509 -req -in expired.csr -signkey expired.key -out self-signed.pem; cp expired.key self-signed.key
@@ -744,7 +748,7 @@ async fn falco_clients_need_ca_signed_certificate() {
         cp version-1.pem stolen.pem; cp wrong-ca.key stolen.key
         sleep 1";
     let dir = TempDir::new().unwrap();
-    run_openssl(dir.path(), CLIENTS);
+    run_openssl(dir.path(), CREATE_CLIENTS_SCRIPT);
     let path = |name: &str| dir.path().join(name);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let config = falco_config(&path("cert.pem"), &path("key.pem"), &path("trusted.pem")).unwrap();

@@ -1,7 +1,7 @@
 //! Measures a cluster's ingest throughput and ack latency, using recorded alerts.
 //!
-//! Each flood gets a fresh cluster, so that it isn't affected by state left over from an earlier
-//! one.
+//! Throughput is measured by flooding the cluster with alerts. Each flood gets a fresh cluster, so
+//! that state left over from an earlier flood doesn't affect the result.
 
 use std::path::Path;
 
@@ -36,9 +36,9 @@ const DAY: FloodProfile = FloodProfile {
 
 pub(super) const FLOOD_PROFILES: [FloodProfile; 2] = [NEW_FINDINGS, DAY];
 
-/// The number of silences to benchmark, and their maximum acceptable overhead in percent.
+/// The number of silences to create when measuring their overhead.
 const SILENCES: usize = 100;
-const SILENCE_OVERHEAD_MAX: f64 = 10.0;
+const SILENCE_OVERHEAD_PERCENT_MAX: f64 = 10.0;
 
 /// A rate, in alerts per second, that leaves the CPUs mostly idle.
 const LOW_RATE: u64 = 1_200;
@@ -70,7 +70,7 @@ impl AcceptBench<'_> {
     fn measure_throughput(&self, profile: &FloodProfile) -> anyhow::Result<f64> {
         let description = profile.description;
         let rate = self.flood(profile, 0)?;
-        self.report.result(
+        self.report.print_result(
             &format!("accepted: {description}"),
             rate,
             "/s",
@@ -80,12 +80,12 @@ impl AcceptBench<'_> {
         let rate_with_silences = self.flood(profile, SILENCES)?;
         let label = format!("accepted: {description}, with {SILENCES} silences");
         self.report
-            .result(&label, rate_with_silences, "/s", Target::None);
+            .print_result(&label, rate_with_silences, "/s", Target::None);
 
         let overhead = 100.0 * (1.0 - rate_with_silences / rate);
-        let target = Target::AtMost(SILENCE_OVERHEAD_MAX);
+        let target = Target::AtMost(SILENCE_OVERHEAD_PERCENT_MAX);
         self.report
-            .result("silence overhead", overhead, "%", target);
+            .print_result("silence overhead", overhead, "%", target);
         Ok(rate)
     }
 
@@ -109,7 +109,7 @@ impl AcceptBench<'_> {
 
         testbed.wait_ready()?;
         let counters = testbed.cluster.get(0, "/api/v1/counters")?;
-        self.report.note(&describe_outcomes(&counters));
+        self.report.print_note(&describe_outcomes(&counters));
 
         // The log and history from a single flood take up gigabytes.
         drop(testbed);
@@ -128,11 +128,11 @@ impl AcceptBench<'_> {
             clippy::cast_sign_loss,
             reason = "a measured rate is non-negative and fits in a u64"
         )]
-        let half = (peak_rate / 2.0) as u64;
+        let half_rate = (peak_rate / 2.0) as u64;
         testbed.measure_steady_latency(
             "half",
-            &format!("{half} alerts/s, half the peak rate"),
-            half,
+            &format!("{half_rate} alerts/s, half the peak rate"),
+            half_rate,
         )
     }
 }
@@ -151,9 +151,9 @@ fn describe_outcomes(counters: &Value) -> String {
     text
 }
 
-/// Returns a silence in Alertmanager's format. It checks fields that the alerts have, but
-/// deliberately matches none of them, because silenced alerts are cheaper to process and would
-/// inflate the result.
+/// Returns a silence in Alertmanager's format. Its matchers check fields that the alerts have, but
+/// deliberately match no alert, because silenced alerts are cheaper to process and would inflate
+/// the result.
 fn silence(number: usize) -> Value {
     let equal = |name, value: &str| json!({ "name": name, "value": value, "isRegex": false });
     let pattern = |name, value: &str| json!({ "name": name, "value": value, "isRegex": true });

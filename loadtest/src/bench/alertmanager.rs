@@ -27,7 +27,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Alerts per request, matching Prometheus's batch size.
 const BATCH_SIZE: u64 = 64;
 
-/// Size of a numbered alert.
+/// The size to which [`numbered_alert`] pads each alert.
 const ALERT_BYTES: usize = 512;
 
 /// The fields that vary between recorded alerts with the same finding.
@@ -78,7 +78,7 @@ pub(super) fn measure(
             "Alertmanager (three nodes, in memory): {}",
             profile.description
         );
-        report.result(&label, rate, "/s", Target::None);
+        report.print_result(&label, rate, "/s", Target::None);
     }
     Ok(())
 }
@@ -182,7 +182,7 @@ impl Alertmanagers {
         let mut nodes = Vec::new();
         for (number, host) in hosts.iter().enumerate() {
             // A host with its own network can use Alertmanager's default ports.
-            let [web, gossip] = match &host.network {
+            let [web, gossip] = match &host.network_namespace {
                 Some(_) => [9093, 9094].map(|port| SocketAddr::new(host.address, port)),
                 None => [free_address()?, free_address()?],
             };
@@ -199,7 +199,7 @@ impl Alertmanagers {
             let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
 
             let daemon = Daemon::start_in(
-                host.network.as_deref(),
+                host.network_namespace.as_deref(),
                 &name,
                 Path::new(PROGRAM),
                 &arguments,
@@ -264,8 +264,8 @@ impl Alertmanagers {
     }
 }
 
-/// Returns a numbered alert, padded to the same size as the alerts sent to Tiercel.
-pub(super) fn alert(producer: usize, number: u64) -> Value {
+/// Returns a synthetic alert, padded to the same size as the alerts sent to Tiercel.
+pub(super) fn numbered_alert(producer: usize, number: u64) -> Value {
     let mut alert = json!({
         "labels": {
             "alertname": format!("Storm rule {}", number % 100),

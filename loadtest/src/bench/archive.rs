@@ -1,8 +1,8 @@
-//! Archive benchmarks against real servers.
+//! Benchmarks the delivery of alerts to archives, such as PostgreSQL and Kafka, using real servers.
 //!
-//! The first benchmark takes the servers down under load, kills the leader, and checks that no
-//! alerts are lost or duplicated. The second compares batched PostgreSQL and Kafka throughput with
-//! falcosidekick's approach of one request per alert.
+//! The first benchmark takes the archive servers down under load, kills the cluster's leader, and
+//! checks that no alerts are lost or duplicated. The second compares batched PostgreSQL and Kafka
+//! throughput with falcosidekick's approach of one request per alert.
 
 use std::path::Path;
 use std::thread::sleep;
@@ -50,7 +50,7 @@ pub(super) fn measure(
     let pki = Pki::create(&directory.join("pki"))?;
     let setup = ClusterSetup {
         members: 3,
-        webhook: webhook.url(),
+        webhook_url: webhook.url(),
         rate_per_minute: 60,
     };
     let mut receivers = servers.receivers();
@@ -85,7 +85,7 @@ pub(super) fn measure(
         "archive down for {}s at {rate} alerts/s, leader killed",
         outage.as_secs()
     );
-    report.result(
+    report.print_result(
         &format!("{scenario}: accepted"),
         acked as f64,
         "alerts",
@@ -93,7 +93,7 @@ pub(super) fn measure(
     );
     report_stored(&servers, acked, report)?;
     let label = "max member RSS growth in the last 3/4 of the outage";
-    report.result(label, outcome.growth_mib, "MiB", Target::AtMost(64.0));
+    report.print_result(label, outcome.rss_growth_mib, "MiB", Target::AtMost(64.0));
 
     measure_throughput(&cluster, receivers, &servers.postgresql, directory, report)
 }
@@ -101,8 +101,8 @@ pub(super) fn measure(
 struct OutageResult {
     /// The index of the member that was killed and restarted.
     former_leader: usize,
-    /// The growth of the largest member RSS over the last three quarters of the outage.
-    growth_mib: f64,
+    /// How much the highest RSS among the members grew over the last three quarters of the outage.
+    rss_growth_mib: f64,
 }
 
 /// Takes the servers down for `outage`, and kills and restarts the leader halfway through.
@@ -140,7 +140,7 @@ fn run_outage(
     servers.end_outage()?;
     Ok(OutageResult {
         former_leader: leader,
-        growth_mib: mib_after - mib_before,
+        rss_growth_mib: mib_after - mib_before,
     })
 }
 
@@ -153,13 +153,13 @@ fn report_stored(
     for (server, stored) in servers.alert_counts()? {
         let lost = acked as f64 - stored.distinct_ids as f64;
         let duplicates = (stored.alerts - stored.distinct_ids) as f64;
-        report.result(
+        report.print_result(
             &format!("{server}: lost"),
             lost,
             "alerts",
             Target::Exactly(0.0),
         );
-        report.result(
+        report.print_result(
             &format!("{server}: duplicated"),
             duplicates,
             "alerts",
@@ -190,11 +190,11 @@ fn measure_throughput(
     });
     add_archive("postgresql", options)?;
     let rate = backfill_rate(alerts, || count_rows(database, "batches"))?;
-    report.result("postgresql in batches", rate, "alerts/s", Target::None);
+    report.print_result("postgresql in batches", rate, "alerts/s", Target::None);
 
     // For comparison, send alerts one at a time, as falcosidekick does.
     let label = format!("with one request per alert, {CONNECTIONS} connections");
-    report.result(
+    report.print_result(
         &format!("postgresql {label}"),
         insert_unbatched(database, directory)?,
         "alerts/s",
@@ -210,8 +210,8 @@ fn measure_throughput(
     };
     add_archive("kafka", json!({ "brokers": [kafka.address()] }))?;
     let rate = backfill_rate(alerts, || Some(kafka.message_count().ok()? as f64))?;
-    report.result("kafka in batches", rate, "alerts/s", Target::None);
-    report.result(
+    report.print_result("kafka in batches", rate, "alerts/s", Target::None);
+    report.print_result(
         &format!("kafka {label}"),
         kafka.produce(UNBATCHED_ALERTS, CONNECTIONS)?,
         "alerts/s",
@@ -250,11 +250,11 @@ fn insert_unbatched(database: &Postgresql, directory: &Path) -> anyhow::Result<f
         let count = UNBATCHED_ALERTS / CONNECTIONS;
         let offset = connection * UNBATCHED_ALERTS / CONNECTIONS;
         let file = directory.join(format!("single-{connection}.sql"));
-        let statements = format!(
+        let query = format!(
             "SELECT 'INSERT INTO single SELECT (' || quote_literal(archived::text) || '::falco_alerts).*;'
              FROM falco_alerts archived ORDER BY time, alert_id LIMIT {count} OFFSET {offset}"
         );
-        database.export(&statements, &file)?;
+        database.export(&query, &file)?;
         files.push(file);
     }
 
@@ -262,7 +262,7 @@ fn insert_unbatched(database: &Postgresql, directory: &Path) -> anyhow::Result<f
     std::thread::scope(|scope| {
         let clients: Vec<_> = files
             .iter()
-            .map(|file| scope.spawn(|| database.execute(file)))
+            .map(|file| scope.spawn(|| database.execute_file(file)))
             .collect();
         clients.into_iter().try_for_each(|client| {
             client

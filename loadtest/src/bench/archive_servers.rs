@@ -16,7 +16,7 @@ use tiercel_tests::harness::{
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Creates the bucket if needed and concatenates its objects into a file.
-const READ_BUCKET: &str = "
+const READ_BUCKET_SCRIPT: &str = "
 import boto3, gzip, sys
 s3 = boto3.resource('s3', 'us-east-1', endpoint_url=sys.argv[1], aws_access_key_id='minioadmin', aws_secret_access_key='minioadmin')
 bucket = s3.Bucket('falco')
@@ -26,8 +26,7 @@ with open(sys.argv[2], 'wb') as file:
     for entry in bucket.objects.all():
         file.write(gzip.decompress(entry.get()['Body'].read()))";
 
-/// MinIO's default credentials.
-const CREDENTIALS: &str =
+const MINIO_DEFAULT_CREDENTIALS: &str =
     "[default]\naws_access_key_id=minioadmin\naws_secret_access_key=minioadmin\n";
 
 /// One server of each kind; stopped when dropped.
@@ -44,7 +43,7 @@ struct HttpServer {
     daemon: Daemon,
 }
 
-/// The number of generated alerts in an archive, excluding the cluster's internal alerts.
+/// Counts of the load generator's alerts in an archive. The cluster's internal alerts are excluded.
 pub(super) struct AlertCounts {
     pub(super) alerts: u64,
     pub(super) distinct_ids: u64,
@@ -64,7 +63,7 @@ impl<'a> ArchiveServers<'a> {
             return Ok(None);
         };
 
-        std::fs::write(directory.join("credentials"), CREDENTIALS)?;
+        std::fs::write(directory.join("credentials"), MINIO_DEFAULT_CREDENTIALS)?;
         let servers = Self {
             postgresql,
             kafka,
@@ -77,7 +76,7 @@ impl<'a> ArchiveServers<'a> {
         Ok(Some(servers))
     }
 
-    /// Returns a receiver for each server.
+    /// Returns the receiver configuration for each server.
     pub(super) fn receivers(&self) -> Vec<Value> {
         vec![
             json!({ "name": "database", "postgresql": {
@@ -116,7 +115,7 @@ impl<'a> ArchiveServers<'a> {
         ]
     }
 
-    /// Counts the generated alerts, whose rule names start with `Storm`, on each server.
+    /// Counts the load generator's alerts on each server. Their rule names start with `Storm`.
     pub(super) fn alert_counts(&self) -> anyhow::Result<[(&'static str, AlertCounts); 4]> {
         let count = |expression| {
             let sql =
@@ -158,7 +157,9 @@ impl<'a> ArchiveServers<'a> {
         let file = self.directory.join("objects");
         let mut python = Command::new(tool("python3").context("Python is not installed")?);
         let output = run_with_timeout(
-            python.args(["-c", READ_BUCKET, &self.s3.url()]).arg(&file),
+            python
+                .args(["-c", READ_BUCKET_SCRIPT, &self.s3.url()])
+                .arg(&file),
             TIMEOUT,
         )?;
         anyhow::ensure!(

@@ -10,10 +10,11 @@ pub struct BenchArguments {
     /// Run only this benchmark; can be repeated.
     #[arg(long = "only", value_enum)]
     pub only: Vec<Benchmark>,
-    /// Send one thread per incident to the receiver, as for a chat or paging service.
+    /// Group notifications into one thread per incident, as for a chat or paging service.
     #[arg(long)]
     pub incidents: bool,
-    /// Duration of each full-load run in the `accept` and `alertmanager` benchmarks, in seconds.
+    /// How long each run of the `accept` and `alertmanager` benchmarks floods the cluster with
+    /// alerts, in seconds.
     #[arg(long, default_value_t = 15)]
     pub seconds: u64,
     /// Number of connected agents in the `agents` benchmark.
@@ -36,7 +37,7 @@ pub struct BenchArguments {
 }
 
 impl BenchArguments {
-    /// Returns the duration of a full-load run.
+    /// Returns `--seconds` as a duration.
     pub(super) fn flood_duration(&self) -> Duration {
         Duration::from_secs(self.seconds)
     }
@@ -64,12 +65,12 @@ pub enum Benchmark {
     /// Lost and duplicate notifications in Tiercel and Alertmanager after a member failure and a
     /// network partition.
     Faults,
-    /// Completeness of four archives after an outage during which the leader is killed, and
-    /// PostgreSQL and Kafka throughput compared with one request per alert.
+    /// Lost and duplicate alerts in four archives after an outage during which the leader is
+    /// killed. Also compares batched and unbatched writes to PostgreSQL and Kafka.
     Archive,
     /// Notification count for an alert storm, and latency of a critical alert sent during the
     /// storm.
     Storm,
-    /// Notifications while a route is changed under load.
+    /// Lost and duplicate notifications when a route is changed under load.
     Routes,
 }

@@ -27,11 +27,10 @@ const UNLIMITED_ALERTS: u64 = 3_000_000;
 
 const STEADY_LOAD_DURATION: Duration = Duration::from_secs(10);
 
-/// Alerts per second during failovers.
-const FAILOVER_RATE: u64 = 120;
+/// Alerts per second during failovers and rolling restarts.
+const BACKGROUND_RATE: u64 = 120;
 
-/// How many times to kill the leader.
-const KILLS: usize = 3;
+const LEADER_KILLS: usize = 3;
 
 /// How long to let the load or the cluster settle: before a fault (so that all agents are
 /// connected), after a rolling restart, and after a flood.
@@ -47,13 +46,12 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// requested.
 const FILL_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Metric that counts log writes.
-const LOG_WRITES: &str = "tiercel_aggregator_raft_log_fsync_duration_seconds_count";
+/// Each Raft log write ends with an fsync, so this metric counts the writes.
+const LOG_WRITES_METRIC: &str = "tiercel_aggregator_raft_log_fsync_duration_seconds_count";
 
-/// Metrics for the Raft term and for alerts that haven't been written to the history.
-const TERM: &str = "tiercel_aggregator_raft_term";
-const HISTORY_QUEUED: &str = "tiercel_aggregator_history_queued_alerts";
-const HISTORY_DROPPED: &str = "tiercel_aggregator_history_dropped_alerts_total";
+const TERM_METRIC: &str = "tiercel_aggregator_raft_term";
+const HISTORY_QUEUED_METRIC: &str = "tiercel_aggregator_history_queued_alerts";
+const HISTORY_DROPPED_METRIC: &str = "tiercel_aggregator_history_dropped_alerts_total";
 
 /// A benchmark that runs on the shared cluster.
 type BenchmarkFn<'a> = dyn Fn(&mut Testbed<'_>) -> anyhow::Result<()> + 'a;
@@ -83,16 +81,18 @@ pub(super) fn measure(
     let benchmarks: [(Benchmark, &BenchmarkFn<'_>); 5] = [
         (Benchmark::Idle, &|testbed| testbed.measure_idle()),
         (Benchmark::Findings, &|testbed| {
-            testbed.store_findings(arguments.findings)
+            testbed.measure_stored_findings(arguments.findings)
         }),
         (Benchmark::Failover, &|testbed| {
             testbed
-                .kill_leaders()
-                .and_then(|()| testbed.freeze_leader())
+                .measure_killed_leader()
+                .and_then(|()| testbed.measure_frozen_leader())
         }),
-        (Benchmark::Restart, &|testbed| testbed.rolling_restart()),
+        (Benchmark::Restart, &|testbed| {
+            testbed.measure_rolling_restart()
+        }),
         (Benchmark::Agents, &|testbed| {
-            testbed.connect_agents(arguments.agents)
+            testbed.measure_connected_agents(arguments.agents)
         }),
     ];
     if !benchmarks
@@ -124,7 +124,7 @@ impl<'a> Testbed<'a> {
         let pki = Pki::create(&directory.join("pki"))?;
         let setup = ClusterSetup {
             members: MEMBERS,
-            webhook: receiver.url(),
+            webhook_url: receiver.url(),
             rate_per_minute: 60,
         };
         let mut settings = json!({
@@ -167,13 +167,13 @@ impl<'a> Testbed<'a> {
 
         // One percent of a second is 1e7 ns.
         let percent = cpu_ns / seconds / 1e7;
-        self.report.result(
+        self.report.print_result(
             "idle: CPU usage of the busiest member",
             percent,
             "%",
             Target::AtMost(1.0),
         );
-        self.report.result(
+        self.report.print_result(
             "idle: log writes",
             log_writes / seconds,
             "/s",
@@ -186,7 +186,7 @@ impl<'a> Testbed<'a> {
         let mut usages = Vec::new();
         for index in self.member_indexes() {
             usages.push(Usage {
-                log_writes: metric_sum(&self.cluster.metrics(index)?, LOG_WRITES) as f64,
+                log_writes: metric_sum(&self.cluster.metrics(index)?, LOG_WRITES_METRIC) as f64,
                 cpu_ns: cpu_time_ns(self.pid(index))?,
             });
         }
@@ -203,8 +203,8 @@ impl<'a> Testbed<'a> {
     ) -> anyhow::Result<LoadStats> {
         self.wait_ready()?;
 
-        let term_before = self.max_metric(TERM)?;
-        let dropped_before = self.max_metric(HISTORY_DROPPED)?;
+        let term_before = self.max_metric(TERM_METRIC)?;
+        let dropped_before = self.max_metric(HISTORY_DROPPED_METRIC)?;
 
         let limits = LoadLimits {
             alerts,
@@ -219,20 +219,20 @@ impl<'a> Testbed<'a> {
             .finish()?;
         sleep(SETTLE_TIME);
         watch_for("the history to be written", TIMEOUT, || {
-            (self.max_metric(HISTORY_QUEUED).ok()? == 0).then_some(())
+            (self.max_metric(HISTORY_QUEUED_METRIC).ok()? == 0).then_some(())
         })?;
 
         // Neither metric should increase. Every election increments the term.
         for (label, metric, before) in [
-            ("elections", TERM, term_before),
+            ("elections", TERM_METRIC, term_before),
             (
                 "alerts dropped by the history",
-                HISTORY_DROPPED,
+                HISTORY_DROPPED_METRIC,
                 dropped_before,
             ),
         ] {
             let label = format!("full load for {}s: {label}", stats.duration.as_secs());
-            self.report.result(
+            self.report.print_result(
                 &label,
                 (self.max_metric(metric)? - before) as f64,
                 "",
@@ -259,9 +259,9 @@ impl<'a> Testbed<'a> {
             load::start_with_senders(STEADY_SENDERS, load_name, &self.cluster, &self.pki, limits)?
                 .finish()?;
         for (label, fraction) in [("p50", 0.5), ("p99", 0.99)] {
-            self.report.result(
+            self.report.print_result(
                 &format!("ack latency at {rate_label}, {label}"),
-                latency_ms(&stats.waits, fraction),
+                latency_quantile_ms(&stats.waits, fraction),
                 "ms",
                 Target::None,
             );
@@ -272,7 +272,7 @@ impl<'a> Testbed<'a> {
         let write_us = health["members"][0]["log_write_p99_us"]
             .as_f64()
             .context("the member reported no log writes")?;
-        self.report.result(
+        self.report.print_result(
             "log write latency with fsync (last 1024 writes), p99",
             write_us / 1e3,
             "ms",
@@ -286,7 +286,7 @@ impl<'a> Testbed<'a> {
         self.wait_ready()?;
         let limits = LoadLimits {
             alerts: UNLIMITED_ALERTS,
-            rate: FAILOVER_RATE,
+            rate: BACKGROUND_RATE,
             duration: Duration::MAX,
         };
         let load =
@@ -295,24 +295,24 @@ impl<'a> Testbed<'a> {
         Ok((load, self.cluster.wait_for_leader(TIMEOUT)?))
     }
 
-    fn kill_leaders(&mut self) -> anyhow::Result<()> {
+    fn measure_killed_leader(&mut self) -> anyhow::Result<()> {
         let mut longest = Duration::ZERO;
-        for suffix in ('a'..).take(KILLS) {
+        for suffix in ('a'..).take(LEADER_KILLS) {
             let (load, leader) = self.start_background_load(&format!("failover-{suffix}"))?;
             self.cluster.member_mut(leader).kill()?;
             sleep(FAILOVER_TIME_MAX);
             longest = longest.max(load.stop()?.longest_wait());
             self.cluster.member_mut(leader).restart()?;
         }
-        let label = format!("leader killed {KILLS} times: longest wait for an ack");
+        let label = format!("leader killed {LEADER_KILLS} times: longest wait for an ack");
         self.report
-            .result(&label, longest.as_secs_f64(), "s", Target::AtMost(2.0));
+            .print_result(&label, longest.as_secs_f64(), "s", Target::AtMost(2.0));
         Ok(())
     }
 
     /// Measures failover from a frozen leader. Like a host that loses power, a frozen leader
     /// doesn't close its connections, so its agents have to time out.
-    fn freeze_leader(&self) -> anyhow::Result<()> {
+    fn measure_frozen_leader(&self) -> anyhow::Result<()> {
         let (load, leader) = self.start_background_load("frozen")?;
         let daemon = self.cluster.member(leader).daemon();
         daemon.pause()?;
@@ -324,7 +324,7 @@ impl<'a> Testbed<'a> {
         let elapsed = stats?
             .first_ack_after(frozen_at)
             .map_or(FAILOVER_TIME_MAX, |acked_at| acked_at - frozen_at);
-        self.report.result(
+        self.report.print_result(
             "leader frozen: time until the first new ack",
             elapsed.as_secs_f64(),
             "s",
@@ -335,7 +335,7 @@ impl<'a> Testbed<'a> {
 
     /// Restarts each member as soon as the previous one is ready. The leader goes first, so
     /// leadership changes at least twice.
-    fn rolling_restart(&mut self) -> anyhow::Result<()> {
+    fn measure_rolling_restart(&mut self) -> anyhow::Result<()> {
         let (load, leader) = self.start_background_load("restart")?;
         let leader_first = self.member_indexes().cycle().skip(leader);
         for index in leader_first.take(self.cluster.len()) {
@@ -346,7 +346,7 @@ impl<'a> Testbed<'a> {
 
         sleep(SETTLE_TIME);
         let longest = load.stop()?.longest_wait().as_secs_f64();
-        self.report.result(
+        self.report.print_result(
             "rolling restart of all members: longest wait for an ack",
             longest,
             "s",
@@ -357,7 +357,7 @@ impl<'a> Testbed<'a> {
 
     /// Connects all agents to one member and measures its memory usage. This worst case occurs
     /// while the other members are being upgraded.
-    fn connect_agents(&self, agents: u64) -> anyhow::Result<()> {
+    fn measure_connected_agents(&self, agents: u64) -> anyhow::Result<()> {
         self.wait_ready()?;
         let before = resident_mib(self.pid(0))?;
         let fleet = fleet::connect(
@@ -372,13 +372,13 @@ impl<'a> Testbed<'a> {
         watch_for("all agents to connect", TIMEOUT, connected)?;
 
         let label = format!("memory with {agents} connected agents, {before:.0} MiB before");
-        self.report.result(
+        self.report.print_result(
             &label,
             resident_mib(self.pid(0))?,
             "MiB",
             Target::AtMost(1536.0),
         );
-        self.report.result(
+        self.report.print_result(
             "agents connected, including TLS handshake",
             fleet.connections_per_second(),
             "/s",
@@ -389,14 +389,14 @@ impl<'a> Testbed<'a> {
 
     /// Fills the cluster with `findings` findings, then measures snapshot time, memory usage and
     /// follower restart time.
-    fn store_findings(&mut self, findings: u64) -> anyhow::Result<()> {
+    fn measure_stored_findings(&mut self, findings: u64) -> anyhow::Result<()> {
         self.wait_ready()?;
 
         // Every alert in these benchmarks creates a new finding, so the accepted alert count equals
         // the finding count.
         let existing = self.counter("accepted")?;
         let missing = findings.saturating_sub(existing);
-        // Round up, so that each agent sends the same number of alerts, and at least one.
+        // Round up so that all agents send the same, nonzero number of alerts.
         let agents = load::FLOOD_AGENTS as u64;
         let alerts = missing.next_multiple_of(agents) + agents;
         let stats = self.flood(Mix::NewFindings, alerts, FILL_TIMEOUT)?;
@@ -405,31 +405,31 @@ impl<'a> Testbed<'a> {
             "tiercel_aggregator_alerts_overflowed_total",
         );
         let findings = existing + stats.acked - overflowed;
-        self.report.note(&format!(
+        self.report.print_note(&format!(
             "{findings} findings stored, {overflowed} alerts over quota"
         ));
 
         self.measure_snapshot()?;
 
         let label = "highest member memory usage with these findings";
-        self.report.result(
+        self.report.print_result(
             label,
             self.max_memory_mib(resident_mib)?,
             "MiB",
             Target::AtMost(600.0),
         );
         let label = "peak member memory usage so far";
-        self.report.result(
+        self.report.print_result(
             label,
             self.max_memory_mib(peak_resident_mib)?,
             "MiB",
             Target::None,
         );
 
-        self.restart_follower()
+        self.measure_follower_restart()
     }
 
-    /// Returns the highest memory usage of any member, as reported by `read_mib` for its PID.
+    /// Returns the highest memory usage of any member. `read_mib` takes a PID.
     fn max_memory_mib(&self, read_mib: fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
         self.member_indexes().try_fold(0.0, |highest, index| {
             Ok(read_mib(self.pid(index))?.max(highest))
@@ -437,7 +437,7 @@ impl<'a> Testbed<'a> {
     }
 
     /// Kills a follower, and measures how long it takes to become ready again.
-    fn restart_follower(&mut self) -> anyhow::Result<()> {
+    fn measure_follower_restart(&mut self) -> anyhow::Result<()> {
         let follower = self
             .member_indexes()
             .find(|index| self.cluster.leader() != Some(*index))
@@ -447,7 +447,7 @@ impl<'a> Testbed<'a> {
         self.cluster.member_mut(follower).restart()?;
         self.cluster.wait_until_ready(follower, TIMEOUT)?;
         let elapsed = started_at.elapsed().as_secs_f64();
-        self.report.result(
+        self.report.print_result(
             "restart with these findings: time until ready",
             elapsed,
             "s",
@@ -476,22 +476,26 @@ impl<'a> Testbed<'a> {
         let to = load.started_at().elapsed();
         let stats = load.finish()?;
 
-        self.report.result(
+        self.report.print_result(
             "snapshot of these findings on the leader",
             (to - from).as_secs_f64(),
             "s",
             Target::None,
         );
 
-        // Split the batches by whether they were in flight during the snapshot.
+        // Split the ack waits by whether they overlapped with the snapshot.
         let (during, others): (Vec<AckWait>, Vec<AckWait>) = stats
             .waits
             .into_iter()
             .partition(|wait| wait.acked_at >= from && wait.acked_at - wait.latency <= to);
         for (phase, waits) in [("during the snapshot", during), ("otherwise", others)] {
             let label = format!("ack latency at {rate} alerts/s {phase}, p99");
-            self.report
-                .result(&label, latency_ms(&waits, 0.99), "ms", Target::None);
+            self.report.print_result(
+                &label,
+                latency_quantile_ms(&waits, 0.99),
+                "ms",
+                Target::None,
+            );
         }
         Ok(())
     }
@@ -527,7 +531,7 @@ impl<'a> Testbed<'a> {
     }
 }
 
-fn latency_ms(waits: &[AckWait], fraction: f64) -> f64 {
+fn latency_quantile_ms(waits: &[AckWait], fraction: f64) -> f64 {
     let mut waits: Vec<Duration> = waits.iter().map(|wait| wait.latency).collect();
     milliseconds(quantile(&mut waits, fraction))
 }

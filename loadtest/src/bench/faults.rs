@@ -1,8 +1,9 @@
 //! Injects the same faults into Tiercel and Alertmanager under constant load, and counts lost and
 //! duplicate notifications.
 //!
-//! Each run has its own network, so the runs can execute in parallel. Producers and the receiver
-//! can always reach every member.
+//! Each combination of system and fault gets its own virtual network, so that they can all run in
+//! parallel. Network faults only separate members from each other, not from the alert producers or
+//! the receiver.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,15 +17,14 @@ use tiercel_tests::harness::{
     Cluster, ClusterSetup, Delivery, Network, Pki, WebhookReceiver, watch_for,
 };
 
-use super::alertmanager::{self, Alertmanagers, Grouping, alert};
+use super::alertmanager::{self, Alertmanagers, Grouping, numbered_alert};
 use super::load::{self, LoadLimits};
 use super::report::{Report, Target};
 
 /// Number of alerts; one notification is expected for each.
 const ALERTS: u64 = 240;
 
-/// Alerts per second.
-const RATE: u64 = 24;
+const ALERTS_PER_SECOND: u64 = 24;
 
 /// Time from the first alert to the fault.
 const FAULT_AFTER: Duration = Duration::from_secs(6);
@@ -50,8 +50,8 @@ enum Fault {
 struct NotificationCounts {
     lost: u64,
     duplicates: u64,
-    /// Notifications that were marked as possible duplicates.
-    marked: u64,
+    /// Notifications that had the `x-possible-duplicate` header set.
+    possible_duplicates: u64,
 }
 
 /// Runs one system with one fault.
@@ -73,9 +73,13 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
     std::thread::scope(|scope| {
         let mut runs = Vec::new();
         for fault in [Fault::Killed, Fault::Isolated] {
-            for &(name, system) in &systems {
+            for &(name, run_system) in &systems {
                 let directory = directory.join(format!("{name}-{fault:?}"));
-                runs.push((fault, name, scope.spawn(move || system(&directory, fault))));
+                runs.push((
+                    fault,
+                    name,
+                    scope.spawn(move || run_system(&directory, fault)),
+                ));
             }
         }
 
@@ -100,12 +104,12 @@ fn report_run(report: &Report<'_>, name: &str, fault: Fault, counts: Notificatio
         ("duplicate", counts.duplicates, Target::None),
     ] {
         let label = format!("{name}, {fault}: {kind} (out of {ALERTS})");
-        report.result(&label, count as f64, "", target);
+        report.print_result(&label, count as f64, "", target);
     }
-    if counts.marked > 0 {
-        report.note(&format!(
+    if counts.possible_duplicates > 0 {
+        report.print_note(&format!(
             "{} notifications marked as possible duplicates",
-            counts.marked
+            counts.possible_duplicates
         ));
     }
 }
@@ -114,13 +118,13 @@ fn report_run(report: &Report<'_>, name: &str, fault: Fault, counts: Notificatio
 fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<NotificationCounts> {
     std::fs::create_dir_all(directory)?;
     let network = Network::create(3, directory)?;
-    let receiver = WebhookReceiver::start_at((Network::router(), 0).into())?;
+    let receiver = WebhookReceiver::start_at((Network::router_address(), 0).into())?;
     let pki = Pki::create(&directory.join("pki"))?;
 
     // The rate limit is never reached, so each alert causes a notification.
     let setup = ClusterSetup {
         members: 3,
-        webhook: receiver.url(),
+        webhook_url: receiver.url(),
         rate_per_minute: 1_000_000,
     };
     let settings = json!({ "agents": { "offline_after": "1h" } });
@@ -128,7 +132,7 @@ fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<NotificationCou
 
     let limits = LoadLimits {
         alerts: ALERTS,
-        rate: RATE,
+        rate: ALERTS_PER_SECOND,
         duration: TIMEOUT,
     };
     let load = load::start("faults", &cluster, &pki, limits)?;
@@ -165,7 +169,7 @@ fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<NotificationCou
 fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<NotificationCounts> {
     std::fs::create_dir_all(directory)?;
     let network = Network::create(3, directory)?;
-    let receiver = WebhookReceiver::start_at((Network::router(), 0).into())?;
+    let receiver = WebhookReceiver::start_at((Network::router_address(), 0).into())?;
     let mut alertmanagers = Alertmanagers::start(
         network.hosts(),
         directory,
@@ -179,7 +183,7 @@ fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<Notificati
     let started_at = Instant::now();
     let mut is_fault_injected = false;
     for number in 0..ALERTS {
-        let due = Duration::from_secs_f64(number as f64 / RATE as f64);
+        let due = Duration::from_secs_f64(number as f64 / ALERTS_PER_SECOND as f64);
         sleep(due.saturating_sub(started_at.elapsed()));
         if !is_fault_injected && started_at.elapsed() >= FAULT_AFTER {
             is_fault_injected = true;
@@ -189,9 +193,10 @@ fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<Notificati
             }
         }
 
-        // Each alert is posted to all three instances. Only the faulty one may fail to accept it.
+        // Each alert is posted to all three instances. Only the killed or isolated instance is
+        // allowed to fail.
         let producer = 0;
-        let accepted = runtime.block_on(alertmanagers.post(&[alert(producer, number)]));
+        let accepted = runtime.block_on(alertmanagers.post(&[numbered_alert(producer, number)]));
         anyhow::ensure!(
             accepted >= 2,
             "only {accepted} Alertmanagers accepted an alert"
@@ -230,13 +235,13 @@ impl NotificationCounts {
             .map(|alert| alert.to_string())
             .collect();
         let distinct = alerts.iter().collect::<BTreeSet<_>>().len() as u64;
-        let marked = deliveries
+        let possible_duplicates = deliveries
             .iter()
             .filter(|delivery| delivery.header("x-possible-duplicate") == Some("true"));
         Self {
             lost: ALERTS.saturating_sub(distinct),
             duplicates: alerts.len() as u64 - distinct,
-            marked: marked.count() as u64,
+            possible_duplicates: possible_duplicates.count() as u64,
         }
     }
 }

@@ -22,7 +22,7 @@ const CONCURRENT_HANDSHAKES: usize = 32;
 #[derive(Debug)]
 pub(super) struct Fleet {
     agents: Vec<Agent>,
-    duration: Duration,
+    connect_duration: Duration,
     _runtime: Runtime,
 }
 
@@ -37,34 +37,35 @@ struct Agent {
 pub(super) fn connect(directory: &Path, agents: u64, address: &str) -> anyhow::Result<Fleet> {
     let ca = Ca::load(&directory.join("pki"))?;
     let agents_directory = directory.join("fleet");
-    let certificates = (0..agents).map(|number| issue(&ca, directory, &agents_directory, number));
-    let certificates = certificates.collect::<anyhow::Result<Vec<_>>>()?;
+    let tls_clients =
+        (0..agents).map(|number| create_tls_client(&ca, directory, &agents_directory, number));
+    let tls_clients = tls_clients.collect::<anyhow::Result<Vec<_>>>()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build()?;
 
     let started_at = Instant::now();
-    let connecting = stream::iter(certificates)
+    let connecting = stream::iter(tls_clients)
         .map(|tls| open_stream(tls, address))
         .buffer_unordered(CONCURRENT_HANDSHAKES);
     let agents: Vec<anyhow::Result<Agent>> = runtime.block_on(connecting.collect());
     let agents = agents.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
     Ok(Fleet {
         agents,
-        duration: started_at.elapsed(),
+        connect_duration: started_at.elapsed(),
         _runtime: runtime,
     })
 }
 
 impl Fleet {
     pub(super) fn connections_per_second(&self) -> f64 {
-        self.agents.len() as f64 / self.duration.as_secs_f64()
+        self.agents.len() as f64 / self.connect_duration.as_secs_f64()
     }
 }
 
 /// Issues a certificate for agent `number` and returns its TLS client.
-fn issue(
+fn create_tls_client(
     ca: &Ca,
     directory: &Path,
     agents_directory: &Path,

@@ -15,7 +15,6 @@ use crate::storm::{AckWait, Counters, Storm, Traffic};
 /// The number of agents in a load and the kind of alerts they send.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Senders {
-    /// Number of agents.
     pub(super) agents: usize,
     pub(super) content: Content,
 }
@@ -25,7 +24,7 @@ pub(super) enum Content {
     /// Small alerts spread over `rules` rules. Every alert is a new finding, as required by
     /// benchmarks that count notifications.
     Numbered { rules: u64 },
-    /// Alerts recorded in the lab.
+    /// Real alerts from [`crate::recorded`].
     Recorded(Mix),
 }
 
@@ -43,8 +42,8 @@ pub(super) const STEADY_SENDERS: Senders = Senders {
     content: Content::Recorded(Mix::NewFindings),
 };
 
-/// Number of agents in an unthrottled load. This is enough to keep each agent within its state
-/// quota at 600,000 findings.
+/// Number of agents in an unthrottled load. With this many agents, the cluster can store 600,000
+/// findings without any agent exceeding its quota.
 pub(super) const FLOOD_AGENTS: usize = 12;
 
 /// Alerts per batch, as sent by real agents.
@@ -53,13 +52,13 @@ const BATCH_SIZE: u64 = 100;
 /// Batches per second from each rate-limited agent.
 const BATCHES_PER_SECOND: u64 = 50;
 
-/// Maximum number of in-flight alerts per agent.
+/// Maximum number of unacked alerts per agent.
 const WINDOW: u64 = 1_000;
 
 /// A [`LoadLimits::rate`] that sends alerts as fast as the cluster accepts them.
 pub(super) const UNLIMITED_RATE: u64 = 0;
 
-/// Limits for a load, which finishes when all alerts are acked or the duration elapses.
+/// Limits for a load. The load finishes when all alerts are acked or `duration` elapses.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LoadLimits {
     /// Total number of alerts across all agents.
@@ -124,9 +123,10 @@ pub(super) fn start_with_senders(
             .build()?;
         let traffic = per_agent_traffic(senders, limits);
 
-        // Give each agent's file paths a distinct directory. It has to differ in letters, because
-        // fingerprints ignore digits in paths. If several hosts reported the same finding, the
-        // cluster would combine their notifications and the benchmark would count them as lost.
+        // Put the file paths in each agent's alerts under a different directory, so that no two
+        // agents report the same finding. Otherwise, the cluster would combine their notifications
+        // and the benchmark would count some as lost. A numeric suffix isn't enough, because
+        // fingerprints ignore digits in paths.
         let directory = match senders.content {
             Content::Numbered { .. } => format!("{name}/{}", "x".repeat(number + 1)),
             Content::Recorded(_) => name.clone(),
@@ -185,7 +185,8 @@ impl Load {
         self.started_at
     }
 
-    /// Stops the load. The time since each agent's last ack counts as a gap.
+    /// Stops the load. The time since each agent's last ack counts toward
+    /// [`LoadStats::longest_gap`].
     pub(super) fn stop(self) -> anyhow::Result<LoadStats> {
         let stopped_at = self.started_at.elapsed();
         self.stop.send_replace(());
@@ -197,8 +198,8 @@ impl Load {
         self.collect(Duration::ZERO)
     }
 
-    /// Joins the agents and aggregates their results. The time between an agent's last ack and
-    /// `acks_expected_until` counts as a gap.
+    /// Joins the agent threads and aggregates their results. The time between an agent's last ack
+    /// and `acks_expected_until` counts toward [`LoadStats::longest_gap`].
     fn collect(self, acks_expected_until: Duration) -> anyhow::Result<LoadStats> {
         let mut stats = LoadStats {
             acked: 0,

@@ -39,8 +39,8 @@ pub fn run(arguments: &BenchArguments) -> anyhow::Result<()> {
     let report = Report::begin(scratch.path())?;
     let is_selected = |benchmark| arguments.only.is_empty() || arguments.only.contains(&benchmark);
 
-    // The benchmarks in `cluster` share one cluster, whereas each of the `others` starts its own
-    // servers.
+    // The benchmarks in the `cluster` module share one cluster. Every other benchmark starts its
+    // own servers.
     cluster::measure(&scratch.join("cluster"), arguments, &is_selected, &report)?;
 
     let outage = Duration::from_secs(arguments.outage);

@@ -10,8 +10,8 @@ use tiercel_tests::harness::{
 use super::load::{self, LoadLimits};
 use super::report::{Report, Target};
 
-/// Notifications pending at the end of the outage.
-const PENDING: u64 = 3_000;
+/// The number of notifications that accumulate during the outage.
+const BACKLOG_SIZE: u64 = 3_000;
 
 /// Per-step timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,14 +23,14 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
     // The rate limit is never reached, so each alert causes a notification.
     let setup = ClusterSetup {
         members: 3,
-        webhook: format!("http://{address}/hook"),
+        webhook_url: format!("http://{address}/hook"),
         rate_per_minute: 1_000_000,
     };
     let cluster = Cluster::start(directory, &pki, &setup)?;
 
     // The receiver is not listening yet, so all notifications stay pending.
     let limits = LoadLimits {
-        alerts: PENDING,
+        alerts: BACKLOG_SIZE,
         rate: load::UNLIMITED_RATE,
         duration: TIMEOUT,
     };
@@ -42,22 +42,22 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
         (receiver.delivery_count() > 0).then_some(())
     })?;
     let first_at = Instant::now();
-    let pending = usize::try_from(PENDING)?;
+    let backlog_size = usize::try_from(BACKLOG_SIZE)?;
     // On a slow machine, not all notifications arrive in time. The rate counts those that do.
     watch_for("all notifications", TIMEOUT, || {
-        (receiver.delivery_count() >= pending).then_some(())
+        (receiver.delivery_count() >= backlog_size).then_some(())
     })
     .ok();
 
     let rate = receiver.delivery_count() as f64 / first_at.elapsed().as_secs_f64();
-    report.result(
-        &format!("receiver recovery: delivery of {PENDING} pending notifications"),
+    report.print_result(
+        &format!("receiver recovery: delivery of {BACKLOG_SIZE} pending notifications"),
         rate,
         "/s",
         Target::None,
     );
     let delay = first_at.duration_since(recovered_at).as_secs_f64();
-    report.result(
+    report.print_result(
         "receiver recovery: time until the next attempt",
         delay,
         "s",

@@ -13,7 +13,7 @@ use super::disk::sync_times;
 pub(super) struct Report<'a> {
     directory: &'a Path,
     started_at: Instant,
-    failed: Cell<usize>,
+    failures: Cell<usize>,
 }
 
 /// The target for a measurement.
@@ -22,7 +22,6 @@ pub(super) enum Target {
     AtMost(f64),
     /// A correctness requirement, such as zero lost alerts. Any other value fails the command.
     Exactly(f64),
-    /// No target.
     None,
 }
 
@@ -31,7 +30,7 @@ impl<'a> Report<'a> {
         let cores = std::thread::available_parallelism()?;
         print_line(&format!(
             "{cores} CPUs, {} build, all processes on this machine",
-            profile()
+            build_profile()
         ));
         print_line(&format!(
             "{:<66} {:>12} {:<9} {:>10}",
@@ -40,14 +39,14 @@ impl<'a> Report<'a> {
         let report = Self {
             directory,
             started_at: Instant::now(),
-            failed: Cell::new(0),
+            failures: Cell::new(0),
         };
         report.measure_fsync("before")?;
         Ok(report)
     }
 
     /// Prints one table row.
-    pub(super) fn result(&self, label: &str, value: f64, unit: &str, target: Target) {
+    pub(super) fn print_result(&self, label: &str, value: f64, unit: &str, target: Target) {
         let (target_text, is_met) = match target {
             Target::AtMost(limit) => (format!("<= {}", format_number(limit)), value <= limit),
             Target::Exactly(expected) => (format_number(expected), value == expected),
@@ -55,7 +54,7 @@ impl<'a> Report<'a> {
         };
 
         if !is_met && matches!(target, Target::Exactly(_)) {
-            self.failed.set(self.failed.get() + 1);
+            self.failures.set(self.failures.get() + 1);
         }
 
         let mark = if is_met { "" } else { "  missed" };
@@ -69,7 +68,7 @@ impl<'a> Report<'a> {
     }
 
     /// Prints an indented note between table rows.
-    pub(super) fn note(&self, text: &str) {
+    pub(super) fn print_note(&self, text: &str) {
         print_line(&format!("  {text}"));
     }
 
@@ -82,7 +81,7 @@ impl<'a> Report<'a> {
     /// benchmarks still run.
     pub(super) fn record_outcome(&self, benchmark: Benchmark, outcome: anyhow::Result<()>) {
         if let Err(error) = outcome {
-            self.failed.set(self.failed.get() + 1);
+            self.failures.set(self.failures.get() + 1);
             print_line(&format!("FAILED {benchmark:?}: {error:#}"));
         }
     }
@@ -93,7 +92,7 @@ impl<'a> Report<'a> {
             "took {:.0}s",
             self.started_at.elapsed().as_secs_f64()
         ));
-        anyhow::ensure!(self.failed.get() == 0, "{} failures", self.failed.get());
+        anyhow::ensure!(self.failures.get() == 0, "{} failures", self.failures.get());
         Ok(())
     }
 
@@ -101,7 +100,7 @@ impl<'a> Report<'a> {
         let mut times = sync_times(self.directory)?;
         for (name, fraction) in [("p50", 0.5), ("p99", 0.99)] {
             let label = format!("fsync of 4 KiB {when} the benchmarks, {name}");
-            self.result(
+            self.print_result(
                 &label,
                 milliseconds(quantile(&mut times, fraction)),
                 "ms",
@@ -140,7 +139,7 @@ fn format_number(value: f64) -> String {
 }
 
 /// Infers the build profile from the name of the binary's directory under `target`.
-fn profile() -> String {
+fn build_profile() -> String {
     let executable = std::env::current_exe().unwrap_or_default();
     executable
         .parent()

@@ -1,4 +1,5 @@
-//! Changes a route under load. Each alert must be delivered by exactly one version of the route.
+//! Switches a route back and forth between two receivers under load. Each alert must be delivered
+//! to exactly one of the receivers.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -27,15 +28,14 @@ const RECEIVERS: [&str; 2] = ["hook", "other"];
 /// Per-step timeout, long enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Switches a route between two receivers under load, and counts the alerts delivered to both or to
-/// neither.
+/// Counts the alerts that are delivered to both receivers or to neither.
 pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyhow::Result<()> {
     let webhooks = [WebhookReceiver::start()?, WebhookReceiver::start()?];
     let pki = Pki::create(&directory.join("pki"))?;
     // The rate limit is never reached, so each alert causes a notification.
     let setup = ClusterSetup {
         members: 3,
-        webhook: webhooks[0].url(),
+        webhook_url: webhooks[0].url(),
         rate_per_minute: 1_000_000,
     };
     let receivers: Vec<_> = RECEIVERS
@@ -81,19 +81,19 @@ pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyho
     let both = first.intersection(&second).count() as f64;
     for (label, alerts, target) in [
         (
-            "sent by the first version",
+            "sent to the first receiver",
             first.len() as f64,
             Target::None,
         ),
         (
-            "sent by the second version",
+            "sent to the second receiver",
             second.len() as f64,
             Target::None,
         ),
-        ("sent by both", both, Target::Exactly(0.0)),
+        ("sent to both", both, Target::Exactly(0.0)),
         ("lost", lost, Target::Exactly(0.0)),
     ] {
-        report.result(
+        report.print_result(
             &format!("route changed {ROUTE_CHANGES} times at {rate}/s: {label}"),
             alerts,
             "alerts",
@@ -103,8 +103,8 @@ pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyho
     Ok(())
 }
 
-/// Verifies that a route to an unknown receiver is rejected and leaves the active version
-/// unchanged.
+/// Verifies that a route to an unknown receiver is rejected and doesn't change the configuration
+/// version.
 fn check_invalid_route(cluster: &Cluster, report: &Report<'_>) -> anyhow::Result<()> {
     let current_version =
         || anyhow::Ok(cluster.get(0, "/api/v1/config/versions")?["versions"][0]["version"].clone());
@@ -124,7 +124,7 @@ fn check_invalid_route(cluster: &Cluster, report: &Report<'_>) -> anyhow::Result
         .split("\\n")
         .find(|line| line.starts_with("error: "))
         .unwrap_or(&reason);
-    report.note(&format!("invalid configuration was rejected: {reason}"));
+    report.print_note(&format!("invalid configuration was rejected: {reason}"));
     Ok(())
 }
 

@@ -30,13 +30,13 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> anyhow::Result<()> {
     let pager = WebhookReceiver::start()?;
     // A receiver that hangs: the kernel accepts its connections, but nothing reads the requests.
-    let hanging = TcpListener::bind(("127.0.0.1", 0))?;
-    let hanging = format!("http://{}/", hanging.local_addr()?);
+    let hanging_listener = TcpListener::bind(("127.0.0.1", 0))?;
+    let hanging_url = format!("http://{}/", hanging_listener.local_addr()?);
 
     let pki = Pki::create(&directory.join("pki"))?;
     let setup = ClusterSetup {
         members: 3,
-        webhook: pager.url(),
+        webhook_url: pager.url(),
         rate_per_minute: 60,
     };
 
@@ -50,7 +50,7 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
         },
         "receivers": [
             { "name": "hook", "webhook": { "url": pager.url() } },
-            { "name": "hanging", "webhook": { "url": hanging } },
+            { "name": "hanging", "webhook": { "url": hanging_url } },
         ],
     });
     let hosts: Vec<Host> = (0..setup.members).map(|_| Host::loopback()).collect();
@@ -74,7 +74,7 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
         (accepted >= alerts / 2).then_some(())
     };
     watch_for("half of the storm", TIMEOUT, is_half_accepted)?;
-    let latency = time_critical_alert(&cluster, &pager)?;
+    let latency_ms = time_critical_alert(&cluster, &pager)?;
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == alerts, "{acked} of {alerts} alerts were acked");
 
@@ -89,21 +89,21 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
         RULES, SENDERS.agents
     );
     let counts = alerts_per_notification(&pager);
-    report.result(
+    report.print_result(
         &format!("{label}: notifications"),
         counts.len() as f64,
         "",
         Target::AtMost(50.0),
     );
-    report.result(
+    report.print_result(
         &format!("{label}: alerts reported"),
         counts.iter().sum::<u64>() as f64,
         "alerts",
         Target::Exactly(alerts as f64),
     );
-    report.result(
+    report.print_result(
         "critical alert latency during the storm, with a hung receiver",
-        latency,
+        latency_ms,
         "ms",
         Target::AtMost(1_000.0),
     );

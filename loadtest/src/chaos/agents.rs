@@ -1,5 +1,8 @@
-//! Simulated agents for a chaos run: two that send continuously, one that lost its disk and starts
-//! with a new spool, and a clone with a copied spool.
+//! Simulated agents for a chaos run:
+//!
+//! - Two steady agents send alerts for the whole run.
+//! - A wiped agent starts with a new spool, as if it had lost its disk.
+//! - A clone uses a copy of another agent's spool.
 
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -13,7 +16,7 @@ use tiercel_tls::{Role, TlsFiles};
 
 use crate::storm::{Counters, Storm, Traffic};
 
-/// Alerts per second from each continuous agent.
+/// Alerts per second from each steady agent.
 pub(super) const RATE: u64 = 150;
 
 /// Alerts per second from the wiped agent and the clone.
@@ -33,7 +36,7 @@ struct AgentConfig {
 
 /// Running agents.
 pub(super) struct Agents {
-    senders: Vec<JoinHandle<Counters>>,
+    regular_agents: Vec<JoinHandle<Counters>>,
     /// The agent with the copied spool, whose alerts the cluster must reject.
     cloned_agent: JoinHandle<Counters>,
 }
@@ -44,13 +47,13 @@ pub(super) struct Fleet<'a> {
     pub(super) pki: &'a Pki,
     /// How long faults are injected.
     pub(super) duration: Duration,
-    /// Additional time to deliver all alerts.
+    /// How long the agents may keep delivering alerts after the faults stop.
     pub(super) grace_period: Duration,
 }
 
 impl Fleet<'_> {
     /// Starts all agents. The clone starts last, once `wait_for_original` confirms that the cluster
-    /// has seen the original spool.
+    /// has seen the spool that the clone copies.
     pub(super) fn start(
         &self,
         seed: u64,
@@ -79,14 +82,14 @@ impl Fleet<'_> {
             start_delay: self.duration / 2,
             ..steady(second.clone(), new_spool())
         };
-        let senders = [
+        let configs = [
             steady(first?, original_spool),
             steady(second, new_spool()),
             wiped,
         ];
-        let senders = senders
+        let regular_agents = configs
             .into_iter()
-            .map(|sender| self.spawn_agent(sender))
+            .map(|config| self.spawn_agent(config))
             .collect::<anyhow::Result<_>>()?;
 
         wait_for_original(original_spool)?;
@@ -98,7 +101,7 @@ impl Fleet<'_> {
             ..steady(third?, original_spool)
         };
         Ok(Agents {
-            senders,
+            regular_agents,
             cloned_agent: self.spawn_agent(cloned_agent)?,
         })
     }
@@ -132,7 +135,7 @@ impl Fleet<'_> {
             .map(|byte| char::from(b'a' + byte % 26))
             .collect();
 
-        // Use a byte of the random spool ID to pick the initial member.
+        // Use a byte of the random spool ID to pick which member to connect to first.
         let storm = Storm::for_cluster(self.cluster, usize::from(spool.0[0]), tls, spool, traffic)?
             .with_name(&directory);
 
@@ -162,11 +165,11 @@ impl Agents {
                 .join()
                 .map_err(|_| anyhow::anyhow!("an agent panicked"))
         };
-        let senders = self
-            .senders
+        let regular_counters = self
+            .regular_agents
             .into_iter()
             .map(join_agent)
             .collect::<anyhow::Result<_>>()?;
-        Ok((senders, join_agent(self.cloned_agent)?))
+        Ok((regular_counters, join_agent(self.cloned_agent)?))
     }
 }

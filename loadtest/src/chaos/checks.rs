@@ -1,5 +1,5 @@
-//! End-of-run checks. Each check reports an error count and a description, and the run passes if
-//! every count is zero.
+//! The checks at the end of a chaos run. Each check reports an error count and a description, and
+//! the run passes if every count is zero.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::storm::Counters;
 /// Data collected at the end of a run.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Evidence {
-    /// The regular agents' counters.
+    /// Counters for every agent except the clone.
     pub(super) agents: Vec<Counters>,
     /// Counters for the clone, which uses a copy of another agent's spool.
     pub(super) cloned_agent: Counters,
@@ -58,12 +58,12 @@ pub(super) struct Counts {
     /// Alerts acked by the cluster.
     pub(super) acked: u64,
     /// Lowest accepted alert count across the members.
-    pub(super) counted: u64,
+    pub(super) accepted: u64,
     /// Notifications received.
     pub(super) notified: u64,
     /// Duplicate deliveries.
     pub(super) duplicates: u64,
-    /// Acked alerts missing on any member.
+    /// Highest number of acked alerts missing from any one member's history.
     pub(super) lost: u64,
 }
 
@@ -148,7 +148,7 @@ impl Evidence {
         Counts {
             produced: self.agents.iter().map(|agent| agent.alerts).sum(),
             acked: acked.len() as u64,
-            counted: self
+            accepted: self
                 .members
                 .iter()
                 .map(|member| number(&member.counters["accepted"]))
@@ -168,15 +168,15 @@ impl Evidence {
         let acked = self.alert_ids_through(|agent| agent.acked);
         let in_history = member.alerts_by_id();
         let counters = &member.counters;
-        let counted = number(&counters["accepted"]);
+        let accepted = number(&counters["accepted"]);
 
         report(u64::from(!member.is_running), format!("{name} exited"));
         report(
-            counted.abs_diff(in_history.len() as u64),
+            accepted.abs_diff(in_history.len() as u64),
             format!("difference between counters and history on {name}"),
         );
         report(
-            // Members report any mismatch between totals that must be equal.
+            // Each member cross-checks its own counters and reports any discrepancy as `imbalance`.
             number(&counters["imbalance"]),
             format!("counter imbalance on {name}"),
         );
@@ -289,9 +289,10 @@ impl Evidence {
         );
     }
 
-    /// Returns whether `arrival` is a summary's minimal notification, which the cluster falls back
-    /// to when the receiver fails. It has a placeholder alert ID, and its notification ID is the
-    /// bitwise complement of the summary's.
+    /// Returns whether `arrival` is the minimal version of a rate-limit summary. The cluster falls
+    /// back to a minimal notification when the receiver returns errors for the full one. The
+    /// minimal version has a placeholder alert ID, and its notification ID is the bitwise
+    /// complement of the summary's.
     fn is_minimal_summary(&self, arrival: &Arrival) -> bool {
         let invert = |character: char| {
             let digit = character.to_digit(16);
@@ -307,7 +308,8 @@ impl Evidence {
         summaries.any(|summary| summary.id == summary_id)
     }
 
-    /// Checks that the summaries add up to the number of rate-limited alerts.
+    /// Checks that the alert counts in the rate-limit summaries add up to the number of
+    /// rate-limited alerts.
     fn check_summaries(&self, report: &mut impl FnMut(u64, String)) {
         let Some(member) = self.members.first() else {
             return;
@@ -356,8 +358,8 @@ impl Evidence {
         );
     }
 
-    /// Checks that each delivery attempt that reached the receiver was recorded (claimed) in the
-    /// Raft log.
+    /// Checks that every request to the receiver has its own claim, which is the record of a
+    /// delivery attempt in the Raft log.
     fn check_claims(&self, report: &mut impl FnMut(u64, String)) {
         let Some(member) = self.members.first() else {
             return;
@@ -589,7 +591,7 @@ mod tests {
         let counts = Counts {
             produced: 3,
             acked: 3,
-            counted: 3,
+            accepted: 3,
             notified: 2,
             duplicates: 0,
             lost: 0,

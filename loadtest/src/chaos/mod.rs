@@ -1,5 +1,5 @@
-//! `tiercel-loadtest chaos`: injects seeded random faults into a real cluster, then checks all
-//! counters.
+//! `tiercel-loadtest chaos`: injects seeded random faults into a real cluster, then checks that
+//! every alert and notification is accounted for.
 
 mod agents;
 mod checks;
@@ -20,7 +20,7 @@ pub struct ChaosArguments {
     /// First seed. The seed determines the faults and their timing.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Number of seeds.
+    /// Number of consecutive seeds to run.
     #[arg(long, default_value_t = 1)]
     pub seeds: u64,
     /// How long to inject faults for each seed, in seconds.
@@ -43,11 +43,11 @@ pub fn run(arguments: &ChaosArguments) -> anyhow::Result<()> {
         tiercel_skip::skip("clock faults: libfaketime is not installed");
     }
 
-    let next = AtomicU64::new(0);
+    let next_offset = AtomicU64::new(0);
     let failed = AtomicU64::new(0);
     std::thread::scope(|scope| {
         let workers = (0..arguments.jobs.max(1))
-            .map(|_| scope.spawn(|| run_worker(arguments, &next, &failed)));
+            .map(|_| scope.spawn(|| run_worker(arguments, &next_offset, &failed)));
         let workers: Vec<_> = workers.collect();
         workers.into_iter().try_for_each(|worker| {
             worker
@@ -61,10 +61,11 @@ pub fn run(arguments: &ChaosArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Takes seeds from `next` and runs them sequentially on a dedicated virtual network.
+/// Runs one seed after another on a dedicated virtual network. The workers share `next_offset`, so
+/// each seed runs only once.
 fn run_worker(
     arguments: &ChaosArguments,
-    next: &AtomicU64,
+    next_offset: &AtomicU64,
     failed: &AtomicU64,
 ) -> anyhow::Result<()> {
     let temp_dir = Scratch::new("chaos-network")?;
@@ -73,7 +74,7 @@ fn run_worker(
         Some(_) => None,
     };
     loop {
-        let offset = next.fetch_add(1, Ordering::Relaxed);
+        let offset = next_offset.fetch_add(1, Ordering::Relaxed);
         if offset >= arguments.seeds {
             return Ok(());
         }

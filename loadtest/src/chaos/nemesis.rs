@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use tiercel_tests::harness::{Cluster, Network, Pki, SkewedClock, SmallDisk, wait_for};
 
 use super::observer::Observer;
-use super::plan::{DiskFault, Fault, Target, TargetFile};
+use super::plan::{Corruption, Fault, Target, TargetFile};
 
-/// Index of the member with the small disk.
+/// Index of the member whose data is on the [`SmallDisk`] that [`Fault::FullDisk`] fills.
 pub(super) const SMALL_DISK_MEMBER: usize = 2;
 
 /// Timeout for a member to respond or exit after starting, and for a new member to catch up on the
@@ -59,7 +59,7 @@ pub(super) enum PersistentFault {
     ClockSkew {
         member: usize,
     },
-    /// A completed membership change.
+    /// A member was replaced or leadership was transferred. There is nothing to repair.
     MembershipChange,
 }
 
@@ -67,43 +67,43 @@ impl Nemesis<'_> {
     /// Injects a fault. `leader` is the current leader's index. Faults that need an explicit repair
     /// are recorded in `persistent_fault` for [`Self::recover`].
     pub(super) fn inject(&mut self, fault: Fault, leader: usize) -> anyhow::Result<()> {
-        let members = self.cluster.len();
-        let follower = (leader + 1) % members;
-        let index_of = |target| match target {
+        let member_count = self.cluster.len();
+        let follower = (leader + 1) % member_count;
+        let target_index = |target| match target {
             Target::Leader => leader,
             Target::Follower => follower,
         };
 
         match fault {
-            Fault::Kill(target) => self.cluster.member_mut(index_of(target)).kill(),
-            Fault::Pause(target) => self.cluster.member(index_of(target)).daemon().pause(),
-            Fault::RestartAll => {
-                (0..members).try_for_each(|member| self.cluster.member_mut(member).kill())
+            Fault::Kill(target) => self.cluster.member_mut(target_index(target)).kill(),
+            Fault::Pause(target) => self.cluster.member(target_index(target)).daemon().pause(),
+            Fault::KillAll => {
+                (0..member_count).try_for_each(|member| self.cluster.member_mut(member).kill())
             }
             Fault::Isolate(target) => self
-                .cut_outgoing(index_of(target))
-                .and_then(|()| self.cut_incoming(index_of(target))),
-            Fault::CutOutgoing(target) => self.cut_outgoing(index_of(target)),
-            Fault::CutIncoming(target) => self.cut_incoming(index_of(target)),
+                .cut_outgoing(target_index(target))
+                .and_then(|()| self.cut_incoming(target_index(target))),
+            Fault::CutOutgoing(target) => self.cut_outgoing(target_index(target)),
+            Fault::CutIncoming(target) => self.cut_incoming(target_index(target)),
             // Only the third member can still reach both of the others.
             Fault::Bridge => {
                 self.network()?.cut(leader, follower)?;
                 self.network()?.cut(follower, leader)
             }
-            Fault::SlowLink(target) => self.network()?.slow_down(index_of(target)),
+            Fault::SlowLink(target) => self.network()?.slow_down(target_index(target)),
             Fault::FullDisk => {
                 self.persistent_fault = PersistentFault::FullDisk;
                 self.disk.context("no small disk is mounted")?.fill()
             }
-            Fault::CorruptFile(disk_fault, file) => self.corrupt_file(follower, disk_fault, file),
+            Fault::CorruptFile(corruption, file) => self.corrupt_file(follower, corruption, file),
             Fault::CorruptState => self.corrupt_state(follower),
             Fault::CorruptHistory => self.corrupt_history(leader),
             Fault::ClockSkew(seconds) => self.skew_clock(follower, seconds),
             Fault::Replace(target) => {
                 self.persistent_fault = PersistentFault::MembershipChange;
-                self.replace(index_of(target))
+                self.replace(target_index(target))
             }
-            Fault::Transfer => {
+            Fault::TransferLeadership => {
                 self.persistent_fault = PersistentFault::MembershipChange;
                 // Retry, because the election can time out on a busy machine.
                 let transfer = || {
@@ -120,7 +120,7 @@ impl Nemesis<'_> {
     pub(super) fn recover(&mut self) -> anyhow::Result<bool> {
         let fault = std::mem::replace(&mut self.persistent_fault, PersistentFault::None);
 
-        // Handle faults that need an explicit repair first. The rest are undone by restarting or
+        // Start with the faults that need an explicit repair. The rest are undone by restarting or
         // resuming processes and restoring the network.
         let mut had_effect = match fault {
             PersistentFault::None => false,
@@ -184,7 +184,7 @@ impl Nemesis<'_> {
     fn corrupt_file(
         &mut self,
         member: usize,
-        disk_fault: DiskFault,
+        corruption: Corruption,
         file: TargetFile,
     ) -> anyhow::Result<()> {
         let file = match file {
@@ -196,9 +196,9 @@ impl Nemesis<'_> {
         };
 
         let mut bytes = fs::read(&file).context("failed to read the file to corrupt")?;
-        match disk_fault {
-            DiskFault::Truncated => bytes.truncate(bytes.len() / 2),
-            DiskFault::FlippedBit => {
+        match corruption {
+            Corruption::Truncated => bytes.truncate(bytes.len() / 2),
+            Corruption::FlippedBit => {
                 // Flip a bit in a nonzero byte, because most of the log file is unused zeros.
                 let nonzero_offsets: Vec<usize> =
                     (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
@@ -214,8 +214,8 @@ impl Nemesis<'_> {
         Ok(())
     }
 
-    /// If the corrupt file made the member exit, verifies that its log names the file and replaces
-    /// the member. The member may keep running if the corruption is in an unused region.
+    /// Replaces the member if the corrupt file made it exit, after verifying that its log output
+    /// names the file. The member may keep running if the corruption is in an unused region.
     fn repair_corrupt_file(&mut self, member: usize, file: &Path) -> anyhow::Result<bool> {
         if self.has_exited(member)? {
             let log = self.cluster.member(member).daemon().log_tail();
@@ -229,7 +229,7 @@ impl Nemesis<'_> {
     }
 
     /// Stops a member and changes a random byte in each history file. Takes a snapshot first so
-    /// that the member can't restore the alerts from its log.
+    /// that the member can't restore the alerts from its Raft log.
     fn corrupt_history(&mut self, member: usize) -> anyhow::Result<()> {
         self.stop_with_snapshot(member)?;
         for file in std::fs::read_dir(self.cluster.member(member).data_dir().join("history"))? {

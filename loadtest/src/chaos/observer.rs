@@ -50,8 +50,8 @@ pub(super) struct Observer {
 }
 
 impl Observer {
-    /// Silences [`SILENCED_RULE`] and starts the observer thread. The silence's comment doubles as
-    /// the [`Register`] used to test writes.
+    /// Silences [`SILENCED_RULE`] and starts the observer thread. The observer tests writes by
+    /// updating this silence's comment; see [`Register`].
     ///
     /// # Errors
     /// Fails if the silence cannot be added.
@@ -137,8 +137,9 @@ struct Worker {
     observations: Observations,
     /// Most recent counters.
     counters: Value,
-    /// The last confirmed write. `None` after an indeterminate write, which may still be applied
-    /// later. In that case, the next write creates a new register.
+    /// The register as of the last confirmed write. A write that appears to fail may still be
+    /// applied later, which leaves the value unknown. This field is then `None`, and the next write
+    /// creates a new register.
     register: Option<Register>,
 }
 
@@ -224,18 +225,18 @@ fn is_not_found(error: &anyhow::Error) -> bool {
 const GAUGES: [&str; 3] = ["pending", "waiting", "imbalance"];
 
 /// Returns a description of each counter that is lower in `now` than in `before`.
-fn find_decreases(before: &Value, now: &Value, name: &str) -> Vec<String> {
+fn find_decreases(before: &Value, now: &Value, path: &str) -> Vec<String> {
     match (before, now) {
         (Value::Object(before), Value::Object(now)) => {
             let counters = before
                 .iter()
                 .filter(|(key, _)| !GAUGES.contains(&key.as_str()));
             counters
-                .flat_map(|(key, value)| find_decreases(value, &now[key], &format!("{name}/{key}")))
+                .flat_map(|(key, value)| find_decreases(value, &now[key], &format!("{path}/{key}")))
                 .collect()
         }
         (Value::Number(before), now) if now.as_u64() < before.as_u64() => {
-            vec![format!("{name} decreased from {before} to {now}")]
+            vec![format!("{path} decreased from {before} to {now}")]
         }
         _ => Vec::new(),
     }

@@ -9,9 +9,9 @@ use rand::{Rng as _, SeedableRng as _};
 
 use super::receiver::ResponseMode;
 
-/// Fault duration in milliseconds. An election takes 2 to 3 seconds, so some faults end before it
-/// completes and some after.
-const FAULT_MS: std::ops::RangeInclusive<u64> = 500..=4_500;
+/// An election takes 2 to 3 seconds, so some faults end before a new leader is elected and some end
+/// after.
+const FAULT_DURATION_MS: std::ops::RangeInclusive<u64> = 500..=4_500;
 
 /// Delay between recovery and the next fault, in milliseconds.
 const DELAY_MS: std::ops::RangeInclusive<u64> = 0..=1_500;
@@ -23,8 +23,8 @@ pub(super) enum Fault {
     Kill(Target),
     /// SIGSTOP, followed by SIGCONT.
     Pause(Target),
-    /// SIGKILL to all members simultaneously.
-    RestartAll,
+    /// SIGKILL to all members simultaneously, followed by a restart.
+    KillAll,
     /// Connections to other members are cut in both directions; agents and receivers are still
     /// reachable.
     Isolate(Target),
@@ -40,18 +40,18 @@ pub(super) enum Fault {
     FullDisk,
     /// A file on a stopped follower is corrupted. The follower must detect this and is then
     /// replaced.
-    CorruptFile(DiskFault, TargetFile),
+    CorruptFile(Corruption, TargetFile),
     /// A follower restarts with diverged state that has a valid checksum. It must quarantine itself
     /// and is then replaced.
     CorruptState,
-    /// A follower restarts with its clock skewed by this many seconds and becomes leader.
+    /// A follower restarts with its clock skewed by this many seconds, and is then asked to take
+    /// over as leader.
     ClockSkew(i64),
     /// A healthy member is replaced with a new one.
     Replace(Target),
     /// The leader restarts with a corrupt history, which it must restore from its peers.
     CorruptHistory,
-    /// Leadership is transferred.
-    Transfer,
+    TransferLeadership,
 }
 
 /// The member that a fault affects.
@@ -64,7 +64,7 @@ pub(super) enum Target {
 
 /// How a file is corrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DiskFault {
+pub(super) enum Corruption {
     FlippedBit,
     Truncated,
 }
@@ -82,7 +82,7 @@ pub(super) enum TargetFile {
 pub(super) struct Episode {
     pub(super) fault: Fault,
     /// How the receiver responds during the fault.
-    pub(super) mode: ResponseMode,
+    pub(super) receiver_mode: ResponseMode,
     pub(super) duration: Duration,
     /// Delay after recovery.
     pub(super) delay: Duration,
@@ -92,23 +92,23 @@ pub(super) struct Episode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Capabilities {
     /// Whether a virtual network and a small disk can be created.
-    pub(super) network: bool,
+    pub(super) network_and_disk: bool,
     /// Whether libfaketime is installed.
     pub(super) clock: bool,
 }
 
-use DiskFault::{FlippedBit, Truncated};
+use Corruption::{FlippedBit, Truncated};
 use Target::{Follower, Leader};
 use TargetFile::{Log, Snapshot};
 
 /// Faults that every machine can inject.
-const PROCESS_FAULTS: [Fault; 14] = [
+const BASIC_FAULTS: [Fault; 14] = [
     Fault::Kill(Leader),
     Fault::Replace(Leader),
     Fault::Pause(Leader),
     Fault::CorruptFile(FlippedBit, Log),
-    Fault::RestartAll,
-    Fault::Transfer,
+    Fault::KillAll,
+    Fault::TransferLeadership,
     Fault::Kill(Follower),
     Fault::CorruptFile(Truncated, Snapshot),
     Fault::Pause(Follower),
@@ -119,8 +119,8 @@ const PROCESS_FAULTS: [Fault; 14] = [
     Fault::CorruptHistory,
 ];
 
-/// Faults that need a virtual network and a small disk.
-const NETWORK_FAULTS: [Fault; 9] = [
+/// Faults that need a virtual network or a small disk.
+const NETWORK_AND_DISK_FAULTS: [Fault; 9] = [
     Fault::Isolate(Leader),
     Fault::FullDisk,
     Fault::Isolate(Follower),
@@ -132,9 +132,9 @@ const NETWORK_FAULTS: [Fault; 9] = [
     Fault::SlowLink(Follower),
 ];
 
-/// Faults that need libfaketime. The slow clock is only four minutes behind, because certificates
-/// are backdated by five minutes. A member that was further behind would reject them as not yet
-/// valid.
+/// Faults that need libfaketime. The negative skew is only four minutes because certificates are
+/// backdated by five: a member whose clock was further behind than that would reject them as not
+/// yet valid.
 const CLOCK_FAULTS: [Fault; 2] = [Fault::ClockSkew(3_600), Fault::ClockSkew(-240)];
 
 /// Plans as many faults as fit in `duration`, and at least one. Consecutive seeds start with
@@ -146,8 +146,12 @@ pub(super) fn generate_plan(
     capabilities: Capabilities,
 ) -> Vec<Episode> {
     let random = &mut StdRng::seed_from_u64(seed);
-    let mut faults = PROCESS_FAULTS.to_vec();
-    faults.extend(NETWORK_FAULTS.into_iter().filter(|_| capabilities.network));
+    let mut faults = BASIC_FAULTS.to_vec();
+    faults.extend(
+        NETWORK_AND_DISK_FAULTS
+            .into_iter()
+            .filter(|_| capabilities.network_and_disk),
+    );
     faults.extend(CLOCK_FAULTS.into_iter().filter(|_| capabilities.clock));
 
     // The seed selects the first fault directly. The others follow in random order.
@@ -156,17 +160,17 @@ pub(super) fn generate_plan(
     faults[1..].shuffle(random);
 
     // The receiver also fails during each fault, in one of these modes.
-    let mut modes = ResponseMode::FAILING.to_vec();
+    let mut modes = ResponseMode::FAILURE_MODES.to_vec();
     modes.shuffle(random);
 
     let mut episodes: Vec<Episode> = Vec::new();
     let mut total_duration = Duration::ZERO;
-    for (fault, mode) in faults.into_iter().cycle().zip(modes.into_iter().cycle()) {
+    for (fault, receiver_mode) in faults.into_iter().cycle().zip(modes.into_iter().cycle()) {
         let mut random_duration = |range| Duration::from_millis(random.random_range(range));
         let episode = Episode {
             fault,
-            mode,
-            duration: random_duration(FAULT_MS),
+            receiver_mode,
+            duration: random_duration(FAULT_DURATION_MS),
             delay: random_duration(DELAY_MS),
         };
         total_duration += episode.duration + episode.delay;
@@ -183,7 +187,7 @@ impl fmt::Display for Fault {
         match self {
             Self::Kill(target) => write!(formatter, "{target} killed"),
             Self::Pause(target) => write!(formatter, "{target} paused"),
-            Self::RestartAll => write!(formatter, "all killed"),
+            Self::KillAll => write!(formatter, "all killed"),
             Self::Isolate(target) => write!(formatter, "{target} isolated"),
             Self::CutOutgoing(target) => write!(formatter, "{target} cannot send to members"),
             Self::CutIncoming(target) => write!(formatter, "{target} cannot receive from members"),
@@ -198,7 +202,7 @@ impl fmt::Display for Fault {
             Self::ClockSkew(seconds) => write!(formatter, "clock skew {seconds:+}s"),
             Self::Replace(target) => write!(formatter, "{target} replaced"),
             Self::CorruptHistory => write!(formatter, "corrupt leader history"),
-            Self::Transfer => write!(formatter, "leadership transfer"),
+            Self::TransferLeadership => write!(formatter, "leadership transfer"),
         }
     }
 }
@@ -227,18 +231,18 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(240);
     const ALL: Capabilities = Capabilities {
-        network: true,
+        network_and_disk: true,
         clock: true,
     };
     const NONE: Capabilities = Capabilities {
-        network: false,
+        network_and_disk: false,
         clock: false,
     };
 
     fn all_faults() -> impl Iterator<Item = Fault> {
-        PROCESS_FAULTS
+        BASIC_FAULTS
             .into_iter()
-            .chain(NETWORK_FAULTS)
+            .chain(NETWORK_AND_DISK_FAULTS)
             .chain(CLOCK_FAULTS)
     }
 
@@ -265,7 +269,7 @@ mod tests {
         assert!(
             basic_faults
                 .iter()
-                .all(|fault| PROCESS_FAULTS.contains(fault)),
+                .all(|fault| BASIC_FAULTS.contains(fault)),
             "{basic_faults:?}"
         );
     }

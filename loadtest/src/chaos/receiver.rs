@@ -23,16 +23,16 @@ use tokio::task::JoinSet;
 /// How long the aggregators wait for this receiver to respond.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Response time in slow mode, longer than the timeout.
-const SLOW_RESPONSE: Duration = Duration::from_millis(1_500);
+/// How long a response takes in `Slow` mode. Must exceed [`RESPONSE_TIMEOUT`].
+const SLOW_RESPONSE_DELAY: Duration = Duration::from_millis(1_500);
 
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Maximum request body size. Notifications are much smaller.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// How the receiver responds to requests. A request that it *accepts* counts as received, whatever
-/// the response.
+/// How the receiver responds to requests. In the modes that *accept* a request, the notification
+/// counts as received even if the aggregator sees a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum ResponseMode {
@@ -52,7 +52,7 @@ pub(super) enum ResponseMode {
 
 impl ResponseMode {
     /// All modes except `Healthy`.
-    pub(super) const FAILING: [Self; 5] = [
+    pub(super) const FAILURE_MODES: [Self; 5] = [
         Self::Down,
         Self::Slow,
         Self::Failing,
@@ -83,7 +83,7 @@ pub(super) struct Arrival {
     /// Whether the request is marked as a possible duplicate.
     pub(super) is_marked: bool,
     pub(super) mode: ResponseMode,
-    /// Alert ID; `None` for a summary.
+    /// Alert ID; `None` for a rate-limit summary.
     pub(super) alert_id: Option<String>,
     /// Number of alerts in the notification.
     pub(super) alerts: u64,
@@ -224,7 +224,7 @@ async fn handle_request(
     let mut response = Response::new(String::new());
     match mode {
         ResponseMode::Healthy => {}
-        ResponseMode::Slow => tokio::time::sleep(SLOW_RESPONSE).await,
+        ResponseMode::Slow => tokio::time::sleep(SLOW_RESPONSE_DELAY).await,
         ResponseMode::Failing => *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR,
         ResponseMode::Busy => {
             *response.status_mut() = StatusCode::TOO_MANY_REQUESTS;

@@ -1,5 +1,5 @@
-//! Runs one seed: starts the cluster and agents, injects faults, waits for all notifications to be
-//! delivered, and collects the evidence.
+//! Runs the chaos test for one seed: starts the cluster and agents, injects faults, waits for all
+//! notifications to be delivered, and checks the results.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,17 +24,16 @@ use super::observer::Observer;
 use super::plan::{Capabilities, Episode, Fault, generate_plan};
 use super::receiver::{Arrival, RESPONSE_TIMEOUT, Receiver, ResponseMode};
 
-/// Number of members.
 pub(super) const MEMBERS: u8 = 3;
 
-/// Notifications per minute for each rule, low enough that every run produces summaries.
+/// Notifications per minute for each rule, low enough that every run produces rate-limit summaries.
 const RATE_LIMIT: u32 = 20;
 
 /// The file that the leader archives all alerts to.
 const ARCHIVE: &str = "archive.ndjson";
 
-/// Size of the small disk: several times what a run writes.
-const DISK_BYTES: u64 = 192 << 20;
+/// Several times the amount of data that a run writes.
+const SMALL_DISK_BYTES: u64 = 192 << 20;
 
 /// Recovery from a fault takes 3s on an idle machine, but can take over 30s while a build is
 /// running.
@@ -44,7 +43,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// retry interval.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How long an episode waits for a delivery attempt to hit the failing receiver.
+/// How long to wait after each fault for the cluster to retry a delivery to the failing receiver.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of running one seed.
@@ -54,8 +53,7 @@ pub(super) struct Outcome {
     counts: Counts,
     pub(super) violations: Vec<Violation>,
     faults: Vec<String>,
-    /// Longest recovery after a fault.
-    recovery: Duration,
+    longest_recovery: Duration,
     /// Time from the end of the last fault until everything was delivered.
     delivered_after: Duration,
 }
@@ -76,7 +74,7 @@ pub(super) struct TrialConfig<'a> {
 /// Fails if the run could not be completed.
 pub(super) fn run(seed: u64, config: &TrialConfig<'_>) -> anyhow::Result<Outcome> {
     let capabilities = Capabilities {
-        network: config.network.is_some(),
+        network_and_disk: config.network.is_some(),
         // A clock can be skewed only if libfaketime is installed.
         clock: SkewedClock::new(0).is_some(),
     };
@@ -85,7 +83,7 @@ pub(super) fn run(seed: u64, config: &TrialConfig<'_>) -> anyhow::Result<Outcome
 
     let pki = Pki::create(&config.directory.join("pki"))?;
     let receiver_address = match config.network {
-        Some(_) => Network::router(),
+        Some(_) => Network::router_address(),
         None => IpAddr::from([127, 0, 0, 1]),
     };
     let receiver = Receiver::start(receiver_address)?;
@@ -93,7 +91,7 @@ pub(super) fn run(seed: u64, config: &TrialConfig<'_>) -> anyhow::Result<Outcome
     // The small disk for the `FullDisk` fault exists only in runs with a virtual network.
     let disk = config
         .network
-        .map(|_| SmallDisk::mount(&config.directory.join("disk"), DISK_BYTES))
+        .map(|_| SmallDisk::mount(&config.directory.join("disk"), SMALL_DISK_BYTES))
         .transpose()?;
     let mut cluster = start_cluster(config, disk.as_ref(), &pki, &receiver)?;
 
@@ -123,8 +121,8 @@ pub(super) fn run(seed: u64, config: &TrialConfig<'_>) -> anyhow::Result<Outcome
     // Inject the planned faults one at a time while the agents keep sending.
     let mut faults = Vec::new();
     let mut violations = Vec::new();
-    let mut recovery = Duration::ZERO;
-    let mut recovered_at = Instant::now();
+    let mut longest_recovery = Duration::ZERO;
+    let mut last_fault_ended_at = Instant::now();
     for episode in &plan {
         let nemesis = Nemesis {
             cluster: &mut cluster,
@@ -137,8 +135,8 @@ pub(super) fn run(seed: u64, config: &TrialConfig<'_>) -> anyhow::Result<Outcome
         };
         let effects = run_episode(episode, nemesis, &receiver)?;
         observer.set_endpoints(cluster.api_addresses());
-        recovered_at = effects.recovered_at;
-        recovery = recovery.max(effects.recovery);
+        last_fault_ended_at = effects.fault_ended_at;
+        longest_recovery = longest_recovery.max(effects.recovery_time);
         faults.push(describe_episode(episode, effects.was_retried));
         if !effects.had_effect {
             violations.push(Violation {
@@ -156,7 +154,7 @@ pub(super) fn run(seed: u64, config: &TrialConfig<'_>) -> anyhow::Result<Outcome
         &mut cluster,
         &receiver,
         acked,
-        recovered_at,
+        last_fault_ended_at,
         &mut violations,
     )?;
     let archived = wait_for_archive(&config.directory.join(ARCHIVE), end.members[0].alerts.len());
@@ -181,7 +179,7 @@ pub(super) fn run(seed: u64, config: &TrialConfig<'_>) -> anyhow::Result<Outcome
         counts: evidence.counts(),
         violations,
         faults,
-        recovery,
+        longest_recovery,
         delivered_after: end.delivered_after,
     })
 }
@@ -194,21 +192,21 @@ struct EndState {
     delivered_after: Duration,
 }
 
-/// Waits for `acked` alerts to be processed, then collects the member and receiver state. Records a
-/// timeout in `violations`.
+/// Waits for `acked` alerts to be processed, then collects the member and receiver state. If the
+/// wait times out, adds an entry to `violations`.
 fn collect_end_state(
     cluster: &mut Cluster,
     receiver: &Receiver,
     acked: u64,
-    recovered_at: Instant,
+    last_fault_ended_at: Instant,
     violations: &mut Vec<Violation>,
 ) -> anyhow::Result<EndState> {
     loop {
         // The accepted count includes internal alerts, so it can exceed `acked`.
         let accepted_before = accepted_count(cluster);
-        let time_left = DELIVERY_TIMEOUT.saturating_sub(recovered_at.elapsed());
+        let time_left = DELIVERY_TIMEOUT.saturating_sub(last_fault_ended_at.elapsed());
         let replicas = wait_for_delivery(cluster, acked.max(accepted_before), time_left);
-        let delivered_after = recovered_at.elapsed();
+        let delivered_after = last_fault_ended_at.elapsed();
 
         // On timeout, fall back to each member's current log index and checksum.
         let timed_out = replicas.is_err();
@@ -266,7 +264,7 @@ fn start_cluster(
 ) -> anyhow::Result<Cluster> {
     let setup = ClusterSetup {
         members: MEMBERS.into(),
-        webhook: receiver.url(),
+        webhook_url: receiver.url(),
         rate_per_minute: RATE_LIMIT,
     };
     let timeout = format!("{}ms", RESPONSE_TIMEOUT.as_millis());
@@ -291,10 +289,9 @@ fn start_cluster(
 /// Observed effects of a fault.
 struct Effects {
     had_effect: bool,
-    /// When the fault was undone.
-    recovered_at: Instant,
-    /// Time until all members responded.
-    recovery: Duration,
+    fault_ended_at: Instant,
+    /// Time from the end of the fault until all members responded.
+    recovery_time: Duration,
     /// Whether a delivery was retried while the receiver was failing.
     was_retried: bool,
 }
@@ -309,7 +306,7 @@ fn run_episode(
     let leader = nemesis.cluster.wait_for_leader(RECOVERY_TIMEOUT)?;
     let retries_before = retry_count(nemesis.cluster);
 
-    receiver.set_mode(episode.mode);
+    receiver.set_mode(episode.receiver_mode);
     let error_context = || format!("failed to inject or undo fault `{}`", episode.fault);
     nemesis
         .inject(episode.fault, leader)
@@ -317,7 +314,7 @@ fn run_episode(
     // The fault lasts for a fixed time. The other steps wait for conditions instead.
     std::thread::sleep(episode.duration);
     let had_effect = nemesis.recover().with_context(error_context)?;
-    let recovered_at = Instant::now();
+    let fault_ended_at = Instant::now();
 
     let cluster = nemesis.cluster;
     let all_recovered = || (0..cluster.len()).all(|member| is_serving(cluster, member));
@@ -325,7 +322,7 @@ fn run_episode(
         all_recovered().then_some(())
     })
     .with_context(|| format!("cluster did not recover from fault `{}`", episode.fault))?;
-    let recovery = recovered_at.elapsed();
+    let recovery_time = fault_ended_at.elapsed();
 
     // The receiver keeps failing until a delivery has been retried.
     let retried = wait_for("a delivery attempt", RETRY_TIMEOUT, || {
@@ -335,8 +332,8 @@ fn run_episode(
     std::thread::sleep(episode.delay);
     Ok(Effects {
         had_effect,
-        recovered_at,
-        recovery,
+        fault_ended_at,
+        recovery_time,
         was_retried: retried.is_ok(),
     })
 }
@@ -386,7 +383,7 @@ fn counters(cluster: &Cluster, member: usize) -> Option<Value> {
 fn describe_episode(episode: &Episode, was_retried: bool) -> String {
     let seconds = episode.duration.as_secs_f64();
     let receiver = if was_retried {
-        episode.mode.description()
+        episode.receiver_mode.description()
     } else {
         "not used"
     };
@@ -474,7 +471,7 @@ impl fmt::Display for Outcome {
         let Counts {
             produced,
             acked,
-            counted,
+            accepted,
             notified,
             duplicates,
             lost,
@@ -486,11 +483,11 @@ impl fmt::Display for Outcome {
             .sum();
         write!(
             formatter,
-            "seed {}: produced {produced}, acked {acked}, counted {counted}, notified {notified}, \
+            "seed {}: produced {produced}, acked {acked}, accepted {accepted}, notified {notified}, \
              duplicates {duplicates}, lost {lost}, errors {errors}; recovered after {:.1}s, \
              delivered after {:.1}s; {}",
             self.seed,
-            self.recovery.as_secs_f64(),
+            self.longest_recovery.as_secs_f64(),
             self.delivered_after.as_secs_f64(),
             self.faults.join(", "),
         )

@@ -1,4 +1,5 @@
-//! Builds a day of alerts from `activities.yaml` and the lab recording.
+//! Builds a day of alerts from the handwritten `activities.yaml` and the alerts recorded in
+//! `dev/lab`.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -40,7 +41,8 @@ struct Activity {
     /// The Kubernetes workload, as `NAMESPACE/NAME`.
     workload: Option<String>,
     user: Option<String>,
-    /// Command lines of the intermediate processes between the container or service and the steps.
+    /// Command lines of the processes between the container or service and each step's command,
+    /// outermost first.
     parents: Vec<String>,
     steps: Vec<String>,
 }
@@ -52,8 +54,8 @@ struct Step<'a> {
     /// MITRE tactics, separated by spaces.
     tactics: &'a str,
     command: &'a str,
-    /// The command's target: a file to read, `>` followed by a file to write, or a network address.
-    /// May be empty.
+    /// What the command accesses: a file to read, `>` followed by a file to write, or a network
+    /// address. May be empty.
     object: &'a str,
 }
 
@@ -142,7 +144,7 @@ impl<'a> Step<'a> {
     }
 
     /// Returns the output field for the step's object, if any.
-    fn object_field(&self, pid: u32, host: u32) -> Option<(&'static str, Text)> {
+    fn object_field(&self, pid: u32, host_number: u32) -> Option<(&'static str, Text)> {
         let object = self.object;
         if let Some(path) = object.strip_prefix('>') {
             Some(("fs.path.written", path.into()))
@@ -150,7 +152,7 @@ impl<'a> Step<'a> {
             let local_port = 32_768 + pid % 28_000;
             Some((
                 "fd.name",
-                format!("10.0.0.{host}:{local_port}->{object}").into(),
+                format!("10.0.0.{host_number}:{local_port}->{object}").into(),
             ))
         } else if object.is_empty() {
             None
@@ -178,10 +180,10 @@ impl Activity {
             .iter()
             .filter(|(kind, _)| self.hosts.contains(kind))
             .collect();
-        let (kind, hosts) = **kinds
+        let (kind, host_count) = **kinds
             .choose(random)
             .expect("every activity has a host kind");
-        let host = random.random_range(1..=hosts);
+        let host_number = random.random_range(1..=host_count);
         let start_ms = end_ms - random.random_range(60_000..DAY_MS);
         let pid: u32 = random.random_range(2_000..4_000_000);
 
@@ -201,9 +203,9 @@ impl Activity {
                 pid + 20 + number,
                 at_ms,
                 ancestors,
-                host,
+                host_number,
             );
-            alert.hostname = format!("{kind}-{host}").into();
+            alert.hostname = format!("{kind}-{host_number}").into();
 
             // Falco alerts have no process list.
             if kind == "falco" {
@@ -227,7 +229,8 @@ impl Activity {
             None => ("/usr/bin/containerd-shim", "/usr/bin/tini".to_owned()),
         };
 
-        // Build the list from systemd down, then reverse it. These values are arbitrary.
+        // Build the list from systemd down, then reverse it. The service's PID and the start times
+        // are arbitrary.
         let service_pid = 812;
         let systemd_started_ms = 1;
         let service_started_ms = 2;
@@ -247,15 +250,14 @@ impl Activity {
         }
     }
 
-    /// Builds the alert for a step run by process `pid` on host number `host`. The caller fills in
-    /// the hostname.
+    /// Builds the alert for a step run by process `pid`. The caller fills in the hostname.
     fn alert(
         &self,
         step: &Step<'_>,
         pid: u32,
         at_ms: u64,
         ancestors: Ancestors,
-        host: u32,
+        host_number: u32,
     ) -> Alert {
         let Ancestors {
             mut processes,
@@ -275,8 +277,8 @@ impl Activity {
             ("proc.pname", process_name(&processes[0])),
             ("user.name", actor.user.clone()),
         ];
-        fields.extend(step.object_field(pid, host));
-        fields.extend(self.workload_fields(host).into_iter().flatten());
+        fields.extend(step.object_field(pid, host_number));
+        fields.extend(self.workload_fields(host_number).into_iter().flatten());
         fields.sort_unstable();
 
         let message: Vec<String> = fields
@@ -313,9 +315,13 @@ impl Activity {
     }
 
     /// Returns the Kubernetes fields if the activity runs in a workload. Each host has its own pod.
-    fn workload_fields(&self, host: u32) -> Option<[(&'static str, Text); 3]> {
+    fn workload_fields(&self, host_number: u32) -> Option<[(&'static str, Text); 3]> {
         let (namespace, workload) = self.workload.as_ref()?.split_once('/')?;
-        let pod = format!("{workload}-7d9f6c5b8d-x2k{}{}", 4 + host % 5, 4 + host / 5);
+        let pod = format!(
+            "{workload}-7d9f6c5b8d-x2k{}{}",
+            4 + host_number % 5,
+            4 + host_number / 5
+        );
         let image = format!("registry.example/{workload}");
         Some([
             ("k8s.ns.name", namespace.into()),

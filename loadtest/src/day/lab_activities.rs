@@ -1,4 +1,5 @@
-//! Generates a day of routine work and attacks by replaying alerts recorded in the lab.
+//! Generates a day of routine work and attacks by replaying the alerts recorded for the scenarios
+//! in `dev/lab/scenarios`.
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -7,10 +8,10 @@ use tiercel_alert::Timestamp;
 use super::generate::{DAY_MS, DayAlert};
 use crate::recorded::{self, Replay};
 
-/// Number of simulated hosts for each of the three lab hosts.
+/// Number of simulated hosts of each kind (`web`, `db` and `app`).
 const HOSTS_PER_KIND: u32 = 8;
 
-/// Attack scenarios and their numbers. Attack 2 is in `activities.yaml`.
+/// Attack scenarios and their [`DayAlert::attack`] numbers. Attack 2 is in `activities.yaml`.
 const ATTACKS: [(&str, usize); 3] = [("web-shell", 0), ("stolen-key", 1), ("quiet-intruder", 3)];
 
 /// Scenarios that users run on random hosts, with the number of runs per day.
@@ -49,20 +50,25 @@ struct LabDay<'a> {
 }
 
 impl LabDay<'_> {
-    /// An upper bound on a scenario's duration.
-    const SCENARIO_MS: u64 = 60_000;
+    const SCENARIO_DURATION_MS_MAX: u64 = 60_000;
 
     /// Plays a scenario once, on random hosts and at a random time.
     fn play_at_random(&mut self, scenario: &str, attack: Option<usize>) {
         let host_number = self.random.random_range(1..=HOSTS_PER_KIND);
-        let start_ms = self.end_ms - self.random.random_range(Self::SCENARIO_MS..DAY_MS);
+        let start_ms = self.end_ms
+            - self
+                .random
+                .random_range(Self::SCENARIO_DURATION_MS_MAX..DAY_MS);
         self.play(scenario, host_number, start_ms, attack);
     }
 
     /// Plays a scenario on all hosts at regular intervals.
     fn play_on_schedule(&mut self, scenario: &str, runs: u64) {
         let interval_ms = DAY_MS / runs;
-        let last_ms = self.end_ms - self.random.random_range(Self::SCENARIO_MS..interval_ms);
+        let last_ms = self.end_ms
+            - self
+                .random
+                .random_range(Self::SCENARIO_DURATION_MS_MAX..interval_ms);
         for run in 0..runs {
             for host_number in 1..=HOSTS_PER_KIND {
                 let delay_ms = self.random.random_range(0..1_000);

@@ -1,8 +1,9 @@
 //! `tiercel-loadtest day`: a realistic day of alerts, with four attacks for people and tests to
 //! find.
 //!
-//! The host alerts were recorded in the lab (`lab_activities.rs`). The lab doesn't run Kubernetes
-//! or Falco, so those alerts are handwritten (`activities.yaml`).
+//! Alerts from ordinary hosts were recorded from real agents in `dev/lab` (see
+//! `lab_activities.rs`). The lab doesn't run Kubernetes or Falco, so alerts from those sources are
+//! handwritten (see `activities.yaml`).
 //!
 //! Event timestamps span the last 24 hours, but the cluster receives the alerts within seconds.
 
@@ -27,9 +28,9 @@ use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Alerts per round. All hosts send concurrently within a round, so order is preserved only per
-/// host.
-const ROUND_ALERTS: usize = 1_000;
+/// A day is sent in rounds of this many alerts. All hosts send concurrently within a round, so
+/// order is preserved only per host.
+const ALERTS_PER_ROUND: usize = 1_000;
 
 /// Timeout for one round, including retries.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(120);
@@ -43,11 +44,11 @@ pub struct DayArguments {
     /// Hostname in the aggregator's certificate [default: host from --aggregator].
     #[arg(long)]
     server_name: Option<String>,
-    /// URL of the aggregator's HTTP input, used by the hosts that run Falco.
+    /// URL of the aggregator's HTTP input, which receives the simulated Falco alerts.
     #[arg(long)]
     http_input: String,
-    /// Directory containing ca.pem and ca.key, as created by `tiercel-certs init`. Each host gets a
-    /// temporary certificate.
+    /// Directory containing ca.pem and ca.key, as created by `tiercel-certs init`. Used to issue a
+    /// temporary certificate for each simulated host.
     #[arg(long)]
     certs: PathBuf,
     /// Seed for the first day [default: random].
@@ -67,7 +68,7 @@ pub struct DayArguments {
 /// Fails if an alert is not accepted.
 #[expect(clippy::print_stdout, reason = "command output")]
 pub fn run(arguments: &DayArguments) -> anyhow::Result<()> {
-    let first = arguments
+    let first_seed = arguments
         .seed
         .unwrap_or_else(|| rand::random::<u32>().into());
     let directory = tempfile::tempdir()?;
@@ -76,10 +77,10 @@ pub fn run(arguments: &DayArguments) -> anyhow::Result<()> {
         .enable_all()
         .build()?;
 
-    for seed in first..first.saturating_add(arguments.days) {
+    for seed in first_seed..first_seed.saturating_add(arguments.days) {
         let now_ms = jiff::Timestamp::now().as_millisecond().cast_unsigned();
         let day = generate(seed, arguments.alerts, now_ms);
-        for round in day.chunks(ROUND_ALERTS) {
+        for round in day.chunks(ALERTS_PER_ROUND) {
             let sending = send_round(arguments, directory.path(), &mut agents, round);
             runtime
                 .block_on(async { tokio::time::timeout(ROUND_TIMEOUT, sending).await })
@@ -152,7 +153,7 @@ async fn post_as_falco(arguments: &DayArguments, alerts: &[&DayAlert]) -> anyhow
     Ok(())
 }
 
-/// One host's connection.
+/// A simulated agent's connection to the aggregator.
 struct Agent {
     requests: mpsc::Sender<v1::ForwardRequest>,
     responses: tonic::Streaming<v1::ForwardResponse>,
@@ -161,7 +162,8 @@ struct Agent {
 }
 
 impl Agent {
-    /// Issues a certificate for the host, stores it in `directory`, and opens a stream with it.
+    /// Issues a certificate for host `name`, stores it in `directory`, and connects to the
+    /// aggregator.
     async fn connect(
         arguments: &DayArguments,
         directory: &Path,

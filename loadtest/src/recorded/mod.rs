@@ -57,7 +57,8 @@ struct RecordedProcess {
 pub(crate) struct Replay {
     /// The hostname suffix. For example, 4 replays alerts from `web-1` on `web-4`.
     pub(crate) host_number: u32,
-    /// The time in the recording that maps to `starts_at`.
+    /// A reference time in the recording. An alert recorded at this time is replayed at
+    /// `starts_at`.
     pub(crate) recorded_at: Timestamp,
     pub(crate) starts_at: Timestamp,
     /// Start time of init and the services, shared by all replays on a host.
@@ -130,8 +131,8 @@ impl Replay {
             process.command_line = self.rename_hosts(&process.command_line);
         }
 
-        // A process tree is rooted at a service's child. Its key is that child's PID and start
-        // time, in clock ticks since boot.
+        // A process tree is rooted at a service's child. The tree's key is that child's PID and
+        // start time, in clock ticks since boot.
         let root = &short_lived[short_lived.len() - 1];
         let ticks = root.started_at.0.saturating_sub(self.booted_at.0) / 10_000_000;
         short_lived[0].tree = Some(format!("{}:{ticks}", root.pid).into());

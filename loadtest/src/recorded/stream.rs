@@ -11,10 +11,11 @@ use super::{
     BENIGN_SCENARIOS, Replay, TIME_OF_DAY_BYTES, count_short_lived, scenario, time_of_day,
 };
 
-/// Placeholders for the words that distinguish findings and origins. The words use only letters
-/// because fingerprints ignore many numbers.
-const FINDING_WORD: &str = "zqzqzq";
-const ORIGIN_WORD: &str = "xqxq";
+/// Placeholders in each template's command line and origin user. Overwriting them gives an alert a
+/// different finding or origin. They are overwritten with letters, because fingerprints ignore many
+/// kinds of numbers.
+const FINDING_PLACEHOLDER: &str = "zqzqzq";
+const ORIGIN_PLACEHOLDER: &str = "xqxq";
 
 /// Switch to new origins after this many findings, so that no incident reaches its finding limit.
 const FINDINGS_PER_ORIGIN: u64 = 10_000;
@@ -24,7 +25,7 @@ const REPETITIONS: u64 = 20;
 
 /// PIDs stay between 2.1 and 3.1 million, so that their encoded length never changes.
 const FIRST_PID: u32 = 2_100_000;
-const PID_SHIFTS: u64 = 900_000;
+const PID_OFFSET_RANGE: u64 = 900_000;
 const PIDS_PER_REPLAY: u64 = 1_000;
 
 /// Time between consecutive alerts.
@@ -37,8 +38,8 @@ const HOUR_NS: u64 = 3_600_000_000_000;
 pub enum Mix {
     /// Each alert is a new finding.
     NewFindings,
-    /// The same work repeats, so most alerts are duplicates. The commands change every 20
-    /// repetitions, creating new findings.
+    /// The recorded commands repeat, so most alerts are duplicates. The command lines change every
+    /// 20 repetitions, creating new findings.
     Day,
 }
 
@@ -59,7 +60,7 @@ struct Template {
 #[derive(Debug)]
 struct Slot {
     range: std::ops::Range<usize>,
-    value: Variable,
+    variable: Variable,
     encoding: Encoding,
 }
 
@@ -113,8 +114,8 @@ impl AlertStream {
         let alert = &mut output[start..];
 
         for slot in &template.slots {
-            let value = match slot.value {
-                Variable::Pid(pid) => u64::from(pid) + replay * PIDS_PER_REPLAY % PID_SHIFTS,
+            let value = match slot.variable {
+                Variable::Pid(pid) => u64::from(pid) + replay * PIDS_PER_REPLAY % PID_OFFSET_RANGE,
                 Variable::Time(time) => time.0 + number * INTERVAL_NS,
                 Variable::Finding => finding,
                 Variable::Origin => finding / FINDINGS_PER_ORIGIN,
@@ -138,14 +139,16 @@ fn with_placeholders(recorded: &Alert, hostname: &str, time: Timestamp) -> Alert
     alert.hostname = hostname.into();
 
     let command = alert.processes[0].command_line.clone();
-    let marked_command: Text = format!("{command} {FINDING_WORD}").into();
+    let marked_command: Text = format!("{command} {FINDING_PLACEHOLDER}").into();
     alert.output = alert.output.replace(&*command, &marked_command).into();
     alert.processes[0].command_line = marked_command.clone();
 
     for (name, value) in &mut alert.fields {
         match &**name {
             "proc.cmdline" => *value = FieldValue::Text(marked_command.clone()),
-            "origin.user" => *value = FieldValue::Text(format!("{value}-{ORIGIN_WORD}").into()),
+            "origin.user" => {
+                *value = FieldValue::Text(format!("{value}-{ORIGIN_PLACEHOLDER}").into())
+            }
             _ => {}
         }
     }
@@ -159,8 +162,8 @@ impl Template {
             bytes,
             slots: Vec::new(),
         };
-        template.add_slots(FINDING_WORD, Variable::Finding, Encoding::Letters);
-        template.add_slots(ORIGIN_WORD, Variable::Origin, Encoding::Letters);
+        template.add_slots(FINDING_PLACEHOLDER, Variable::Finding, Encoding::Letters);
+        template.add_slots(ORIGIN_PLACEHOLDER, Variable::Origin, Encoding::Letters);
         template.add_slots(
             time_of_day(alert.time),
             Variable::Time(alert.time),
@@ -175,13 +178,13 @@ impl Template {
         template
     }
 
-    fn add_number(&mut self, number: u64, value: Variable) {
-        self.add_slots(varint(number), value, Encoding::Varint);
-        self.add_slots(varint(number * 2), value, Encoding::SignedVarint);
-        self.add_slots(number.to_string(), value, Encoding::Decimal);
+    fn add_number(&mut self, number: u64, variable: Variable) {
+        self.add_slots(varint(number), variable, Encoding::Varint);
+        self.add_slots(varint(number * 2), variable, Encoding::SignedVarint);
+        self.add_slots(number.to_string(), variable, Encoding::Decimal);
     }
 
-    fn add_slots(&mut self, pattern: impl AsRef<[u8]>, value: Variable, encoding: Encoding) {
+    fn add_slots(&mut self, pattern: impl AsRef<[u8]>, variable: Variable, encoding: Encoding) {
         let pattern = pattern.as_ref();
         for (start, window) in self.bytes.windows(pattern.len()).enumerate() {
             let range = start..start + pattern.len();
@@ -191,7 +194,7 @@ impl Template {
             if window == pattern && !self.slots.iter().any(overlaps) {
                 self.slots.push(Slot {
                     range,
-                    value,
+                    variable,
                     encoding,
                 });
             }

@@ -1,7 +1,7 @@
 //! `tiercel-loadtest storm`: a synthetic agent that sends alerts over gRPC and counts acks.
 //!
 //! Each alert's content is derived from its sequence number, so retransmissions are identical and
-//! the history can be compared with what was sent.
+//! the cluster's alert history can be compared with what was sent.
 
 mod encoded;
 mod send_window;

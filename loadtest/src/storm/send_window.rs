@@ -1,9 +1,9 @@
-//! Sequence numbers and counters for one lane.
+//! The synthetic agent's sliding window of unacked alerts, and its counters.
 
 use std::ops::Range;
 use std::time::Duration;
 
-/// A storm's counters, printed as JSON.
+/// The synthetic agent's counters, which `tiercel-loadtest storm` prints as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Counters {
     pub spool_id: String,
@@ -15,7 +15,7 @@ pub struct Counters {
     pub retransmitted: u64,
     /// Number of reconnections.
     pub reconnections: u64,
-    /// Batches that an aggregator deferred.
+    /// Number of times that an aggregator asked for a batch to be retried later.
     pub retries: u64,
     /// Longest time without progress, in milliseconds.
     pub longest_gap_ms: u64,
@@ -23,17 +23,17 @@ pub struct Counters {
     pub elapsed_ms: u64,
 }
 
-/// Tracks the sent and acked sequence numbers in one lane. After a failure, everything past the
+/// Tracks which sequence numbers have been sent and acked. After a failure, everything past the
 /// last ack is retransmitted (go-back-N).
 #[derive(Debug, Clone)]
 pub struct SendWindow {
     alerts: u64,
-    window: u64,
-    batch: u64,
+    window_size: u64,
+    batch_size: u64,
     acked: u64,
     next: u64,
     /// The highest sequence number sent so far, used to count retransmissions.
-    high_water: u64,
+    highest_sent: u64,
     sent: u64,
     retransmitted: u64,
     last_progress: Duration,
@@ -42,14 +42,14 @@ pub struct SendWindow {
 
 impl SendWindow {
     /// Creates a window for sequence numbers 1 through `alerts`.
-    pub fn new(alerts: u64, window: u64, batch: u64) -> Self {
+    pub fn new(alerts: u64, window_size: u64, batch_size: u64) -> Self {
         Self {
             alerts,
-            window: window.max(1),
-            batch: batch.max(1),
+            window_size: window_size.max(1),
+            batch_size: batch_size.max(1),
             acked: 0,
             next: 1,
-            high_water: 0,
+            highest_sent: 0,
             sent: 0,
             retransmitted: 0,
             last_progress: Duration::ZERO,
@@ -69,7 +69,7 @@ impl SendWindow {
 
     /// Returns whether the window has room for another alert.
     pub fn has_room(&self) -> bool {
-        self.next <= self.alerts.min(self.acked + self.window)
+        self.next <= self.alerts.min(self.acked + self.window_size)
     }
 
     /// Returns the last acked sequence number.
@@ -80,9 +80,9 @@ impl SendWindow {
     /// Returns the next batch's sequence numbers, or `None` if the window is full or all alerts
     /// have been sent.
     pub fn take_batch(&mut self) -> Option<Range<u64>> {
-        let end = (self.next + self.batch)
+        let end = (self.next + self.batch_size)
             .min(self.alerts + 1)
-            .min(self.acked + self.window + 1);
+            .min(self.acked + self.window_size + 1);
         if self.next >= end {
             return None;
         }
@@ -90,10 +90,10 @@ impl SendWindow {
         let range = self.next..end;
         self.sent += end - self.next;
         self.retransmitted += self
-            .high_water
+            .highest_sent
             .saturating_sub(self.next - 1)
             .min(end - self.next);
-        self.high_water = self.high_water.max(end - 1);
+        self.highest_sent = self.highest_sent.max(end - 1);
         self.next = end;
         Some(range)
     }
@@ -109,8 +109,8 @@ impl SendWindow {
         self.last_progress = now;
     }
 
-    /// Rewinds to the first unacked alert after a lost connection or a deferred batch.
-    pub fn retransmit(&mut self) {
+    /// Rewinds to the first unacked alert after a lost connection or a retry request.
+    pub fn rewind(&mut self) {
         self.next = self.acked + 1;
     }
 
@@ -151,7 +151,7 @@ mod tests {
         send_window.take_batch();
         send_window.take_batch();
         send_window.ack(2, Duration::from_millis(5));
-        send_window.retransmit();
+        send_window.rewind();
         assert_eq!(send_window.take_batch(), Some(3..6));
         assert_eq!(send_window.take_batch(), Some(6..7));
         send_window.ack(6, Duration::from_millis(30));

@@ -50,13 +50,13 @@ pub struct Storm {
     tls: ClientTls,
     spool: SpoolId,
     send_window: SendWindow,
-    started: Instant,
+    started_at: Instant,
     connections: u64,
     retries: u64,
-    last_reported: u64,
+    last_reported_acked: u64,
     alerts: Alerts,
-    /// The last sequence number and due time of each unacked batch. Latency is measured from the
-    /// due time, so it includes time spent in the send queue.
+    /// The last sequence number of each unacked batch, and the time when the batch was due to be
+    /// sent. Latency is measured from the due time, so it includes time spent in the send queue.
     in_flight: VecDeque<(u64, Duration)>,
     waits: Vec<AckWait>,
     last_response_at: Instant,
@@ -75,7 +75,7 @@ pub struct Storm {
 pub struct AckWait {
     /// When the ack arrived, relative to the start.
     pub acked_at: Duration,
-    /// Time from when the batch was due until its ack.
+    /// Time from when the batch was due to be sent until its ack arrived.
     pub latency: Duration,
 }
 
@@ -104,10 +104,10 @@ impl Storm {
             tls,
             spool,
             send_window,
-            started: now,
+            started_at: now,
             connections: 0,
             retries: 0,
-            last_reported: 0,
+            last_reported_acked: 0,
             alerts,
             in_flight: VecDeque::new(),
             waits: Vec::new(),
@@ -147,9 +147,9 @@ impl Storm {
         ))
     }
 
-    /// Gives the agent its own set of findings. `name` becomes the hostname in recorded alerts and
-    /// the directory of the file path in numbered alerts. Fingerprints ignore digits in paths, so
-    /// names that differ only in their digits produce the same numbered findings.
+    /// Gives the agent its own set of findings. Recorded alerts use `name` as their hostname, while
+    /// numbered alerts use it as a directory in their file path. Fingerprints ignore digits in
+    /// paths, so for numbered alerts, names must differ in more than their digits.
     #[must_use]
     pub fn with_name(self, name: &str) -> Self {
         Self {
@@ -182,7 +182,7 @@ impl Storm {
         stop: impl Future,
         on_progress: impl Fn(u64),
     ) -> (Counters, Vec<AckWait>) {
-        self.started = Instant::now();
+        self.started_at = Instant::now();
         // Being stopped isn't an error, since the counters show how many alerts are unacked.
         tokio::select! {
             () = self.send_all(&on_progress) => {}
@@ -211,7 +211,7 @@ impl Storm {
                 ) {
                     return;
                 }
-                self.retransmit();
+                self.rewind();
                 self.response_timeout = (self.response_timeout * 2).min(RESPONSE_TIMEOUT_MAX);
             }
             tokio::time::sleep(RECONNECT_DELAY).await;
@@ -297,13 +297,13 @@ impl Storm {
     /// Returns when the next batch is due, relative to the start.
     fn due_time(&self) -> Duration {
         match self.traffic.rate {
-            0 => self.started.elapsed(),
+            0 => self.started_at.elapsed(),
             rate => Duration::from_secs_f64(self.send_window.next() as f64 / rate as f64),
         }
     }
 
     fn until_due(&self) -> Duration {
-        self.due_time().saturating_sub(self.started.elapsed())
+        self.due_time().saturating_sub(self.started_at.elapsed())
     }
 
     /// Reads one response, or waits until the next batch is due. Returns `None` if the connection
@@ -328,8 +328,8 @@ impl Storm {
         let response =
             match tokio::time::timeout(timeout.min(until_next_batch), responses.message()).await {
                 Ok(response) => response.ok()??,
-                // The connection is still healthy if we woke up for the next batch or no response
-                // is expected.
+                // The connection is still healthy if we woke up to send the next batch, or if no
+                // response is expected.
                 Err(_) => {
                     return (until_next_batch <= timeout || self.in_flight.is_empty())
                         .then_some(());
@@ -348,14 +348,15 @@ impl Storm {
                     self.retries += 1;
                     let delay_ms = retry.delay_millis.min(RETRY_DELAY_MAX_MS);
                     tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-                    self.retransmit();
+                    self.rewind();
 
                     // The outstanding batches will be retransmitted too, so ignore retry requests
                     // for them.
                     self.stale_responses = self.pending_responses;
                 }
             }
-            // Use the cluster's current members, because configured ones may have been removed.
+            // Switch to the cluster's current member list, because the configured members may have
+            // been removed.
             Response::Members(members) if !members.addresses.is_empty() => {
                 self.aggregators = members.addresses;
             }
@@ -377,7 +378,7 @@ impl Storm {
     }
 
     fn ack(&mut self, sequence: u64) {
-        let now = self.started.elapsed();
+        let now = self.started_at.elapsed();
         while let Some((_, due)) = self.in_flight.pop_front_if(|(last, _)| *last <= sequence) {
             self.waits.push(AckWait {
                 acked_at: now,
@@ -388,15 +389,15 @@ impl Storm {
         self.response_timeout = self.response_timeout_min;
     }
 
-    fn retransmit(&mut self) {
+    fn rewind(&mut self) {
         self.in_flight.clear();
-        self.send_window.retransmit();
+        self.send_window.rewind();
     }
 
     fn report_progress(&mut self, on_progress: &impl Fn(u64)) {
-        if self.send_window.acked() >= self.last_reported + PROGRESS_INTERVAL {
-            self.last_reported = self.send_window.acked();
-            on_progress(self.last_reported);
+        if self.send_window.acked() >= self.last_reported_acked + PROGRESS_INTERVAL {
+            self.last_reported_acked = self.send_window.acked();
+            on_progress(self.last_reported_acked);
         }
     }
 

@@ -1,4 +1,4 @@
-//! The alerts that a storm sends.
+//! The alerts that the synthetic agent sends.
 
 use std::ops::Range;
 
@@ -21,13 +21,14 @@ pub struct Traffic {
     /// Maximum number of unacked alerts.
     #[arg(long, default_value_t = 2_000)]
     pub window: u64,
-    /// Send alerts recorded in the lab instead of small numbered ones.
+    /// Send alerts recorded from real agents instead of small synthetic alerts.
     #[arg(long, value_enum, conflicts_with_all = ["rules", "files"])]
     pub recorded: Option<Mix>,
     /// Number of distinct rules.
     #[arg(long, default_value_t = 10)]
     pub rules: u64,
-    /// Number of distinct files; the number of distinct findings is rules times files.
+    /// Number of distinct file paths in the alerts. Each combination of rule and path is one
+    /// finding.
     #[arg(long, default_value_t = 50)]
     pub files: u64,
     /// Alerts per second; 0 for no limit.
@@ -35,7 +36,7 @@ pub struct Traffic {
     pub rate: u64,
 }
 
-/// The lane used for all alerts, since nearly all of them have warning priority.
+/// The lane (priority class) used for all alerts, since nearly all of them have warning priority.
 pub(super) const LANE: Lane = Lane::Important;
 
 /// Encoded size of the command line field, excluding its value.
@@ -126,8 +127,8 @@ fn numbered_alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Aler
         response: None,
     };
 
-    // Zero-pad the number in the command line to bring the alert up to `ALERT_BYTES`. The number
-    // doesn't affect the fingerprint.
+    // Zero-pad the sequence number in the command line to bring the alert up to `ALERT_BYTES`. The
+    // number doesn't affect the fingerprint.
     let padding = ALERT_BYTES.saturating_sub(alert.encoded_len() + COMMAND_LINE_OVERHEAD_BYTES);
     let digits = padding.saturating_sub("storm ".len());
     alert

@@ -1,8 +1,10 @@
-//! Forwards events from the source to detection. Runs on its own arbiter.
+//! The actor that reads events from a [`Source`] and forwards them to the detection actor. It runs
+//! on its own actix arbiter (thread) and reads a few batches at a time. Each such *turn* is
+//! triggered by a timer or a ring buffer wakeup.
 //!
 //! Overflow policy: while the detection mailbox is full, only critical events are read from the
-//! source, up to a limit. The rest are dropped in the kernel, where each class has its own ring
-//! buffer and every drop is counted.
+//! source, up to a limit. Other events stay in the kernel, where each event class has its own ring
+//! buffer. Once a ring buffer is full, the kernel drops new events and counts them.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -60,7 +62,8 @@ pub struct SetSyscalls(pub RequiredSyscalls);
 #[rtype(result = "Vec<Repair>")]
 pub struct VerifyHooks;
 
-/// Sends a probe immediately instead of waiting for the next interval.
+/// Sends a probe (a test event that verifies the capture path) immediately instead of waiting for
+/// the next interval.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct SendProbe;
@@ -259,7 +262,7 @@ impl CaptureActor {
     /// Subscribes to ring buffer wakeups so that reads don't have to wait for the timer.
     fn watch_ring_buffers(&self, ctx: &mut Context<Self>) {
         for descriptor in self.source.wake_descriptors() {
-            match descriptor.try_clone_to_owned().and_then(register) {
+            match descriptor.try_clone_to_owned().and_then(register_fd) {
                 Ok(ring) => {
                     ctx.spawn(forward_wakeups(ring, ctx.address()).into_actor(self));
                 }
@@ -283,7 +286,7 @@ impl CaptureActor {
 }
 
 /// Registers a file descriptor with the current tokio runtime.
-pub fn register(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
+pub fn register_fd(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: the `AsyncFd` owns this descriptor, so it stays open and refers to the same file
     // until the `AsyncFd` is dropped.
     unsafe { AsyncFd::register(descriptor) }.map_err(io::Error::from)

@@ -1,4 +1,5 @@
-//! A source's capabilities: its hooks, how each one is attached, and why it is needed.
+//! An event source's capabilities: its kernel hooks, how each one is attached, and why it is
+//! needed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use super::{KernelEvent, ProbeArrivals};
 pub enum Backend {
     /// A tracepoint with typed arguments (`tp_btf`).
     Typed,
-    /// A raw tracepoint (`raw_tp`): the same records at a higher cost.
+    /// A raw tracepoint (`raw_tp`). Produces the same records as [`Self::Typed`], but has more
+    /// overhead.
     Raw,
     /// A tracepoint attached through a perf event. The kernel can't preempt these programs.
     PerfEvent,
@@ -103,28 +105,29 @@ pub struct Hook {
     pub state: HookState,
 }
 
-/// A source's capabilities on this host.
+/// An event source's capabilities on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CapabilityMatrix {
     /// All of the source's hooks.
     pub hooks: Vec<Hook>,
-    /// Limitations of this host, one sentence each.
+    /// Capture limitations on this node, one sentence each.
     pub notes: Vec<String>,
-    /// A host setting that is known to make hooks fail, and how to change it.
+    /// A setting on this node that is known to make hooks fail, and how to change it.
     pub failure_hint: Option<String>,
     /// Whether the agent's own processes were the only ones visible on the node at the last check.
     pub sees_only_itself: bool,
-    /// Whether syscalls are captured. If so, a probe passes only if its syscall event also reaches
-    /// detection.
+    /// Whether syscalls are captured. If so, the capture self-test (probe) passes only if its test
+    /// syscall also reaches detection.
     pub captures_syscalls: bool,
-    pub probe: ProbeArrivals,
+    pub probe_arrivals: ProbeArrivals,
     /// Digest of the loaded BPF programs; empty if there are none.
     pub bpf_programs_sha256: String,
 }
 
 impl CapabilityMatrix {
-    /// Returns whether no hook has failed.
-    pub fn is_complete(&self) -> bool {
+    /// Returns `true` unless a hook failed to load or attach. Unsupported hooks don't count as
+    /// failed.
+    pub fn has_no_failed_hooks(&self) -> bool {
         !self
             .hooks
             .iter()
@@ -155,8 +158,8 @@ impl CapabilityMatrix {
     }
 }
 
-/// The current capabilities, shared with the modules that report them. They change when rules are
-/// reloaded.
+/// A shared handle to the current capabilities, for the modules that report them. The capabilities
+/// change when rules are reloaded.
 #[derive(Debug, Clone, Default)]
 pub struct SharedCapabilities(Arc<Mutex<CapabilityMatrix>>);
 
@@ -165,14 +168,14 @@ impl SharedCapabilities {
     pub fn publish(&self, matrix: CapabilityMatrix) {
         let mut current = self.0.lock();
         *current = CapabilityMatrix {
-            probe: current.probe,
+            probe_arrivals: current.probe_arrivals,
             ..matrix
         };
     }
 
     /// Records that a probe event reached detection.
     pub fn record_probe(&self, event: &KernelEvent) {
-        self.0.lock().probe.record(event, Instant::now());
+        self.0.lock().probe_arrivals.record(event, Instant::now());
     }
 
     pub fn get(&self) -> CapabilityMatrix {

@@ -3,7 +3,7 @@
 use super::Class;
 use super::kernel_event::Text;
 
-/// Event counts for one class on one CPU.
+/// Event counts for one event class on one CPU.
 ///
 /// `captured = delivered + dropped + rate_limited + malformed + still in the ring buffer`
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,10 +56,12 @@ pub struct DropReport {
     pub classes: Vec<ClassDrops>,
     /// Records that could not be decoded.
     pub malformed: u64,
-    /// BPF program runs that the kernel skipped and no standby recovered. Each could have been an
-    /// event of any class, or a syscall that isn't captured anyway.
+    /// BPF program runs that the kernel skipped and that no standby program made up for. A skipped
+    /// run may have lost an event of any class, or nothing at all if its syscall isn't being
+    /// captured.
     pub skipped: u64,
-    /// Processes in the captured process tree that were missed because the scope map was full.
+    /// Processes that were missed while capturing a single process tree, because the BPF map that
+    /// tracks the tree was full.
     pub untracked: u64,
     /// Syscalls that were filtered in the kernel. They count as neither captured nor dropped.
     pub filtered: FilteredSyscalls,

@@ -53,7 +53,7 @@ pub struct KernelEvent {
     /// Effective group ID at the time of the event.
     pub gid: u32,
     /// The kernel interface that the task used.
-    pub entry: EntryPoint,
+    pub entry_point: EntryPoint,
     /// The type-specific payload.
     pub data: KernelEventData,
 }
@@ -102,9 +102,9 @@ pub struct TaskIdentity {
     /// Session ID in the task's own PID namespace.
     pub session_id: u32,
     /// Process group ID on the host.
-    pub group_id: u32,
+    pub process_group_id: u32,
     /// Process group ID in the task's own PID namespace.
-    pub virtual_group_id: u32,
+    pub virtual_process_group_id: u32,
     /// Controlling terminal as a device number; 0 if there is none.
     pub tty: u32,
     /// Audit user ID; `u32::MAX` if it is not set.
@@ -175,7 +175,7 @@ pub struct Exec {
     pub descriptors: Option<Box<OpenDescriptors>>,
     /// Inherited file descriptors in the range 3 to 63.
     #[serde(deserialize_with = "or_default")]
-    pub inherited: Vec<InheritedDescriptor>,
+    pub inherited_descriptors: Vec<InheritedDescriptor>,
     /// Inode generation, which distinguishes the executable from deleted files with the same inode
     /// number.
     #[serde(deserialize_with = "or_default")]
@@ -223,7 +223,7 @@ pub struct Fork {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Exit {
     /// Exit status, encoded as in wait(2).
-    pub code: i32,
+    pub status: i32,
     /// This was the last thread, so the whole process has exited.
     pub last_thread: bool,
     /// Host PID of the process that adopts the children; 0 if unknown.
@@ -257,7 +257,7 @@ pub struct FileObject {
     /// The file is in a lower layer of an overlay.
     pub lower_layer: bool,
     /// On overlayfs, the device and inode number of the underlying file.
-    pub in_layer: Option<(u64, u64)>,
+    pub underlying_file: Option<(u64, u64)>,
 }
 
 /// open, openat, openat2, creat or open_by_handle_at.
@@ -269,18 +269,18 @@ pub struct Open {
     pub result: i64,
     /// The directory file descriptor, or -100 (`AT_FDCWD`) for the current directory.
     pub directory_fd: i32,
-    /// The directory that `given` is relative to; empty if `given` is absolute.
+    /// The directory that `raw_path` is relative to; empty if `raw_path` is absolute.
     #[serde(deserialize_with = "text")]
     pub directory: Text,
     /// The path as passed by the program, read from user memory.
     #[serde(deserialize_with = "text")]
-    pub given: Text,
+    pub raw_path: Text,
     /// Kernel flags (`O_*`).
     pub flags: u32,
     /// `mode` argument.
     pub mode: u32,
     /// The `resolve` flags passed to `openat2`.
-    pub resolve: u32,
+    pub resolve_flags: u32,
     /// The call created the file, according to the kernel.
     pub created: bool,
     /// The opened file; `None` if the call failed.
@@ -291,11 +291,10 @@ pub struct Open {
     pub real_path: Option<Text>,
     /// Another thread may have replaced the file descriptor before `file` was read.
     #[serde(deserialize_with = "or_default")]
-    pub uncertain: bool,
-    /// Inode generation, which distinguishes the file from deleted files with the same inode
-    /// number.
+    pub file_uncertain: bool,
+    /// Distinguishes the file from deleted files that had the same inode number.
     #[serde(deserialize_with = "or_default")]
-    pub generation: u32,
+    pub inode_generation: u32,
 }
 
 /// A socket address.
@@ -328,8 +327,9 @@ pub struct SocketObject {
     pub unix_pointers: [u64; 2],
 }
 
-/// Results of an interrupted `connect`, which leaves the TCP connection attempt in progress:
-/// `EINTR` and `ERESTARTSYS` after a signal, and `ECANCELED` for a canceled io_uring request.
+/// The return values of a `connect` that was interrupted while its TCP connection attempt
+/// continues: `EINTR` and `ERESTARTSYS` after a signal, and `ECANCELED` for a canceled io_uring
+/// request.
 pub const CONNECT_INTERRUPTED: [i64; 3] = [-4, -512, -125];
 
 /// A syscall on a socket.
@@ -338,16 +338,17 @@ pub struct Network {
     /// Syscall number, such as socket, connect, accept, bind, listen, sendto or recvmsg.
     pub syscall: u32,
     pub result: i64,
-    /// The file descriptor argument: the listening socket for accept, and -1 for socket.
+    /// The file descriptor argument. This is the listening socket for `accept`, and -1 for
+    /// `socket`.
     pub fd: i32,
     /// Raw arguments.
     pub arguments: [u64; 6],
-    /// The socket behind `fd`, or behind the new file descriptor for accept and socket; `None` if
-    /// it could not be read.
+    /// The socket behind `fd` or, for `accept` and `socket`, behind the new file descriptor; `None`
+    /// if it could not be read.
     pub socket: Option<SocketObject>,
     /// Address argument, read from user memory: passed by the program (connect, bind, sendto,
     /// sendmsg) or returned to it (recvfrom, recvmsg).
-    pub given: Option<Address>,
+    pub address_argument: Option<Address>,
     /// Up to the first 80 bytes of the payload (sendto, sendmsg, recvfrom, recvmsg).
     pub data: Vec<u8>,
 }
@@ -357,12 +358,12 @@ pub struct Network {
 pub struct UserPath {
     /// The directory file descriptor, or -100 (`AT_FDCWD`) for the current directory.
     pub directory_fd: i32,
-    /// The directory that `given` is relative to; empty if `given` is absolute.
+    /// The directory that `raw` is relative to; empty if `raw` is absolute.
     #[serde(deserialize_with = "text")]
     pub directory: Text,
     /// The path as passed by the program, read from user memory.
     #[serde(deserialize_with = "text")]
-    pub given: Text,
+    pub raw: Text,
 }
 
 /// A syscall with one or two paths.
@@ -380,7 +381,8 @@ pub struct PathCall {
     /// For fchmod, fchown and fchdir, the file behind the file descriptor argument. For chdir and
     /// chroot, the new working or root directory.
     pub file: Option<FileObject>,
-    /// For mount, the filesystem type.
+    /// A string argument: the filesystem type for mount, or the attribute name for the xattr
+    /// syscalls.
     #[serde(deserialize_with = "text")]
     pub text: Text,
 }
@@ -449,8 +451,8 @@ pub struct Scalar {
     pub result: i64,
     /// Raw arguments.
     pub arguments: [u64; 6],
-    /// A short string argument: the name for memfd_create and prctl(PR_SET_NAME), or the module
-    /// parameters for finit_module and init_module.
+    /// A short string argument, such as the name for memfd_create and prctl(PR_SET_NAME), or the
+    /// module parameters for finit_module and init_module.
     #[serde(deserialize_with = "text")]
     pub text: Text,
     /// The file behind a file descriptor argument (setns, finit_module).

@@ -49,5 +49,5 @@ pub use metrics::queued_batches;
 pub use probe::{FIRST_PROBE_TIMEOUT, ProbeArrivals};
 pub use scope::{Scope, ScopeError};
 pub use source::{NoEvents, Progress, ReadResult, Repair, Source, SourceError};
-pub use syscall::{RequiredSyscalls, reads_environment, recorded_kinds, syscall_kind};
+pub use syscall::{RequiredSyscalls, capturable_kinds, reads_environment, syscall_kind};
 pub use verdict::Verdict;

@@ -48,7 +48,7 @@ pub(super) struct CaptureMetrics {
 
 impl Default for CaptureMetrics {
     fn default() -> Self {
-        // These Falco counters don't apply to Tiercel, which records events only on syscall exit
+        // These Falco counters are always 0, because Tiercel records events only on syscall exit
         // and writes them directly to the ring buffer.
         for drop in FALCO_DROPS {
             falco_dropped_counter("enter", drop).absolute(0);

@@ -1,9 +1,9 @@
-//! An end-to-end capture self-test that uses real events.
+//! The capture probe, an end-to-end self-test that uses real events.
 //!
 //! An attached hook doesn't prove that events arrive, so the agent spawns a short-lived thread that
-//! makes one syscall to set its name and then exits. The BPF programs record these two events even
-//! though they otherwise ignore the agent. The events follow the normal path to detection, which
-//! records their arrival instead of evaluating them.
+//! makes one syscall to set its name and then exits. The BPF programs record the syscall and the
+//! exit even though they otherwise ignore the agent. Both events follow the normal path to the
+//! detection thread, which records their arrival instead of evaluating rules on them.
 
 use std::ffi::CStr;
 use std::io;
@@ -34,8 +34,7 @@ pub(crate) fn send_probe() -> io::Result<()> {
 }
 
 impl KernelEvent {
-    /// Returns whether this event belongs to a probe. Sequence numbers start at 1 for all other
-    /// events.
+    /// Returns whether this event belongs to a probe. Only probe events have sequence number 0.
     pub fn is_probe(&self) -> bool {
         self.sequence == 0
     }

@@ -44,7 +44,7 @@ pub enum ScopeError {
     },
     /// The directory is not in a cgroup v2 hierarchy.
     #[error("{0} is not a cgroup v2 directory; check /proc/mounts for the cgroup2 mount point")]
-    NotUnified(PathBuf),
+    NotCgroupV2(PathBuf),
 }
 
 /// Returns the ID of a cgroup v2 directory, which is its inode number.
@@ -56,13 +56,13 @@ pub(super) fn cgroup_id(path: &Path) -> Result<u64, ScopeError> {
 
     let filesystem = statfs(path).map_err(|errno| cgroup_error(errno.into()))?;
     if filesystem.filesystem_type() != CGROUP2_SUPER_MAGIC {
-        return Err(ScopeError::NotUnified(path.to_owned()));
+        return Err(ScopeError::NotCgroupV2(path.to_owned()));
     }
     Ok(path.metadata().map_err(cgroup_error)?.ino())
 }
 
 /// Returns a process and its running descendants.
-pub(super) fn descendants_of(root: u32) -> BTreeSet<u32> {
+pub(super) fn process_tree(root: u32) -> BTreeSet<u32> {
     let mut children: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     for (pid, parent) in tiercel_agent_host::host_files::parents() {
         children.entry(parent).or_default().push(pid);
@@ -88,7 +88,7 @@ mod tests {
     fn rejects_non_cgroup_paths() {
         assert!(matches!(
             cgroup_id(Path::new("/tmp")),
-            Err(ScopeError::NotUnified(_))
+            Err(ScopeError::NotCgroupV2(_))
         ));
         assert!(matches!(
             cgroup_id(Path::new("/no/such/place")),
@@ -103,7 +103,7 @@ mod tests {
             .spawn()
             .unwrap();
         let own_pid = std::process::id();
-        let found = descendants_of(own_pid);
+        let found = process_tree(own_pid);
         child.kill().unwrap();
         child.wait().unwrap();
         assert!(found.contains(&own_pid) && found.contains(&child.id()));

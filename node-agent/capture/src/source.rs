@@ -46,7 +46,8 @@ pub trait Source: Send {
     /// Refreshes stale state. Called about once a second.
     fn refresh(&mut self) {}
 
-    /// Sends a probe. This is a no-op unless the source is a live kernel.
+    /// Triggers the events of a capture self-test. This is a no-op unless the source is a live
+    /// kernel.
     fn send_probe(&mut self) {}
 
     /// Returns the counts of captured and dropped events since the source was opened.

@@ -20,10 +20,10 @@ pub struct Verdict {
 impl CapabilityMatrix {
     /// Determines capture health on this kernel.
     ///
-    /// The state is `Failed` if an essential hook failed or probes aren't arriving, and `Degraded`
-    /// if an optional hook failed or the agent can't see other processes. Unsupported hooks are
-    /// only mentioned in the reason, since they would otherwise leave every node with that kernel
-    /// permanently degraded.
+    /// The state is `Failed` if an essential hook failed or the agent's probes (test events) aren't
+    /// arriving, and `Degraded` if an optional hook failed or the agent can't see other processes.
+    /// Hooks that the kernel doesn't support appear in the reason but don't affect the state, since
+    /// every node with that kernel would otherwise be permanently degraded.
     pub fn verdict(&self, now: Instant) -> Verdict {
         let (essential, optional): (Vec<&Hook>, Vec<&Hook>) = self
             .hooks
@@ -52,7 +52,7 @@ impl CapabilityMatrix {
 
     /// Returns whether a probe arrived recently.
     pub fn has_passed_probe(&self, now: Instant) -> bool {
-        self.probe.are_recent(self.captures_syscalls, now)
+        self.probe_arrivals.are_recent(self.captures_syscalls, now)
     }
 
     fn describe_healthy(&self) -> String {
@@ -137,7 +137,7 @@ mod tests {
                 hook("io_uring_complete", false, "Connect", optional),
             ],
             captures_syscalls: true,
-            probe: ProbeArrivals::all_at(Instant::now()),
+            probe_arrivals: ProbeArrivals::all_at(Instant::now()),
             ..CapabilityMatrix::default()
         }
     }
@@ -175,7 +175,7 @@ mod tests {
         let later = Instant::now() + Duration::from_secs(61);
         assert_eq!(matrix.verdict(later).state, State::Failed);
 
-        matrix.probe = ProbeArrivals::default();
+        matrix.probe_arrivals = ProbeArrivals::default();
         check(&matrix, State::Failed, "not arriving");
     }
 }

@@ -1,4 +1,8 @@
 //! Maps cgroup paths to the containers on this node.
+//!
+//! Most container cgroups have the container's ID in their path. Others have only a plain name,
+//! such as `web`. A plain name has to be confirmed as a container, usually from the runtime's state
+//! file, and then serves as the container's ID.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,8 +22,8 @@ use crate::host::Host;
 /// evicted.
 const CGROUPS_MAX: usize = 16_384;
 
-/// How long to cache the container for a cgroup that has a plain name instead of a container ID.
-/// Names can be reused, so the runtime's state file is reread after this long.
+/// How long a cgroup with a plain name is cached. Names can be reused, so the runtime's state file
+/// is reread after this long.
 const PLAIN_NAME_TTL_NS: u64 = 10_000_000_000;
 
 /// How often to poll for metadata while requests are pending.
@@ -58,13 +62,13 @@ enum Pending {
 struct KnownContainer {
     container: Arc<Container>,
     /// The container as described by a state file, if it has a plain name.
-    from_state: Option<Arc<Container>>,
+    from_state_file: Option<Arc<Container>>,
     pending: Pending,
     /// Whether the container's cgroup was removed. If the name reappears, it belongs to a new or
     /// restarted container.
     is_removed: bool,
     /// The value of [`Containers::age_seconds`] when the container was added.
-    added_at: u64,
+    added_at_seconds: u64,
 }
 
 /// Container table counters.
@@ -99,7 +103,7 @@ pub(super) struct Containers {
     /// Keyed by full container ID.
     containers: FxHashMap<Text, KnownContainer>,
     /// Number of containers with pending metadata.
-    pending: usize,
+    pending_count: usize,
     polled_ns: u64,
     /// The table's age, advanced by [`Containers::tick`].
     age_seconds: u64,
@@ -223,7 +227,7 @@ impl Containers {
 
     fn remove_container(&mut self, id: &str) {
         if let Some(known) = self.containers.remove(id) {
-            self.pending -= usize::from(known.pending != Pending::Nothing);
+            self.pending_count -= usize::from(known.pending != Pending::Nothing);
         }
     }
 
@@ -372,7 +376,7 @@ impl Containers {
     ) -> Arc<Container> {
         let id = from_state.full_id.clone();
         if let Some(known) = self.containers.get(&id)
-            && known.from_state.as_ref() == Some(&from_state)
+            && known.from_state_file.as_ref() == Some(&from_state)
         {
             return known.container.clone();
         }
@@ -380,7 +384,7 @@ impl Containers {
         self.remove_container(&id);
         let is_requested =
             &*from_state.engine == "containerd" && host.request_container(&id, &from_state.engine);
-        let known = self.new_container(from_state.clone(), Some(from_state.clone()), is_requested);
+        let known = self.new_entry(from_state.clone(), Some(from_state.clone()), is_requested);
         self.containers.insert(id, known);
         from_state
     }
@@ -399,19 +403,19 @@ impl Containers {
 
         let container = describe::from_id(engine, id);
         let is_requested = host.request_container(&container.full_id, &container.engine);
-        let known = self.new_container(container.clone(), None, is_requested);
+        let known = self.new_entry(container.clone(), None, is_requested);
         self.containers.insert(id.into(), known);
         container
     }
 
     /// Creates a table entry and updates the pending count.
-    fn new_container(
+    fn new_entry(
         &mut self,
         container: Arc<Container>,
-        from_state: Option<Arc<Container>>,
+        from_state_file: Option<Arc<Container>>,
         is_requested: bool,
     ) -> KnownContainer {
-        self.pending += usize::from(is_requested);
+        self.pending_count += usize::from(is_requested);
         let pending = if is_requested {
             Pending::Metadata
         } else {
@@ -419,16 +423,16 @@ impl Containers {
         };
         KnownContainer {
             container,
-            from_state,
+            from_state_file,
             pending,
             is_removed: false,
-            added_at: self.age_seconds,
+            added_at_seconds: self.age_seconds,
         }
     }
 
     /// Calls [`Self::take_updates`] at most once per [`POLL_INTERVAL_NS`].
     pub(super) fn refresh(&mut self, now_ns: u64, host: &mut dyn Host) -> Vec<Arc<Container>> {
-        if self.pending == 0 || now_ns.saturating_sub(self.polled_ns) < POLL_INTERVAL_NS {
+        if self.pending_count == 0 || now_ns.saturating_sub(self.polled_ns) < POLL_INTERVAL_NS {
             return Vec::new();
         }
         self.polled_ns = now_ns;
@@ -437,7 +441,7 @@ impl Containers {
 
     /// Applies any metadata that has arrived and returns the updated containers.
     pub(super) fn take_updates(&mut self, host: &mut dyn Host) -> Vec<Arc<Container>> {
-        if self.pending == 0 {
+        if self.pending_count == 0 {
             return Vec::new();
         }
         host.container_updates()
@@ -456,8 +460,8 @@ impl Containers {
             .filter_map(|update| self.apply_update(update, host))
             .collect();
 
-        // Retry every container that is missing metadata. The rest are only queried as a health
-        // check, so one request per runtime is enough.
+        // Retry every container that is missing metadata. Containers that already have it are
+        // queried only to check their runtime's health, so one request per runtime is enough.
         let mut checked_engines = FxHashSet::default();
         let running = self
             .containers
@@ -477,15 +481,15 @@ impl Containers {
                 self.age_seconds.is_multiple_of(RETRY_INTERVAL_SECONDS)
                     && checked_engines.insert(engine.clone())
             } else {
-                (self.age_seconds - known.added_at).is_multiple_of(RETRY_INTERVAL_SECONDS)
+                (self.age_seconds - known.added_at_seconds).is_multiple_of(RETRY_INTERVAL_SECONDS)
             };
 
-            // Events shouldn't wait for a retry, so mark it as `Pending::Remainder`.
+            // Use `Pending::Remainder` so that the container's events don't wait for the retry.
             if is_due
                 && known.pending != Pending::Remainder
                 && host.repeat_request(full_id, engine, has_metadata)
             {
-                self.pending += usize::from(known.pending == Pending::Nothing);
+                self.pending_count += usize::from(known.pending == Pending::Nothing);
                 known.pending = Pending::Remainder;
             }
 
@@ -510,7 +514,7 @@ impl Containers {
             } else {
                 Pending::Nothing
             };
-            self.pending -= usize::from(!update.is_partial);
+            self.pending_count -= usize::from(!update.is_partial);
         }
 
         let container = describe::from_details(&update.id, update.details.as_deref()?);
@@ -519,12 +523,12 @@ impl Containers {
         (previous != container).then_some(container)
     }
 
-    /// Returns whether a container's events must wait for its metadata. Takes the full ID.
-    pub(super) fn awaits_metadata(&self, id: &str) -> bool {
-        self.pending > 0
+    /// Returns whether a container's events must wait for its metadata.
+    pub(super) fn awaits_metadata(&self, full_id: &str) -> bool {
+        self.pending_count > 0
             && self
                 .containers
-                .get(id)
+                .get(full_id)
                 .is_some_and(|known| known.pending == Pending::Metadata)
     }
 
@@ -535,8 +539,8 @@ impl Containers {
             .map(|known| known.container.clone())
     }
 
-    /// Selects the account database for a process. `through_pid` must be using the container's root
-    /// directory.
+    /// Selects the account database for a process. A container's account files are read through the
+    /// process `through_pid`, which must be using the container's root directory.
     pub(super) fn account_scope(
         &self,
         container: Option<&Arc<Container>>,
@@ -611,7 +615,7 @@ impl Containers {
             .collect();
         self.containers.retain(|id, _| remaining.contains(id));
         self.removed.retain(|(_, id)| remaining.contains(id));
-        self.pending = self
+        self.pending_count = self
             .containers
             .values()
             .filter(|known| known.pending != Pending::Nothing)

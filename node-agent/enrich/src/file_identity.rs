@@ -19,18 +19,18 @@ use tiercel_alert::Text;
 use super::host::Host;
 
 /// How often the inode map is rebuilt.
-const REFRESH_INTERVAL_NS: u64 = 10_000_000_000;
+const REBUILD_INTERVAL_NS: u64 = 10_000_000_000;
 
 /// Minimum interval between rebuilds triggered by unknown hard links. A rebuild costs one `stat`
 /// per path.
-const REFRESH_ON_DEMAND_NS: u64 = 1_000_000_000;
+const REBUILD_INTERVAL_MIN_NS: u64 = 1_000_000_000;
 
 /// Maximum number of verified paths per file. Additional paths are accepted without verification.
-const VERIFIED_MAX: usize = 16;
+const VERIFIED_PATHS_MAX: usize = 16;
 
-/// `S_IFMT` and `S_IFREG`.
-const TYPE_MASK: u32 = 0o170_000;
-const REGULAR: u32 = 0o100_000;
+/// The file type bits in a mode, and their value for a regular file.
+const S_IFMT: u32 = 0o170_000;
+const S_IFREG: u32 = 0o100_000;
 
 /// Maps inodes to the paths that rules use for them.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ pub(super) struct FileIdentities {
     paths: Vec<Text>,
     /// Keyed by device and inode number.
     files: FxHashMap<(u64, u64), KnownFile>,
-    refreshed_ns: Option<u64>,
+    rebuilt_ns: Option<u64>,
 }
 
 /// The known paths to a file.
@@ -46,9 +46,10 @@ pub(super) struct FileIdentities {
 struct KnownFile {
     rule_paths: SmallVec<[Text; 1]>,
     /// Other paths that were verified to refer to the same file.
-    verified: SmallVec<[Text; 1]>,
-    /// The device number of the file's volume, if files in other volumes can have the same key.
-    volume: Option<u64>,
+    verified_paths: SmallVec<[Text; 1]>,
+    /// The device number that `stat` reports for the file. Only set if the filesystem has volumes,
+    /// where different files can have the same key in the inode map.
+    volume_device: Option<u64>,
 }
 
 impl KnownFile {
@@ -59,7 +60,7 @@ impl KnownFile {
         file: &FileObject,
         look_up: impl FnOnce() -> Option<NamedFile>,
     ) -> bool {
-        let Some(volume) = self.volume else {
+        let Some(volume) = self.volume_device else {
             return false;
         };
 
@@ -96,12 +97,12 @@ impl FileIdentities {
             );
         }
 
-        self.refreshed_ns = None;
+        self.rebuilt_ns = None;
     }
 
-    pub(super) fn refresh_if_stale(&mut self, now_ns: u64, host: &mut dyn Host) {
-        if self.is_older_than(REFRESH_INTERVAL_NS, now_ns) {
-            self.refresh(now_ns, host);
+    pub(super) fn rebuild_if_stale(&mut self, now_ns: u64, host: &mut dyn Host) {
+        if self.is_older_than(REBUILD_INTERVAL_NS, now_ns) {
+            self.rebuild(now_ns, host);
         }
     }
 
@@ -116,13 +117,13 @@ impl FileIdentities {
     ) -> &[Text] {
         // Only match regular files and files of unknown type (0), because a directory or pipe can
         // reuse a replaced file's inode number.
-        if !matches!(file.mode & TYPE_MASK, REGULAR | 0) {
+        if !matches!(file.mode & S_IFMT, S_IFREG | 0) {
             return &[];
         }
 
         // For an overlayfs file, fall back to the device and inode of the underlying file.
         let own_key = (file.device, file.inode);
-        let key = match file.in_layer {
+        let key = match file.underlying_file {
             Some(in_layer) if !self.files.contains_key(&own_key) => in_layer,
             _ => own_key,
         };
@@ -130,10 +131,10 @@ impl FileIdentities {
         // Rebuild the map if this could be a new hard link to a tracked file, or if the inode
         // number was reused.
         let may_be_link = file.links > 1 && !self.files.contains_key(&key);
-        if (may_be_link && self.is_older_than(REFRESH_ON_DEMAND_NS, now_ns))
+        if (may_be_link && self.is_older_than(REBUILD_INTERVAL_MIN_NS, now_ns))
             || self.is_inode_reused(key, file, now_ns, host)
         {
-            self.refresh(now_ns, host);
+            self.rebuild(now_ns, host);
             // If there's still a mismatch, the event's file was deleted and a tracked file has
             // since reused its inode number.
             if self.is_inode_reused(key, file, now_ns, host) {
@@ -165,8 +166,8 @@ impl FileIdentities {
         };
 
         let is_expected =
-            known.rule_paths.contains(&file.path) || known.verified.contains(&file.path);
-        if is_expected || file.links > 1 || known.verified.len() >= VERIFIED_MAX {
+            known.rule_paths.contains(&file.path) || known.verified_paths.contains(&file.path);
+        if is_expected || file.links > 1 || known.verified_paths.len() >= VERIFIED_PATHS_MAX {
             return false;
         }
 
@@ -177,7 +178,7 @@ impl FileIdentities {
             .iter()
             .any(|named| (named.device, named.inode) == key);
         if is_same {
-            known.verified.push(file.path.clone());
+            known.verified_paths.push(file.path.clone());
         }
 
         // A timed-out lookup is inconclusive.
@@ -185,13 +186,13 @@ impl FileIdentities {
     }
 
     fn is_older_than(&self, age_ns: u64, now_ns: u64) -> bool {
-        self.refreshed_ns
+        self.rebuilt_ns
             .is_none_or(|at_ns| now_ns.saturating_sub(at_ns) >= age_ns)
     }
 
     /// Rebuilds the inode map. Keeps the old map if the lookup times out.
-    fn refresh(&mut self, now_ns: u64, host: &mut dyn Host) {
-        self.refreshed_ns = Some(now_ns);
+    fn rebuild(&mut self, now_ns: u64, host: &mut dyn Host) {
+        self.rebuilt_ns = Some(now_ns);
         let timeouts_before = host.timeouts();
         let files = if self.paths.is_empty() {
             Vec::new()
@@ -210,7 +211,7 @@ impl FileIdentities {
             let known = self.files.entry((file.device, file.inode)).or_default();
             // A file in a volume is followed by a second entry with the volume's device. See
             // `Host::named_files`.
-            known.volume = files
+            known.volume_device = files
                 .peek()
                 .filter(|next| next.path == file.path && next.device != file.device)
                 .map(|next| next.device);

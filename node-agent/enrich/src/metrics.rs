@@ -19,9 +19,9 @@ pub struct EnrichMetrics {
     processes_evicted: [Counter; 2],
     corrections: [Counter; 4],
     containers: Gauge,
-    prefetched: Counter,
-    spoofed: Counter,
-    outside_cgroup: Counter,
+    containers_prefetched: Counter,
+    processes_spoofed: Counter,
+    processes_outside_cgroup: Counter,
     cgroups_evicted: Counter,
     lookups: Counter,
     lookup_retries: Counter,
@@ -57,15 +57,15 @@ impl Default for EnrichMetrics {
                 "tiercel_agent_containers",
                 "Containers with cached metadata.",
             ),
-            prefetched: counter(
+            containers_prefetched: counter(
                 "tiercel_agent_containers_prefetched_total",
                 "Containers whose metadata was requested before their first process started.",
             ),
-            spoofed: counter(
+            processes_spoofed: counter(
                 "tiercel_agent_container_spoofed_total",
                 "Processes in a container's cgroup that run in the host's namespaces.",
             ),
-            outside_cgroup: counter(
+            processes_outside_cgroup: counter(
                 "tiercel_agent_container_processes_outside_cgroup_total",
                 "Processes still attributed to a container after leaving its cgroup.",
             ),
@@ -128,9 +128,9 @@ impl EnrichMetrics {
 
         self.containers.set(counters.containers as f64);
         let (table, lookups) = enricher.container_counts();
-        self.prefetched.absolute(table.prefetched);
-        self.spoofed.absolute(table.spoofed);
-        self.outside_cgroup.absolute(table.outside_cgroup);
+        self.containers_prefetched.absolute(table.prefetched);
+        self.processes_spoofed.absolute(table.spoofed);
+        self.processes_outside_cgroup.absolute(table.outside_cgroup);
         self.cgroups_evicted.absolute(table.evicted);
 
         self.lookups.absolute(lookups.requests);

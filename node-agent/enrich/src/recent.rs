@@ -6,8 +6,8 @@ use std::hash::Hash;
 /// Holds at least the `CAPACITY` most recently used entries, and at most twice that many.
 ///
 /// Entries are split into two generations. When the young generation fills up, it replaces the old
-/// one. Keys are partly controlled by other processes, so the maps use the standard library's keyed
-/// hasher.
+/// one. Monitored processes can influence the keys, so the maps use the standard library's
+/// HashDoS-resistant hasher.
 #[derive(Debug)]
 pub(super) struct RecentMap<K, V, const CAPACITY: usize> {
     young: HashMap<K, V>,

@@ -1,7 +1,8 @@
 //! Tracks socket state and builds the `fd.*` fields for socket events.
 //!
-//! Kernel events include a socket's addresses, but not which side initiated the connection or an
-//! unconnected UDP socket's previous peer. This module tracks both by socket inode.
+//! Kernel events include a socket's addresses, but omit two things: which side initiated the
+//! connection, and the previous peer of an unconnected UDP socket. This module tracks both by
+//! socket inode.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -158,8 +159,8 @@ pub(super) fn format_unix_tuple(socket: &SocketObject, given: Option<&Address>) 
     format!("{own:x}->{peer:x} {}", path.as_deref().unwrap_or_default())
 }
 
-/// Builds the `fd.*` fields for a socket. Falco reports no transport protocol when the role is
-/// unknown, and rules depend on that.
+/// Builds the `fd.*` fields for a socket. The transport protocol is omitted unless the socket is
+/// known to be a client or a server. Falco does the same, and rules depend on it.
 pub(super) fn descriptor(number: i64, socket: &SocketObject, state: SocketState) -> FileDescriptor {
     let local = endpoint(socket.local.as_ref());
     let is_ip = matches!(socket.family, AF_INET | AF_INET6);

@@ -1,5 +1,5 @@
-//! Replays arbitrary bytes as a `.scap` file through all stages: reading blocks, converting old
-//! events, tracking the host's state, and evaluating rules.
+//! Replays arbitrary bytes as a `.scap` file through all stages: reading blocks, converting legacy
+//! event formats, tracking the host's state, and evaluating rules.
 
 #![no_main]
 

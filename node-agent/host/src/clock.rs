@@ -13,8 +13,10 @@ pub fn now() -> Timestamp {
     Timestamp(u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// Returns nanoseconds since boot, on the same clock as kernel events. Returns `u64::MAX` if the
-/// clock can't be read, so that capture doesn't hold events back for sorting.
+/// Returns nanoseconds since boot, on the same clock as kernel events.
+///
+/// Returns `u64::MAX` if the clock can't be read. The capture loop buffers recent events to sort
+/// them, and this value makes every event look old enough to release.
 pub fn boot_ns() -> u64 {
     clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(u64::MAX, |now| {
         let seconds = u64::try_from(now.tv_sec()).unwrap_or_default();

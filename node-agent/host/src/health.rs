@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tiercel_health::{Components, State};
 
-/// How often each stage must report progress.
+/// How often each [`Stage`] must report progress.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a stage can go without progress before it's considered stalled. Allows several missed
@@ -17,7 +17,7 @@ pub const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 static COMPONENTS: LazyLock<Components> = LazyLock::new(Components::default);
 
-/// An agent stage that runs on its own thread.
+/// A part of the agent that runs on its own thread and is monitored for stalls.
 #[derive(Debug, Clone, Copy)]
 pub enum Stage {
     Capture,

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 use tiercel_detection::OutputContext;
 
-/// Builds an alert with the `internal` source. The output is
+/// Builds an alert with the `internal` source. Its `output` has the form
 /// `TIME: PRIORITY MESSAGE (NAME=VALUE ...)`, with fields sorted by name.
 pub fn alert(
     context: &OutputContext,

@@ -9,15 +9,15 @@ use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use procfs::process::Process;
 use procfs::{Current as _, Meminfo};
 
-/// The maximum ring buffer record size. Records are built in a per-CPU map, and the kernel limits
-/// its values to this size.
+/// The maximum size of a BPF ring buffer record. Records are built in a per-CPU map, and this is
+/// the kernel's limit for per-CPU map values.
 const RECORD_BYTES_MAX: usize = 32 * 1024;
 
 /// Pins the allocator's thresholds to reduce peak memory usage at startup.
 ///
-/// By default, glibc starts serving large allocations from the heap once one has been freed. aya
-/// parses the kernel's BTF twice. On the second pass, every vector reallocation would leave a hole
-/// in the heap, 5 to 12 MB in total.
+/// By default, glibc uses `mmap` for large allocations, but switches to the heap after the first
+/// one is freed. That matters because aya parses the kernel's BTF twice: on the second pass, every
+/// vector reallocation would leave a hole in the heap, 5 to 12 MB in total.
 pub fn configure_allocator() {
     #[cfg(target_env = "gnu")]
     // SAFETY: These calls only set thresholds. Setting either one disables their dynamic
@@ -85,8 +85,8 @@ pub fn prevent_swapping() {
     }
 }
 
-/// Returns whether the agent's cgroup or an ancestor has a swap limit of 0. Both the systemd unit
-/// and Kubernetes set this limit.
+/// Returns whether the agent's cgroup or an ancestor has a swap limit of 0. Both the agent's
+/// systemd unit and Kubernetes set this limit.
 fn cgroup_forbids_swapping() -> bool {
     let Ok(cgroups) = Process::myself().and_then(|agent| agent.cgroups()) else {
         return false;
@@ -102,11 +102,13 @@ fn cgroup_forbids_swapping() -> bool {
         .any(|cgroup| Path::new(&cgroup.pathname).ancestors().any(forbids))
 }
 
-/// Reduces the reported RSS by unmapping most of each ring buffer's second copy.
+/// Reduces the reported RSS by unmapping most of each BPF ring buffer's second copy.
 ///
 /// The kernel maps a ring buffer twice, back to back, so that records that wrap around are
-/// contiguous, and it counts both copies. Must be called before capture moves to another thread,
-/// which could drop the ring buffers concurrently.
+/// contiguous. Both copies count toward the RSS.
+///
+/// Must be called before the ring buffers are handed to the capture thread, which could drop them
+/// concurrently.
 pub fn unmap_ring_copies() {
     let Ok(page_bytes) = usize::try_from(procfs::page_size()) else {
         return;

@@ -58,8 +58,8 @@ const LEGACY: &[i64] = &[
 #[cfg(not(target_arch = "x86_64"))]
 const LEGACY: &[i64] = &[];
 
-/// Syscalls in [`ALLOWED`] that the responder doesn't need. It has no network access and only
-/// signals processes through pidfds.
+/// Syscalls in [`ALLOWED`] that are denied to the responder, the helper process that performs
+/// response actions. It needs no network access and only signals processes through pidfds.
 #[rustfmt::skip]
 const RESPONDER_DENIED: &[i64] = &[
     libc::SYS_socket, libc::SYS_connect, libc::SYS_bind, libc::SYS_listen, libc::SYS_kill,
@@ -81,8 +81,9 @@ pub fn restrict_responder() -> anyhow::Result<()> {
     seccompiler::apply_filter_all_threads(&filter).context("failed to install the seccomp filter")
 }
 
-/// Installs the filter on all threads, unless the agent needs to execute programs, which would
-/// inherit it. Failure isn't fatal.
+/// Installs the filter on all threads. Failure is logged but isn't fatal.
+///
+/// Installs nothing if `allow_exec` is set, because executed programs would inherit the filter.
 pub fn restrict(allow_exec: bool) {
     let active = gauge(
         "tiercel_agent_seccomp_active",

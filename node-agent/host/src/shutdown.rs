@@ -8,8 +8,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tracing::{error, info};
 
-/// The total time that the stages have to drain. Spooled alerts are durable, so a timeout only
-/// loses data that hasn't reached the spool.
+/// How long the pipeline stages get, in total, to drain their queues. Spooled alerts are durable,
+/// so a timeout only loses data that hasn't reached the spool.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The reason for a shutdown.
@@ -56,8 +56,8 @@ impl ShutdownSignal {
         let interrupt = signal(SignalKind::interrupt())?;
 
         // Log rotation may send SIGUSR1, which must not kill the agent. We can ignore it because
-        // the file output detects rotation automatically. The handler remains installed after the
-        // stream is dropped.
+        // the file output detects rotation automatically. Tokio leaves the handler installed after
+        // the `Signal` is dropped.
         drop(signal(SignalKind::user_defined1())?);
 
         Ok((

@@ -1,4 +1,4 @@
-//! Finds an origin's activity from before its first warning.
+//! Finds an origin's activity from before its first alert with priority Warning or higher.
 //!
 //! This *backlog* extends back to the last time the origin was idle for an hour, up to a maximum of
 //! 24 hours. That covers the slow early stages of an intrusion without including yesterday's work
@@ -23,7 +23,7 @@ const LOOKBACK_MICROS_MAX: u64 = 24 * HOUR_MICROS;
 /// The maximum number of entries in a backlog. Process trees that raised an alert take priority.
 pub(super) const ENTRIES_MAX: usize = 600;
 
-/// The maximum number of gaps in a backlog. The most recent are kept.
+/// The maximum number of gaps (markers for missing entries) in a backlog. The most recent are kept.
 const GAPS_MAX: usize = 20;
 
 /// The timeout for reading a backlog. The journal can't write new entries during the read.
@@ -34,12 +34,12 @@ const READ_TIMEOUT: Duration = Duration::from_millis(300);
 pub(super) struct BacklogQuery {
     /// The origin, encoded like an entry's `origin` field.
     pub(super) origin: Bytes,
-    /// The process trees that raised an alert.
+    /// The root PIDs of the process trees that raised an alert.
     pub(super) tree_pids: Vec<u32>,
-    /// When the first of these trees started. Gaps after this time are included even if they're
-    /// older than all of the origin's entries.
-    pub(super) began_micros: u64,
-    /// The cluster already has the entries up to this time.
+    /// The start time of the first process tree that raised an alert. Gaps after this time are
+    /// included even if they're older than all of the origin's entries.
+    pub(super) tree_started_micros: u64,
+    /// Excludes entries up to this time, because the cluster already has them.
     pub(super) after_micros: u64,
 }
 
@@ -61,7 +61,7 @@ pub(super) fn read(reader: &Reader, query: &BacklogQuery, now_micros: u64) -> Ve
     let earliest = now_micros
         .saturating_sub(LOOKBACK_MICROS_MAX)
         .max(query.after_micros);
-    let origins = [&query.origin, &*JOURNAL_ORIGIN].map(Finder::new);
+    let origin_finders = [&query.origin, &*JOURNAL_ORIGIN].map(Finder::new);
     let mut backlog = Backlog {
         oldest_micros: now_micros,
         ..Backlog::default()
@@ -70,7 +70,7 @@ pub(super) fn read(reader: &Reader, query: &BacklogQuery, now_micros: u64) -> Ve
     let mut failure = None;
     for stream in Stream::ALL {
         let result = reader.scan(stream, |block| {
-            if origins
+            if origin_finders
                 .iter()
                 .any(|finder| finder.find(block.bytes).is_some())
             {
@@ -123,7 +123,8 @@ impl Backlog {
             &mut self.others
         };
 
-        // The two streams overlap in time, so entries can be found out of order.
+        // The store's `Quota` and `Excess` streams are scanned one after the other but overlap in
+        // time, so entries can be found out of order.
         list.push(entry);
         if list.len() >= 2 * ENTRIES_MAX {
             self.truncated |= keep_newest(list, ENTRIES_MAX);
@@ -134,7 +135,7 @@ impl Backlog {
         self.truncated |= keep_newest(&mut self.in_alerting_trees, ENTRIES_MAX);
         self.truncated |= keep_newest(&mut self.others, ENTRIES_MAX - self.in_alerting_trees.len());
 
-        let start = self.oldest_micros.min(query.began_micros);
+        let start = self.oldest_micros.min(query.tree_started_micros);
         let gaps = self.gaps.into_iter();
         let mut entries = Vec::from_iter(gaps.filter(|gap| gap.time_unix_micros > start));
         if self.truncated {

@@ -39,7 +39,7 @@ impl EntryBuilder {
         }
     }
 
-    /// Builds an entry. Exec hashes aren't filled in yet.
+    /// Builds an entry, leaving the executable and script hashes empty.
     pub(super) fn build(&mut self, observation: &Observation) -> JournalEntry {
         let process = &*observation.process;
         let mut entry = JournalEntry {
@@ -173,8 +173,8 @@ pub fn stable_origin(origin: &OriginFields) -> OriginFields {
     origin
 }
 
-/// Encodes an origin for an entry's `origin` field. The result is never empty, so it can be used in
-/// a substring search of a block.
+/// Encodes an origin for an entry's `origin` field. The result is never empty, so a substring
+/// search for it can find the origin's entries in a journal file.
 pub(super) fn encode_origin(origin: &OriginFields) -> Bytes {
     let mut origin = stable_origin(origin);
     for value in origin.fields.values_mut() {
@@ -228,7 +228,7 @@ pub(super) fn gap(time_unix_micros: u64, reason: impl Into<String>) -> JournalEn
 pub(super) fn json_line(entry: &JournalEntry, hostname: &str) -> String {
     let micros = i64::try_from(entry.time_unix_micros).unwrap_or_default();
     let time = jiff::Timestamp::from_microsecond(micros).unwrap_or_default();
-    let (target, resolution) = match entry.kind() {
+    let (target_key, resolution_key) = match entry.kind() {
         Kind::Gap | Kind::Eviction => ("reason", ""),
         Kind::Connect | Kind::Listen => ("address", "fd.sip.name"),
         Kind::Dns => ("dns.name", "dns.addresses"),
@@ -247,8 +247,8 @@ pub(super) fn json_line(entry: &JournalEntry, hostname: &str) -> String {
         ("proc.exe.sha256", &entry.exe_sha256),
         ("proc.script", &entry.script),
         ("proc.script.sha256", &entry.script_sha256),
-        (target, &entry.target),
-        (resolution, &entry.resolution),
+        (target_key, &entry.target),
+        (resolution_key, &entry.resolution),
     ] {
         if !text.is_empty() {
             line[key] = text.as_str().into();

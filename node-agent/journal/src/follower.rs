@@ -1,8 +1,13 @@
-//! Decides which entries to send to the cluster. This module doesn't do I/O or read the clock.
+//! Decides which journal entries to send to the cluster. This module doesn't do I/O or read the
+//! clock.
 //!
-//! An origin is *followed* from its first warning until it goes an hour without an alert or the
-//! cluster reports that it has no active incident. Entries are buffered in memory, so they're sent
-//! even if root deletes the files or the disk is full.
+//! An origin is *followed* from its first *warning* (an alert with priority Warning or higher).
+//! Following stops after an hour without an alert, or when the cluster reports that the origin has
+//! no active incident. The origin's earlier entries (its *backlog*) are sent first, then new ones
+//! as they arrive. A *gap* entry marks where entries are missing.
+//!
+//! Entries are buffered in memory, so they're sent even if root deletes the journal files or the
+//! disk is full.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher as _;
@@ -31,38 +36,39 @@ const IDLE_TIMEOUT_MICROS: u64 = 3_600 * SECOND_MICROS;
 /// evicted.
 const ORIGINS_MAX: usize = 100;
 
-/// The maximum encoded size of all pending entries. An origin can queue an entry only while it's
-/// using less space than remains free.
+/// The maximum encoded size of all pending entries. An origin can queue an entry only if its own
+/// pending entries are smaller in total than the remaining free space.
 const PENDING_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of process trees, and of rules, tracked per origin.
 const TRACKED_MAX: usize = 32;
 
-/// The rate and burst for each of an origin's three token buckets. The first admits any entry. Once
-/// it's empty, the second admits entries that aren't duplicates. The third admits only
-/// non-duplicates from process trees that raised an alert. This keeps a loop from drowning out
-/// other commands, and a busy service from drowning out an attacker.
+/// The rate and burst for each of an origin's three token buckets, which are tried in order. The
+/// first admits any entry. The second admits only new entries (not duplicates), so a command in a
+/// loop can't drown out other commands. The third admits only new entries from process trees that
+/// raised an alert, so a busy service can't drown out an attacker.
 const ENTRIES_PER_SECOND: f64 = 0.5;
 const ENTRIES_BURST: f64 = 1_000.0;
 
 /// The maximum number of entry hashes kept per origin for duplicate detection.
 const SEEN_MAX: usize = 1_024;
 
-/// The interval between an origin's messages, unless more than a full message is pending.
+/// The interval between `Activity` messages for one origin. There is no delay while entries are
+/// backing up.
 const SEND_INTERVAL_MICROS: u64 = SECOND_MICROS / 2;
-/// The delay before resending deferred entries.
+/// The delay before resending entries that the cluster deferred.
 const RETRY_DELAY_MICROS: u64 = 2 * SECOND_MICROS;
-/// The minimum interval between reports of skipped entries.
+/// The minimum interval between the gaps that report skipped entries.
 const GAP_INTERVAL_MICROS: u64 = 10 * SECOND_MICROS;
 
-/// The backoff after the cluster rejects an origin's activity. It doubles with each rejection,
-/// since rejections can persist, for example if the rule is silenced. A warning from a rule that is
-/// new for the origin bypasses the backoff.
+/// The backoff after the cluster rejects an origin's activity for lack of an incident. It doubles
+/// with each rejection, since an incident may never be opened, for example if the rule is silenced.
+/// A warning from a rule that hasn't fired for the origin before bypasses the backoff.
 const BACKOFF_MICROS_MIN: u64 = 2 * SECOND_MICROS;
 const BACKOFF_MICROS_MAX: u64 = 300 * SECOND_MICROS;
 
-/// Entries can be slightly out of order because events wait for metadata. Entries within this
-/// window are resent after a restart.
+/// How far entries can be out of order, which happens when events wait for container metadata.
+/// After a restart, sending resumes this long before the latest entry that the cluster stored.
 const REORDER_WINDOW_MICROS: u64 = 15 * SECOND_MICROS;
 
 /// The per-origin state that persists across agent restarts.
@@ -81,10 +87,10 @@ enum Phase {
     /// The backlog must be read before anything is sent.
     Starting,
     Sending,
-    /// The cluster rejected the origin's activity. We retry at `until_micros` if another warning
+    /// The cluster rejected the origin's activity. We retry at `retry_at_micros` if another warning
     /// has arrived since the rejection.
     Rejected {
-        until_micros: u64,
+        retry_at_micros: u64,
         has_warning: bool,
     },
 }
@@ -107,9 +113,9 @@ struct FollowedOrigin {
     /// See [`ENTRIES_PER_SECOND`].
     buckets: [TokenBucket; 3],
     seen: FxHashSet<u64>,
-    /// The number of entries skipped since the last gap, and that gap's timestamp.
+    /// The number of entries skipped since the last gap.
     skipped: u64,
-    gap_at_micros: u64,
+    last_gap_micros: u64,
 }
 
 /// The followed origins, keyed by their encoded fields.
@@ -145,7 +151,7 @@ impl Follower {
     /// Starts following an origin on a warning. Any alert resets a followed origin's idle timeout.
     pub(super) fn handle_alert(&mut self, trigger: Trigger, now_micros: u64) {
         let origin = encode_origin(&trigger.origin);
-        if trigger.is_warning && !self.origins.contains_key(&origin) {
+        if trigger.is_warning_or_higher && !self.origins.contains_key(&origin) {
             self.make_room(now_micros);
             let progress = Progress {
                 began_micros: micros(trigger.tree_started_at),
@@ -211,7 +217,7 @@ impl Follower {
         Some(BacklogQuery {
             origin: origin.clone(),
             tree_pids: followed.progress.tree_pids.clone(),
-            began_micros: followed.progress.began_micros,
+            tree_started_micros: followed.progress.began_micros,
             after_micros: followed
                 .progress
                 .stored_micros
@@ -256,7 +262,7 @@ impl Follower {
     /// Returns the next message, from the origin that has waited longest. The caller must report
     /// the outcome to [`Self::complete`] before calling this again.
     pub(super) fn next_activity(&mut self, hostname: &str, now_micros: u64) -> Option<Activity> {
-        // The second condition handles the clock being set back.
+        // A send time that is too far in the future means that the clock was set back.
         let is_due = |at: u64| at <= now_micros || at > now_micros + RETRY_DELAY_MICROS;
         let (origin, followed) = self
             .origins
@@ -326,7 +332,7 @@ impl FollowedOrigin {
             buckets: [(); 3].map(|()| TokenBucket::new(ENTRIES_PER_SECOND, ENTRIES_BURST)),
             seen: FxHashSet::default(),
             skipped: 0,
-            gap_at_micros: 0,
+            last_gap_micros: 0,
         }
     }
 
@@ -345,7 +351,7 @@ impl FollowedOrigin {
 
     fn handle_alert(&mut self, trigger: Trigger, now_micros: u64) {
         self.progress.last_alert_micros = now_micros;
-        if !trigger.is_warning {
+        if !trigger.is_warning_or_higher {
             return;
         }
 
@@ -368,20 +374,20 @@ impl FollowedOrigin {
 
     fn advance(&mut self, now_micros: u64) {
         if let Phase::Rejected {
-            until_micros,
+            retry_at_micros,
             has_warning: true,
         } = self.phase
-            && until_micros <= now_micros
+            && retry_at_micros <= now_micros
         {
             self.phase = Phase::Starting;
         }
 
         // Add the gap only once the queue has drained, so that gaps can't fill it during an outage.
-        let is_gap_due = now_micros.abs_diff(self.gap_at_micros) >= GAP_INTERVAL_MICROS;
+        let is_gap_due = now_micros.abs_diff(self.last_gap_micros) >= GAP_INTERVAL_MICROS;
         if self.skipped > 0 && is_gap_due && self.pending.is_empty() {
             let skipped = std::mem::take(&mut self.skipped);
             lost_entries("too_much_activity").increment(skipped);
-            self.gap_at_micros = now_micros;
+            self.last_gap_micros = now_micros;
 
             let reason =
                 format!("too much activity from this origin; {skipped} entries were not sent");
@@ -448,7 +454,7 @@ impl FollowedOrigin {
         let backoff = self.backoff_micros;
         *self = Self {
             phase: Phase::Rejected {
-                until_micros: now_micros + backoff,
+                retry_at_micros: now_micros + backoff,
                 has_warning: false,
             },
             rules: std::mem::take(&mut self.rules),

@@ -1,11 +1,12 @@
 //! The journal is the agent's record of process activity, whether or not a rule matched.
 //!
-//! The journal is stored on the node, in the spool's record format. Entries are sent to the cluster
-//! only if their origin has raised a warning, and become the *activity* of that origin's incident.
-//! Activity is queued behind pending alerts, so it never arrives before the incident is opened.
+//! The journal is stored on the node, in the spool's record format. An origin's entries are sent to
+//! the cluster only after it raises a *warning*: an alert with priority Warning or higher. They
+//! then become the *activity* of that origin's incident. Activity is queued behind pending alerts,
+//! so it never arrives before the incident is opened.
 //!
 //! ```text
-//! detection ─► Recorder ─► queue ─► "journal" thread ─► Store (files) ◄─ search, for `requests`
+//! detection ─► Recorder ─► queue ─► "journal" thread ─► Store (files) ◄─ search
 //!                                           └─► Follower ─► uplink
 //! ```
 //!
@@ -106,7 +107,7 @@ impl Journal {
     /// Updates the health component. Journal problems only degrade the agent, because alerts don't
     /// depend on the journal.
     pub fn report_health(&self) {
-        let problem = if self.status.progress_age() > STALL_TIMEOUT {
+        let problem = if self.status.time_since_last_round() > STALL_TIMEOUT {
             Some("the journal is stalled and is not recording; check its disk".to_owned())
         } else {
             self.status.problem()
@@ -122,7 +123,7 @@ impl Journal {
     }
 }
 
-/// Returns the lost entry counter for `reason`.
+/// Returns the counter for entries that were lost for `reason`.
 fn lost_entries(reason: &'static str) -> Counter {
     counter_with(
         "tiercel_agent_journal_entries_lost_total",

@@ -13,14 +13,15 @@ use super::entry::{JOURNAL_ORIGIN, decode_origin};
 const BURST: f64 = 3_000.0;
 const TOKENS_PER_SECOND: f64 = 1.0 / 6.0;
 
-/// A user can create any number of origins, such as cron jobs, so each non-root user is limited to
-/// this many origin quotas in total.
-const QUOTAS_PER_USER: f64 = 4.0;
+/// The per-user quota, as a multiple of the per-origin quota. It covers all of a non-root user's
+/// origins together, because a user can create any number of origins, such as cron jobs.
+const USER_QUOTA_FACTOR: f64 = 4.0;
 
 /// An entry costs one token, plus one for every `BYTES_PER_TOKEN` of its encoded size.
 const BYTES_PER_TOKEN: usize = 512;
 
-/// The maximum number of origins or users to track. Reaching it resets all of their quotas.
+/// The maximum number of entries in each map in [`Quotas`]. A full map is cleared, which resets its
+/// quotas.
 const TRACKED_MAX: usize = 2_048;
 
 #[derive(Debug, Default)]
@@ -55,8 +56,12 @@ impl Quotas {
         }
 
         user.as_ref().is_none_or(|user| {
-            let new_bucket =
-                || TokenBucket::new(QUOTAS_PER_USER * TOKENS_PER_SECOND, QUOTAS_PER_USER * BURST);
+            let new_bucket = || {
+                TokenBucket::new(
+                    USER_QUOTA_FACTOR * TOKENS_PER_SECOND,
+                    USER_QUOTA_FACTOR * BURST,
+                )
+            };
             charge(
                 entry,
                 self.users.entry(user.clone()).or_insert_with(new_bucket),

@@ -16,8 +16,8 @@ use tiercel_detection::field::{EventView, FieldId, FieldRef, Fields as _, Value}
 use tiercel_proto::journal::is_secret_file;
 use tiercel_proto::v1::OriginFields;
 
-/// The queue's memory limit, enough for about 10,000 events. The journal thread drains the queue
-/// ten times per second. Once it's half full, only execs are queued.
+/// The memory limit for the [`Queue`], enough for about 10,000 events. The journal thread drains it
+/// ten times per second. Once the queue is half full, it accepts only execs.
 const QUEUE_BYTES_MAX: usize = 12 << 20;
 
 /// Estimated memory usage per process (excluding strings), and per argument or environment
@@ -25,10 +25,11 @@ const QUEUE_BYTES_MAX: usize = 12 << 20;
 const PROCESS_BYTES: usize = 1_000;
 const ARGUMENT_BYTES: usize = 48;
 
-/// The maximum number of queued triggers.
+/// The maximum number of queued [`Trigger`]s.
 const TRIGGERS_MAX: usize = 256;
 
-/// The number of recent connections and files tracked to deduplicate a process's entries.
+/// The size of the cache that deduplicates a process's repeated connections, DNS lookups and file
+/// accesses.
 const DEDUP_SLOTS: usize = 4_096;
 
 /// The rate limit and burst for file hashing. Executables and scripts are limited separately
@@ -61,14 +62,13 @@ pub(super) struct Observation {
     pub(super) action: Action,
 }
 
-/// The parts of an alert that determine which activity is sent.
+/// The parts of an alert that determine which journal entries are sent to the cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Trigger {
     pub(super) origin: OriginFields,
     pub(super) rule: Text,
-    /// Whether the priority is warning or higher. These alerts open an incident, while lower
-    /// priorities only extend one.
-    pub(super) is_warning: bool,
+    /// Alerts with priority Warning or higher open an incident. Other alerts only extend one.
+    pub(super) is_warning_or_higher: bool,
     /// The root of the alerting process's tree.
     pub(super) tree_pid: u32,
     /// The root process's start time, falling back to the alerting process's.
@@ -84,8 +84,7 @@ pub(super) struct Batch {
     pub(super) triggers: Vec<Trigger>,
     /// The number of observations dropped because the queue was full.
     pub(super) overflowed: u64,
-    /// Whether the kernel has dropped events.
-    pub(super) has_drops: bool,
+    pub(super) has_kernel_drops: bool,
     pub(super) is_closed: bool,
 }
 
@@ -186,7 +185,7 @@ impl Recorder {
     pub fn follow(&self, triggers: Vec<Trigger>) {
         let queue = &mut self.queue.lock().triggers;
         for trigger in triggers {
-            let limit = if trigger.is_warning {
+            let limit = if trigger.is_warning_or_higher {
                 TRIGGERS_MAX
             } else {
                 TRIGGERS_MAX / 2
@@ -197,11 +196,11 @@ impl Recorder {
         }
     }
 
-    /// Records a gap if the kernel has dropped events since the previous call.
+    /// Records a gap in the journal if the kernel has dropped events since the previous call.
     pub fn update_drops(&mut self, dropped_since_start: u64) {
         if dropped_since_start > self.dropped_events {
             self.dropped_events = dropped_since_start;
-            self.queue.lock().has_drops = true;
+            self.queue.lock().has_kernel_drops = true;
         }
     }
 
@@ -223,8 +222,8 @@ impl Recorder {
             kinds::CONNECT => {
                 let server = socket?.server()?;
 
-                // Also skip port 0, which libc connects to only to find out which source address it
-                // would use.
+                // Port 0 is skipped because libc connects to it only to find out which source
+                // address would be used.
                 let is_dns = server.port == DNS_PORT && socket?.protocol == L4Protocol::Udp;
                 let should_record = server.port != 0
                     && !is_dns
@@ -277,7 +276,8 @@ impl Recorder {
         insert_recent(&mut self.recent, self.seed, event, object)
     }
 
-    /// Starts hashing a new program's files immediately, before an attacker can delete them.
+    /// Starts hashing a new program's executable and script immediately, before an attacker can
+    /// delete them.
     fn request_hashes(&mut self, event: &Event) {
         for (file, limit) in HashedFile::ALL.into_iter().zip(&mut self.hash_limits) {
             if self.hashes.cached(&event.process, file).is_none() && limit.take(event.time) {
@@ -305,8 +305,8 @@ fn is_pseudo_file(path: &str) -> bool {
 }
 
 impl Trigger {
-    /// Returns triggers for the alerts that have a process. The alerts must already be masked,
-    /// because the cluster derives origins from the masked fields.
+    /// Returns triggers for the alerts that have a process. Secrets in the alerts must already be
+    /// masked, because the cluster derives origins from the masked fields.
     pub fn from_alerts(alerts: &[Alert]) -> Vec<Self> {
         let mut alerts = Vec::from_iter(alerts.iter().filter(|alert| !alert.processes.is_empty()));
 
@@ -333,7 +333,7 @@ impl Trigger {
         Self {
             origin: OriginFields::from_alert(alert),
             rule: alert.rule.clone(),
-            is_warning: alert.priority.is_at_least(Priority::Warning),
+            is_warning_or_higher: alert.priority.is_at_least(Priority::Warning),
             tree_pid: tree_pid.unwrap_or(process.pid),
             tree_started_at: root.unwrap_or(process).started_at,
         }

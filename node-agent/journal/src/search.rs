@@ -24,7 +24,7 @@ const ORIGINS_MAX: usize = 100;
 const FIELD_BYTES_MAX: usize = 300;
 
 /// The maximum delay between an agent's first event and the start of its journal.
-const STARTUP_MICROS: u64 = 30_000_000;
+const STARTUP_DELAY_MICROS_MAX: u64 = 30_000_000;
 
 /// A compiled search term.
 #[derive(Debug)]
@@ -78,10 +78,11 @@ fn is_word_byte(byte: u8) -> bool {
 /// A search in progress.
 struct Search {
     needle: Needle,
-    /// A hash search decodes every entry to check for programs that weren't hashed.
+    /// Whether the term is a SHA-256 hash. A hash search also decodes blocks that don't contain the
+    /// term, to find out whether any executed files weren't hashed.
     is_hash_search: bool,
     is_address_search: bool,
-    journal_origin: Finder<'static>,
+    journal_origin_finder: Finder<'static>,
     origins: FxHashMap<Bytes, OriginMatches>,
     /// The timestamp of the latest gap or eviction entry.
     latest_gap_micros: u64,
@@ -95,7 +96,7 @@ pub fn search(reader: &Reader, text: &str, deadline: Instant) -> io::Result<Jour
         needle: Needle::new(text),
         is_hash_search: is_sha256(text),
         is_address_search: text.parse::<IpAddr>().is_ok(),
-        journal_origin: Finder::new(&**JOURNAL_ORIGIN).into_owned(),
+        journal_origin_finder: Finder::new(&**JOURNAL_ORIGIN).into_owned(),
         origins: FxHashMap::default(),
         latest_gap_micros: 0,
         result: JournalMatches {
@@ -129,7 +130,7 @@ impl Search {
         let check_unhashed = self.is_hash_search && !self.result.has_unhashed_files;
         if !check_unhashed
             && !self.needle.may_match(block.bytes)
-            && self.journal_origin.find(block.bytes).is_none()
+            && self.journal_origin_finder.find(block.bytes).is_none()
         {
             return;
         }
@@ -140,8 +141,9 @@ impl Search {
                 continue;
             }
 
-            let files = 1 + usize::from(!entry.script.is_empty());
-            let is_unhashed = entry.kind() == Kind::Exec && entry.hashed_files().count() < files;
+            let file_count = 1 + usize::from(!entry.script.is_empty());
+            let is_unhashed =
+                entry.kind() == Kind::Exec && entry.hashed_files().count() < file_count;
             self.result.has_unhashed_files |= self.is_hash_search && is_unhashed;
 
             let matches_field = entry
@@ -204,11 +206,11 @@ impl Search {
         // The agent writes a gap entry on every startup, so a new journal has a gap at or near its
         // beginning. Treat such an early gap as the start of the searched range instead of setting
         // `has_gaps`.
-        let gap = self.latest_gap_micros;
-        if gap > result.searched_since_unix_micros + STARTUP_MICROS {
+        let gap_micros = self.latest_gap_micros;
+        if gap_micros > result.searched_since_unix_micros + STARTUP_DELAY_MICROS_MAX {
             result.has_gaps = true;
         } else {
-            result.searched_since_unix_micros = result.searched_since_unix_micros.max(gap);
+            result.searched_since_unix_micros = result.searched_since_unix_micros.max(gap_micros);
         }
 
         result.origins = self.origins.into_values().collect();

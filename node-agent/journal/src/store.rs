@@ -40,11 +40,12 @@ const BLOCK_BYTES: usize = 96 << 10;
 const SEGMENT_BYTES_MAX: u64 = 1 << 20;
 const SEGMENTS_MIN: u64 = 8;
 
-/// An open segment is also sealed once its age reaches `max_age` divided by this number. Retention
-/// is measured from the time of sealing, so entries can outlive `max_age` by that much.
+/// An open segment is also sealed once it's `max_age / SEAL_AGE_DIVISOR` old. Retention is measured
+/// from the time of sealing, so entries can outlive `max_age` by the time that their segment was
+/// open.
 const SEAL_AGE_DIVISOR: u32 = 7;
 
-/// We never write files this large, so reads stop at this size.
+/// The limit on how much of a file is read. The journal never writes files this large.
 const FILE_BYTES_MAX: u64 = 4 * SEGMENT_BYTES_MAX;
 
 /// The zstd level. Higher levels use several times more memory for only 10% smaller output.
@@ -59,9 +60,10 @@ const VALID_SEQUENCES: Range<u64> = 0..1 << 52;
 /// How often to check for expired segments.
 const EXPIRY_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Segments are verified one at a time, at startup and then daily.
+/// Sealed segments are checked for corruption at startup and then at this interval, one segment at
+/// a time.
 const VERIFICATION_INTERVAL: Duration = Duration::from_hours(24);
-const VERIFICATION_DELAY: Duration = Duration::from_secs(2);
+const VERIFICATION_STEP_DELAY: Duration = Duration::from_secs(2);
 
 const SEALED_EXTENSION: &str = "segment";
 
@@ -229,8 +231,8 @@ impl<'a> SegmentFile<'a> {
         })
     }
 
-    /// Returns the intact blocks, without decompressing them, and whether any others are corrupt.
-    /// Corruption also degrades the health component.
+    /// Returns the intact blocks, without decompressing them, and whether the file also has corrupt
+    /// blocks. Corruption marks the journal's health as degraded.
     fn blocks(&self) -> (Vec<Block<'_>>, bool) {
         let mut blocks = Vec::new();
         let mut is_corrupt = false;
@@ -323,7 +325,7 @@ pub(super) struct Store {
     /// The segments that the current verification has yet to read.
     unverified: Vec<SealedSegment>,
     verify_at: Instant,
-    /// The total file size as of the last retention pass.
+    /// The total file size as of the last call to `apply_limits`.
     pub(super) disk_bytes: u64,
 }
 
@@ -384,7 +386,7 @@ impl Store {
         }
 
         if now >= self.verify_at {
-            self.verify_at = now + VERIFICATION_DELAY;
+            self.verify_at = now + VERIFICATION_STEP_DELAY;
             if self.unverified.is_empty() {
                 self.unverified = self.reader.sealed_segments()?;
             }
@@ -469,12 +471,16 @@ impl Store {
             writer.push(block.first_unix_micros, block.bytes)?;
         }
 
-        let number = self
+        let last_number = self
             .reader
             .sealed_segments()?
             .last()
             .map_or(0, |last| last.number);
-        let name = format!("{:010}-{}.{SEALED_EXTENSION}", number + 1, stream.name());
+        let name = format!(
+            "{:010}-{}.{SEALED_EXTENSION}",
+            last_number + 1,
+            stream.name()
+        );
         let sealed = self.reader.directory.join(name);
         write_atomically(&sealed, &writer.finish()?, Durability::Synced)?;
         self.sealed_count += 1;
@@ -492,8 +498,8 @@ impl Store {
 
     /// Deletes expired segments, then evicts the oldest until the journal fits its size limit.
     ///
-    /// `Stream::Excess` is evicted first, but only down to a quarter of the capacity, because it
-    /// holds the latest entries from busy origins.
+    /// `Stream::Excess` is evicted first, but only down to a quarter of the capacity, so that busy
+    /// origins keep their latest entries.
     fn apply_limits(&mut self) -> io::Result<()> {
         let sealed = self.reader.sealed_segments()?;
         let has_missing_segments = sealed.len() < std::mem::take(&mut self.sealed_count);

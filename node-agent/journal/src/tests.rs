@@ -1,5 +1,5 @@
-//! Tests for storage, search and the follower. See `tests/capture/journal.rs` for tests with real
-//! programs.
+//! Tests for storage, search and the `Follower`, which sends incident activity to the cluster. See
+//! `tests/capture/journal.rs` for tests with real programs.
 
 use std::fs;
 use std::path::PathBuf;
@@ -106,7 +106,7 @@ impl TestJournal {
         let query = BacklogQuery {
             origin: encode_origin(&origin(user)),
             tree_pids: vec![1],
-            began_micros: now,
+            tree_started_micros: now,
             after_micros: 0,
         };
         backlog::read(self.store.reader(), &query, now)
@@ -134,8 +134,8 @@ fn large_build_does_not_evict_other_origins() {
     assert!(bytes <= JOURNAL_BYTES_MIN, "{bytes}");
     assert_eq!(journal.search("cat notes").origins.len(), 1);
 
-    // The journal keeps the build's in-quota entries and its latest ones. The search reports the
-    // rest as a gap.
+    // The journal keeps the build's earliest entries, which are within quota, and its latest ones.
+    // The search reports the rest as a gap.
     let count = |text| journal.search(text).origins.len();
     assert_eq!(["cc 7.c", "cc 20000.c", "cc 99999.c"].map(count), [1, 0, 1]);
     assert!(journal.search("cc 20000.c").has_gaps);
@@ -320,18 +320,18 @@ fn full_backlog_prefers_the_alerting_tree() {
     assert_eq!(backlog.len(), backlog::ENTRIES_MAX + 1);
 }
 
-fn trigger(user: &str, rule: &str, is_warning: bool) -> Trigger {
+fn trigger(user: &str, rule: &str, is_warning_or_higher: bool) -> Trigger {
     Trigger {
         origin: origin(user),
         rule: rule.into(),
-        is_warning,
+        is_warning_or_higher,
         tree_pid: 1,
         tree_started_at: Timestamp(0),
     }
 }
 
-/// Starts any due origins with a one-entry backlog (`earlier`), and completes every message with
-/// `outcome`. Returns summaries of the entries sent.
+/// Drains the follower and returns summaries of the entries that it sent. Every backlog query gets
+/// a single entry, `earlier`, and every message gets `outcome` as the cluster's response.
 fn send(follower: &mut Follower, now: u64, outcome: Outcome) -> Vec<String> {
     while let Some(query) = follower.advance(now) {
         follower.start(&query.origin, vec![exec("", 1, "earlier")]);

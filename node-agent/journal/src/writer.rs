@@ -1,4 +1,6 @@
-//! The journal thread, which builds entries, writes them and passes activity to the uplink.
+//! The journal thread, which turns queued observations into entries and writes them to disk. It
+//! also drives the [`Follower`], which selects the entries to send to the cluster as incident
+//! activity.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, OpenOptions};
@@ -34,8 +36,9 @@ use super::{COMPONENT, Dependencies, backlog, lost_entries};
 /// lost.
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long an exec waits for its hashes, which can take seconds on an overloaded node. Up to
-/// `HELD_MAX` later entries queue behind it.
+/// How long an exec entry waits for its executable and script to be hashed, which can take seconds
+/// on an overloaded node. Later entries queue behind it, and the wait is cut short if more than
+/// `HELD_MAX` are queued.
 const HASH_TIMEOUT: Duration = Duration::from_secs(5);
 const HELD_MAX: usize = 512;
 
@@ -74,7 +77,7 @@ impl Status {
         self.last_round.lock()
     }
 
-    pub(super) fn progress_age(&self) -> Duration {
+    pub(super) fn time_since_last_round(&self) -> Duration {
         self.last_round().0.elapsed()
     }
 
@@ -89,7 +92,7 @@ impl Status {
 
 #[derive(Debug)]
 struct Metrics {
-    recorded: Counter,
+    written: Counter,
     sent: Counter,
     disk_bytes: Gauge,
 }
@@ -110,8 +113,9 @@ pub(super) struct Writer {
     store: Store,
     /// The error from the last write, if it failed.
     write_error: Option<io::Error>,
-    /// The loss reasons not yet recorded as gaps, and the earliest time to record them.
-    losses: BTreeSet<&'static str>,
+    /// The reasons for data loss that haven't been written as gap entries yet. They're written at
+    /// `next_gap_at` or later.
+    pending_gap_reasons: BTreeSet<&'static str>,
     next_gap_at: Instant,
 
     follower: Follower,
@@ -130,7 +134,7 @@ impl Writer {
         hashes: &Arc<Hashes>,
     ) -> Self {
         let metrics = Metrics {
-            recorded: counter(
+            written: counter(
                 "tiercel_agent_journal_entries_total",
                 "Entries written to the journal.",
             ),
@@ -155,7 +159,7 @@ impl Writer {
             builder: EntryBuilder::new(dependencies.redactor),
             store: Store::new(config),
             write_error: None,
-            losses: BTreeSet::new(),
+            pending_gap_reasons: BTreeSet::new(),
             next_gap_at: Instant::now(),
             follower: Follower::default(),
             response: None,
@@ -168,7 +172,8 @@ impl Writer {
     pub(super) fn run(mut self) {
         self.write(&[gap(micros(now()), "the agent was not running")]);
 
-        // If the file is unreadable, origins are picked up again on their next warning.
+        // If the progress file is unreadable, an origin's activity isn't sent until its next alert
+        // with a priority of Warning or higher.
         let json = fs::read(self.progress_path()).unwrap_or_default();
         self.saved_progress = serde_json::from_slice(&json).unwrap_or_default();
         self.follower = Follower::resume(self.saved_progress.clone());
@@ -195,7 +200,7 @@ impl Writer {
                 .map(|observation| (observation, deadline)),
         );
         self.write_held(round_at, batch.is_closed);
-        self.write_gaps(batch.overflowed, batch.has_drops, round_at);
+        self.write_gaps(batch.overflowed, batch.has_kernel_drops, round_at);
 
         if self.uplink.is_some() {
             for trigger in batch.triggers {
@@ -273,15 +278,15 @@ impl Writer {
             let reason = "the journal could not keep up with the event rate";
             lost_entries("overflow").increment(overflowed);
             components().warn(COMPONENT, reason, LOSS_WARNING_DURATION);
-            self.losses.insert(reason);
+            self.pending_gap_reasons.insert(reason);
         }
         if has_drops {
-            self.losses.insert("the kernel dropped events");
+            self.pending_gap_reasons.insert("the kernel dropped events");
         }
 
-        if !self.losses.is_empty() && round_at >= self.next_gap_at {
+        if !self.pending_gap_reasons.is_empty() && round_at >= self.next_gap_at {
             self.next_gap_at = round_at + GAP_INTERVAL;
-            let reasons = std::mem::take(&mut self.losses).into_iter();
+            let reasons = std::mem::take(&mut self.pending_gap_reasons).into_iter();
             self.write(&Vec::from_iter(
                 reasons.map(|reason| gap(micros(now()), reason)),
             ));
@@ -303,7 +308,7 @@ impl Writer {
         if self.write_error.is_some() {
             lost_entries("disk_failed").increment(entries.len() as u64);
         } else {
-            self.metrics.recorded.increment(entries.len() as u64);
+            self.metrics.written.increment(entries.len() as u64);
         }
 
         if let Err(error) = self.write_json(entries) {

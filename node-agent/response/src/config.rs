@@ -15,15 +15,15 @@ pub struct ResponseConfig {
     pub policies: Vec<Policy>,
 }
 
-/// Limits on what the responder can do. These are sent once, before the agent reads any untrusted
-/// input.
+/// Limits on what the responder can do. The agent sends them to the responder once, before reading
+/// any untrusted input.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ResponderSettings {
     pub is_enforced: bool,
     pub actions: Vec<Action>,
     /// Whether processes outside containers can be targeted.
     pub allows_host: bool,
-    pub manual: Vec<Action>,
+    pub manual_actions: Vec<Action>,
     pub protect: Protect,
     pub per_hour_max: usize,
     pub active_max: usize,

@@ -44,7 +44,7 @@ pub fn report_disabled(problem: &str) {
     );
 }
 
-/// The reason that a request got no decision. Shown to users after the node name.
+/// Why the responder didn't return a decision for a request. Shown to users after the node name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ResponseError {
     #[error("the agent's version does not support this action")]
@@ -75,10 +75,11 @@ pub struct ResponderProcess {
 impl ResponderProcess {
     /// Starts the responder. Must be called before the agent drops its privileges.
     pub fn start(config: &ResponseConfig) -> anyhow::Result<Self> {
-        let (socket, theirs) = UnixStream::pair()?;
+        let (socket, child_socket) = UnixStream::pair()?;
 
-        // Never reap the child. Events from its PID are ignored, so the PID must not be reused.
-        let child = child_command(PROCESS_NAME, &COMMAND, OwnedFd::from(theirs)).spawn();
+        // Never reap the child. The agent ignores events from the responder's PID, so that PID must
+        // not be reused.
+        let child = child_command(PROCESS_NAME, &COMMAND, OwnedFd::from(child_socket)).spawn();
         drop(child.context("failed to start the responder")?);
 
         socket.set_read_timeout(Some(START_TIMEOUT))?;
@@ -147,7 +148,7 @@ pub(super) struct Shared {
     /// A warning for each policy that matches no rule.
     pub(super) policy_warnings: Vec<String>,
     /// Reply channels for in-flight user requests.
-    replies: HashMap<ReplyId, Sender<Record>>,
+    reply_senders: HashMap<ReplyId, Sender<Record>>,
     last_reply_id: ReplyId,
 }
 
@@ -186,12 +187,12 @@ impl ResponderHandle {
         deadline: Instant,
     ) -> Result<Record, ResponseError> {
         self.status()?;
-        let (reply, receiver) = bounded(1);
+        let (sender, receiver) = bounded(1);
         let reply_id = {
             let mut shared = self.shared();
             shared.last_reply_id += 1;
             let id = shared.last_reply_id;
-            shared.replies.insert(id, reply);
+            shared.reply_senders.insert(id, sender);
             id
         };
 
@@ -201,7 +202,7 @@ impl ResponderHandle {
                 .recv_deadline(deadline)
                 .map_err(|_| ResponseError::Pending)
         });
-        self.shared().replies.remove(&reply_id);
+        self.shared().reply_senders.remove(&reply_id);
         result
     }
 
@@ -259,8 +260,11 @@ impl ResponderHandle {
 
     fn handle_decision(&self, decision: Decision) {
         let mut shared = self.shared();
-        if let Some(reply) = decision.reply.and_then(|id| shared.replies.remove(&id)) {
-            drop(reply.try_send(decision.entry.record.clone()));
+        if let Some(sender) = decision
+            .reply_id
+            .and_then(|id| shared.reply_senders.remove(&id))
+        {
+            drop(sender.try_send(decision.entry.record.clone()));
         }
         if !decision.is_preview {
             shared

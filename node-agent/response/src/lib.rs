@@ -11,16 +11,16 @@
 //! ```
 //!
 //! The agent knows which processes belong to a target (`targets.rs`) but doesn't have the
-//! privileges to act on them. The *responder* (`responder/`) has those privileges but no network
-//! access. `messages.rs` defines the protocol between them. Start with [`Policies::evaluate`], then
-//! read `responder/mod.rs`.
+//! privileges to act on them. A helper process, the *responder* (`responder/`), has those
+//! privileges but no network access. `messages.rs` defines the protocol between the two processes.
+//! Start with [`Policies::evaluate`], then read `responder/mod.rs`.
 //!
-//! The responder checks each request and writes it to the ledger before acting. The resulting
-//! record reaches the cluster as a typed attachment to an alert, and is added to the incident's
-//! log.
+//! Before acting, the responder checks each request and writes it to a state file, the *ledger*. A
+//! *record* describes a request and its outcome. It reaches the cluster attached to an alert, and
+//! is added to the incident's log.
 //!
-//! Overflow policy: detection never blocks on response. Requests are rejected when the queue is
-//! full, and every rejection is counted in a record.
+//! Overflow policy: the detection thread never waits for the responder. Requests are rejected when
+//! the responder's command queue is full, and every rejection is counted in a record.
 
 mod config;
 mod handle;
@@ -38,7 +38,8 @@ pub use handle::{
 pub use policies::{AlertInfo, Policies};
 pub use responder::{list, preflight_errors, serve, undo_all, undo_leftovers};
 
-/// The agent's response command and the hidden subcommand that calls [`serve`].
+/// The command-line arguments that start the responder: the `response` command and its hidden
+/// subcommand, which calls [`serve`].
 pub const COMMAND: [&str; 2] = ["response", "serve"];
 
 /// The name of the health component.

@@ -1,4 +1,5 @@
-//! Forwards user requests to the responder. These requests are untrusted.
+//! Handles manual responses, which users request through the cluster, by forwarding them to the
+//! responder. These requests are untrusted.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,8 +19,8 @@ use super::{ResponderHandle, ResponseError};
 const COMMANDS_SHOWN_MAX: usize = 10;
 const ANCESTORS_MAX: usize = 16;
 
-/// The maximum number of active actions to report. This leaves room in the message for the process
-/// list.
+/// The maximum number of active actions to report to the cluster. The limit leaves room for the
+/// list of running processes, which is sent in the same message.
 const ACTIVE_SHOWN_MAX: usize = 20;
 
 impl ResponderHandle {
@@ -54,16 +55,16 @@ impl ResponderHandle {
 
         let settings = &self.config.settings;
         let allowed = settings
-            .manual
+            .manual_actions
             .iter()
             .filter(|action| settings.actions.contains(action));
         v1::ResponseCapabilities {
             ticket: Some(v1::Ticket {
-                run: status.run,
+                run: status.run_id,
                 issued_boot_nanos: now,
             }),
             actions: allowed.copied().map(i32::from).collect(),
-            dry_run: status.dry_run.unwrap_or_default(),
+            dry_run: status.dry_run_reason.unwrap_or_default(),
             error: status.problems.join("; "),
             active: active.take(ACTIVE_SHOWN_MAX).collect(),
         }
@@ -78,15 +79,14 @@ impl ResponderHandle {
         applicable_targets(process).filter(is_allowed).collect()
     }
 
-    /// Forwards a user's request to the responder, which validates and executes it. `table` lists
-    /// the running processes.
+    /// Forwards a user's request to the responder, which validates and executes it.
     ///
     /// # Errors
-    /// Fails if there's no decision by the deadline.
+    /// Fails if the action or target is unknown, or if the responder doesn't reply by the deadline.
     pub fn respond(
         &self,
         request: v1::Respond,
-        table: &[Arc<Process>],
+        process_table: &[Arc<Process>],
         redactor: Option<&Redactor>,
         deadline: Instant,
     ) -> Result<v1::ResponseResult, ResponseError> {
@@ -99,7 +99,7 @@ impl ResponderHandle {
             process.key.pid == request.pid
                 && process.key.started_boot_ns == request.started_boot_nanos
         };
-        let Some(process) = table.iter().find(is_target) else {
+        let Some(process) = process_table.iter().find(is_target) else {
             record.target = format!("process {}", request.pid);
             let entry = ResponseEntry {
                 record,
@@ -108,7 +108,7 @@ impl ResponderHandle {
             return Ok(self.complete_locally(entry.with_verdict(Verdict::gone()), is_preview));
         };
 
-        let lineage = find_lineage(process, table);
+        let lineage = find_lineage(process, process_table);
         let suspect = Suspect {
             process,
             lineage: &lineage,
@@ -116,7 +116,7 @@ impl ResponderHandle {
             protect: &self.config.settings.protect,
         };
         let entry = suspect.entry(record, target);
-        let selection = match suspect.select(action, target, table) {
+        let selection = match suspect.select(action, target, process_table) {
             Ok(selection) => selection,
             Err(error) => {
                 return Ok(self.complete_locally(entry.with_verdict(error.into()), is_preview));
@@ -124,12 +124,12 @@ impl ResponderHandle {
         };
 
         let ticket = request.ticket.unwrap_or_default();
-        let command = |reply| {
+        let command = |reply_id| {
             let cause = Cause::User {
-                run: ticket.run,
+                run_id: ticket.run,
                 issued_boot_ns: ticket.issued_boot_nanos,
                 is_preview,
-                reply,
+                reply_id,
             };
             let subject = suspect.subject();
             Command::Act(Box::new(Request {
@@ -150,10 +150,11 @@ impl ResponderHandle {
         })
     }
 
-    /// Undoes a pause or isolation. This is always allowed, regardless of settings and budget.
+    /// Undoes a pause or isolation. This is always allowed, regardless of the node's settings and
+    /// action budget.
     ///
     /// # Errors
-    /// Fails if there's no decision by the deadline.
+    /// Fails if the action is no longer active, or if the responder doesn't reply by the deadline.
     pub fn undo(
         &self,
         undo: v1::Undo,
@@ -165,7 +166,7 @@ impl ResponderHandle {
             .ok_or(ResponseError::NotActive)?;
 
         let request = Box::new(new_record(undo.id, entry.record.action, undo.requester));
-        let record = self.call(|reply| Command::Undo { request, reply }, deadline)?;
+        let record = self.call(|reply_id| Command::Undo { request, reply_id }, deadline)?;
         Ok(to_result(&record))
     }
 
@@ -215,9 +216,9 @@ fn to_result(record: &Record) -> v1::ResponseResult {
     }
 }
 
-fn find_lineage(process: &Arc<Process>, table: &[Arc<Process>]) -> Vec<Arc<Process>> {
+fn find_lineage(process: &Arc<Process>, process_table: &[Arc<Process>]) -> Vec<Arc<Process>> {
     let parent_of = |child: &Arc<Process>| {
-        table
+        process_table
             .iter()
             .find(|candidate| candidate.pid == child.parent_pid)
             .cloned()

@@ -46,12 +46,12 @@ pub(super) enum Command {
     Undo {
         /// Identifies the action and the requester.
         request: Box<Record>,
-        reply: ReplyId,
+        reply_id: ReplyId,
     },
-    /// Records that this origin raised an alert, which allows users to act on it.
+    /// Records that this origin raised an alert. Users can only act on origins that have done so.
     RecordOffender(Origin),
     Suspend(bool),
-    /// The agent has forwarded the record with this receipt.
+    /// Confirms that the agent has forwarded a record, identified by its [`Decision::receipt`].
     Confirm(u64),
     /// Undoes all active actions and exits.
     Stop,
@@ -61,17 +61,18 @@ pub(super) enum Command {
 pub(super) enum Report {
     Decision(Box<Decision>),
     Status(Status),
-    /// Describes the limit that was reached.
+    /// The node has exhausted its action budget. The string says which limit was reached.
     BudgetExhausted(String),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Decision {
     pub(super) entry: ResponseEntry,
-    pub(super) reply: Option<ReplyId>,
+    pub(super) reply_id: Option<ReplyId>,
     /// Previews are returned to the user but not recorded.
     pub(super) is_preview: bool,
-    /// The ledger keeps the record until the agent confirms this receipt.
+    /// The record's key in the responder's ledger, if it's stored there. The ledger keeps the
+    /// record until the agent returns the receipt in [`Command::Confirm`].
     pub(super) receipt: Option<u64>,
 }
 
@@ -138,35 +139,34 @@ pub(super) enum Cause {
     Policy {
         /// The event's timestamp, in nanoseconds since boot.
         event_boot_ns: u64,
-        /// If set, the reason that the request is a dry run.
-        dry_run: Option<String>,
+        /// Set if the request is a dry run.
+        dry_run_reason: Option<String>,
     },
     User {
-        /// `run` and `issued_boot_ns` form the ticket, which the agent issues with its capabilities
-        /// and the request echoes back. The responder rejects expired tickets and tickets from
-        /// another run.
-        run: u64,
+        /// `run_id` and `issued_boot_ns` form a *ticket*. The agent issues a ticket when the
+        /// cluster queries the available actions, and the user's request echoes it back. The
+        /// responder rejects tickets that have expired or whose `run_id` isn't its own.
+        run_id: u64,
         issued_boot_ns: u64,
         is_preview: bool,
-        reply: ReplyId,
+        reply_id: ReplyId,
     },
 }
 
 /// The processes and cgroups that a request affects.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ActionScope {
-    /// Only the subject, for `collect`. The strings are masked.
+    /// Only the subject, for `collect`. Secrets in command lines are masked.
     Evidence {
         /// One line each for the subject and its ancestors.
         ancestors: String,
         script: Option<String>,
-        /// The subject's effective UID.
-        user: u32,
+        effective_uid: u32,
     },
     /// These processes and their descendants.
-    Processes(Vec<Instance>),
+    Processes(Vec<ProcessInstance>),
     Login {
-        processes: Vec<Instance>,
+        processes: Vec<ProcessInstance>,
         /// The session cgroups that contain only this login's processes.
         cgroups: Vec<String>,
     },
@@ -176,7 +176,7 @@ pub(super) enum ActionScope {
 
 /// Identifies a process uniquely, even across PID reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Instance {
+pub(super) struct ProcessInstance {
     pub(super) pid: u32,
     pub(super) started_boot_ns: u64,
 }
@@ -184,7 +184,7 @@ pub(super) struct Instance {
 /// A process as the agent last saw it. It may have since exited or executed another program.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Subject {
-    pub(super) instance: Instance,
+    pub(super) instance: ProcessInstance,
     pub(super) identity: Identity,
     pub(super) parent: Option<Identity>,
     pub(super) container: Option<ContainerNames>,
@@ -208,8 +208,8 @@ pub(super) struct Identity {
     pub(super) cgroup: String,
 }
 
-/// The container's names, which are checked against the `protect` settings. They're `None` until
-/// the runtime reports them.
+/// A container's Kubernetes namespace and image, which are checked against the `protect` settings.
+/// They're `None` until the container runtime reports them.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct ContainerNames {
     pub(super) namespace: Option<String>,
@@ -220,10 +220,10 @@ pub(super) struct ContainerNames {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Status {
     /// A random ID generated at startup.
-    pub(super) run: u64,
+    pub(super) run_id: u64,
     pub(super) is_suspended: bool,
-    /// If set, the reason that all requests are currently dry runs.
-    pub(super) dry_run: Option<String>,
+    /// Set while the responder treats all requests as dry runs.
+    pub(super) dry_run_reason: Option<String>,
     /// Problems that prevent allowed actions from working.
     pub(super) problems: Vec<String>,
     /// Active pauses and isolations, with their expiration times in nanoseconds since boot.

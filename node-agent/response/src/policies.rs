@@ -1,4 +1,5 @@
-//! Turns alerts into requests according to the node's policies. Runs on the detection thread.
+//! Turns alerts into requests for the responder, according to the node's response policies. Runs on
+//! the detection thread.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,15 +31,17 @@ use super::targets::Suspect;
 const MATCHES_PER_SECOND: f64 = 20.0;
 const MATCHES_BURST: f64 = 100.0;
 
-/// How often to remind the responder about an origin that keeps alerting.
+/// How often to remind the responder about an offender (an origin that raised an alert) that keeps
+/// alerting.
 const OFFENDER_REFRESH_INTERVAL: Duration = Duration::from_mins(10);
 const OFFENDERS_MAX: usize = 1_024;
 
-/// How long policies remain dry runs after a canary period ends. A failed bundle's rules are still
-/// active until the rollback completes.
+/// How long policies stay in dry-run mode after a rule bundle's canary period ends. If the bundle
+/// failed, its rules remain active until the rollback completes.
 const CANARY_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// The delay before confirming a sent record, which gives it time to reach the spool.
+/// How long to wait after sending a response record before telling the responder to drop its copy.
+/// The delay gives the record time to reach the spool.
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(1);
 
 /// An alert and the event details needed to respond to it.
@@ -71,10 +74,11 @@ pub struct Policies {
     bundles: Option<BundleExchange>,
     canary_period_seen_at: Option<Instant>,
 
-    /// When each origin was last reported to the responder, and the most recent process to alert.
+    /// When each origin was last reported to the responder.
     offenders: HashMap<Origin, Instant>,
     latest_offender: Option<(Arc<Process>, Instant)>,
-    /// Receipts for sent records, and when to confirm them.
+    /// The ledger receipts of records that have been sent, and when to confirm each one to the
+    /// responder.
     unconfirmed: Vec<(u64, Instant)>,
 }
 
@@ -127,7 +131,7 @@ impl Policies {
             .map(|status| status.is_suspended)
     }
 
-    /// Requests the actions from the first policy that matches an alert. Never blocks.
+    /// Submits the actions of the first policy that matches an alert. Never blocks.
     pub fn evaluate(&mut self, info: AlertInfo<'_>, enricher: &Enricher) {
         // Alerts about correlation state have no process.
         if info.alert.processes.is_empty() {
@@ -140,7 +144,7 @@ impl Policies {
         };
         let cause = Cause::Policy {
             event_boot_ns: info.boot_ns,
-            dry_run: self.dry_run_reason(&policy),
+            dry_run_reason: self.dry_run_reason(&policy),
         };
         let suspect = Suspect {
             process: info.process,
@@ -149,10 +153,10 @@ impl Policies {
             protect: &self.responder.config.settings.protect,
         };
 
-        let mut table = Vec::new();
+        let mut process_table = Vec::new();
         if veto.is_none() {
-            table = enricher.processes_in_scope();
-            table.retain(|process| self.scope.may_include_cgroup(&process.cgroup));
+            process_table = enricher.processes_in_scope();
+            process_table.retain(|process| self.scope.may_include_cgroup(&process.cgroup));
         }
 
         for action in policy.actions {
@@ -169,7 +173,7 @@ impl Policies {
             let result = match &veto {
                 Some(reason) => Err(Verdict::rejected(reason)),
                 None => suspect
-                    .select(action, target, &table)
+                    .select(action, target, &process_table)
                     .map_err(Verdict::from),
             };
             match result {
@@ -241,10 +245,10 @@ impl Policies {
             .is_some_and(|at| at.elapsed() < CANARY_GRACE_PERIOD)
     }
 
-    /// Notifies the responder that a process's origin raised an alert, which allows users to act on
-    /// it.
+    /// Notifies the responder that a process's origin raised an alert. Users can only act on
+    /// origins that have done so.
     fn record_offender(&mut self, process: &Arc<Process>) {
-        if self.responder.config.settings.manual.is_empty() {
+        if self.responder.config.settings.manual_actions.is_empty() {
             return;
         }
 
@@ -342,9 +346,9 @@ fn veto_reason(info: AlertInfo<'_>) -> Option<String> {
     Some(reason.to_owned())
 }
 
-/// Returns a reason not to act if `when` tests a field that has no value. Comparisons with a
-/// missing value are false, so their negation would match by accident. A missing label is fine as
-/// long as the labels have been loaded.
+/// Returns a reason not to act if `when` tests a field that has no value. A comparison with a
+/// missing value is false, so a negated comparison would match by accident. A label may be missing
+/// as long as the pod's metadata has been loaded.
 fn missing_field_reason(
     when: &Condition,
     view: &EventView<'_>,
@@ -390,6 +394,6 @@ fn synthetic_event(info: AlertInfo<'_>) -> Event {
         dns: None,
         path_aliases: Vec::new(),
         context: EventContext::default(),
-        details: None,
+        capture_details: None,
     }
 }

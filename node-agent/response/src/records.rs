@@ -1,4 +1,5 @@
-//! Queues response records for detection, which sends them as alerts.
+//! Queues response records for the detection thread, which sends them as alerts. Each record
+//! describes a decision, such as applying or rejecting an action.
 //!
 //! Overflow policy: decisions that had no effect are summarized. The first of each kind is recorded
 //! immediately, and repeats within the next minute are combined into one record with a count.
@@ -33,7 +34,7 @@ const SUMMARIES_MAX: usize = 128;
 /// The maximum number of records queued for detection.
 const PENDING_MAX: usize = 1_024;
 
-/// How long a record can wait for the alert that triggered it.
+/// How long a record can be held back until the alert that triggered it has been sent.
 const ALERT_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Decisions with the same key are summarized together.
@@ -51,7 +52,7 @@ struct SummaryKey {
 struct Summary {
     started_at: Instant,
     /// The most recent repeat, with its count set to the number of repeats.
-    repeated: Option<ResponseEntry>,
+    latest_repeat: Option<ResponseEntry>,
 }
 
 #[derive(Debug)]
@@ -66,7 +67,7 @@ pub(super) struct Records {
     pending: Vec<PendingRecord>,
     summaries: BTreeMap<SummaryKey, Summary>,
     /// The budget limit that was reached. Cleared when `take_budget_alert` raises the alert.
-    exhausted_budget: Option<String>,
+    budget_alert_reason: Option<String>,
 }
 
 /// Selects which records to release.
@@ -87,18 +88,19 @@ impl Records {
             action, outcome, ..
         } = entry.record;
         let labels = [("action", action.name()), ("result", outcome.name())];
-        let description = "Policy requests, user requests and expirations, by action and result.";
+        let description = "Response actions that were requested by a policy or user, or that expired, by action \
+             and result.";
         counter_with("tiercel_agent_responses_total", description, &labels).increment(1);
 
-        let is_routine = receipt.is_none() && !outcome.has_effect();
-        if is_routine && self.summarize(&entry, now) {
+        let can_summarize = receipt.is_none() && !outcome.has_effect();
+        if can_summarize && self.summarize(&entry, now) {
             return;
         }
         self.enqueue(entry, receipt, now);
     }
 
     pub(super) fn set_budget_exhausted(&mut self, reason: String) {
-        self.exhausted_budget = Some(reason);
+        self.budget_alert_reason = Some(reason);
     }
 
     /// Adds a decision to its summary. Returns `false` if it's the first of its kind, in which case
@@ -124,16 +126,16 @@ impl Records {
         let Some(summary) = self.summaries.get_mut(&key) else {
             let summary = Summary {
                 started_at: now,
-                repeated: None,
+                latest_repeat: None,
             };
             self.summaries.insert(key, summary);
             return false;
         };
         let previous_count = summary
-            .repeated
+            .latest_repeat
             .take()
             .map_or(0, |previous| previous.record.count);
-        summary.repeated.insert(entry.clone()).record.count = previous_count + 1;
+        summary.latest_repeat.insert(entry.clone()).record.count = previous_count + 1;
         true
     }
 
@@ -169,7 +171,7 @@ impl Records {
             release == Release::All || now >= summary.started_at + SUMMARY_PERIOD
         };
         let expired = self.summaries.extract_if(.., is_expired);
-        for entry in Vec::from_iter(expired.filter_map(|(_, summary)| summary.repeated)) {
+        for entry in Vec::from_iter(expired.filter_map(|(_, summary)| summary.latest_repeat)) {
             self.enqueue(entry, None, now);
         }
 
@@ -183,7 +185,7 @@ impl Records {
     }
 
     pub(super) fn take_budget_alert(&mut self, context: &OutputContext) -> Option<Alert> {
-        let reason = self.exhausted_budget.take()?;
+        let reason = self.budget_alert_reason.take()?;
         let message = format!(
             "{BUDGET_RULE}: {reason}. New actions are dry runs until the budget recovers. Check \
              for a misconfigured policy or an ongoing attack."
@@ -200,8 +202,8 @@ impl Records {
     }
 }
 
-/// Attaches a record to the alert that describes it. The record is masked here, and the alert is
-/// masked later like any other.
+/// Builds the alert that describes a record, and attaches the record to it. Secrets in the record
+/// are masked here. The alert is masked later, like any other alert.
 pub(super) fn to_outgoing(
     ResponseEntry { mut record, origin }: ResponseEntry,
     context: &OutputContext,

@@ -1,4 +1,5 @@
-//! Resolves a target to processes and cgroups using the process table.
+//! Resolves a response action's target (a process, login or container) to processes and cgroups,
+//! using the agent's process table.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use tiercel_proto::v1::OriginFields;
 
 use super::config::Protect;
 use super::messages::{
-    ActionScope, ContainerNames, Identity, Instance, ResponseEntry, Subject, Verdict,
+    ActionScope, ContainerNames, Identity, ProcessInstance, ResponseEntry, Subject, Verdict,
 };
 use super::responder::protection;
 
@@ -125,8 +126,8 @@ impl Suspect<'_> {
     }
 
     pub(super) fn subject(self) -> Subject {
-        // A user can name a cgroup after any container, which must not grant that container's
-        // protection.
+        // A user can name their own cgroup after a protected container. Processes in that cgroup
+        // must not get the container's protection.
         let is_trusted = !is_managed_by_user(&self.process.cgroup);
         let container = self
             .process
@@ -183,7 +184,7 @@ impl Suspect<'_> {
             scope: ActionScope::Evidence {
                 ancestors,
                 script,
-                user: self.process.user.id,
+                effective_uid: self.process.user.id,
             },
             members: vec![Arc::clone(self.process)],
         }
@@ -349,14 +350,14 @@ fn name_if_trusted(name: Option<&str>, is_trusted: bool) -> Option<String> {
     }
 }
 
-fn instance(key: ProcessKey) -> Instance {
-    Instance {
+fn instance(key: ProcessKey) -> ProcessInstance {
+    ProcessInstance {
         pid: key.pid,
         started_boot_ns: key.started_boot_ns,
     }
 }
 
-fn instances(processes: &[Arc<Process>]) -> Vec<Instance> {
+fn instances(processes: &[Arc<Process>]) -> Vec<ProcessInstance> {
     processes
         .iter()
         .map(|process| instance(process.key))
@@ -379,7 +380,8 @@ fn identity(process: &Process) -> Identity {
     }
 }
 
-/// As with incidents, all of a user's connections from one address count as a single login.
+/// Returns whether two origins are the same login. All of a user's connections from one address
+/// count as a single login, just as they do when alerts are grouped into incidents.
 fn is_same_login(a: &Origin, b: &Origin) -> bool {
     let address = |origin: &Origin| match origin {
         Origin::RemoteLogin { connection, .. } => Some(connection.address.clone()),

@@ -50,9 +50,10 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
 
         let mut supervision = Supervision::new(failure);
 
-        // `tiercel-helper` only runs when the agent captures from the kernel.
+        // The helper process, `tiercel-helper`, runs only when the agent captures from the kernel,
+        // which is when `privileged` is set.
         if privileged.is_some() {
-            supervision.add_probe(helper::report_health);
+            supervision.add_health_probe(helper::report_health);
         }
 
         let parts = Parts::build(config, privileged, &mut supervision)?;

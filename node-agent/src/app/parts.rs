@@ -25,14 +25,14 @@ use crate::input::Input;
 use crate::outputs::Outputs;
 use crate::rules::{self, Artifacts, Bundles, LoadedRules, PulledRules, RuleLoader, RuleWatch};
 use crate::self_protection::privileges::PrivilegedThread;
-use crate::self_protection::{FileWatch, MonitorOptions, RuleWriters, protected_paths};
+use crate::self_protection::{FileWatch, MonitorOptions, RuleWriterWatch, protected_paths};
 use crate::status;
 
 /// Resources that must be opened before the agent drops privileges.
 pub(super) struct PrivilegedResources {
     config_files: Vec<PathBuf>,
-    files: FileWatch,
-    rule_writers: RuleWriters,
+    file_watch: FileWatch,
+    rule_writers: RuleWriterWatch,
     /// The thread that attaches the DNS programs, or `None` if DNS capture is disabled.
     dns_thread: Option<PrivilegedThread>,
     /// `None` if `response` is disabled or the responder failed to start.
@@ -43,8 +43,8 @@ impl PrivilegedResources {
     pub(super) fn open(config: &Config, config_files: Vec<PathBuf>) -> anyhow::Result<Self> {
         let dns_thread = config.dns.capture.then(PrivilegedThread::start).transpose();
         Ok(Self {
-            files: FileWatch::open(config, &config_files),
-            rule_writers: RuleWriters::open(),
+            file_watch: FileWatch::open(config, &config_files),
+            rule_writers: RuleWriterWatch::open(),
             dns_thread: dns_thread.context("failed to start the DNS capture thread")?,
             responder: start_responder(config),
             config_files,
@@ -94,7 +94,8 @@ pub(super) struct Parts {
     pub(super) journal: Option<Journal>,
     pub(super) responder: Option<ResponderHandle>,
     pub(super) rule_sources: RuleSources,
-    /// `None` unless the source is the kernel.
+    /// Options for the self-protection monitor, or `None` if the agent doesn't capture from the
+    /// kernel.
     pub(super) monitor: Option<MonitorOptions>,
 }
 
@@ -165,7 +166,7 @@ impl Parts {
         let responder = connect_responder(config, privileged.as_mut())?;
         if let Some(responder) = responder.clone() {
             let bundles = uplink.as_ref().map(UplinkHandle::bundles);
-            detector.set_response(Policies::new(
+            detector.set_response_policies(Policies::new(
                 responder,
                 config.capture.scope.clone(),
                 config.redactor.clone(),
@@ -180,7 +181,7 @@ impl Parts {
             .zip(privileged)
             .map(|(programs, resources)| MonitorOptions {
                 programs,
-                files: resources.files,
+                files: resources.file_watch,
                 rule_writers: resources.rule_writers,
                 enforce: config
                     .self_protection

@@ -1,4 +1,5 @@
-//! Starts the pipeline stages back to front, and stops them front to back.
+//! Starts and stops the pipeline stages. Consumers start before the stages that feed them, and stop
+//! after them.
 
 use std::ffi::CStr;
 use std::sync::Arc;
@@ -34,14 +35,14 @@ use crate::self_protection::actor::{SelfProtectionActor, StopSelfProtection};
 use crate::self_protection::{Monitor, MonitorOptions};
 use crate::status::{self, Server};
 
-/// Portion of the grace period reserved for the shutdown steps after capture. Capture can be slow
-/// to stop because it blocks while detection is busy.
+/// Portion of the shutdown grace period reserved for the steps that follow stopping capture.
+/// Capture can be slow to stop because it blocks while detection is busy.
 const RESERVE_AFTER_CAPTURE: Duration = Duration::from_secs(6);
 
-/// Portion of the grace period reserved for the shutdown steps after detection.
+/// Portion of the grace period reserved for the steps that follow stopping detection.
 const RESERVE_AFTER_DETECT: Duration = Duration::from_secs(3);
 
-/// Portion of the grace period reserved for the shutdown steps after the uplink flush.
+/// Portion of the grace period reserved for the steps that follow flushing the uplink.
 const RESERVE_AFTER_FLUSH: Duration = Duration::from_secs(1);
 
 /// Handles to the running stages, used to shut them down.
@@ -78,7 +79,7 @@ impl RunningAgent {
             monitor,
         } = parts;
 
-        // Rule reloads bypass the events queued in the detection mailbox.
+        // The express lane lets rule reloads bypass the events queued in the detection mailbox.
         let express = detect.express_lane();
         let detect = start_on_arbiter(c"detect", detect);
         if let Some(uplink) = &uplink {
@@ -89,11 +90,11 @@ impl RunningAgent {
         }
 
         if let Some(journal) = journal.clone() {
-            supervision.add_probe(move || journal.report_health());
+            supervision.add_health_probe(move || journal.report_health());
         }
 
         if let Some(responder) = responder.clone() {
-            supervision.add_probe(move || responder.report_health());
+            supervision.add_health_probe(move || responder.report_health());
         }
 
         let capture = start_capture(source, engine_name, &detect, supervision).await?;
@@ -125,11 +126,11 @@ impl RunningAgent {
             pulled,
             watch,
             context,
-            state: supervision.rules.clone(),
+            shared_status: supervision.rules.clone(),
             detect: detect.clone().recipient(),
             alerts: detect.clone().recipient(),
             express,
-            writers: self_protection.clone().map(Addr::recipient),
+            self_protection: self_protection.clone().map(Addr::recipient),
         };
         reloader.start(hangup).await?;
 
@@ -158,7 +159,7 @@ impl RunningAgent {
         if let (StopReason::Signal(_) | StopReason::TimeLimit, Some(bundles)) =
             (stop_reason, &config.bundles)
         {
-            Bundles::end_canary_period(bundles);
+            Bundles::clear_canary_marker(bundles);
         }
         if let Some(audit) = self.audit {
             audit.stop().await;
@@ -185,8 +186,8 @@ impl RunningAgent {
         )
         .await;
 
-        // Let the responder undo its actions while detection can still forward the resulting
-        // records.
+        // Stop the responder before detection. It undoes its actions as it stops, and the records
+        // of those actions are forwarded through detection.
         if let Some(responder) = &self.responder {
             shutdown::step(
                 "responder",
@@ -294,8 +295,7 @@ async fn start_capture(
 }
 
 /// Waits for capture's first probe (a test event) to reach detection, so that capture isn't
-/// reported as failed at startup. Returns immediately if the hooks that the probe needs aren't
-/// attached.
+/// reported as failed at startup. Returns immediately if the required hooks aren't attached.
 async fn wait_for_probe(capabilities: &SharedCapabilities) {
     let deadline = Instant::now() + FIRST_PROBE_TIMEOUT;
     let is_probe_pending = || {

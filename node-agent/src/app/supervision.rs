@@ -19,7 +19,7 @@ use tiercel_agent_uplink::{ConnectionState, UplinkHandle, UplinkMetrics};
 use tiercel_health::{Component, State};
 use tracing::{info, warn};
 
-use crate::rules::RulesState;
+use crate::rules::SharedRulesStatus;
 use crate::status::Status;
 
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -29,13 +29,13 @@ const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const STALLED_CHECKS_MAX: u32 = 20;
 
 /// Polls a component that doesn't report its own health. Must not block.
-type Probe = Box<dyn Fn() + Send + Sync>;
+type HealthProbe = Box<dyn Fn() + Send + Sync>;
 
 pub(super) struct Supervision {
     pub(super) failure: FailureReporter,
     pub(super) shutdown_report: Arc<ShutdownReport>,
-    pub(super) rules: RulesState,
-    probes: Vec<Probe>,
+    pub(super) rules: SharedRulesStatus,
+    probes: Vec<HealthProbe>,
     uplink: Option<UplinkHandle>,
 }
 
@@ -44,18 +44,18 @@ impl Supervision {
         Self {
             failure,
             shutdown_report: Arc::default(),
-            rules: RulesState::default(),
+            rules: SharedRulesStatus::default(),
             probes: Vec::new(),
             uplink: None,
         }
     }
 
-    pub(super) fn add_probe(&mut self, probe: impl Fn() + Send + Sync + 'static) {
+    pub(super) fn add_health_probe(&mut self, probe: impl Fn() + Send + Sync + 'static) {
         self.probes.push(Box::new(probe));
     }
 
-    /// Monitors the health of the `capture` component. Sources other than the kernel have no hooks
-    /// and are always reported as healthy.
+    /// Monitors the health of the `capture` component. Event sources other than the kernel have no
+    /// BPF hooks and are always reported as healthy.
     pub(super) fn monitor_capture(
         &mut self,
         capabilities: SharedCapabilities,
@@ -65,7 +65,7 @@ impl Supervision {
             return components().set("capture", State::Ok, engine_name);
         }
 
-        self.add_probe(move || {
+        self.add_health_probe(move || {
             // If the node is itself a container, its other processes can start and exit at any
             // time, so recheck whether the agent is the only process in it.
             let current = CapabilityMatrix {
@@ -80,7 +80,7 @@ impl Supervision {
     pub(super) fn monitor_uplink(&mut self, uplink: &UplinkHandle) {
         self.uplink = Some(uplink.clone());
         let uplink = uplink.clone();
-        self.add_probe(move || check_uplink(&uplink));
+        self.add_health_probe(move || check_uplink(&uplink));
     }
 
     /// Starts the health check loop. Returns the status server's state, or `None` if metrics are
@@ -97,24 +97,27 @@ impl Supervision {
             ..
         } = self;
 
-        let probe = Arc::new(move || probes.iter().for_each(|probe| probe()));
+        let refresh_health = Arc::new(move || probes.iter().for_each(|probe| probe()));
         let is_stuck = Arc::new(AtomicBool::new(false));
-        actix_rt::spawn(run_health_checks(probe.clone(), Arc::clone(&is_stuck)));
+        actix_rt::spawn(run_health_checks(
+            refresh_health.clone(),
+            Arc::clone(&is_stuck),
+        ));
 
         // The status server calls `refresh` before each metrics scrape.
         let uplink = uplink.map(|uplink| (uplink, UplinkMetrics::default()));
-        let refresh = Box::new(move || {
+        let refresh_metrics = Box::new(move || {
             if let Some((uplink, metrics)) = &uplink {
                 metrics.publish(&uplink.status());
             }
         });
 
         Some(Status {
-            probe,
+            refresh_health,
             is_stuck,
             metrics: metrics?,
             engine_name,
-            refresh,
+            refresh_metrics,
             rules: Box::new(move || rules.to_json()),
         })
     }
@@ -167,17 +170,17 @@ fn publish(component: &Component, previous: Option<State>) {
         reason,
         ..
     } = component;
-    for other in State::ALL {
+    for possible_state in State::ALL {
         let labels = [
             ("component", name.clone()),
-            ("state", other.name().to_owned()),
+            ("state", possible_state.name().to_owned()),
         ];
         gauge_with(
             "tiercel_agent_component_state",
             "Component health: 1 for the current state, 0 for the others.",
             &labels,
         )
-        .set(u8::from(other == *state));
+        .set(u8::from(possible_state == *state));
     }
 
     if *state != State::Ok {
@@ -192,8 +195,8 @@ fn publish(component: &Component, previous: Option<State>) {
     }
 }
 
-/// Signals readiness to systemd. `systemctl start` blocks until then, so the agent sees everything
-/// that runs after that command returns.
+/// Signals readiness to systemd. `systemctl start` blocks until this notification, so the agent is
+/// already capturing events when that command returns.
 pub(super) fn notify_ready() {
     if let Err(error) = notify_systemd("READY=1") {
         warn!(%error, "failed to notify systemd of readiness");
@@ -230,13 +233,13 @@ fn check_uplink(uplink: &UplinkHandle) {
         }
     };
 
-    let is_stalled = !uplink.is_running() || status.progress_at.elapsed() > PROGRESS_TIMEOUT;
+    let is_stalled = !uplink.is_running() || status.last_progress_at.elapsed() > PROGRESS_TIMEOUT;
     let (state, reason) = if is_stalled {
         (
             State::Failed,
             "the spool is stalled, so alerts are not being sent; check its disk".to_owned(),
         )
-    } else if status.spool.is_degraded {
+    } else if status.spool.is_disk_failing {
         (
             State::Failed,
             format!("{connection}; the spool cannot be written to disk"),

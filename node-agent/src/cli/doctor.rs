@@ -29,12 +29,12 @@ enum Status {
     Ok,
     /// The agent works with reduced functionality.
     Limited,
-    /// The agent cannot capture events.
+    /// A prerequisite is missing, so the agent cannot capture events.
     Missing,
 }
 
-/// Prints a table of checks, including one for each hook that the configured rules need. Returns
-/// false if the agent cannot capture events.
+/// Prints a table of checks, including one for each kernel hook. Returns false if the agent cannot
+/// capture events.
 pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let config = arguments.load()?;
     let (loaded, pull_result) = load_rules(&config)?;
@@ -286,7 +286,8 @@ fn check_bpf_programs(config: &Config, required: RequiredSyscalls) -> Vec<Check>
     checks
 }
 
-/// Sends a probe, waits for its events, and returns the updated capabilities.
+/// Triggers the capture probe (a self-test), waits for its events, and returns the source's
+/// capabilities, including the probe result.
 fn probe_capabilities(source: &mut KernelSource) -> CapabilityMatrix {
     let mut capabilities = source.capabilities().clone();
     if capabilities.is_missing_essential_hook() {
@@ -301,7 +302,7 @@ fn probe_capabilities(source: &mut KernelSource) -> CapabilityMatrix {
         && source.next_batch(&mut events).is_ok()
     {
         for event in events.drain(..).filter(|event| event.is_probe()) {
-            capabilities.probe.record(&event, Instant::now());
+            capabilities.probe_arrivals.record(&event, Instant::now());
         }
         std::thread::sleep(Duration::from_millis(1));
     }

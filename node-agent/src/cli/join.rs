@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use tiercel_agent::config::{DEFAULT_PATH, TlsFiles, UplinkConfig};
-use tiercel_agent_uplink::{has_certificate, is_rejected};
+use tiercel_agent_uplink::{has_valid_certificate, is_certificate_rejected};
 use tiercel_certs::split_token;
 use tiercel_http_client::{RequestError, StatusCode, read_secret};
 use tiercel_proto::bundle::PublicKey;
@@ -22,8 +22,8 @@ use super::shared::{ConfigArguments, stdout};
 /// so this can't be under `/etc`, which is read-only for the service.
 const CERTIFICATE_DIRECTORY: &str = "/var/lib/tiercel/certs";
 
-/// The default port that agents connect to. An agent discovers the other aggregators from the first
-/// one that responds.
+/// The aggregators' default port for agent connections. One address is enough, because an agent
+/// discovers the other aggregators from the first one that responds.
 const INGEST_PORT: u16 = 5050;
 
 /// This directory exists if the machine was booted with systemd; see `sd_booted(3)`.
@@ -40,10 +40,10 @@ pub(super) struct Arguments {
     /// API address of any aggregator
     #[arg(long, value_name = "HOST:PORT")]
     server: String,
-    /// Token from `tiercelctl agents token create`
+    /// Join token from `tiercelctl agents token create`
     #[arg(long, required_unless_present = "token_file")]
     token: Option<String>,
-    /// File containing the token
+    /// File containing the join token
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
     /// Public key from `tiercelctl rules keygen`, used to verify rule bundles. Can be repeated
@@ -84,8 +84,8 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let tls = uplink.map_or_else(default_tls_files, |uplink| uplink.tls.clone());
     let name = &config.node_name;
 
-    // A previous attempt may have left a configuration for a join that is still pending. Replace
-    // that configuration, since its server address may be wrong.
+    // If a previous attempt couldn't reach an aggregator, it left a configuration that makes the
+    // agent join later. Replace that configuration, since its server address may be wrong.
     let is_pending = uplink.is_some_and(|uplink| is_join_pending(uplink, file, name));
     let uplink = uplink.filter(|_| !is_pending);
 
@@ -107,15 +107,15 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     // could confirm whether the certificate is valid. In that case, keep it unless the token shows
     // that the cluster's CA has changed.
     let needs_certificate = match uplink {
-        Some(uplink) if has_certificate(&tls, name) => {
-            let is_rejected = is_rejected(
+        Some(uplink) if has_valid_certificate(&tls, name) => {
+            let is_rejected = is_certificate_rejected(
                 &uplink.tls,
                 &uplink.aggregators,
                 uplink.server_name.as_deref(),
                 &uplink.spool.directory,
             )
             .await;
-            is_rejected.or_else(|| has_different_ca(arguments, &tls).then_some(true))
+            is_certificate_rejected.or_else(|| has_different_ca(arguments, &tls).then_some(true))
         }
         Some(_) | None => Some(true),
     };
@@ -143,7 +143,8 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Returns whether the token includes a CA that fails to verify this host's certificate.
+/// Returns whether the token includes a CA certificate and this host's certificate fails
+/// verification against it.
 fn has_different_ca(arguments: &Arguments, tls: &TlsFiles) -> bool {
     let ca = arguments
         .token()
@@ -166,7 +167,7 @@ fn is_join_pending(uplink: &UplinkConfig, file: &Path, name: &str) -> bool {
             keys.is_empty() || keys.starts_with(RULES_KEYS_PREFIX) && keys.lines().count() == 1
         })
     };
-    fs::read_to_string(file).is_ok_and(is_unchanged) && !has_certificate(&uplink.tls, name)
+    fs::read_to_string(file).is_ok_and(is_unchanged) && !has_valid_certificate(&uplink.tls, name)
 }
 
 /// Joins the cluster and returns a message for the user. If no `uplink` is configured, also writes
@@ -294,8 +295,8 @@ impl Arguments {
     }
 }
 
-/// Returns whether a failed join is worth retrying. A conflict is temporary: the aggregators
-/// haven't yet noticed that the previous agent with this name is gone.
+/// Returns whether a failed join is worth retrying. `409 Conflict` counts as temporary, because the
+/// aggregators may not have noticed yet that the previous agent with this name is gone.
 fn is_temporary(error: &anyhow::Error) -> bool {
     let Some(error) = error.downcast_ref::<RequestError>() else {
         return false;
@@ -331,7 +332,8 @@ fn reachable_address(address: &str, server: &str) -> String {
     }
 }
 
-/// Returns a configuration that makes the agent join automatically.
+/// Returns the configuration for a pending join, which makes the agent join as soon as it can reach
+/// an aggregator.
 fn pending_config(server: &str, tls: &TlsFiles) -> String {
     let base = new_config(&[format!("0.0.0.0:{INGEST_PORT}")], server, tls);
     format!(

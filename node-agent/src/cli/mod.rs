@@ -68,7 +68,7 @@ enum Command {
     /// Validate, list, test and evaluate rules
     #[command(subcommand)]
     Rules(rules::Command),
-    /// List or undo pauses and isolations on this machine
+    /// List or undo the pause and isolate actions in effect on this machine
     #[command(subcommand)]
     Response(response::Command),
     /// Record this machine's events to a capture file

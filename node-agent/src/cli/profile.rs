@@ -22,23 +22,23 @@ pub(super) struct Arguments {
     /// Rule files and directories
     #[arg(long, required = true, num_args = 1.., value_name = "FILE")]
     rules: Vec<PathBuf>,
-    /// Capture file from Tiercel (.tcap), Falco or sysdig (.scap)
+    /// Tiercel capture (.tcap), or Falco or sysdig capture (.scap)
     #[arg(value_name = "CAPTURE")]
-    recording: Option<PathBuf>,
+    capture_file: Option<PathBuf>,
 }
 
 impl Arguments {
     /// Returns the rule files and the capture file. If `--rules` is the last flag, clap parses the
     /// capture file as one of its values.
     fn files(&self) -> anyhow::Result<(&[PathBuf], &Path)> {
-        let (rules, recording) = match (&self.recording, self.rules.as_slice()) {
-            (Some(recording), rules) => (rules, recording),
-            (None, [rules @ .., recording]) if !rules.is_empty() => (rules, recording),
+        let (rules, capture_file) = match (&self.capture_file, self.rules.as_slice()) {
+            (Some(capture_file), rules) => (rules, capture_file),
+            (None, [rules @ .., capture_file]) if !rules.is_empty() => (rules, capture_file),
             (None, _) => {
                 anyhow::bail!("missing capture file: rules profile --rules FILE... CAPTURE")
             }
         };
-        Ok((rules, recording))
+        Ok((rules, capture_file))
     }
 }
 
@@ -116,20 +116,19 @@ fn read_scap(path: &Path, profiler: &mut Profiler) -> anyhow::Result<()> {
 struct Profiler {
     engine: Engine,
     chunk: Vec<Event>,
-    /// The cost of each rule.
-    costs: Vec<Cost>,
-    all_rules: Cost,
+    rule_costs: Vec<Cost>,
+    combined_cost: Cost,
 }
 
 impl Profiler {
     fn new(rules: RuleSet) -> Self {
-        let costs = vec![Cost::default(); rules.rules().len()];
+        let rule_costs = vec![Cost::default(); rules.rules().len()];
         let context = OutputContext::new("localhost".into(), TimeZone::UTC);
         Self {
             engine: Engine::new(rules, context),
             chunk: Vec::new(),
-            costs,
-            all_rules: Cost::default(),
+            rule_costs,
+            combined_cost: Cost::default(),
         }
     }
 
@@ -148,12 +147,12 @@ impl Profiler {
         for event in &self.chunk {
             self.engine.evaluate(event, &mut alerts);
         }
-        self.all_rules.time += started.elapsed();
-        self.all_rules.events += self.chunk.len() as u64;
-        self.all_rules.matches += alerts.len() as u64;
+        self.combined_cost.time += started.elapsed();
+        self.combined_cost.events += self.chunk.len() as u64;
+        self.combined_cost.matches += alerts.len() as u64;
 
         // Measure each rule separately, using only the event kinds that it can match.
-        for (rule_index, cost) in self.costs.iter_mut().enumerate() {
+        for (rule_index, cost) in self.rule_costs.iter_mut().enumerate() {
             let kinds = self.engine.rules().rules()[rule_index].kinds;
             let events: Vec<&Event> = self
                 .chunk
@@ -177,7 +176,7 @@ impl Profiler {
         let mut rows: Vec<_> = rules
             .iter()
             .map(label)
-            .zip(self.costs.iter().copied())
+            .zip(self.rule_costs.iter().copied())
             .collect();
         rows.sort_by_key(|(_, cost)| std::cmp::Reverse(cost.time));
 
@@ -192,7 +191,7 @@ impl Profiler {
         print_row(
             out,
             "all rules together, as the agent evaluates them",
-            self.all_rules,
+            self.combined_cost,
         )
     }
 }

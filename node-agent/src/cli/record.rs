@@ -37,7 +37,8 @@ pub(super) struct Arguments {
     /// Record only this process and its descendants
     #[arg(long, value_name = "PID")]
     scope_process_tree: Option<u32>,
-    /// Record environment variables for rules that use proc.env. These often contain secrets
+    /// Record environment variables, which often contain secrets. They are recorded even without
+    /// this flag if a rule uses proc.env
     #[arg(long)]
     environment: bool,
 }
@@ -77,8 +78,8 @@ pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
         .map(|seconds| Instant::now() + Duration::from_secs(seconds));
     let mut has_started = false;
     let summary = recorder.record(&arguments.file, || {
-        // The recorder polls this closure before each read, so the hooks are attached by the first
-        // call. Scripts wait for this message.
+        // The recorder polls this closure before each read, so by the time of the first call, the
+        // BPF programs are attached. Scripts wait for this message.
         if !std::mem::replace(&mut has_started, true) {
             eprintln!("recording to {}", arguments.file.display());
         }
@@ -109,8 +110,9 @@ fn parse_size(text: &str) -> Result<ByteSize, tiercel_config::ParseUnitError> {
     text.to_owned().try_into()
 }
 
-/// Returns both the built-in and the configured rules, since the file may be replayed with either.
-/// Paths in the rules have to be resolved while recording, because a replay can't resolve them.
+/// Returns both the built-in and the configured rules, since the capture file may be replayed with
+/// either. Paths in the rules have to be resolved while recording, because a replay can't resolve
+/// them.
 fn rule_sets(config: &Config) -> anyhow::Result<Vec<RuleSet>> {
     let (configured, pull_result) = load_rules(config)?;
     if let Err(error) = pull_result {

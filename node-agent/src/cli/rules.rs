@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use jiff::tz::TimeZone;
 use tiercel_agent::rules::{self, builtin};
-use tiercel_agent_capture::recorded_kinds;
+use tiercel_agent_capture::capturable_kinds;
 use tiercel_config::pluralize;
 use tiercel_detection::event::EventKind;
 use tiercel_detection::field::{Field, FieldFlags, FieldId};
@@ -47,7 +47,7 @@ pub(super) enum Command {
         builtin: bool,
     },
     /// Evaluate rules against JSON events and print the alerts in Falco's JSON format. Each input
-    /// line is an object of field values, timestamped by evt.rawtime
+    /// line is a JSON object of field values, with the event time in `evt.rawtime`
     Eval {
         /// Rule files and directories
         #[arg(long, required = true, num_args = 1.., value_name = "FILE")]
@@ -94,7 +94,7 @@ pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
             files,
             builtin,
             json,
-        } => check(&read(files, *builtin)?, *json),
+        } => check(&read_rule_files(files, *builtin)?, *json),
         Command::List(ListArguments { selection, files }) => {
             if selection.fields {
                 list_fields(&mut stdout())?;
@@ -106,7 +106,7 @@ pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
                 list_rules(files)
             }
         }
-        Command::Test { files, builtin } => test(&read(files, *builtin)?),
+        Command::Test { files, builtin } => test(&read_rule_files(files, *builtin)?),
         Command::Eval { rules, events, all } => eval(rules, events, *all),
         Command::Profile(arguments) => profile::profile(arguments),
     }
@@ -116,7 +116,7 @@ pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
 fn check(files: &[RuleFile], json: bool) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let options = LoadOptions {
-        captured_kinds: Some(recorded_kinds()),
+        captured_kinds: Some(capturable_kinds()),
         ..LoadOptions::default()
     };
     let (report, lints) = RuleSet::check(files, &options);
@@ -155,7 +155,7 @@ fn check(files: &[RuleFile], json: bool) -> anyhow::Result<bool> {
 /// invalid.
 fn list_rules(files: &[PathBuf]) -> anyhow::Result<bool> {
     let out = &mut stdout();
-    let (set, report) = RuleSet::load(&read(files, false)?, &LoadOptions::default());
+    let (set, report) = RuleSet::load(&read_rule_files(files, false)?, &LoadOptions::default());
 
     for rule in set.rules() {
         let state = if rule.enabled { "" } else { " (disabled)" };
@@ -201,7 +201,8 @@ fn list_fields(out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns a note if the field's value isn't part of the event, or an empty string otherwise.
+/// Returns a note for a field that is read on demand, unsupported or always empty. For any other
+/// field, returns an empty string.
 fn availability_note(field: &Field) -> &'static str {
     let notes = [
         (FieldFlags::ON_DEMAND, " [read on demand]"),
@@ -215,7 +216,7 @@ fn availability_note(field: &Field) -> &'static str {
 }
 
 fn list_events(out: &mut impl Write) -> io::Result<()> {
-    let captured = recorded_kinds();
+    let captured = capturable_kinds();
     for kind in EventKind::all() {
         let state = if captured.contains(kind) {
             ""
@@ -283,7 +284,7 @@ fn eval(files: &[PathBuf], events: &Path, all: bool) -> anyhow::Result<bool> {
 
     let mut engine = Engine::new(set, output_context());
     let mut ok = report.is_ok();
-    for (index, line) in open(events)?.lines().enumerate() {
+    for (index, line) in open_file_or_stdin(events)?.lines().enumerate() {
         let line = line.with_context(|| format!("failed to read {}", events.display()))?;
         if line.trim().is_empty() {
             continue;
@@ -306,7 +307,7 @@ fn eval(files: &[PathBuf], events: &Path, all: bool) -> anyhow::Result<bool> {
     Ok(ok)
 }
 
-fn open(path: &Path) -> anyhow::Result<Box<dyn BufRead>> {
+fn open_file_or_stdin(path: &Path) -> anyhow::Result<Box<dyn BufRead>> {
     if path == Path::new("-") {
         return Ok(Box::new(io::stdin().lock()));
     }
@@ -315,7 +316,10 @@ fn open(path: &Path) -> anyhow::Result<Box<dyn BufRead>> {
 }
 
 /// Reads rule files, preceded by the built-in rules if requested or if `paths` is empty.
-fn read(paths: &[PathBuf], with_builtin: bool) -> Result<Vec<RuleFile>, rules::ReadError> {
+fn read_rule_files(
+    paths: &[PathBuf],
+    with_builtin: bool,
+) -> Result<Vec<RuleFile>, rules::ReadError> {
     let mut files = Vec::new();
     if with_builtin || paths.is_empty() {
         files = builtin::files();

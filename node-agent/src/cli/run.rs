@@ -10,7 +10,7 @@ pub(super) fn run(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let config = arguments.load()?;
     let source = AgentFile {
         path: arguments.config.clone(),
-        keys: config.keys.clone(),
+        key_hashes: config.key_hashes.clone(),
     };
     app::run(&config, Box::new(source))?;
     Ok(true)

@@ -20,8 +20,9 @@ impl ConfigArguments {
     }
 }
 
-/// Loads the rules that the agent would use, pulling any artifacts that aren't cached on this node.
-/// The pull result is returned separately because the rules are loaded even if the pull fails.
+/// Loads the rules that the agent would use, pulling any OCI rule artifacts that aren't cached on
+/// this node. The pull result is returned separately because the rules are loaded even if the pull
+/// fails.
 pub(super) fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, anyhow::Result<()>)> {
     let (pulled, pull_result) = match config.rules.pull.clone() {
         Some(pull) => Artifacts::open(pull, config.state_directory()).get(),
@@ -52,7 +53,7 @@ impl From<OutputFormat> for Format {
     }
 }
 
-/// Returns stdout as a writer. Unlike `println!`, it does not panic if the reader has exited.
+/// Returns stdout as a writer. Unlike `println!`, writing to it doesn't panic on a broken pipe.
 pub(super) fn stdout() -> impl Write {
     io::stdout().lock()
 }

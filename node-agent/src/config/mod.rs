@@ -37,7 +37,8 @@ pub use tiercel_tls::TlsFiles;
 /// The default configuration file.
 pub const DEFAULT_PATH: &str = "/etc/tiercel/agent.yaml";
 
-/// The default directory for indicator lists. Unlike other paths, it doesn't have to exist.
+/// The default directory for indicator lists. Unlike other indicator paths, it doesn't have to
+/// exist.
 pub const DEFAULT_INDICATORS: &str = "/etc/tiercel/indicators.d";
 
 /// The validated configuration, with defaults applied.
@@ -53,8 +54,8 @@ pub struct Config {
     pub threads: Option<NonZeroUsize>,
     pub capture: CaptureConfig,
     pub dns: DnsConfig,
-    /// How long an alert waits for its executable and script hashes. Zero disables hashes in
-    /// alerts.
+    /// How long to delay an alert while the process's executable and script are hashed. Zero
+    /// disables hashes in alerts.
     pub hash_timeout: Duration,
     /// Indicator list files and directories.
     pub indicator_files: Vec<PathBuf>,
@@ -87,7 +88,7 @@ pub struct Config {
     /// How long to run before exiting automatically.
     pub time_limit: Option<Duration>,
     /// Hashes of the raw settings, used to detect which keys changed since startup.
-    pub keys: KeyHashes,
+    pub key_hashes: KeyHashes,
 }
 
 /// Web server settings that are only available in `falco.yaml`.
@@ -121,11 +122,11 @@ pub struct SnapshotConfig {
     /// A file to append snapshots to, one JSON object per line.
     pub file: Option<PathBuf>,
     /// Key prefixes to omit from snapshots.
-    pub omitted: Vec<&'static str>,
+    pub omitted_prefixes: Vec<&'static str>,
     /// Whether to include keys whose value is 0.
     pub include_zeros: bool,
     /// Whether to report memory in megabytes instead of kilobytes.
-    pub in_megabytes: bool,
+    pub memory_in_megabytes: bool,
 }
 
 /// Rule sources and load options.
@@ -149,7 +150,7 @@ pub struct RulesConfig {
     /// watched file also reloads the rule settings.
     pub settings_files: Vec<PathBuf>,
     /// Whether to include the built-in Kubernetes audit rules.
-    pub with_audit: bool,
+    pub with_audit_rules: bool,
 }
 
 /// Settings for pulling rules from OCI registries. See `RawPull` for field descriptions.
@@ -172,7 +173,7 @@ pub struct BundlesConfig {
     pub public_keys: Vec<PublicKey>,
     /// The node's labels, including `hostname`.
     pub labels: Labels,
-    /// The API server to fetch additional node labels from.
+    /// The Kubernetes API server to fetch additional node labels from.
     pub kubernetes_api: Option<ApiServer>,
     /// Where the bundle is saved.
     pub directory: PathBuf,
@@ -246,7 +247,8 @@ pub struct DnsConfig {
 pub enum CaptureSource {
     /// The BPF programs.
     Kernel {
-        /// Size of the largest ring buffer, in bytes. The other two are each half this size.
+        /// Size of the largest of the three ring buffers, in bytes. The other two are each half
+        /// this size.
         ring_buffer_size: u32,
     },
     /// A file written by `tiercel-agent record`.
@@ -259,7 +261,7 @@ pub enum CaptureSource {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SelfProtectionConfig {
     /// Whether a BPF program inspects every syscall exit. This is the only way to detect debuggers,
-    /// access to the agent's memory and file descriptors, and queries for its BPF programs.
+    /// access to the agent's memory and file descriptors, and attempts to look up its BPF programs.
     pub syscalls: bool,
     /// Whether to block tampering with BPF LSM instead of just reporting it.
     pub enforce: bool,
@@ -397,8 +399,8 @@ pub enum Format {
 }
 
 impl Config {
-    /// Returns the directory for persistent state: the spool directory or, if there is no uplink,
-    /// the state directory provided by systemd.
+    /// Returns the directory for persistent state: the spool directory or, if no aggregators are
+    /// configured, the state directory provided by systemd.
     pub fn state_directory(&self) -> Option<PathBuf> {
         let spool = self
             .uplink

@@ -15,11 +15,11 @@ use super::{
 /// Falco's socket path, so that existing clients work without reconfiguration.
 const GRPC_SOCKET: &str = "/run/falco/falco.sock";
 
-/// Default program output timeout. Matches the HTTP output's.
-const TIMEOUT_DEFAULT: TimeSpan = TimeSpan(Duration::from_secs(5));
-/// Allowed range for the program output timeout. With a longer timeout, a busy node would fill the
-/// queue before the first attempt failed.
-const TIMEOUT_RANGE: std::ops::RangeInclusive<TimeSpan> =
+/// Matches the HTTP output's default timeout.
+const PROGRAM_TIMEOUT_DEFAULT: TimeSpan = TimeSpan(Duration::from_secs(5));
+/// With a longer timeout, a busy node would fill the output's queue before a hung program was
+/// killed.
+const PROGRAM_TIMEOUT_RANGE: std::ops::RangeInclusive<TimeSpan> =
     TimeSpan(Duration::from_millis(1))..=TimeSpan(Duration::from_secs(60));
 
 const FALLBACK_AFTER_RANGE: std::ops::RangeInclusive<TimeSpan> =
@@ -107,7 +107,7 @@ fn file(raw: RawFile, document: &mut Document) -> Option<FileOutput> {
 fn program(raw: RawProgram, document: &mut Document) -> Option<ProgramOutput> {
     let enabled = raw.enabled.filter(|enabled| enabled.value)?;
     let timeout = document
-        .in_range(raw.timeout, TIMEOUT_RANGE, TIMEOUT_DEFAULT)
+        .in_range(raw.timeout, PROGRAM_TIMEOUT_RANGE, PROGRAM_TIMEOUT_DEFAULT)
         .0;
     let command = required(raw.command, "command", &enabled, document)?;
     Some(ProgramOutput {
@@ -166,7 +166,8 @@ fn grpc_listener(
     else {
         document.error(
             &listen,
-            "`tls` with `client_ca_file` is required; for local clients, use unix://PATH instead",
+            "a TCP address requires `tls` with `client_ca_file`; for local clients, use \
+             unix://PATH instead",
         );
         return None;
     };

@@ -42,7 +42,7 @@ pub(super) struct RawNode {
     pub(super) name: Option<Located<String>>,
     /// Labels used to select this node's rule bundle. The `hostname` label is set to the node name.
     pub(super) labels: BTreeMap<String, String>,
-    /// Add this node's Kubernetes labels. Uses the connection settings in
+    /// Add this node's Kubernetes labels to `labels`. Uses the connection settings in
     /// `containers.kubernetes_api`, even if that section isn't enabled. Default: false.
     pub(super) kubernetes_labels: bool,
 }
@@ -56,8 +56,8 @@ pub(super) struct RawRules {
     /// Skip entries in `files` that don't exist, as Falco does, and report the rules as degraded.
     /// Default: false.
     pub(super) skip_missing: bool,
-    /// Load the built-in rules in addition to `files` and `pull`. They are always loaded if there
-    /// are no other rules. Default: true.
+    /// Load the built-in rules in addition to `files` and `pull`. If there are no other rules, the
+    /// built-in rules are loaded regardless. Default: true.
     pub(super) builtin: Option<bool>,
     pub(super) pull: Option<Located<RawPull>>,
     /// Enable or disable rules after all files are loaded. The last matching entry wins.
@@ -71,7 +71,8 @@ pub(super) struct RawRules {
     #[schemars(extend("examples" = ["critical", "error", "warning", "notice", "informational", "debug"]))]
     pub(super) minimum_priority: Option<Located<String>>,
     pub(super) sigma: RawSigma,
-    /// Memory limit for partial matches, shared by all correlations. Default: 8MiB.
+    /// Memory limit for partially matched event sequences, shared by all correlation rules.
+    /// Default: 8MiB.
     pub(super) correlation_memory: Option<Located<ByteSize>>,
     /// Reload the rules when a file changes. Default: true.
     pub(super) watch: Option<bool>,
@@ -88,8 +89,8 @@ pub(super) struct RawRules {
 pub(super) struct RawSigma {
     /// Sigma rule files or directories. Directories are searched recursively.
     pub(super) files: Vec<PathBuf>,
-    /// Minimum level of the Sigma rules to load. Also applies to Sigma rules in other files and
-    /// bundles. Default: medium.
+    /// Minimum level of the Sigma rules to load. Also applies to Sigma rules from outside this
+    /// section, such as those in rule bundles. Default: medium.
     #[schemars(extend("examples" = ["informational", "low", "medium", "high", "critical"]))]
     pub(super) minimum_level: Option<Located<String>>,
 }
@@ -227,8 +228,9 @@ pub(super) struct RawScope {
 pub(super) struct RawDns {
     /// Capture DNS packets from all processes. Default: true.
     pub(super) capture: Option<bool>,
-    /// Addresses or networks of DNS servers whose responses are trusted to map addresses to names,
-    /// in addition to the servers in the host's or container's resolv.conf. Default: none.
+    /// Additional DNS servers whose responses are trusted for mapping addresses to names. Each
+    /// entry is an IP address or a network. The servers in the host's or container's resolv.conf
+    /// are already trusted. Default: none.
     pub(super) resolvers: Vec<Located<String>>,
     /// Actively resolve the names that rules compare with `fd.sip.name`, as Falco does. These
     /// queries are visible to the domain's owner. Default: false.
@@ -254,8 +256,8 @@ pub(super) struct RawJournal {
     pub(super) enabled: Option<bool>,
     /// Directory to store the journal in. Default: `journal` under the spool directory.
     pub(super) directory: Option<PathBuf>,
-    /// Maximum journal size. When it's exceeded, the oldest entries are deleted, starting with busy
-    /// origins. Default: 128MiB.
+    /// Maximum journal size. When it's exceeded, the oldest entries are deleted, starting with
+    /// entries from very active origins, such as a busy service. Default: 128MiB.
     pub(super) max_size: Option<Located<ByteSize>>,
     /// How long to keep entries. Must be at least 1h. Default: 7d.
     pub(super) max_age: Option<Located<TimeSpan>>,
@@ -332,7 +334,8 @@ pub(super) struct RawSockets {
     pub(super) cri: Option<Vec<Located<PathBuf>>>,
 }
 
-/// Pod metadata from the Kubernetes API server. `deploy/kubernetes/pods-reader.yaml` grants access.
+/// Pod metadata from the Kubernetes API server. To grant the agent access, apply
+/// `deploy/kubernetes/pods-reader.yaml`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawKubernetesApi {
@@ -369,7 +372,7 @@ pub(super) struct RawUplink {
 pub(super) struct RawJoin {
     /// API address of any aggregator, as `host:port`.
     pub(super) server: Located<String>,
-    /// File containing an agent join token. It can be created after the agent starts.
+    /// File containing an agent join token. The file can be created after the agent starts.
     pub(super) token_file: PathBuf,
 }
 
@@ -505,10 +508,11 @@ pub(super) struct RawGrpc {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawSelfProtection {
     /// Inspect system calls to detect debuggers, access to the agent's memory and file descriptors,
-    /// and queries for its BPF programs. Default: true.
+    /// and attempts to look up its BPF programs. Default: true.
     pub(super) syscalls: Option<bool>,
-    /// Block signals, debuggers, and changes to the agent's BPF maps and files, except from its
-    /// service manager. Requires BPF LSM and isn't available in containers. Default: false.
+    /// Prevent other processes from signaling or debugging the agent, or from changing its BPF maps
+    /// and files. The agent's service manager is exempt. Requires BPF LSM and isn't available in
+    /// containers. Default: false.
     pub(super) enforce: Option<bool>,
 }
 

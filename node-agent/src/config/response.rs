@@ -30,8 +30,8 @@ const ACTIVE_MAX: usize = 100;
 /// Maximum number of `isolate.allow` entries. Matches the size of the map in `isolation.bpf.c`.
 const ALLOWED_NETWORKS_MAX: usize = 256;
 
-/// Response actions that stop the source of an alert. If this section is omitted, the agent only
-/// monitors.
+/// Response actions, such as killing or isolating the process or container behind an alert. If this
+/// section is omitted, the agent only monitors.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawResponse {
@@ -133,8 +133,8 @@ pub enum ResponseSection {
     On(Box<ResponseConfig>),
 }
 
-/// Parses the section. `document` must be a separate copy of the configuration, so that errors here
-/// don't invalidate the other sections.
+/// Parses the `response` section. `document` must be a separate copy of the configuration, so that
+/// errors here don't invalidate the other sections.
 ///
 /// Also returns the state directory, which is needed to undo actions even if the section is
 /// disabled or invalid.
@@ -174,7 +174,7 @@ fn validate(
             .actions
             .map_or(vec![Action::Collect], |names| actions(&names, document)),
         allows_host: raw.targets == Some(RawTargets::All),
-        manual: actions(&raw.manual, document),
+        manual_actions: actions(&raw.manual, document),
         protect: protect(raw.protect, document),
         per_hour_max: document.in_range(raw.budget.per_hour, 1..=PER_HOUR_MAX, 10),
         active_max: document.in_range(raw.budget.active, 1..=ACTIVE_MAX, 5),
@@ -298,8 +298,8 @@ fn check_condition(text: &Located<String>, document: &mut Document) {
 }
 
 /// Returns whether a field can be used in a policy's `when` condition. The field must be available
-/// from the process table alone. This excludes the environment, which is only captured if a rule
-/// reads it.
+/// from the process table alone. Environment variables are excluded, because they're only captured
+/// if a rule reads them.
 fn is_allowed_in_policy(reference: &FieldRef) -> bool {
     let field = reference.field();
     let is_process_field = matches!(

@@ -7,20 +7,18 @@ use tiercel_alert::Priority;
 use tiercel_config::{Document, Located};
 use tiercel_detection::correlation::MEMORY_BYTES;
 use tiercel_detection::rule::{AdditionalField, OutputAddition, RuleOverride, Selector};
-use tiercel_detection::sigma::{DEFAULT_LEVEL, LEVELS};
+use tiercel_detection::sigma::{DEFAULT_LEVEL_MIN, LEVELS};
 use tiercel_detection::{LoadOptions, Matching};
 use tiercel_oci::Reference;
 
 use super::raw::{RawAddition, RawMatching, RawPull, RawRuleOverride, RawRules, RawSelector};
 use super::{PullConfig, RulesConfig};
 
-/// Allowed range for `rules.correlation_memory`, in bytes. The minimum lets several correlations
-/// each store a maximum-size partial match.
+/// Allowed range for `rules.correlation_memory`, in bytes. The minimum is enough for several
+/// correlation rules to store one maximum-size partial match each.
 const CORRELATION_MEMORY_RANGE: RangeInclusive<u64> = 64 << 10..=1 << 30;
 
-/// Validates the `rules` section. `with_audit` is true if the agent receives Kubernetes audit
-/// events.
-pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) -> RulesConfig {
+pub(super) fn rules(raw: RawRules, with_audit_rules: bool, document: &mut Document) -> RulesConfig {
     let minimum_priority = raw
         .minimum_priority
         .and_then(|text| priority(&text, document));
@@ -49,20 +47,20 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
                 Some(RawMatching::All) => Matching::All,
             },
             minimum_priority: minimum_priority.unwrap_or(Priority::Debug),
-            minimum_sigma_level: minimum_sigma_level.unwrap_or(DEFAULT_LEVEL),
+            minimum_sigma_level: minimum_sigma_level.unwrap_or(DEFAULT_LEVEL_MIN),
             correlation_memory: correlation_memory.unwrap_or(MEMORY_BYTES),
             overrides: raw
                 .overrides
                 .iter()
                 .flat_map(|raw| overrides(raw, document))
                 .collect(),
-            output_additions: raw.append_output.into_iter().map(addition).collect(),
+            output_additions: raw.append_output.into_iter().map(output_addition).collect(),
             ..LoadOptions::default()
         },
         skip_missing: raw.skip_missing,
         watch: raw.watch.unwrap_or(true),
         settings_files: Vec::new(),
-        with_audit,
+        with_audit_rules,
     }
 }
 
@@ -177,7 +175,7 @@ fn overrides(raw: &Located<RawRuleOverride>, document: &mut Document) -> Vec<Rul
 }
 
 /// Converts one `rules.append_output` entry.
-fn addition(raw: RawAddition) -> OutputAddition {
+fn output_addition(raw: RawAddition) -> OutputAddition {
     let plain = raw.fields.into_iter().map(AdditionalField::Field);
     let formatted =
         raw.formatted_fields

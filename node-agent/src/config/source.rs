@@ -26,7 +26,7 @@ pub struct AgentFile {
     /// `None` for the default file.
     pub path: Option<PathBuf>,
     /// The hash of each setting at startup, used to detect changes on reload.
-    pub keys: KeyHashes,
+    pub key_hashes: KeyHashes,
 }
 
 impl ConfigSource for AgentFile {
@@ -37,12 +37,12 @@ impl ConfigSource for AgentFile {
     fn reload(&self) -> anyhow::Result<Option<RulesConfig>> {
         match Config::load(self.path.as_deref()) {
             Ok(new) => {
-                let changed = self.keys.changed(&new.keys).join(", ");
+                let changed = self.key_hashes.changed(&new.key_hashes).join(", ");
                 if !changed.is_empty() {
                     warn!(
                         changed,
                         "configuration changed, but only rules are reloaded; restart the agent to \
-                         apply it"
+                         apply the changes"
                     );
                 }
             }

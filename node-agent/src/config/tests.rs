@@ -37,7 +37,7 @@ fn example_config_matches_defaults() {
         Config {
             uplink: None,
             journal: None,
-            keys: default.keys.clone(),
+            key_hashes: default.key_hashes.clone(),
             ..example
         },
         default
@@ -68,7 +68,7 @@ rules: {public_keys: [KEY]}";
     );
     assert_eq!(
         (
-            &*bundles.kubernetes_api.unwrap().node,
+            &*bundles.kubernetes_api.unwrap().node_name,
             config.containers.kubernetes_api
         ),
         ("web-1", None)
@@ -265,7 +265,7 @@ outputs:
         ("outputs: {http: {urll: 'http://x/'}}", "unknown key `urll`"),
         (
             "outputs: {grpc: {enabled: true, listen: \"0.0.0.0:5060\"}}",
-            "`tls` with `client_ca_file` is required",
+            "requires `tls` with `client_ca_file`",
         ),
         (
             "outputs: {syslog: {path: /dev/log}}",
@@ -280,7 +280,7 @@ fn parses_and_validates_audit_webhook() {
         "kubernetes_audit: {file: /var/log/audit.log, webhook: {listen: \"127.0.0.1:9765\"}}";
     let config = parse(webhook).unwrap();
     assert_eq!(config.kubernetes_audit.webhook.unwrap().path, "/k8s-audit");
-    assert!(config.rules.with_audit);
+    assert!(config.rules.with_audit_rules);
     check_errors(&[
         (
             "kubernetes_audit: {webhook: {path: /x}}",
@@ -409,11 +409,11 @@ containers:
     // the node name.
     let server = containers.kubernetes_api.unwrap();
     assert_eq!(
-        (server.url.as_str(), &*server.node),
+        (server.url.as_str(), &*server.node_name),
         ("https://kubernetes.default.svc/", "web-1")
     );
     assert_eq!(
-        server.token,
+        server.token_file,
         PathBuf::from("/var/run/secrets/kubernetes.io/serviceaccount/token")
     );
 

@@ -30,7 +30,8 @@ use super::{
 
 /// Allowed ring buffer sizes. The kernel requires whole pages, and anything over 1 GiB is most
 /// likely a typo in the unit.
-const RING_BUFFER_SIZES: std::ops::RangeInclusive<ByteSize> = ByteSize(4096)..=ByteSize(1 << 30);
+const RING_BUFFER_SIZE_RANGE: std::ops::RangeInclusive<ByteSize> =
+    ByteSize(4096)..=ByteSize(1 << 30);
 /// Enough for a noisy host (six 1 kB alerts per second) to ride out a day-long aggregator outage.
 const SPOOL_SIZE_DEFAULT: ByteSize = ByteSize(512 << 20);
 /// The spool needs room for one segment; a smaller spool could not hold a single batch.
@@ -40,24 +41,25 @@ const SPOOL_DIRECTORY_DEFAULT: &str = "/var/lib/tiercel/spool";
 const JOURNAL_SIZE_DEFAULT: ByteSize = ByteSize(128 << 20);
 const JOURNAL_SIZE_MIN: ByteSize = ByteSize(1 << 20);
 const JOURNAL_AGE_DEFAULT: TimeSpan = TimeSpan(Duration::from_hours(7 * 24));
-/// The journal must cover the activity that an incident shows: at least the hour before its first
-/// warning-level alert.
+/// An incident shows at least the hour of activity before its first warning-level alert, so the
+/// journal must keep entries that long.
 const JOURNAL_AGE_MIN: TimeSpan = TimeSpan(Duration::from_hours(1));
-/// Maximum timeout for container metadata or a hash. Anything longer would delay alerts too much.
-const METADATA_TIMEOUT_MAX: TimeSpan = TimeSpan(Duration::from_secs(10));
+/// The longest allowed wait for container metadata or a file hash. Anything longer would delay
+/// alerts too much.
+const ENRICHMENT_TIMEOUT_MAX: TimeSpan = TimeSpan(Duration::from_secs(10));
 /// Long enough to hash a 100 MB executable, but too short for a person to notice.
 const HASH_TIMEOUT_DEFAULT: TimeSpan = TimeSpan(Duration::from_millis(500));
 const HASH_TIMEOUT_RANGE: std::ops::RangeInclusive<TimeSpan> =
-    TimeSpan(Duration::ZERO)..=METADATA_TIMEOUT_MAX;
+    TimeSpan(Duration::ZERO)..=ENRICHMENT_TIMEOUT_MAX;
 /// Falco's port, so that probes and scrapers that are set up for Falco keep working.
 const WEBSERVER_LISTEN_DEFAULT: SocketAddr =
     SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 8765);
 /// Falco's URL path, so that an existing webhook configuration only has to change the host and
 /// port.
 const AUDIT_PATH_DEFAULT: &str = "/k8s-audit";
-/// The in-cluster API server address and service account directory.
-const KUBERNETES_API: &str = "https://kubernetes.default.svc";
-const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// The in-cluster API server address.
+const KUBERNETES_API_URL_DEFAULT: &str = "https://kubernetes.default.svc";
+const SERVICE_ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// Validates every key. Errors are reported to `document`, and invalid values fall back to their
 /// defaults so that a single pass finds all errors.
@@ -124,7 +126,7 @@ pub(super) fn validate(mut raw: RawConfig, hostname: &str, document: &mut Docume
         redactor: raw
             .redaction
             .compile_patterns(SecretPattern::new, document)
-            .map(|patterns| Redactor { patterns }),
+            .map(|user_patterns| Redactor { user_patterns }),
         self_protection: SelfProtectionConfig {
             syscalls: raw.self_protection.syscalls.unwrap_or(true),
             enforce: raw.self_protection.enforce.unwrap_or(false),
@@ -139,7 +141,7 @@ pub(super) fn validate(mut raw: RawConfig, hostname: &str, document: &mut Docume
         snapshots: None,
         time_limit: None,
         node_name,
-        keys: document.key_hashes(),
+        key_hashes: document.key_hashes(),
     }
 }
 
@@ -218,7 +220,7 @@ fn capture(raw: RawCapture, document: &mut Document) -> CaptureConfig {
     let ring_buffer_size = document
         .in_range(
             raw.ring_buffer_size,
-            RING_BUFFER_SIZES,
+            RING_BUFFER_SIZE_RANGE,
             ring_buffer_size_default(),
         )
         .0;
@@ -365,9 +367,9 @@ fn containers(
         cri: socket_paths(raw.sockets.cri, default.sockets.cri, document),
     };
 
-    let timeouts = TimeSpan(Duration::ZERO)..=METADATA_TIMEOUT_MAX;
+    let timeout_range = TimeSpan(Duration::ZERO)..=ENRICHMENT_TIMEOUT_MAX;
     let default_timeout = TimeSpan(default.metadata_timeout);
-    let metadata_timeout = document.in_range(raw.metadata_timeout, timeouts, default_timeout);
+    let metadata_timeout = document.in_range(raw.metadata_timeout, timeout_range, default_timeout);
 
     ContainerOptions {
         metadata_timeout: metadata_timeout.0,
@@ -401,22 +403,22 @@ fn kubernetes_api(
 ) -> Option<ApiServer> {
     let url = match &raw.url {
         Some(configured) => https_url(configured, document)?,
-        None => KUBERNETES_API
+        None => KUBERNETES_API_URL_DEFAULT
             .parse()
             .expect("default API server URL is valid"),
     };
-    let service_account_file = |name: &str| PathBuf::from(SERVICE_ACCOUNT).join(name);
+    let service_account_file = |name: &str| PathBuf::from(SERVICE_ACCOUNT_DIRECTORY).join(name);
     Some(ApiServer {
         url,
-        ca: raw.ca_file.clone().map_or_else(
+        ca_file: raw.ca_file.clone().map_or_else(
             || service_account_file("ca.crt"),
             |path| existing_file(path, document),
         ),
-        token: raw
+        token_file: raw
             .token_file
             .clone()
             .unwrap_or_else(|| service_account_file("token")),
-        node: raw.node.clone().unwrap_or_else(|| node_name.to_owned()),
+        node_name: raw.node.clone().unwrap_or_else(|| node_name.to_owned()),
     })
 }
 
@@ -486,7 +488,7 @@ fn uplink(
         server_name: raw.server_name,
         tls: TlsFiles {
             // The files don't have to exist yet. The agent can start without them and creates them
-            // when it joins.
+            // when it joins the cluster.
             ca: ca_file.value,
             certificate: cert_file.value,
             key: key_file.value,

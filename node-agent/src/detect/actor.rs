@@ -1,7 +1,8 @@
-//! The detection actor, which runs on its own arbiter.
+//! The detection actor, which runs on its own Actix arbiter.
 //!
-//! Overflow policy: alerts are never dropped. While the uplink queue is full, this actor stops
-//! processing events. Once its mailbox fills up, the capture stage's overflow policy applies.
+//! Overflow policy: this actor applies backpressure instead of dropping alerts. While the uplink
+//! queue is full, it stops processing events. Once its mailbox fills up, the capture stage's
+//! overflow policy applies.
 
 use std::slice;
 use std::sync::Arc;
@@ -44,7 +45,7 @@ pub struct Finish {
     pub deadline: Instant,
 }
 
-/// Returns the running, in-scope processes from the process table.
+/// Returns the running processes that are within the capture scope.
 #[derive(Debug, Message)]
 #[rtype(result = "Vec<Arc<Process>>")]
 pub struct ListProcesses;
@@ -56,11 +57,11 @@ pub struct ListProcesses;
 pub struct CaptureSubscription {
     /// The capture actor.
     pub capture: Recipient<SetSyscalls>,
-    /// The capture hook states, which are reported in heartbeats.
+    /// The state of each capture hook, which is reported in heartbeats.
     pub capabilities: SharedCapabilities,
 }
 
-/// The uplink, together with the node report that detection keeps up to date.
+/// Forwards alerts to the uplink, and holds the node report that is sent with each heartbeat.
 #[derive(Debug)]
 pub struct AlertForwarder {
     pub uplink: UplinkHandle,
@@ -81,7 +82,7 @@ impl AlertForwarder {
 
     fn set_rules(&mut self, rules: &LoadedRules) {
         self.report.rules_sha256 = rules.sha256.clone();
-        self.report.rules = rules.description();
+        self.report.rules_description = rules.description();
     }
 }
 
@@ -117,8 +118,8 @@ pub struct DetectActor {
     failure: FailureReporter,
     shutdown_report: Arc<ShutdownReport>,
     subscription: Option<CaptureSubscription>,
-    /// Set if a syscall update couldn't be sent because the capture mailbox was full. It's retried
-    /// on the next heartbeat.
+    /// Set if a [`SetSyscalls`] update couldn't be sent because the capture actor's mailbox was
+    /// full. The update is retried on the next heartbeat.
     syscall_update_pending: bool,
     metrics: DetectMetrics,
     statistics: Statistics,
@@ -186,8 +187,8 @@ impl DetectActor {
         self.send_with_records(alerts, Vec::new(), ctx);
     }
 
-    /// Passes alerts and response records to the local outputs and the uplink. They form one batch, so
-    /// that a record is never queued ahead of the alert that caused it.
+    /// Sends alerts and records of response actions to the local outputs and the uplink. Both go in
+    /// one batch, so that a record is never queued ahead of the alert that caused it.
     fn send_with_records(
         &mut self,
         mut alerts: Vec<Alert>,
@@ -263,11 +264,11 @@ impl DetectActor {
         if self.syscall_update_pending {
             self.notify_capture();
         }
-        self.report_node();
+        self.update_node_report();
     }
 
     /// Updates the node report that the uplink includes in its heartbeats.
-    fn report_node(&mut self) {
+    fn update_node_report(&mut self) {
         let Some(AlertForwarder { uplink, report }) = &mut self.forwarder else {
             return;
         };
@@ -304,7 +305,7 @@ impl DetectActor {
     }
 
     fn run_drop_actions(&mut self, notice: DropNotice, ctx: &mut Context<Self>) {
-        if let Some(message) = notice.log {
+        if let Some(message) = notice.log_message {
             warn!("{message}");
         }
         self.send(notice.alerts, ctx);
@@ -332,8 +333,8 @@ impl Handler<KernelEventBatch> for DetectActor {
         self.metrics.queued.decrement(1);
         let events = batch.len();
 
-        // Probe events only verify that capture reaches this actor, so record their arrival and
-        // hide them from rules.
+        // Probe events exist only to verify that captured events reach this actor, so record their
+        // arrival and hide them from rules.
         if let Some(CaptureSubscription { capabilities, .. }) = &self.subscription {
             for event in batch.extract_if(.., |event| event.is_probe()) {
                 capabilities.record_probe(&event);
@@ -398,7 +399,7 @@ impl Handler<ReplaceRules> for DetectActor {
         self.metrics.rules_changed();
         self.usage = UsageMeter::start(self.dropped.total());
         self.notify_capture();
-        self.report_node();
+        self.update_node_report();
     }
 }
 

@@ -1,4 +1,7 @@
 //! Turns captured events into alerts by enriching them and evaluating rules.
+//!
+//! An event is *delayed* while it waits for container metadata, a name lookup or a file hash.
+//! Alerts can also be delayed until their hashes are ready.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -48,17 +51,17 @@ pub struct Detector {
     engines: EnginePool,
     threads: NonZeroUsize,
     context: OutputContext,
-    pending: PendingEvents,
+    pending_events: PendingEvents,
     pending_hashes: PendingHashes,
     journal: Option<Recorder>,
     /// Event kinds that are enriched for the journal even though no rule reads them.
     journal_only_kinds: KindSet,
-    response: Option<Policies>,
+    response_policies: Option<Policies>,
     received: u64,
     evaluated: u64,
     audit_events: u64,
     /// Number of dropped events that could have affected the process table.
-    dropped: u64,
+    process_table_drops: u64,
 }
 
 impl Detector {
@@ -83,22 +86,22 @@ impl Detector {
             engines: EnginePool::new(rules, context.clone(), threads),
             threads,
             context,
-            pending: PendingEvents::new(0),
+            pending_events: PendingEvents::new(0),
             pending_hashes,
             journal: None,
             journal_only_kinds: KindSet::EMPTY,
-            response: None,
+            response_policies: None,
             received: 0,
             evaluated: 0,
             audit_events: 0,
-            dropped: 0,
+            process_table_drops: 0,
         }
     }
 
     /// Sets how long a container's first events wait for its metadata.
     pub fn set_metadata_timeout(&mut self, timeout: Duration) {
         let ticks = timeout.as_nanos().div_ceil(TICK.as_nanos());
-        self.pending = PendingEvents::new(u32::try_from(ticks).unwrap_or(u32::MAX));
+        self.pending_events = PendingEvents::new(u32::try_from(ticks).unwrap_or(u32::MAX));
     }
 
     /// Sets how long alerts with warning priority or higher wait for their executable and script
@@ -119,14 +122,14 @@ impl Detector {
     }
 
     /// Starts passing alerts to the response policies.
-    pub fn set_response(&mut self, mut policies: Policies) {
+    pub fn set_response_policies(&mut self, mut policies: Policies) {
         policies.set_rules(self.engines.rules());
-        self.response = Some(policies);
+        self.response_policies = Some(policies);
     }
 
     /// Returns whether response actions are suspended, or `None` if there is no responder.
     pub fn is_response_suspended(&self) -> Option<bool> {
-        self.response.as_ref()?.is_suspended()
+        self.response_policies.as_ref()?.is_suspended()
     }
 
     fn journal_kinds(&self) -> KindSet {
@@ -162,7 +165,7 @@ impl Detector {
         self.enricher.update_containers();
         self.enricher.continue_resync_when_idle();
         self.pending_hashes.advance_time(TICK);
-        self.pending.tick(|id| {
+        self.pending_events.tick(|id| {
             if **id == *HOST {
                 self.enricher.has_pending_names()
             } else {
@@ -173,17 +176,20 @@ impl Detector {
         self.evaluate_ready()
     }
 
-    /// Returns the response records that are due. Call it after each [`Self::tick`].
+    /// Returns the records of response actions that are ready to send. Call this after each
+    /// [`Self::tick`].
     pub fn take_records(&mut self) -> Vec<OutgoingAlert> {
         let has_pending_alerts = self.pending_hashes.has_alerts();
-        self.response.as_mut().map_or_else(Vec::new, |policies| {
-            policies.take_records(has_pending_alerts)
-        })
+        self.response_policies
+            .as_mut()
+            .map_or_else(Vec::new, |policies| {
+                policies.take_records(has_pending_alerts)
+            })
     }
 
-    /// Returns all remaining response records. Call it after [`Self::finish`].
+    /// Returns all remaining records of response actions. Call this after [`Self::finish`].
     pub fn finish_records(&mut self) -> Vec<OutgoingAlert> {
-        self.response
+        self.response_policies
             .as_mut()
             .map_or_else(Vec::new, Policies::finish)
     }
@@ -201,8 +207,9 @@ impl Detector {
         }
 
         let dropped = dropped.affecting_process_table();
-        self.enricher.report_drops(dropped > self.dropped);
-        self.dropped = dropped;
+        self.enricher
+            .report_drops(dropped > self.process_table_drops);
+        self.process_table_drops = dropped;
     }
 
     /// Processes Kubernetes audit events in order.
@@ -218,24 +225,24 @@ impl Detector {
 
     /// Evaluates all delayed events, and returns all delayed alerts.
     pub fn finish(&mut self) -> Vec<Alert> {
-        let delayed = self.pending.drain();
+        let delayed = self.pending_events.drain();
         let mut alerts = self.evaluate_delayed(delayed);
 
         // Releasing an event can raise an alert that then waits for the same hash, so repeat until
         // nothing is left.
         while !self.pending_hashes.is_empty() {
-            self.pending_hashes.expire();
+            self.pending_hashes.expire_all();
             alerts.extend(self.evaluate_delayed(Vec::new()));
         }
         alerts
     }
 
     /// Replaces the rules, keeping the process table, delayed events and the state of unchanged
-    /// correlations.
+    /// correlation rules.
     pub fn replace_rules(&mut self, rules: RuleSet) {
         configure_enricher(&mut self.enricher, &rules);
         self.pending_hashes.set_rules(&rules);
-        if let Some(response) = &mut self.response {
+        if let Some(response) = &mut self.response_policies {
             response.set_rules(&rules);
         }
 
@@ -269,7 +276,7 @@ impl Detector {
 
     /// Returns the delayed event counters.
     pub fn pending_counts(&self) -> PendingCounts {
-        self.pending.counts()
+        self.pending_events.counts()
     }
 
     /// Returns the number of alerts and events released before their hashes were ready.
@@ -293,7 +300,7 @@ impl Detector {
         if self.enricher.awaits_metadata(&event) {
             // Request hashes now, because the process may exit before its metadata arrives.
             self.pending_hashes.request_hashes(&event);
-            let Some(due) = self.pending.delay(event) else {
+            let Some(due) = self.pending_events.delay(event) else {
                 return;
             };
             event = due;
@@ -305,7 +312,7 @@ impl Detector {
 
     #[inline]
     fn evaluate_or_await_hashes(&mut self, event: Event) {
-        // Journal the event only at this point, because its origin depends on the container
+        // The event can't be journaled any earlier, because its origin depends on the container
         // metadata.
         if let Some(journal) = &mut self.journal {
             journal.record(&event);
@@ -321,7 +328,7 @@ impl Detector {
 
     fn evaluate_ready(&mut self) -> Vec<Alert> {
         let ready = self
-            .pending
+            .pending_events
             .take_ready(|event| self.enricher.awaits_metadata(event));
         self.evaluate_delayed(ready)
     }
@@ -337,13 +344,16 @@ impl Detector {
             self.engines.evaluate(event);
         }
 
-        let oldest_per_queue = [self.pending.oldest(), self.pending_hashes.oldest_event()];
+        let oldest_per_queue = [
+            self.pending_events.oldest(),
+            self.pending_hashes.oldest_event(),
+        ];
         let mut raised = Vec::new();
         self.engines
             .finish(oldest_per_queue.into_iter().flatten().min(), &mut raised);
 
         // Response actions don't wait for hashes.
-        if let Some(response) = &mut self.response {
+        if let Some(response) = &mut self.response_policies {
             for raised in &raised {
                 response.evaluate(raised.for_response(), &self.enricher);
             }

@@ -1,9 +1,11 @@
 //! Evaluates events in parallel and returns the alerts in event order.
 //!
-//! Events are self-contained and rules are stateless, so any engine can evaluate any event. Events
-//! are distributed in chunks, and the calling thread also evaluates chunks when the workers are
-//! busy. Correlations are stateful, so all hits (events that match a correlation step) go to the
-//! calling thread's engine.
+//! Events are self-contained and ordinary rules are stateless, so any engine can evaluate any
+//! event. Events are distributed to worker threads in chunks, and the calling thread also evaluates
+//! chunks when the workers are busy.
+//!
+//! Correlations (rules that match a sequence of events) are stateful. A *hit* is a match between an
+//! event and one step of a correlation, and all hits go to the calling thread's engine.
 
 use std::num::NonZeroUsize;
 use std::thread;
@@ -21,14 +23,15 @@ use super::pending_hashes::RaisedAlert;
 /// Events per chunk. This is about 50 µs of work, or ten times the cost of waking a thread.
 const CHUNK_EVENTS: usize = 128;
 
-/// Cap on the default thread count. Additional threads would sit idle, because enrichment is
-/// sequential and takes almost as long per event as evaluation.
-const THREADS_MAX: usize = 4;
+/// Additional threads would sit idle, because enrichment is sequential and takes almost as long per
+/// event as evaluation.
+const DEFAULT_THREADS_MAX: usize = 4;
 
 /// Returns the default number of evaluation threads for this machine.
 pub fn default_threads() -> NonZeroUsize {
     let cores = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
-    cores.min(const { NonZeroUsize::new(THREADS_MAX).expect("THREADS_MAX is nonzero") })
+    cores
+        .min(const { NonZeroUsize::new(DEFAULT_THREADS_MAX).expect("the thread limit is nonzero") })
 }
 
 /// A pool of rule engines that share a rule set, with one engine per thread, including the calling
@@ -45,16 +48,16 @@ pub struct EnginePool {
 #[derive(Debug)]
 struct Workers {
     /// The next chunk's position in event order.
-    position: usize,
+    next_position: usize,
     /// The chunk that is being filled.
     next_chunk: Vec<Event>,
     queue: Sender<Chunk>,
-    /// The receiving end of `queue`, which the calling thread uses to steal work.
-    unstarted: Receiver<Chunk>,
-    evaluated: Receiver<ChunkResult>,
+    /// Lets the calling thread steal queued chunks from the workers.
+    queue_receiver: Receiver<Chunk>,
+    result_receiver: Receiver<ChunkResult>,
     chunks_in_flight: usize,
     /// Alerts since the last call to `finish`, tagged with their chunk's position.
-    results: Vec<(usize, Vec<RaisedAlert>)>,
+    alerts_by_chunk: Vec<(usize, Vec<RaisedAlert>)>,
     /// Buffers from evaluated chunks, kept for reuse.
     spare_buffers: Vec<Vec<Event>>,
 }
@@ -170,12 +173,12 @@ impl Workers {
     /// from a shared queue.
     fn start(engine: &Engine, count: NonZeroUsize) -> Self {
         // One queued chunk per worker keeps them all busy while bounding memory use.
-        let (queue, unstarted) = bounded::<Chunk>(count.get());
+        let (queue, queue_receiver) = bounded::<Chunk>(count.get());
 
-        let (results, evaluated) = unbounded();
+        let (results, result_receiver) = unbounded();
         for number in 1..=count.get() {
             let mut engine = engine.fork();
-            let queue = unstarted.clone();
+            let queue = queue_receiver.clone();
             let results = results.clone();
             let work = move || {
                 for chunk in queue {
@@ -191,13 +194,13 @@ impl Workers {
         }
 
         Self {
-            position: 0,
+            next_position: 0,
             next_chunk: Vec::with_capacity(CHUNK_EVENTS),
             queue,
-            unstarted,
-            evaluated,
+            queue_receiver,
+            result_receiver,
             chunks_in_flight: 0,
-            results: Vec::new(),
+            alerts_by_chunk: Vec::new(),
             spare_buffers: Vec::new(),
         }
     }
@@ -210,7 +213,7 @@ impl Workers {
             return;
         }
 
-        while let Ok(result) = self.evaluated.try_recv() {
+        while let Ok(result) = self.result_receiver.try_recv() {
             self.chunks_in_flight -= 1;
             self.collect(result, hits);
         }
@@ -229,22 +232,23 @@ impl Workers {
             let chunk = self.take_chunk();
             self.collect(chunk.evaluate(engine), hits);
         }
-        while let Ok(chunk) = self.unstarted.try_recv() {
+        while let Ok(chunk) = self.queue_receiver.try_recv() {
             self.chunks_in_flight -= 1;
             self.collect(chunk.evaluate(engine), hits);
         }
         while self.chunks_in_flight > 0 {
             let result = self
-                .evaluated
+                .result_receiver
                 .recv()
                 .expect("engine workers exited unexpectedly");
             self.chunks_in_flight -= 1;
             self.collect(result, hits);
         }
 
-        self.position = 0;
-        self.results.sort_unstable_by_key(|(position, _)| *position);
-        for (_, mut chunk_alerts) in self.results.drain(..) {
+        self.next_position = 0;
+        self.alerts_by_chunk
+            .sort_unstable_by_key(|(position, _)| *position);
+        for (_, mut chunk_alerts) in self.alerts_by_chunk.drain(..) {
             alerts.append(&mut chunk_alerts);
         }
     }
@@ -255,17 +259,17 @@ impl Workers {
             .pop()
             .unwrap_or_else(|| Vec::with_capacity(CHUNK_EVENTS));
         let chunk = Chunk {
-            position: self.position,
+            position: self.next_position,
             events: std::mem::replace(&mut self.next_chunk, next),
         };
-        self.position += 1;
+        self.next_position += 1;
         chunk
     }
 
     /// Stores an evaluated chunk's alerts and queues any events with hits for correlation.
     fn collect(&mut self, mut result: ChunkResult, queue: &mut HitQueue) {
         if !result.alerts.is_empty() {
-            self.results.push((result.position, result.alerts));
+            self.alerts_by_chunk.push((result.position, result.alerts));
         }
         let mut hits = result.hits.into_iter().peekable();
         for (index, event) in result.events.drain(..).enumerate() {

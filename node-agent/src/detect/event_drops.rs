@@ -16,10 +16,10 @@ use crate::config::{DropAction, DropPolicy};
 const DROP_RULE: &str = "Tiercel internal: syscall event drop";
 
 /// Rule name for the alert that identifies the responsible cgroup.
-const RATE_RULE: &str = "Tiercel internal: event rate limit exceeded";
+const RATE_LIMIT_RULE: &str = "Tiercel internal: event rate limit exceeded";
 
-/// Minimum number of drops since the previous alert for a cgroup to get its own alert. Smaller
-/// counts are normal on a busy machine.
+/// A cgroup gets its own alert only if at least this many of its events were dropped since the
+/// previous alert. Smaller counts are normal on a busy machine.
 const CGROUP_DROPS_MIN: u64 = 1_000;
 
 /// Events that were captured but not evaluated, by class and reason.
@@ -37,7 +37,8 @@ pub struct DroppedEvents {
     pub malformed: u64,
     /// BPF program runs that the kernel skipped. Their event class is unknown.
     pub skipped: u64,
-    /// In-scope processes (not events) that aren't being monitored.
+    /// The number of processes (not events) that are in the capture scope but aren't being
+    /// monitored.
     pub untracked: u64,
 }
 
@@ -100,7 +101,7 @@ impl DroppedEvents {
 #[derive(Debug, Default)]
 pub(super) struct DropNotice {
     pub(super) alerts: Vec<Alert>,
-    pub(super) log: Option<String>,
+    pub(super) log_message: Option<String>,
     /// Whether to stop the agent.
     pub(super) exit: bool,
 }
@@ -111,8 +112,8 @@ pub(super) struct DropReporter {
     actions: Vec<DropAction>,
     threshold: f64,
     rate_limit: TokenBucket,
-    /// The counters as of the last report, or the last update in which the drop ratio didn't exceed
-    /// the threshold.
+    /// The baseline for counting unreported drops. It advances when drops are reported, and
+    /// whenever the drop ratio doesn't exceed the threshold.
     reported: DropReport,
     latest: DropReport,
     /// When `reported` was updated.
@@ -139,7 +140,7 @@ impl DropReporter {
         now: Timestamp,
         context: &OutputContext,
     ) -> DropNotice {
-        // The counters are cumulative, so compute the drop ratio since the last report.
+        // The counters are cumulative, so subtract the baseline before computing the drop ratio.
         self.latest = report;
         let dropped = self.unreported();
         let captured = self
@@ -156,7 +157,7 @@ impl DropReporter {
             return DropNotice::default();
         }
 
-        // If we're rate-limited, the drops carry over to a later report.
+        // If the actions are rate-limited, the drops are reported later.
         if self.rate_limit.take(now) {
             self.report(now, context)
         } else {
@@ -177,14 +178,13 @@ impl DropReporter {
         DroppedEvents::from_report(&self.latest).since(DroppedEvents::from_report(&self.reported))
     }
 
-    /// Returns the configured actions for all drops since the last report, and starts a new
-    /// interval.
+    /// Returns the configured actions for all unreported drops, and starts a new interval.
     fn report(&mut self, now: Timestamp, context: &OutputContext) -> DropNotice {
         let dropped = self.unreported();
         let reported = mem::replace(&mut self.reported, self.latest.clone());
         let interval = Interval {
             dropped,
-            since_start: DroppedEvents::from_report(&self.latest).total(),
+            dropped_since_startup: DroppedEvents::from_report(&self.latest).total(),
             cgroups: drops_by_cgroup(&reported.cgroups, &self.latest.cgroups),
             start: mem::replace(&mut self.reported_at, now),
             end: now,
@@ -194,7 +194,7 @@ impl DropReporter {
         for action in &self.actions {
             match action {
                 DropAction::Ignore => {}
-                DropAction::Log => notice.log = Some(interval.message()),
+                DropAction::Log => notice.log_message = Some(interval.message()),
                 DropAction::Alert => {
                     notice.alerts.push(interval.drop_alert(context));
                     notice.alerts.extend(interval.cgroup_alert(context));
@@ -217,10 +217,10 @@ fn drops_by_cgroup(before: &[CgroupDrops], after: &[CgroupDrops]) -> Vec<CgroupD
     for latest in after {
         let earlier = before.get(&latest.id);
         let cgroup = CgroupDrops {
-            dropped: increase(latest.dropped, earlier.map_or(0, |row| row.dropped)),
+            dropped: increase(latest.dropped, earlier.map_or(0, |drops| drops.dropped)),
             rate_limited: increase(
                 latest.rate_limited,
-                earlier.map_or(0, |row| row.rate_limited),
+                earlier.map_or(0, |drops| drops.rate_limited),
             ),
             ..latest.clone()
         };
@@ -244,7 +244,7 @@ fn cgroup_fields(cgroup: &CgroupDrops) -> Vec<(Text, FieldValue)> {
 /// An interval in which events were dropped.
 struct Interval {
     dropped: DroppedEvents,
-    since_start: u64,
+    dropped_since_startup: u64,
     cgroups: Vec<CgroupDrops>,
     start: Timestamp,
     end: Timestamp,
@@ -286,7 +286,7 @@ impl Interval {
             number("n_drops_rate_limited", dropped.rate_limited),
             number("n_drops_malformed", dropped.malformed),
             number("n_drops_skipped", dropped.skipped),
-            number("n_drops_since_start", self.since_start),
+            number("n_drops_since_start", self.dropped_since_startup),
             number("n_processes_untracked", dropped.untracked),
             number("interval_start_ns", self.start.0),
             number("interval_end_ns", self.end.0),
@@ -333,13 +333,13 @@ impl Interval {
             ToString::to_string,
         );
         let message = format!(
-            "{RATE_RULE}. Cgroup {name} is generating more events than the agent can process: {} \
+            "{RATE_LIMIT_RULE}. Cgroup {name} is generating more events than the agent can process: {} \
              dropped because a buffer was full, {} over the rate limit.",
             worst_cgroup.dropped, worst_cgroup.rate_limited,
         );
         Some(internal_alert::alert(
             context,
-            RATE_RULE,
+            RATE_LIMIT_RULE,
             Priority::Warning,
             &message,
             fields,

@@ -1,5 +1,5 @@
-//! Restores event order for correlations, since events that wait for metadata are evaluated out of
-//! order.
+//! Puts events that matched a step of a correlation rule (*hits*) back in their original order.
+//! Events that wait for metadata are evaluated late, but correlation rules depend on event order.
 //!
 //! Overflow policy: if the queue is full, its oldest event is correlated even though earlier events
 //! are still delayed. No events are dropped.
@@ -32,7 +32,8 @@ impl HitQueue {
         self.events.insert(position, matched);
     }
 
-    /// Removes and returns the oldest event, unless an earlier event is still delayed.
+    /// Removes and returns the oldest event. Returns `None` if an earlier event is still delayed,
+    /// unless the queue is over capacity.
     pub(super) fn pop_ready(&mut self, oldest_delayed: Option<u64>) -> Option<MatchedEvent> {
         let (oldest, _) = self.events.front()?;
         if oldest_delayed.is_some_and(|delayed| delayed < oldest.number) {

@@ -1,7 +1,8 @@
 //! Detection metrics.
 //!
-//! Events received = events evaluated + events out of scope + events that only update state. With
-//! an uplink, alerts = alerts spooled + alerts dropped from the queue + alerts still in the queue.
+//! The counters add up as follows:
+//! - events received = evaluated + out of scope + only used to update state
+//! - alerts raised = spooled + dropped from the uplink queue + still queued, if there is an uplink
 
 use std::collections::{BTreeMap, HashMap};
 

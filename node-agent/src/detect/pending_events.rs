@@ -31,25 +31,26 @@ pub struct PendingCounts {
 #[derive(Debug, Default)]
 pub(super) struct PendingEvents {
     events: VecDeque<Event>,
-    /// Containers that are waiting for metadata, each with the number of ticks until it times out.
+    /// The IDs of containers whose metadata is pending, each with the number of ticks until the
+    /// wait times out.
     containers: Vec<(Text, u32)>,
-    ticks_max: u32,
+    timeout_ticks: u32,
     counts: PendingCounts,
 }
 
 impl PendingEvents {
-    /// Delays events for at most `ticks_max` ticks; 0 disables the delay.
-    pub(super) fn new(ticks_max: u32) -> Self {
+    /// Creates a queue that delays events for at most `timeout_ticks` ticks; 0 disables the delay.
+    pub(super) fn new(timeout_ticks: u32) -> Self {
         Self {
-            ticks_max,
+            timeout_ticks,
             ..Self::default()
         }
     }
 
     /// Delays an event whose metadata is pending. Returns the event instead if delays are disabled
-    /// or its container has timed out.
+    /// or the wait for its container's metadata has timed out.
     pub(super) fn delay(&mut self, event: Event) -> Option<Event> {
-        if self.ticks_max == 0 {
+        if self.timeout_ticks == 0 {
             return Some(event);
         }
 
@@ -65,7 +66,7 @@ impl PendingEvents {
             Some(_) => {}
             None => self
                 .containers
-                .push((container_id(&event).into(), self.ticks_max)),
+                .push((container_id(&event).into(), self.timeout_ticks)),
         }
 
         self.counts.delayed += 1;
@@ -176,7 +177,7 @@ mod tests {
             context: EventContext::default(),
             dns: None,
             path_aliases: Vec::new(),
-            details: None,
+            capture_details: None,
         }
     }
 

@@ -1,10 +1,10 @@
 //! Delays alerts and events until the process's executable and script have been hashed.
 //!
 //! Alerts with warning priority or higher include both hashes. An event waits only if a rule reads
-//! a hash. Alerts and events that don't need a hash skip ahead of the waiting items.
+//! a hash. Alerts and events that don't need a hash skip ahead of those that are waiting.
 //!
-//! Overflow policy: if an item times out or the queue is full, the item is released without its
-//! hash and counted. Nothing is dropped.
+//! Overflow policy: if the wait times out or the queue is full, the alert or event is released
+//! without its hash and counted as a timeout. Nothing is dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,11 +61,11 @@ impl RaisedAlert {
 #[derive(Debug, Default)]
 pub(super) struct PendingHashes {
     /// `None` unless capturing live events.
-    host: Option<Arc<OnDemandState>>,
+    host_state: Option<Arc<OnDemandState>>,
     /// How long an alert waits for its hashes. Zero disables hashes in alerts.
     alert_timeout: Duration,
     /// Event kinds for which a rule reads a hash.
-    kinds_with_hashes: KindSet,
+    kinds_needing_hashes: KindSet,
     /// Whether any rule checks `execve` events against the indicator lists.
     checks_exec_indicators: bool,
     alerts: Vec<(RaisedAlert, Duration)>,
@@ -76,9 +76,9 @@ pub(super) struct PendingHashes {
 }
 
 impl PendingHashes {
-    pub(super) fn new(host: Option<Arc<OnDemandState>>) -> Self {
+    pub(super) fn new(host_state: Option<Arc<OnDemandState>>) -> Self {
         Self {
-            host,
+            host_state,
             ..Self::default()
         }
     }
@@ -92,7 +92,7 @@ impl PendingHashes {
     }
 
     pub(super) fn set_rules(&mut self, rules: &RuleSet) {
-        self.kinds_with_hashes = rules.kinds_using_field(FieldId::is_hash);
+        self.kinds_needing_hashes = rules.kinds_using_field(FieldId::is_hash);
         self.checks_exec_indicators = rules
             .kinds_using_field(|id| id.field().class == Class::Indicator)
             .contains(kinds::EXECVE);
@@ -101,14 +101,14 @@ impl PendingHashes {
     /// Requests the hashes that rules need for an event. Returns whether any are still pending.
     #[inline]
     pub(super) fn request_hashes(&self, event: &Event) -> bool {
-        let Some(host) = &self.host else {
+        let Some(host) = &self.host_state else {
             return false;
         };
         let needs_indicator_lookup = self.checks_exec_indicators
             && event.kind == kinds::EXECVE
             && event.result == Some(0)
             && host.indicators().has_hashes();
-        if !needs_indicator_lookup && !self.kinds_with_hashes.contains(event.kind) {
+        if !needs_indicator_lookup && !self.kinds_needing_hashes.contains(event.kind) {
             return false;
         }
 
@@ -117,7 +117,8 @@ impl PendingHashes {
         hashes.contains(&Sha256::Pending)
     }
 
-    /// Queues the event if it needs a pending hash. Otherwise, returns it.
+    /// Queues the event if it needs a hash that is still pending. Returns the event instead if it
+    /// doesn't have to wait or the queue is full.
     #[inline]
     pub(super) fn delay_event(&mut self, event: Event) -> Option<Event> {
         if !self.request_hashes(&event) {
@@ -131,7 +132,7 @@ impl PendingHashes {
         None
     }
 
-    /// Removes and returns the events whose hashes are ready or have timed out.
+    /// Removes and returns the events whose hashes are ready or whose deadline has passed.
     pub(super) fn take_ready_events(&mut self) -> Vec<Event> {
         let mut ready = Vec::new();
         for (event, deadline) in std::mem::take(&mut self.events) {
@@ -179,7 +180,7 @@ impl PendingHashes {
         let needs_hashes = !self.alert_timeout.is_zero()
             && raised.alert.priority.is_at_least(Priority::Warning)
             && !raised.alert.processes.is_empty();
-        let Some(host) = self.host.as_ref().filter(|_| needs_hashes) else {
+        let Some(host) = self.host_state.as_ref().filter(|_| needs_hashes) else {
             return true;
         };
 
@@ -214,7 +215,7 @@ impl PendingHashes {
     }
 
     /// Times out everything that is currently waiting. Used at shutdown.
-    pub(super) fn expire(&mut self) {
+    pub(super) fn expire_all(&mut self) {
         self.now += self.event_timeout();
     }
 

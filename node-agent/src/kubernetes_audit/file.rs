@@ -19,8 +19,8 @@ pub struct AuditFile {
     reader: BufReader<File>,
     splitter: Splitter,
     ready: VecDeque<AuditEvent>,
-    last_number: u64,
-    invalid: u64,
+    last_event_number: u64,
+    invalid_count: u64,
 }
 
 impl AuditFile {
@@ -34,8 +34,8 @@ impl AuditFile {
             reader,
             splitter: Splitter::default(),
             ready: VecDeque::new(),
-            last_number: 0,
-            invalid: 0,
+            last_event_number: 0,
+            invalid_count: 0,
         })
     }
 
@@ -54,7 +54,7 @@ impl AuditFile {
                 self.splitter.push(&line)
             };
             match text {
-                Some(text) => self.invalid += parse_log_entry(&text, &mut self.ready),
+                Some(text) => self.invalid_count += parse_log_entry(&text, &mut self.ready),
                 None if is_eof => return Ok(None),
                 None => {}
             }
@@ -63,14 +63,14 @@ impl AuditFile {
         let Some(mut event) = self.ready.pop_front() else {
             return Ok(None);
         };
-        self.last_number += 1;
-        event.number = self.last_number;
+        self.last_event_number += 1;
+        event.number = self.last_event_number;
         Ok(Some(event))
     }
 
-    /// Returns the number of events skipped so far.
+    /// Returns the number of invalid events skipped so far.
     pub fn invalid_count(&self) -> u64 {
-        self.invalid
+        self.invalid_count
     }
 }
 

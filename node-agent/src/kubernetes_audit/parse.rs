@@ -27,8 +27,8 @@ pub enum ParseError {
 pub struct ParsedEvents {
     /// Events in input order, not yet numbered.
     pub events: Vec<AuditEvent>,
-    /// Number of events without a valid timestamp.
-    pub invalid: u64,
+    /// Number of events that were skipped because they have no valid timestamp.
+    pub invalid_count: u64,
 }
 
 /// Parses a JSON document into audit events.
@@ -39,8 +39,9 @@ pub struct ParsedEvents {
 pub fn parse(text: &[u8]) -> Result<ParsedEvents, ParseError> {
     let mut parsed = ParsedEvents::default();
     let value = serde_json::from_slice(text).or_else(|error| {
-        // The document may exceed the parser's recursion limit. An attacker must not be able to
-        // hide the rest of the batch by creating a deeply nested Kubernetes object.
+        // The document may have exceeded the parser's recursion limit, so repair it and try again.
+        // Otherwise, an attacker could hide the rest of the batch by creating a deeply nested
+        // Kubernetes object.
         let repaired =
             lenient_json::repair(String::from_utf8_lossy(text).trim_start()).ok_or(error)?;
         serde_json::from_str(&repaired.text)
@@ -82,7 +83,7 @@ pub(super) fn parse_log_entry(text: &[u8], events: &mut impl Extend<AuditEvent>)
     match parse(text) {
         Ok(parsed) => {
             events.extend(parsed.events);
-            parsed.invalid
+            parsed.invalid_count
         }
         Err(error) => {
             warn!(%error, "skipped invalid audit log entry");
@@ -98,7 +99,7 @@ fn add_event(value: Json, parsed: &mut ParsedEvents) {
             time,
             value,
         }),
-        None => parsed.invalid += 1,
+        None => parsed.invalid_count += 1,
     }
 }
 

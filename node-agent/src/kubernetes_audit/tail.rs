@@ -109,7 +109,7 @@ impl Tail {
             if !self.line.ends_with(b"\n") {
                 // We hit EOF, possibly mid-line. Close a rotated file only once it is fully read;
                 // the next call opens its replacement.
-                if count == 0 && self.is_replaced() {
+                if count == 0 && self.is_rotated_or_truncated() {
                     self.file = None;
                 }
                 return Ok(events);
@@ -137,8 +137,7 @@ impl Tail {
         Ok(())
     }
 
-    /// Returns whether the file was rotated or truncated.
-    fn is_replaced(&self) -> bool {
+    fn is_rotated_or_truncated(&self) -> bool {
         std::fs::metadata(Path::new(&self.path))
             .is_ok_and(|metadata| metadata.ino() != self.inode || metadata.len() < self.position)
     }

@@ -39,7 +39,7 @@ fn parses_single_events_lists_and_arrays() {
     ] {
         let parsed = parse(text.as_bytes()).unwrap();
         assert_eq!(
-            (ids(&parsed.events), parsed.invalid),
+            (ids(&parsed.events), parsed.invalid_count),
             (expected, 0),
             "{text}"
         );
@@ -88,7 +88,7 @@ fn invalid_events_are_detected() {
     assert!(matches!(parse(b"{"), Err(ParseError::Json(_))));
     let without_time =
         r#"{"kind":"EventList","items":[{"auditID":"a"},{"auditID":"b","stageTimestamp":"noon"}]}"#;
-    assert_eq!(parse(without_time.as_bytes()).unwrap().invalid, 2);
+    assert_eq!(parse(without_time.as_bytes()).unwrap().invalid_count, 2);
 }
 
 #[test]

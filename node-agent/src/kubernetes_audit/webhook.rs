@@ -1,8 +1,8 @@
 //! Receives audit events from the API server's webhook backend.
 //!
-//! Overflow policy: the response is sent only after the batch is evaluated. While [`BATCHES_MAX`]
-//! batches are in flight, additional requests are counted and rejected with status 429, which the
-//! API server retries.
+//! Overflow policy: each request carries one batch of events, and its response is sent only after
+//! the batch is evaluated. While [`BATCHES_MAX`] batches are pending, additional requests are
+//! counted and rejected with status 429. The API server retries those requests.
 
 use std::fmt;
 use std::future::Future;
@@ -93,7 +93,7 @@ impl Webhook {
 struct WebhookState {
     path: String,
     sink: AuditSink,
-    capacity: Semaphore,
+    batch_permits: Semaphore,
 }
 
 /// Serves the webhook at `path`, over TLS if configured.
@@ -118,7 +118,7 @@ pub fn serve(
     let state = Arc::new(WebhookState {
         path: path.to_owned(),
         sink,
-        capacity: Semaphore::new(BATCHES_MAX),
+        batch_permits: Semaphore::new(BATCHES_MAX),
     });
     // Match the path in the handler, because the router would treat `{` as the start of a pattern.
     let router = axum::Router::new()
@@ -155,7 +155,7 @@ async fn receive(State(state): State<Arc<WebhookState>>, request: Parts, body: B
     };
 
     // Acquire the permit after reading the body, so that slow clients can't exhaust the permits.
-    let Ok(_permit) = state.capacity.try_acquire() else {
+    let Ok(_permit) = state.batch_permits.try_acquire() else {
         return reject_as_busy();
     };
 
@@ -166,7 +166,7 @@ async fn receive(State(state): State<Arc<WebhookState>>, request: Parts, body: B
             return reject("not_audit", (StatusCode::BAD_REQUEST, error.to_string()));
         }
     };
-    count_invalid(parsed.invalid);
+    count_invalid(parsed.invalid_count);
 
     // The parsed events own their strings, so free the body before waiting for evaluation.
     drop(body);

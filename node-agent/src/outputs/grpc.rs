@@ -62,8 +62,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long clients have to read the remaining alerts at shutdown.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The sending half of the queue. Dropping it flushes the remaining alerts to clients and stops the
-/// server.
+/// A handle that queues alerts for the gRPC server. Dropping it flushes the remaining alerts to
+/// clients and stops the server.
 pub(super) struct Grpc {
     queue: broadcast::Sender<Arc<outputs::Response>>,
     _stop_guard: DropGuard,
@@ -136,7 +136,7 @@ impl Grpc {
     }
 
     pub(super) fn write(&self, alert: &Alert) {
-        // This only fails if the server has failed, which was already logged.
+        // Sending fails only if the server has failed, and that failure was already logged.
         _ = self.queue.send(Arc::new(to_response(alert)));
     }
 }
@@ -174,7 +174,7 @@ impl ServerFactory {
     }
 }
 
-/// Binds the socket. With a typical umask, only its owner can connect.
+/// Binds the Unix socket. With a typical umask, only its owner can connect.
 fn listen(path: &Path) -> anyhow::Result<UnixListener> {
     if let Some(directory) = path.parent() {
         fs::create_dir_all(directory).context("failed to create socket directory")?;
@@ -226,8 +226,8 @@ struct AlertService {
 type AlertStream = ReceiverStream<Result<outputs::Response, Status>>;
 
 impl AlertService {
-    /// Spawns a task that streams alerts to a client until it closes `requests`. If `requests` is
-    /// `None`, only the alerts already queued are sent.
+    /// Spawns a task that streams alerts to a client until the client closes `requests`. If
+    /// `requests` is `None`, only the alerts already queued are sent.
     fn stream_alerts(
         &self,
         requests: Option<Streaming<outputs::Request>>,
@@ -263,7 +263,7 @@ async fn forward_alerts(
                     stats.record_success();
                 }
                 Err(RecvError::Lagged(dropped)) => {
-                    // Start at 1, because the call after the loop counts the last drop.
+                    // Start at 1, because `record_failure` below counts one more drop.
                     for _ in 1..dropped {
                         stats.count_failed("queue_full");
                     }

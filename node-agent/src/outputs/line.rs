@@ -7,28 +7,28 @@ use crate::config::Format;
 
 /// The line format of one output.
 #[derive(Debug, Clone, Copy)]
-pub struct Style {
+pub struct LineFormat {
     /// Text or JSON.
     pub format: Format,
-    /// The keys to include in JSON output.
-    pub keys: JsonKeys,
+    /// The optional keys to include in JSON output.
+    pub json_keys: JsonKeys,
 }
 
-impl Style {
+impl LineFormat {
     /// Formats an alert the way Falco does, without a trailing newline.
     pub fn line(&self, alert: &Alert) -> String {
         match self.format {
             Format::Text => escape_controls(&alert.output),
-            Format::Json => alert.to_json(self.keys),
+            Format::Json => alert.to_json(self.json_keys),
         }
     }
 }
 
-/// Formats an alert with Falco's default keys, without a trailing newline.
+/// Formats an alert with Falco's default JSON keys, without a trailing newline.
 pub fn line(alert: &Alert, format: Format) -> String {
-    Style {
+    LineFormat {
         format,
-        keys: JsonKeys::default(),
+        json_keys: JsonKeys::default(),
     }
     .line(alert)
 }

@@ -29,7 +29,7 @@ use tiercel_agent_uplink::FallbackOutput;
 use tiercel_alert::{Alert, Priority};
 use tiercel_detection::OutputContext;
 
-pub use self::line::{Style, line};
+pub use self::line::{LineFormat, line};
 
 use self::grpc::Grpc;
 use self::http::Http;
@@ -43,7 +43,7 @@ use crate::config::{Format, OutputsConfig};
 const FILE_REMOVED_RULE: &str = "Tiercel internal: output file removed";
 
 /// Minimum interval between reports of dropped alerts.
-const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+const DROP_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How often [`Outputs::finish`] checks whether the threads have finished.
 const FINISH_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -54,8 +54,8 @@ pub struct Outputs {
     grpc: Vec<Grpc>,
     threads: Vec<JoinHandle<()>>,
     counters: OutputCounters,
-    removals: Receiver<PathBuf>,
-    next_report_at: Instant,
+    removed_files: Receiver<PathBuf>,
+    next_drop_report_at: Instant,
 }
 
 impl std::fmt::Debug for Outputs {
@@ -75,7 +75,8 @@ impl Outputs {
         Self::start_with(config, OutputCounters::for_regular_outputs())
     }
 
-    /// Starts the fallback output, which has its own counters.
+    /// Starts the fallback output, which receives critical alerts that the cluster didn't ack in
+    /// time. It has separate counters from the regular outputs.
     ///
     /// # Errors
     /// Same as [`Outputs::start`].
@@ -85,8 +86,8 @@ impl Outputs {
 
     fn start_with(config: &OutputsConfig, counters: OutputCounters) -> anyhow::Result<Self> {
         let mut threads = Vec::new();
-        let (removals_tx, removals) = sync_channel(1);
-        let workers = start_workers(config, &counters, removals_tx, &mut threads)?;
+        let (removed_files_tx, removed_files) = sync_channel(1);
+        let workers = start_workers(config, &counters, removed_files_tx, &mut threads)?;
 
         let mut grpc = Vec::new();
         for listener in &config.grpc {
@@ -101,8 +102,8 @@ impl Outputs {
             grpc,
             threads,
             counters,
-            removals,
-            next_report_at: Instant::now(),
+            removed_files,
+            next_drop_report_at: Instant::now(),
         })
     }
 
@@ -131,17 +132,17 @@ impl Outputs {
     /// called about once per second.
     pub fn tick(&mut self, now: Instant, context: &OutputContext) -> Vec<Alert> {
         let mut alerts = Vec::new();
-        if now >= self.next_report_at {
+        if now >= self.next_drop_report_at {
             let dropped = self.workers.iter().filter_map(Worker::take_dropped);
             alerts.extend(
                 dropped.map(|(output, dropped)| drop_report_alert(output, dropped, context)),
             );
         }
         if !alerts.is_empty() {
-            self.next_report_at = now + REPORT_INTERVAL;
+            self.next_drop_report_at = now + DROP_REPORT_INTERVAL;
         }
 
-        if let Ok(path) = self.removals.try_recv() {
+        if let Ok(path) = self.removed_files.try_recv() {
             let message = format!(
                 "{FILE_REMOVED_RULE}. The alerts it contained are lost. New alerts will be written to \
                  a new file."
@@ -193,15 +194,17 @@ impl FallbackOutput for Outputs {
     }
 }
 
-/// Starts the line-based outputs and adds their threads to `threads`.
+/// Starts a worker for each configured output except gRPC, and adds the worker threads to
+/// `threads`.
 fn start_workers(
     config: &OutputsConfig,
     counters: &OutputCounters,
-    removals: SyncSender<PathBuf>,
+    removed_files: SyncSender<PathBuf>,
     threads: &mut Vec<JoinHandle<()>>,
 ) -> anyhow::Result<Vec<Worker>> {
-    let keys = config.json_keys;
-    let formatter = |format: Format| move |alert: &Alert| Style { format, keys }.line(alert);
+    let json_keys = config.json_keys;
+    let formatter =
+        |format: Format| move |alert: &Alert| LineFormat { format, json_keys }.line(alert);
     let mut workers = Vec::new();
 
     if let Some(format) = config.stdout {
@@ -217,7 +220,7 @@ fn start_workers(
     if let Some(file) = &config.file {
         let stats = OutputStats::new(counters, "file", file.path.display().to_string());
         workers.push(Worker::start(
-            LogFile::new(&file.path, removals),
+            LogFile::new(&file.path, removed_files),
             formatter(file.format),
             stats,
             threads,

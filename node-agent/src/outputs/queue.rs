@@ -1,8 +1,9 @@
-//! A per-output queue with one lane per priority class, like the spool.
+//! The queue of alerts waiting for one output. Like the spool, it has a separate *lane* for each
+//! priority class.
 //!
 //! Alerts are dequeued in FIFO order while the output keeps up, and by priority once it falls
-//! behind. Overflow policy: a full lane rejects new alerts, so a flood never displaces alerts in a
-//! higher class.
+//! behind. Overflow policy: a full lane rejects new alerts, so a flood of low-priority alerts never
+//! displaces higher-priority ones.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,15 +18,15 @@ use tokio::sync::Notify;
 /// about 8 MB, and the alerts are shared between outputs rather than copied.
 pub(super) const LANE_ALERTS_MAX: usize = 8_192;
 
-/// How long an alert waits before it jumps ahead of lower-priority lanes.
-const OVERTAKE_AFTER: Duration = Duration::from_millis(100);
+/// An alert that has been queued this long is overdue, and jumps ahead of lower-priority lanes.
+const OVERDUE_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct QueuedAlert {
     pub(super) alert: Arc<Alert>,
     pub(super) lane: Lane,
     /// When the first delivery attempt failed.
-    pub(super) failed_at: Option<Instant>,
+    pub(super) first_failed_at: Option<Instant>,
     sequence: u64,
     queued_at: Instant,
 }
@@ -41,7 +42,7 @@ pub(super) struct Queue {
 struct State {
     /// Ordered from highest to lowest priority.
     lanes: [VecDeque<QueuedAlert>; Lane::ALL.len()],
-    pushed: u64,
+    last_sequence: u64,
     is_closed: bool,
 }
 
@@ -52,12 +53,12 @@ impl Queue {
         if state.lane(lane).len() >= LANE_ALERTS_MAX {
             return false;
         }
-        state.pushed += 1;
+        state.last_sequence += 1;
         let queued = QueuedAlert {
             alert: Arc::clone(alert),
             lane,
-            failed_at: None,
-            sequence: state.pushed,
+            first_failed_at: None,
+            sequence: state.last_sequence,
             queued_at: Instant::now(),
         };
         state.lane(lane).push_back(queued);
@@ -77,7 +78,7 @@ impl Queue {
         }
     }
 
-    /// Returns an alert to the head of its lane.
+    /// Puts an alert back at the head of its lane.
     pub(super) fn requeue(&self, queued: QueuedAlert) {
         self.state.lock().lane(queued.lane).push_front(queued);
     }
@@ -115,7 +116,7 @@ impl State {
     /// Pops the highest-priority overdue alert, or the oldest alert if none is overdue.
     fn pop(&mut self, now: Instant) -> Option<QueuedAlert> {
         let heads = || self.lanes.iter().filter_map(VecDeque::front);
-        let overdue = heads().find(|head| now >= head.queued_at + OVERTAKE_AFTER);
+        let overdue = heads().find(|head| now >= head.queued_at + OVERDUE_AFTER);
         let next = overdue.or_else(|| heads().min_by_key(|head| head.sequence))?;
         let lane = next.lane;
         self.lane(lane).pop_front()
@@ -144,6 +145,6 @@ mod tests {
             std::iter::from_fn(|| Some(queue.state.lock().pop(now)?.sequence)).collect::<Vec<_>>()
         };
         assert_eq!(order(None), [1, 2, 3, 4, 5]);
-        assert_eq!(order(Some(OVERTAKE_AFTER)), [3, 5, 2, 1, 4]);
+        assert_eq!(order(Some(OVERDUE_AFTER)), [3, 5, 2, 1, 4]);
     }
 }

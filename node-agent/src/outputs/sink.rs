@@ -20,14 +20,14 @@ const FILE_MODE: u32 = 0o640;
 pub(super) struct Lines<W> {
     writer: W,
     /// Whether the last line was only partially written, as on a full disk.
-    is_torn: bool,
+    has_partial_line: bool,
 }
 
 impl Lines<File> {
     pub(super) fn stdout() -> io::Result<Self> {
         Ok(Self {
             writer: io::stdout().as_fd().try_clone_to_owned()?.into(),
-            is_torn: false,
+            has_partial_line: false,
         })
     }
 }
@@ -36,12 +36,12 @@ impl<W: Write + Send + 'static> LineWriter for Lines<W> {
     const IS_LOCAL: bool = true;
 
     async fn deliver(&mut self, line: &str) -> Result<(), Failure> {
-        // Terminate a torn line so that it doesn't run into this one.
-        let text = format!("{}{line}\n", if self.is_torn { "\n" } else { "" });
+        // Terminate any partial line so that it doesn't run into the new line.
+        let text = format!("{}{line}\n", if self.has_partial_line { "\n" } else { "" });
         let written = self.writer.write(text.as_bytes())?;
-        self.is_torn = true;
+        self.has_partial_line = true;
         self.writer.write_all(&text.as_bytes()[written..])?;
-        self.is_torn = false;
+        self.has_partial_line = false;
         Ok(())
     }
 }
@@ -50,8 +50,8 @@ impl<W: Write + Send + 'static> LineWriter for Lines<W> {
 pub(super) struct LogFile {
     path: PathBuf,
     open: Option<OpenFile>,
-    /// Receives the path when a non-empty file is removed.
-    removals: SyncSender<PathBuf>,
+    /// Used to report that the file was removed while it still contained alerts.
+    removed_files: SyncSender<PathBuf>,
 }
 
 struct OpenFile {
@@ -63,11 +63,11 @@ struct OpenFile {
 }
 
 impl LogFile {
-    pub(super) fn new(path: &Path, removals: SyncSender<PathBuf>) -> Self {
+    pub(super) fn new(path: &Path, removed_files: SyncSender<PathBuf>) -> Self {
         Self {
             path: path.to_owned(),
             open: None,
-            removals,
+            removed_files,
         }
     }
 
@@ -81,7 +81,7 @@ impl LogFile {
             info!(path = %self.path.display(), "output file was moved or removed, reopening");
             if old.was_removed() {
                 // A full channel is fine: a removal report is already pending.
-                _ = self.removals.try_send(self.path.clone());
+                _ = self.removed_files.try_send(self.path.clone());
             }
         }
 
@@ -124,13 +124,13 @@ impl OpenFile {
             resolved_path: resolve_path(&file),
             lines: Lines {
                 writer: file,
-                is_torn: false,
+                has_partial_line: false,
             },
         })
     }
 
-    /// Returns whether the file was deleted while it still contained alerts. Log rotation doesn't
-    /// count, because it renames the file before deleting it.
+    /// Returns whether the file was removed while it still contained alerts. Log rotation doesn't
+    /// count, because it renames the file before removing it.
     fn was_removed(&self) -> bool {
         let file = &self.lines.writer;
         let has_lost_alerts = file
@@ -212,7 +212,7 @@ mod tests {
                     content: Vec::new(),
                     free,
                 },
-                is_torn: false,
+                has_partial_line: false,
             };
             assert!(matches!(
                 lines.deliver("line").await,

@@ -9,9 +9,9 @@ use tiercel_agent_host::health::report_problem;
 use tiercel_agent_host::metrics::{counter, counter_with};
 use tracing::{info, warn};
 
-/// Failure reasons. Their counters are initialized to zero so that the first failure shows up as an
+/// The counter for each reason is initialized to zero, so that the first failure shows up as an
 /// increase.
-const REASONS: [&str; 3] = ["queue_full", "write_failed", "delivery_failed"];
+const FAILURE_REASONS: [&str; 3] = ["queue_full", "write_failed", "delivery_failed"];
 
 /// Name and description of a metric.
 #[derive(Debug, Clone, Copy)]
@@ -80,7 +80,7 @@ impl OutputCounters {
         .increment(alerts);
     }
 
-    fn failed(&self, output: &'static str, reason: &'static str) -> Counter {
+    fn failure_counter(&self, output: &'static str, reason: &'static str) -> Counter {
         counter_with(
             self.failed.name,
             self.failed.description,
@@ -107,8 +107,8 @@ impl OutputStats {
         target: impl Into<String>,
     ) -> Self {
         let Metric { name, description } = counters.written;
-        for reason in REASONS {
-            counters.failed(output, reason).increment(0);
+        for reason in FAILURE_REASONS {
+            counters.failure_counter(output, reason).increment(0);
         }
         Self {
             counters: counters.clone(),
@@ -142,7 +142,7 @@ impl OutputStats {
         }
     }
 
-    /// Counts and logs a dropped alert.
+    /// Counts an alert as failed and logs the failure.
     pub(super) fn record_failure(&mut self, reason: &'static str, error: &dyn Display) {
         self.count_failed(reason);
         self.log_failure(error);
@@ -160,9 +160,11 @@ impl OutputStats {
         }
     }
 
-    /// Counts a dropped alert without logging it.
+    /// Counts an alert as failed without logging the failure.
     pub(super) fn count_failed(&self, reason: &'static str) {
-        self.counters.failed(self.output, reason).increment(1);
+        self.counters
+            .failure_counter(self.output, reason)
+            .increment(1);
         self.counters
             .falco_dropped
             .increment(u64::from(reason == "queue_full"));

@@ -1,8 +1,10 @@
-//! Runs each output on its own thread, so that it can't delay detection or other outputs.
+//! Runs each output on its own thread, so that a slow output can't delay detection or other
+//! outputs. The thread takes alerts from a queue with one *lane* per priority class, formats each
+//! alert as a line, and delivers the line to the output's destination.
 //!
 //! Failed deliveries are retried, so alerts survive a missing directory or a server restart.
-//! Overflow policy: while a lane is full, new alerts are dropped, and an alert that fails to be
-//! delivered is dropped instead of retried. Every drop is counted.
+//! Overflow policy: while a lane is full, new alerts for that lane are dropped, and its failed
+//! deliveries aren't retried. Every drop is counted.
 
 use std::future::Future;
 use std::io;
@@ -27,10 +29,10 @@ pub(super) const DROP_RULE: &str = "Tiercel internal: output dropped alerts";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often [`Worker::send`] checks whether a full queue has room again.
-const WAIT_INTERVAL: Duration = Duration::from_millis(5);
+const FULL_QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How long to keep retrying a line. A line that the server never accepts must not block the queue
-/// forever.
+/// How long to keep retrying a line. A line that the destination never accepts must not block the
+/// queue forever.
 const RETRY_TIME_MAX: Duration = Duration::from_hours(24);
 
 /// Initial retry delay, doubled after each failure.
@@ -80,7 +82,8 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// The sending half of the queue. Dropping it makes the thread drain the queue and exit.
+/// A handle that queues alerts for one output's thread. Dropping it makes the thread drain the
+/// queue and exit.
 pub(super) struct Worker {
     shared: Arc<Shared>,
 }
@@ -91,8 +94,7 @@ struct Shared {
     stats: OutputStats,
     /// Whether the last attempt failed.
     is_failing: AtomicBool,
-    /// Number of drops not yet reported.
-    dropped: AtomicU64,
+    unreported_drops: AtomicU64,
 }
 
 impl Worker {
@@ -109,7 +111,7 @@ impl Worker {
             queue: Queue::default(),
             stats,
             is_failing: false.into(),
-            dropped: 0.into(),
+            unreported_drops: 0.into(),
         });
         let mut delivery = Delivery {
             writer,
@@ -132,19 +134,20 @@ impl Worker {
         self.push(alert, lane);
     }
 
-    /// Queues an alert in FIFO order. Blocks on a slow destination, but not on a failing one.
+    /// Queues an alert in FIFO order, ignoring its priority. Blocks while the queue is full, unless
+    /// the destination is failing.
     pub(super) fn send(&self, alert: &Arc<Alert>) {
         while self.shared.queue.is_full(Lane::Rest)
             && !self.shared.is_failing.load(Ordering::Relaxed)
         {
-            std::thread::sleep(WAIT_INTERVAL);
+            std::thread::sleep(FULL_QUEUE_POLL_INTERVAL);
         }
         self.push(alert, Lane::Rest);
     }
 
     /// Returns the output name and the number of drops since the last call, if there were any.
     pub(super) fn take_dropped(&self) -> Option<(&'static str, u64)> {
-        let dropped = self.shared.dropped.swap(0, Ordering::Relaxed);
+        let dropped = self.shared.unreported_drops.swap(0, Ordering::Relaxed);
         (dropped > 0).then(|| (self.shared.stats.output(), dropped))
     }
 
@@ -165,13 +168,13 @@ impl Shared {
     fn count_dropped(&self, alert: &Alert, reason: &'static str) {
         // A lost drop report doesn't trigger another report. Otherwise, an output that rejects
         // everything would generate reports forever.
-        self.dropped
+        self.unreported_drops
             .fetch_add(u64::from(*alert.rule != *DROP_RULE), Ordering::Relaxed);
         self.stats.count_failed(reason);
     }
 }
 
-/// The receiving half of the queue.
+/// The worker thread's state, used to deliver queued alerts.
 struct Delivery<W> {
     writer: W,
     stats: OutputStats,
@@ -221,7 +224,10 @@ impl<W: LineWriter> Delivery<W> {
                 Err(Failure::Retryable { delay, .. }) => delay.max(retry_delay),
             };
 
-            let retried_for = queued.failed_at.get_or_insert_with(Instant::now).elapsed();
+            let retried_for = queued
+                .first_failed_at
+                .get_or_insert_with(Instant::now)
+                .elapsed();
             let drop_reason = drop_reason(self.shared.queue.is_full(queued.lane), retried_for);
             // Sleep even when dropping this alert, so the next line doesn't hit the failing
             // destination immediately.

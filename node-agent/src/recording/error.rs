@@ -23,7 +23,7 @@ pub enum RecordingError {
         "failed to read capture file: unsupported format version {found}; this agent supports \
          versions {VERSION_MIN} to {VERSION}"
     )]
-    Version {
+    UnsupportedVersion {
         /// The file's version.
         found: u16,
     },
@@ -41,7 +41,7 @@ pub enum RecordingError {
     /// Writing failed.
     #[error("failed to write capture file")]
     Write(#[source] io::Error),
-    /// A value is too large for a frame.
+    /// A value could not be encoded as a frame, for example because it is too large.
     #[error("failed to write capture file: frame cannot be encoded")]
     Encode(#[source] postcard::Error),
 }
@@ -54,14 +54,14 @@ pub enum Corruption {
     Truncated,
     /// The length exceeds the limit.
     #[error("invalid frame length")]
-    Length,
+    InvalidLength,
     /// The payload doesn't match its checksum.
     #[error("checksum mismatch")]
-    Checksum,
+    ChecksumMismatch,
     /// The payload cannot be decoded.
     #[error("malformed frame")]
-    Encoding,
+    Malformed,
     /// The first frame is not a snapshot, or the file has a second snapshot.
     #[error("missing or duplicate snapshot")]
-    Order,
+    MissingOrDuplicateSnapshot,
 }

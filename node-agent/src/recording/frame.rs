@@ -17,15 +17,15 @@ pub(super) const FRAME_BYTES_MAX: u32 = 1 << 30;
 /// Size of the length and checksum fields.
 const FRAME_HEADER_BYTES: usize = 8;
 
-/// A frame payload. The first encoded byte is the variant index.
+/// The value to write in a frame. The first encoded byte is the variant index.
 #[derive(Serialize)]
-pub(super) enum FrameRef<'a> {
+pub(super) enum FramePayload<'a> {
     Snapshot(&'a Snapshot),
     KernelEvent(&'a KernelEvent),
     Lookup(&'a HostResponse),
 }
 
-/// The discriminant of a [`FrameRef`].
+/// The discriminant of a [`FramePayload`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FrameKind {
     Snapshot,
@@ -45,7 +45,7 @@ impl Frame<'_> {
         if crc32fast::hash(self.payload) == self.checksum {
             Ok(())
         } else {
-            Err(self.corruption_error(Corruption::Checksum))
+            Err(self.corruption_error(Corruption::ChecksumMismatch))
         }
     }
 
@@ -54,7 +54,7 @@ impl Frame<'_> {
             Some(0) => Ok(FrameKind::Snapshot),
             Some(1) => Ok(FrameKind::KernelEvent),
             Some(2) => Ok(FrameKind::Lookup),
-            Some(_) | None => Err(self.corruption_error(Corruption::Encoding)),
+            Some(_) | None => Err(self.corruption_error(Corruption::Malformed)),
         }
     }
 
@@ -63,7 +63,7 @@ impl Frame<'_> {
     pub(super) fn decode<T: DeserializeOwned>(&self) -> Result<T, RecordingError> {
         match postcard::take_from_bytes(self.payload.get(1..).unwrap_or_default()) {
             Ok((value, [])) => Ok(value),
-            Ok(_) | Err(_) => Err(self.corruption_error(Corruption::Encoding)),
+            Ok(_) | Err(_) => Err(self.corruption_error(Corruption::Malformed)),
         }
     }
 
@@ -77,9 +77,9 @@ impl Frame<'_> {
 
 /// Reads frames sequentially.
 #[derive(Debug)]
-pub(super) struct Frames(ReadBuffer);
+pub(super) struct FrameReader(ReadBuffer);
 
-impl Frames {
+impl FrameReader {
     pub(super) fn open(path: &Path) -> Result<Self, RecordingError> {
         let file = tiercel_read_buffer::open(path).map_err(|source| RecordingError::Open {
             path: path.to_owned(),
@@ -97,7 +97,7 @@ impl Frames {
 
         match u16::from_le_bytes(*version) {
             VERSION_MIN..=VERSION => Ok(Self(input)),
-            found => Err(RecordingError::Version { found }),
+            found => Err(RecordingError::UnsupportedVersion { found }),
         }
     }
 
@@ -119,7 +119,7 @@ impl Frames {
             return corrupt(Corruption::Truncated);
         };
         if length > FRAME_BYTES_MAX {
-            return corrupt(Corruption::Length);
+            return corrupt(Corruption::InvalidLength);
         }
 
         let payload = self.0.take(length as usize).map_err(RecordingError::Read)?;

@@ -10,11 +10,11 @@ use tiercel_agent_capture::{
 };
 use tiercel_agent_enrich::{HostRecording, Snapshot};
 
-use super::frame::{FrameKind, Frames};
+use super::frame::{FrameKind, FrameReader};
 use super::{Corruption, HEADER_BYTES, RecordingError};
 
 /// Maximum number of events per batch, chosen so that a batch fits in one core's cache.
-const BATCH_MAX: usize = 512;
+const BATCH_EVENTS_MAX: usize = 512;
 
 /// A capture file whose checksums have been verified.
 #[derive(Debug)]
@@ -27,10 +27,11 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Opens a capture file and verifies every frame. Events are decoded lazily by the source. Host
-    /// lookups are decoded up front, because each one is stored after the event that needs it.
+    /// Opens a capture file and verifies every frame. Events are decoded lazily by
+    /// [`RecordingSource`]. Host lookups are decoded up front, because each one is stored after the
+    /// event that needs it.
     pub fn open(path: &Path) -> Result<Self, RecordingError> {
-        let mut frames = Frames::open(path)?;
+        let mut frames = FrameReader::open(path)?;
         let mut snapshot = None;
         let mut lookups = HostRecording::default();
 
@@ -40,7 +41,7 @@ impl Recording {
             match (frame.kind()?, &snapshot) {
                 (FrameKind::Snapshot, None) => snapshot = Some(frame.decode()?),
                 (FrameKind::Snapshot, Some(_)) | (_, None) => {
-                    return Err(frame.corruption_error(Corruption::Order));
+                    return Err(frame.corruption_error(Corruption::MissingOrDuplicateSnapshot));
                 }
                 (FrameKind::KernelEvent, Some(_)) => {}
                 (FrameKind::Lookup, Some(_)) => lookups.add(frame.decode()?),
@@ -49,12 +50,12 @@ impl Recording {
 
         let snapshot = snapshot.ok_or(RecordingError::Corrupt {
             offset: HEADER_BYTES,
-            corruption: Corruption::Order,
+            corruption: Corruption::MissingOrDuplicateSnapshot,
         })?;
         Ok(Self {
             snapshot,
             lookups,
-            source: RecordingSource::new(Frames::open(path)?),
+            source: RecordingSource::new(FrameReader::open(path)?),
         })
     }
 }
@@ -62,13 +63,13 @@ impl Recording {
 /// Event source that reads a capture file.
 #[derive(Debug)]
 pub struct RecordingSource {
-    frames: Frames,
+    frames: FrameReader,
     drops: DropReport,
     capabilities: CapabilityMatrix,
 }
 
 impl RecordingSource {
-    fn new(frames: Frames) -> Self {
+    fn new(frames: FrameReader) -> Self {
         let capabilities = CapabilityMatrix {
             notes: vec!["events are read from a capture file, not from this host".to_owned()],
             ..CapabilityMatrix::default()
@@ -81,7 +82,7 @@ impl RecordingSource {
     }
 
     fn read(&mut self, batch: &mut Vec<KernelEvent>) -> Result<Progress, RecordingError> {
-        let limit = batch.len() + BATCH_MAX;
+        let limit = batch.len() + BATCH_EVENTS_MAX;
         while batch.len() < limit {
             let Some(frame) = self.frames.next()? else {
                 return Ok(Progress::Finished);

@@ -22,8 +22,8 @@ pub struct Recorder {
     pub scope: Scope,
     /// Whether to record environment variables, up to 4 KiB per exec. They often contain secrets.
     pub environment: bool,
-    /// Paths referenced by the rules. A replay can only recognize aliases of paths that were looked
-    /// up during recording.
+    /// Paths that the rules refer to. They are resolved during recording, so that a replay can
+    /// recognize the same files under other names.
     pub paths: BTreeSet<Text>,
     /// Recording stops when the file reaches this size.
     pub bytes_max: u64,

@@ -27,13 +27,13 @@ fn snapshot() -> Snapshot {
 fn kernel_event(sequence: u64) -> KernelEvent {
     let data = if sequence.is_multiple_of(2) {
         KernelEventData::Exit(Exit {
-            code: 256,
+            status: 256,
             last_thread: true,
             reaper_pid: 1,
         })
     } else {
         KernelEventData::Open(Open {
-            given: "/etc/shadow".into(),
+            raw_path: "/etc/shadow".into(),
             result: -13,
             ..Open::default()
         })
@@ -48,7 +48,7 @@ fn kernel_event(sequence: u64) -> KernelEvent {
         started_boot_ns: 5,
         uid: 0,
         gid: 0,
-        entry: EntryPoint::Syscall,
+        entry_point: EntryPoint::Syscall,
         data,
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use tiercel_agent_capture::KernelEvent;
 use tiercel_agent_enrich::{HostResponse, Snapshot};
 
-use super::frame::{FRAME_BYTES_MAX, FrameRef};
+use super::frame::{FRAME_BYTES_MAX, FramePayload};
 use super::{HEADER_BYTES, MAGIC, RecordingError, VERSION};
 
 /// Appends frames to a capture file, counting the events and bytes written.
@@ -50,19 +50,19 @@ impl<W: Write> Writer<W> {
             events: 0,
             bytes: HEADER_BYTES,
         };
-        writer.write_frame(&FrameRef::Snapshot(snapshot))?;
+        writer.write_frame(&FramePayload::Snapshot(snapshot))?;
         Ok(writer)
     }
 
     /// Appends an event.
     pub fn write_event(&mut self, event: &KernelEvent) -> Result<(), RecordingError> {
         self.events += 1;
-        self.write_frame(&FrameRef::KernelEvent(event))
+        self.write_frame(&FramePayload::KernelEvent(event))
     }
 
     /// Appends the result of a host lookup.
     pub fn write_lookup(&mut self, response: &HostResponse) -> Result<(), RecordingError> {
-        self.write_frame(&FrameRef::Lookup(response))
+        self.write_frame(&FramePayload::Lookup(response))
     }
 
     /// Returns the number of events written.
@@ -81,7 +81,7 @@ impl<W: Write> Writer<W> {
         Ok(self.output)
     }
 
-    fn write_frame(&mut self, frame: &FrameRef<'_>) -> Result<(), RecordingError> {
+    fn write_frame(&mut self, frame: &FramePayload<'_>) -> Result<(), RecordingError> {
         let payload = postcard::to_stdvec(frame).map_err(RecordingError::Encode)?;
         let length = u32::try_from(payload.len())
             .ok()

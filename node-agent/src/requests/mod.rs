@@ -30,8 +30,8 @@ use crate::detect::actor::ListProcesses;
 /// Scanning a default-sized journal takes about this long on a slow machine.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Each search is charged this multiple of its duration, which limits searches to a tenth of a core
-/// on average.
+/// Each search is charged this multiple of its duration against [`SEARCH_BUDGET`], which limits
+/// searches to a tenth of a core on average.
 const SEARCH_COST_FACTOR: u32 = 10;
 const SEARCH_BUDGET: Duration = Duration::from_mins(5);
 
@@ -172,7 +172,7 @@ impl RequestHandler for Requests {
                 .responder()
                 .and_then(|responder| Ok(responder.undo(request, deadline)?))
                 .map(agent_response::Kind::ResponseResult),
-            // A node without a responder is effectively suspended already.
+            // Without a responder, there is nothing to suspend, so the request succeeds.
             agent_request::Kind::SuspendResponse(request) => self
                 .responder
                 .as_ref()

@@ -17,8 +17,8 @@ use tiercel_proto::v1;
 const PROCESSES_MAX: usize = 100;
 const COMMAND_BYTES_MAX: usize = 400;
 
-/// Lists the running processes that belong to the requested origins, starting with the preferred
-/// PIDs and otherwise newest first.
+/// Lists the running processes that belong to the requested origins, newest first. Processes in
+/// `request.preferred_pids` are moved to the front.
 pub(super) fn list(
     mut table: Vec<Arc<Process>>,
     request: &v1::ListProcesses,

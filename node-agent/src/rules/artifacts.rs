@@ -23,7 +23,8 @@ const COMPONENT: &str = "rule_artifacts";
 /// The cache file in the state directory. The number is the format version.
 const FILE_NAME: &str = "artifacts-1.json";
 
-/// Rule files shipped in images for air-gapped networks. Used until the first successful pull.
+/// Where container images include rule files for air-gapped networks. These files are used until
+/// the first successful pull.
 const PREINSTALLED_DIRECTORY: &str = "/usr/share/tiercel/rules";
 
 /// Initial delay after a failed pull. Doubles up to [`RETRY_DELAY_MAX`].
@@ -66,12 +67,12 @@ impl Artifacts {
     /// Returns the cached rule files. On a cache miss, blocks to pull them without saving them to
     /// disk. The second value is an error if any files are missing.
     pub fn get(mut self) -> (PulledRules, anyhow::Result<()>) {
-        let pulled = if self.files().is_none() {
+        let pull_result = if self.files().is_none() {
             self.pull_blocking()
         } else {
             Ok(())
         };
-        let result = pulled.and(self.check_files());
+        let result = pull_result.and(self.check_files());
         (
             self.files()
                 .map_or(PulledRules::Missing, PulledRules::Files),
@@ -105,7 +106,7 @@ impl Artifacts {
 
     /// Pulls until an attempt succeeds, and then at the configured interval, if there is one.
     async fn run(mut self, sender: watch::Sender<PulledRules>) {
-        // Pull on startup only if configured to or if rules are missing. Otherwise, just publish
+        // Pull on startup only if `on_startup` is set or rules are missing. Otherwise, just publish
         // the cached files.
         let mut is_due = self.config.on_startup || !self.is_complete();
         let mut retry_delay = RETRY_DELAY_MIN;
@@ -327,8 +328,8 @@ fn runtime() -> io::Result<tokio::runtime::Runtime> {
         .build()
 }
 
-/// Returns the time until the wall clock reaches the next multiple of `interval`, which keeps all
-/// nodes aligned, plus up to [`JITTER_MAX`] of jitter.
+/// Returns the time until the wall clock reaches the next multiple of `interval`, plus up to
+/// [`JITTER_MAX`] of jitter. Using the wall clock makes all nodes pull at about the same time.
 fn next_pull_delay(interval: Duration) -> Duration {
     let now = SystemTime::UNIX_EPOCH
         .elapsed()

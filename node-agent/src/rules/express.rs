@@ -1,6 +1,5 @@
 //! An express lane for requests that must bypass the detection actor's mailbox. If a rollback had
-//! to queue behind events, a bad rule could alert on about 100,000 of them before being rolled
-//! back.
+//! to wait in the mailbox, a bad rule could first alert on about 100,000 queued events.
 
 use tokio::sync::{mpsc, oneshot};
 
@@ -25,7 +24,8 @@ impl ExpressLane {
         (Self(sender), receiver)
     }
 
-    /// Returns the usage since the last call or rule change, or `None` if detection has stopped.
+    /// Returns the rules' usage (alerts, CPU time and dropped events) since the last call or rule
+    /// change, or `None` if detection has stopped.
     pub(crate) async fn take_usage(&self) -> Option<Usage> {
         let (sender, usage) = oneshot::channel();
         self.0.send(Request::TakeUsage(sender)).await.ok()?;

@@ -10,7 +10,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
-use tiercel_agent_capture::recorded_kinds;
+use tiercel_agent_capture::capturable_kinds;
 use tiercel_agent_host::health::report_problem;
 use tiercel_alert::Priority;
 use tiercel_config::sigma;
@@ -25,11 +25,12 @@ use crate::config::{CaptureSource, RulesConfig};
 /// takes 70 MB.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
-/// Paths that are silently skipped if missing. Falco lists them by default, but most installations
-/// don't have them.
+/// Paths that `skip_missing` omits without reporting a health problem. Falco lists them by default,
+/// but most installations don't have them.
 const OPTIONAL_PATHS: [&str; 2] = ["/etc/falco/falco_rules.local.yaml", "/etc/falco/rules.d"];
 
-/// Maximum size of an expanded condition sent to the cluster. Only threat feeds exceed it.
+/// Maximum size of an expanded condition sent to the cluster. In practice, only conditions that use
+/// huge lists, such as threat feeds, exceed it.
 const CONDITION_BYTES_MAX: usize = 128 << 10;
 
 /// The result of loading rule files.
@@ -43,7 +44,7 @@ pub struct LoadedRules {
     pub sha256: String,
     /// Warnings for overrides that match no rules, plus one if the Sigma files contain no usable
     /// rules.
-    pub unused_overrides: Vec<String>,
+    pub config_warnings: Vec<String>,
 }
 
 impl LoadedRules {
@@ -53,7 +54,7 @@ impl LoadedRules {
             .then_some("no rules are enabled; nothing will be detected without a rule bundle");
         no_rules
             .into_iter()
-            .chain(self.unused_overrides.iter().map(String::as_str))
+            .chain(self.config_warnings.iter().map(String::as_str))
     }
 
     /// Returns a gzipped JSON description of the rules for the cluster. See
@@ -143,8 +144,8 @@ pub fn load(config: &RulesConfig) -> Result<LoadedRules, ReadError> {
 }
 
 /// Reads and loads the configured rules, warning about any that need events outside
-/// `captured_kinds`. Pass `None` to disable these warnings, for example when replaying a capture
-/// file.
+/// `captured_kinds`. If `captured_kinds` is `None`, as when replaying a capture file, these
+/// warnings are disabled.
 ///
 /// # Errors
 /// If a file or directory cannot be read. Errors in the rules are in the report.
@@ -190,7 +191,7 @@ pub(super) fn configured_paths(config: &RulesConfig) -> Vec<PathBuf> {
 /// Returns the event kinds that a kernel source captures, or `None` for other sources.
 pub fn kinds_captured_by(source: &CaptureSource) -> Option<KindSet> {
     match source {
-        CaptureSource::Kernel { .. } => Some(recorded_kinds()),
+        CaptureSource::Kernel { .. } => Some(capturable_kinds()),
         CaptureSource::Recording(_) | CaptureSource::Disabled => None,
     }
 }
@@ -212,15 +213,15 @@ pub(super) fn base_files(config: &RulesConfig, pulled: &PulledRules) -> Vec<Rule
 }
 
 pub(super) fn builtin_files(config: &RulesConfig) -> Vec<RuleFile> {
-    if config.with_audit {
+    if config.with_audit_rules {
         builtin::files_with_audit()
     } else {
         builtin::files()
     }
 }
 
-/// Compiles rule files, warning about rules that need events outside `captured_kinds`. Pass `None`
-/// for capture files.
+/// Compiles rule files. If `captured_kinds` is set, warns about rules that need other kinds of
+/// events.
 pub(super) fn compile(
     files: &[RuleFile],
     config: &RulesConfig,
@@ -234,9 +235,9 @@ pub(super) fn compile(
     let digests = digests(files);
     let sha256 = combined_digest(&digests, &options, &report);
 
-    let mut unused_overrides = unused_overrides(&rules, &options);
+    let mut config_warnings = unused_overrides(&rules, &options);
     if !config.sigma_files.is_empty() && report.sigma.loaded == 0 {
-        unused_overrides.push(format!("rules.sigma.files has no effect. {}", report.sigma));
+        config_warnings.push(format!("rules.sigma.files has no effect. {}", report.sigma));
     }
 
     LoadedRules {
@@ -244,7 +245,7 @@ pub(super) fn compile(
         report,
         digests,
         sha256,
-        unused_overrides,
+        config_warnings,
     }
 }
 
@@ -568,8 +569,8 @@ mod tests {
             );
         }
 
-        // The description stays within its size limit, and paths from such large lists aren't
-        // tracked by inode.
+        // The description stays within its size limit, and `literal_paths` omits the paths in these
+        // large lists.
         let config = crate::config::Config::parse("", "", [], "host")
             .unwrap()
             .rules;
@@ -606,7 +607,7 @@ mod tests {
     #[test]
     fn builtin_and_falco_rules_need_only_captured_events() {
         let options = LoadOptions {
-            captured_kinds: Some(recorded_kinds()),
+            captured_kinds: Some(capturable_kinds()),
             ..LoadOptions::default()
         };
 

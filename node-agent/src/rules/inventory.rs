@@ -82,9 +82,12 @@ impl Inventory {
     pub(super) fn changes_since(&self, old: &Self) -> Option<RuleChanges> {
         let before: BTreeMap<_, _> = old.active.iter().cloned().collect();
         let after: BTreeMap<_, _> = self.active.iter().cloned().collect();
-        let (kept, added): (Vec<_>, _) = self.names().partition(|name| before.contains_key(name));
-        let (kept_before, removed): (Vec<_>, _) =
-            old.names().partition(|name| after.contains_key(name));
+        let (kept, added): (Vec<_>, _) = self
+            .active_names()
+            .partition(|name| before.contains_key(name));
+        let (kept_before, removed): (Vec<_>, _) = old
+            .active_names()
+            .partition(|name| after.contains_key(name));
 
         // A rule counts as changed if its digest or relative position differs. Position matters
         // because it determines which rule matches first.
@@ -110,7 +113,7 @@ impl Inventory {
         (!is_empty).then_some(changes)
     }
 
-    fn names(&self) -> impl Iterator<Item = Text> {
+    fn active_names(&self) -> impl Iterator<Item = Text> {
         self.active.iter().map(|(name, _)| name.clone())
     }
 }

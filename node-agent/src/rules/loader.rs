@@ -32,8 +32,8 @@ pub struct RuleLoader {
     changes: Option<RuleChanges>,
     unsaved: Option<SavedRules>,
     uses_bundle: bool,
-    /// Whether the settings have changed since the active rules were loaded.
-    is_outdated: bool,
+    /// Set by [`Self::set_config`], and cleared when rules are next activated.
+    has_config_changed: bool,
 }
 
 /// The result of a reload.
@@ -54,8 +54,8 @@ struct Candidate {
 }
 
 impl RuleLoader {
-    /// Creates a loader. `captured_kinds` is `None` for capture files. Without a state directory,
-    /// nothing persists across restarts.
+    /// Creates a loader. `captured_kinds` is `None` when events don't come from the kernel, as in a
+    /// replay. Without a state directory, nothing persists across restarts.
     pub fn new(
         config: RulesConfig,
         captured_kinds: Option<KindSet>,
@@ -71,7 +71,7 @@ impl RuleLoader {
             changes: None,
             unsaved: None,
             uses_bundle: false,
-            is_outdated: false,
+            has_config_changed: false,
         }
     }
 
@@ -145,7 +145,7 @@ impl RuleLoader {
         let (inventory, configured) = saved.map(|saved| (saved.inventory, saved.files)).unzip();
         let loaded = self.activate(candidate, FileErrors::new(), inventory);
 
-        // Keep the saved configured files in case the agent reverts to them.
+        // Keep the saved copies of the configured files, in case the agent stops using bundles.
         self.unsaved = Some(SavedRules {
             inventory: self.status.inventory.clone(),
             files: configured.unwrap_or_default(),
@@ -164,7 +164,7 @@ impl RuleLoader {
             Ok(files) => files,
             Err(error) => return self.reject(read_errors(error)),
         };
-        if !self.is_outdated && files::digests(&files) == self.status.files {
+        if !self.has_config_changed && files::digests(&files) == self.status.files {
             self.status.errors = self.status.active_errors.clone();
             return Outcome::Unchanged;
         }
@@ -208,10 +208,10 @@ impl RuleLoader {
         &self.config
     }
 
-    /// Changes the settings for the next reload.
+    /// Replaces the configuration. The change takes effect on the next reload.
     pub(super) fn set_config(&mut self, config: RulesConfig) {
         self.config = config;
-        self.is_outdated = true;
+        self.has_config_changed = true;
     }
 
     /// Returns the state of the files and rules.
@@ -224,8 +224,9 @@ impl RuleLoader {
         self.changes.take()
     }
 
-    /// Saves the active rules. Call this only after reporting the changes, so that a failed startup
-    /// can't hide them.
+    /// Saves the active rules. Call this only after reporting the changes: the next run diffs
+    /// against the saved rules, so if startup failed in between, the changes would never be
+    /// reported.
     pub(super) fn save(&mut self) {
         if let (Some(rules), Some(directory)) = (self.unsaved.take(), &self.state_directory)
             && let Err(error) = rules.write(directory)
@@ -274,8 +275,8 @@ impl RuleLoader {
 
     /// Replaces invalid files with their saved versions.
     ///
-    /// If a saved version no longer compiles either, the cause must be in another file, such as a
-    /// removed macro. In that case, all files are restored.
+    /// If a saved version no longer compiles either, another file must have changed, for example by
+    /// removing a macro. In that case, all files are restored, provided that this fixes the errors.
     fn restore(&self, invalid: Candidate, saved: &SavedRules) -> Candidate {
         let mut files = Vec::new();
         for (file, report) in invalid.files.into_iter().zip(&invalid.loaded.report.files) {
@@ -330,11 +331,11 @@ impl RuleLoader {
             Some(std::mem::take(&mut self.status.inventory))
         };
         let Candidate { files, loaded } = candidate;
-        self.is_outdated = false;
+        self.has_config_changed = false;
 
         log_report(&loaded.report);
 
-        let inventory = Inventory::new(&loaded, self.captured_kinds, self.config.with_audit);
+        let inventory = Inventory::new(&loaded, self.captured_kinds, self.config.with_audit_rules);
         self.changes = previous.and_then(|previous| inventory.changes_since(&previous));
 
         // `errors` covers the files on disk, while `active_errors` covers what remains after
@@ -355,13 +356,13 @@ impl RuleLoader {
             self.unsaved = None;
         }
 
-        // Overrides may target pulled rules, so don't report them as unused until those rules
-        // arrive.
-        let unused_overrides = if matches!(self.pulled, PulledRules::Pending | PulledRules::Missing)
+        // These warnings include overrides that match no rules. An override may target a pulled
+        // rule, so suppress the warnings until the pulled rules arrive.
+        let config_warnings = if matches!(self.pulled, PulledRules::Pending | PulledRules::Missing)
         {
             Vec::new()
         } else {
-            loaded.unused_overrides.clone()
+            loaded.config_warnings.clone()
         };
         let is_pod_metadata_missing = loaded
             .report
@@ -380,7 +381,7 @@ impl RuleLoader {
                 .map(count_rules_without_plugin)
                 .sum(),
             is_pod_metadata_missing,
-            unused_overrides,
+            config_warnings,
         };
         loaded
     }
@@ -396,7 +397,7 @@ fn log_report(report: &LoadReport) {
 }
 
 /// Validates a bundle's rules and examples. Returns only the first error, since the aggregator
-/// already reported any that aren't specific to this node.
+/// already reported the errors that aren't specific to this node.
 fn check_bundle(loaded: &LoadedRules) -> anyhow::Result<()> {
     if let Some(error) = loaded.report.errors().next() {
         bail!(one_line(error));

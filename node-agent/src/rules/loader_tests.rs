@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use tempfile::TempDir;
-use tiercel_agent_capture::recorded_kinds;
+use tiercel_agent_capture::capturable_kinds;
 use tiercel_alert::Priority;
 use tiercel_detection::RuleFile;
 
@@ -52,7 +52,7 @@ impl Node {
     fn loader(&self) -> RuleLoader {
         RuleLoader::new(
             self.config.clone(),
-            Some(recorded_kinds()),
+            Some(capturable_kinds()),
             Some(self.dir.path().join("state")),
         )
     }

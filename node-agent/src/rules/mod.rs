@@ -28,6 +28,6 @@ pub use files::{
 };
 pub use loader::RuleLoader;
 pub use reloader::{Reloader, ReplaceRules, RuleWriter, TakeRuleWriter};
-pub use state::RulesState;
+pub use state::SharedRulesStatus;
 pub(crate) use usage::UsageMeter;
 pub use watch::RuleWatch;

@@ -21,7 +21,7 @@ use super::express::ExpressLane;
 use super::files::{LoadedRules, PulledRules, expanded_paths};
 use super::inventory::{CHANGE_KINDS, RuleChanges};
 use super::loader::{Outcome, RuleLoader};
-use super::state::RulesState;
+use super::state::SharedRulesStatus;
 use super::watch::RuleWatch;
 use crate::config::ConfigSource;
 use crate::messages::InternalAlert;
@@ -32,14 +32,15 @@ const LOAD_FAILED: &str = "Tiercel internal: rules load failed";
 const PLUGIN_MISSING: &str = "Tiercel internal: plugin not supported";
 const BUNDLE_FAILED: &str = "Tiercel internal: rule bundle failed";
 
-/// How often canary limits are checked, which roughly bounds how long a bad rule can cause an alert
-/// flood.
-const BUNDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often to check for a new bundle and enforce the limits of its canary period. This roughly
+/// bounds how long a bad rule can cause an alert flood.
+const BUNDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of errors in one alert. All errors are logged.
 const ERRORS_IN_ALERT_MAX: usize = 5;
 
-/// Timeout for querying self-protection, which an attacker could keep busy.
+/// Timeout for [`TakeRuleWriter`] requests, since an attacker could keep the self-protection actor
+/// busy.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Replaces the detection actor's rules.
@@ -47,8 +48,8 @@ const WRITER_TIMEOUT: Duration = Duration::from_secs(2);
 #[rtype(result = "()")]
 pub struct ReplaceRules(pub Box<LoadedRules>);
 
-/// Requests the last process to modify a rule file since the previous request, and replaces the set
-/// of watched paths.
+/// Queries which process last modified a rule file, if any did since the previous query. Also
+/// replaces the set of watched paths.
 #[derive(Debug, Message)]
 #[rtype(result = "Option<RuleWriter>")]
 pub struct TakeRuleWriter(pub Vec<PathBuf>);
@@ -66,7 +67,7 @@ pub struct RuleWriter {
 pub struct Reloader {
     /// Reread on SIGHUP.
     pub config_source: Box<dyn ConfigSource>,
-    /// The loader used for the initial load.
+    /// The rule loader, which must already have performed the initial load.
     pub loader: RuleLoader,
     /// Bundle state and the cluster connection, if the agent accepts bundles.
     pub bundles: Option<(Bundles, BundleExchange)>,
@@ -75,16 +76,16 @@ pub struct Reloader {
     /// Watches the rule files. Must be started before the initial load so that no change is missed.
     pub watch: RuleWatch,
     pub context: OutputContext,
-    /// Receives the status after each load.
-    pub state: RulesState,
+    /// Updated after each load.
+    pub shared_status: SharedRulesStatus,
     /// Sends new rules to the detection actor.
     pub detect: Recipient<ReplaceRules>,
     /// Sends alerts to the detection actor.
     pub alerts: Recipient<InternalAlert>,
     /// Sends bundle rules to the detection actor, ahead of any queued events.
     pub express: ExpressLane,
-    /// The self-protection actor, if running. It tracks who modifies rule files.
-    pub writers: Option<Recipient<TakeRuleWriter>>,
+    /// Tracks which processes modify rule files. `None` if self-protection isn't running.
+    pub self_protection: Option<Recipient<TakeRuleWriter>>,
 }
 
 impl Reloader {
@@ -123,7 +124,7 @@ impl Reloader {
 
     /// Waits for reload triggers: bundles, pulled rules, SIGHUP and file changes.
     async fn run(mut self, mut hangup: Signal) {
-        let mut bundle_ticks = tokio::time::interval(BUNDLE_INTERVAL);
+        let mut bundle_ticks = tokio::time::interval(BUNDLE_CHECK_INTERVAL);
         bundle_ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let is_watching = self.loader.config().watch && !self.loader.config().files.is_empty();
@@ -187,7 +188,7 @@ impl Reloader {
         self.apply(outcome, "pull", None).await;
     }
 
-    /// Passes reloaded rules to detection, and reports the outcome.
+    /// Sends reloaded rules to the detection actor and reports the outcome.
     async fn apply(&mut self, outcome: Outcome, trigger: &'static str, writer: Option<RuleWriter>) {
         match outcome {
             Outcome::Unchanged => debug!(trigger, "rule files have not changed"),
@@ -207,7 +208,7 @@ impl Reloader {
             }
         }
 
-        self.state.replace(self.loader.status());
+        self.shared_status.replace(self.loader.status());
         trim_heap();
     }
 
@@ -223,8 +224,8 @@ impl Reloader {
         let Step { rules, failure } = bundles.step(usage, uplink.requested(), &mut self.loader);
         let status = bundles.status();
 
-        // Replace the rules first, so that a heartbeat never pairs the new version with the old
-        // rules.
+        // Replace the rules before reporting the status, so that a heartbeat never pairs the new
+        // bundle version with the old rules.
         let is_replaced = match rules {
             Some(rules) => self.express.replace_rules(rules).await,
             None => false,
@@ -260,7 +261,7 @@ impl Reloader {
 
     async fn take_writer(&self) -> Option<RuleWriter> {
         let paths = expanded_paths(self.loader.config());
-        self.writers
+        self.self_protection
             .as_ref()?
             .send(TakeRuleWriter(paths))
             .timeout(WRITER_TIMEOUT)
@@ -269,7 +270,7 @@ impl Reloader {
     }
 
     /// Reports any errors in the rule files.
-    async fn report_errors(&self, rule: &str, consequence: &str) {
+    async fn report_errors(&self, alert_rule: &str, consequence: &str) {
         let errors: Vec<&str> = self
             .loader
             .status()
@@ -290,7 +291,7 @@ impl Reloader {
             number("errors", errors.len() as u64),
             text("reason", &reason),
         ];
-        self.alert(rule, Priority::Critical, consequence, fields)
+        self.alert(alert_rule, Priority::Critical, consequence, fields)
             .await;
     }
 
@@ -298,7 +299,7 @@ impl Reloader {
     /// files, if known.
     async fn report_load(&mut self, trigger: &'static str, writer: Option<RuleWriter>) {
         let status = self.loader.status();
-        self.state.replace(status);
+        self.shared_status.replace(status);
         info!(
             trigger,
             enabled = status.enabled,

@@ -8,8 +8,8 @@ use tiercel_agent_host::health::report_problem;
 use tiercel_disk::{Durability, write_atomically};
 use tracing::warn;
 
-/// A file whose write errors aren't fatal. The `saved/NAME` health component is degraded until
-/// [`Self::retry`] succeeds.
+/// A file whose write errors aren't fatal. After a failed write, the `saved/NAME` health component
+/// is degraded until a later write or [`Self::retry`] succeeds.
 #[derive(Debug)]
 pub(super) struct SavedFile {
     path: PathBuf,
@@ -38,10 +38,14 @@ impl SavedFile {
 
     /// Replaces the file, or removes it if `bytes` is `None`.
     pub(super) fn save(&mut self, bytes: Option<Vec<u8>>) {
-        let problem = store(&self.path, bytes.as_deref()).err().map(|error| {
-            let path = self.path.display();
-            format!("failed to save {path}, so the last change will be lost on restart: {error}")
-        });
+        let problem = write_or_remove(&self.path, bytes.as_deref())
+            .err()
+            .map(|error| {
+                let path = self.path.display();
+                format!(
+                    "failed to save {path}, so the last change will be lost on restart: {error}"
+                )
+            });
 
         let has_failed_before = self.unsaved.is_some();
         if let Some(problem) = problem.as_ref().filter(|_| !has_failed_before) {
@@ -60,8 +64,8 @@ impl SavedFile {
     }
 }
 
-/// Replaces a file, or removes it if `bytes` is `None`. A missing file is not an error.
-pub(super) fn store(path: &Path, bytes: Option<&[u8]>) -> io::Result<()> {
+/// Replaces a file, or removes it if `bytes` is `None`. Removing a missing file is not an error.
+pub(super) fn write_or_remove(path: &Path, bytes: Option<&[u8]>) -> io::Result<()> {
     match bytes {
         Some(bytes) => write_atomically(path, bytes, Durability::Synced),
         None => match fs::remove_file(path) {

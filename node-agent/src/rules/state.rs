@@ -1,4 +1,4 @@
-//! Rule and rule file status, for `/rules`, `/readyz` and metrics.
+//! Reports the status of rules and rule files through `/rules`, `/readyz` and metrics.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -43,8 +43,8 @@ pub(super) struct RulesStatus {
     pub(super) rules_without_plugin: usize,
     /// Whether rules need pod owner or namespace metadata while the Kubernetes API is disabled.
     pub(super) is_pod_metadata_missing: bool,
-    /// Warnings for overrides that match no rules.
-    pub(super) unused_overrides: Vec<String>,
+    /// Warnings about settings that have no effect, such as overrides that match no rules.
+    pub(super) config_warnings: Vec<String>,
 }
 
 impl RulesStatus {
@@ -108,14 +108,14 @@ impl RulesStatus {
                 "rules use k8smeta.*, which requires containers.kubernetes_api.enabled".to_owned(),
             );
         }
-        parts.extend(self.unused_overrides.clone());
+        parts.extend(self.config_warnings.clone());
 
         let state = if self.enabled == 0 || !self.active_errors.is_empty() {
             State::Failed
         } else if errors > 0
             || self.rules_without_plugin > 0
             || needs_kubernetes_api
-            || !self.unused_overrides.is_empty()
+            || !self.config_warnings.is_empty()
         {
             State::Degraded
         } else {
@@ -155,9 +155,9 @@ impl RulesStatus {
 
 /// The latest status, shared by the reloader and the status server.
 #[derive(Debug, Clone, Default)]
-pub struct RulesState(Arc<ArcSwap<RulesStatus>>);
+pub struct SharedRulesStatus(Arc<ArcSwap<RulesStatus>>);
 
-impl RulesState {
+impl SharedRulesStatus {
     /// Replaces the status and updates the metrics.
     pub(super) fn replace(&self, status: &RulesStatus) {
         status.publish();

@@ -22,22 +22,22 @@ pub(crate) struct Usage {
 #[derive(Debug)]
 pub(crate) struct UsageMeter {
     started_at: Instant,
-    cpu: Duration,
-    dropped: u64,
+    cpu_at_start: Duration,
+    dropped_at_start: u64,
     alerts: BTreeMap<Text, u64>,
 }
 
 impl UsageMeter {
-    /// Starts a period. `dropped` is cumulative since agent startup.
-    pub(crate) fn start(dropped: u64) -> Self {
-        let cpu = ClockId::CLOCK_PROCESS_CPUTIME_ID
+    /// Starts a period, given the total number of events dropped since agent startup.
+    pub(crate) fn start(dropped_at_start: u64) -> Self {
+        let cpu_at_start = ClockId::CLOCK_PROCESS_CPUTIME_ID
             .now()
             .map(Duration::from)
             .unwrap_or_default();
         Self {
             started_at: Instant::now(),
-            cpu,
-            dropped,
+            cpu_at_start,
+            dropped_at_start,
             alerts: BTreeMap::new(),
         }
     }
@@ -50,13 +50,13 @@ impl UsageMeter {
     }
 
     /// Ends the period and starts the next one.
-    pub(crate) fn take(&mut self, dropped: u64) -> Usage {
-        let previous = std::mem::replace(self, Self::start(dropped));
+    pub(crate) fn take(&mut self, dropped_total: u64) -> Usage {
+        let previous = std::mem::replace(self, Self::start(dropped_total));
         Usage {
             elapsed: self.started_at.duration_since(previous.started_at),
             alerts: previous.alerts,
-            cpu: self.cpu.saturating_sub(previous.cpu),
-            dropped: dropped.saturating_sub(previous.dropped),
+            cpu: self.cpu_at_start.saturating_sub(previous.cpu_at_start),
+            dropped: dropped_total.saturating_sub(previous.dropped_at_start),
         }
     }
 }

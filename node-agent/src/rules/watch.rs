@@ -1,7 +1,8 @@
 //! Detects rule file changes by polling their metadata.
 //!
-//! inotify watches inodes rather than paths, so it would miss swapped symlinks, writes through a
-//! hard link in another directory, mounts, and changes on network filesystems.
+//! We don't use inotify because it watches inodes rather than paths. It would miss swapped
+//! symlinks, writes through a hard link in another directory, mounts, and changes on network
+//! filesystems.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use metrics::Counter;
-use tiercel_agent_capture::actor::{VerifyHooks, register};
+use tiercel_agent_capture::actor::{VerifyHooks, register_fd};
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::health::{HEARTBEAT_INTERVAL, Stage};
 use tiercel_agent_host::metrics::counter;
@@ -25,7 +25,7 @@ use super::repair;
 use crate::messages::InternalAlert;
 use crate::rules::{RuleWriter, TakeRuleWriter};
 
-/// The mailbox receives only control messages.
+/// A small mailbox is enough, because the actor receives only control messages.
 const MAILBOX_MAX: usize = 16;
 
 /// How often hooks and BPF maps are checked against their expected state. Each check takes a few
@@ -121,7 +121,7 @@ impl SelfProtectionActor {
 
     fn watch_descriptors(&self, ctx: &mut Context<Self>) -> io::Result<()> {
         for descriptor in self.monitor.descriptors() {
-            let readable = register(descriptor.try_clone_to_owned()?)?;
+            let readable = register_fd(descriptor.try_clone_to_owned()?)?;
             ctx.spawn(wake_when_readable(readable, ctx.address()).into_actor(self));
         }
         Ok(())
@@ -144,8 +144,8 @@ impl SelfProtectionActor {
         }
     }
 
-    /// Has the capture actor verify and repair its hooks and BPF maps, and raises an alert for each
-    /// repair.
+    /// Sends [`VerifyHooks`] to the capture actor, which checks and repairs its hooks and BPF maps.
+    /// Raises an alert for each repair.
     fn verify_hooks(&self, ctx: &mut Context<Self>) {
         let request = self.capture.send(VerifyHooks).into_actor(self);
         ctx.spawn(request.map(|repairs, actor, _| {

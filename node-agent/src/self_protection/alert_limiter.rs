@@ -24,8 +24,8 @@ struct Window {
     repeats: u64,
 }
 
-/// Groups attempts into windows. Includes the priority and whether access was denied, so that minor
-/// or denied attempts can't mask a serious one.
+/// Attempts with the same key count as similar and share a window. The key includes the priority
+/// and whether access was denied, so that minor or denied attempts can't mask a serious one.
 #[derive(PartialEq)]
 struct WindowKey {
     pid: u32,
@@ -47,7 +47,7 @@ impl WindowKey {
 
 impl Window {
     /// Returns the summary alert, or `None` if there were no repeats.
-    fn alert(self, context: &OutputContext) -> Option<Alert> {
+    fn into_summary(self, context: &OutputContext) -> Option<Alert> {
         (self.repeats > 0).then(|| self.latest.alert(self.repeats, context))
     }
 }
@@ -77,7 +77,7 @@ impl AlertLimiter {
         if self.windows.len() == WINDOWS_MAX
             && let Some(oldest) = self.windows.pop_front()
         {
-            alerts.extend(oldest.alert(context));
+            alerts.extend(oldest.into_summary(context));
         }
 
         let repeats = 0;
@@ -95,14 +95,16 @@ impl AlertLimiter {
         let is_expired =
             |window: &mut Window| now.0.saturating_sub(window.opened_at.0) >= WINDOW_NS;
         let expired = std::iter::from_fn(|| self.windows.pop_front_if(is_expired));
-        expired.filter_map(|window| window.alert(context)).collect()
+        expired
+            .filter_map(|window| window.into_summary(context))
+            .collect()
     }
 
     /// Closes all windows and returns their alerts.
     pub(super) fn finish(&mut self, context: &OutputContext) -> Vec<Alert> {
         self.windows
             .drain(..)
-            .filter_map(|window| window.alert(context))
+            .filter_map(|window| window.into_summary(context))
             .collect()
     }
 }

@@ -24,7 +24,7 @@ pub(super) const READ_BYTES: usize = 16 << 10;
 const SIGMA_DIRECTORIES_MAX: usize = 48;
 
 /// Size of `struct fanotify_event_metadata`.
-const EVENT_BYTES: usize = 24;
+const EVENT_METADATA_BYTES: usize = 24;
 
 /// Offset of the file handle in an info record, after the header and the filesystem ID.
 const HANDLE_OFFSET: usize = 4 + 8;
@@ -323,7 +323,7 @@ pub(super) fn parse_events(mut bytes: &[u8]) -> impl Iterator<Item = Event<'_>> 
         let length = read_uint(bytes, 0, 4)?;
         let event = bytes
             .get(..length)
-            .filter(|event| event.len() >= EVENT_BYTES)?;
+            .filter(|event| event.len() >= EVENT_METADATA_BYTES)?;
         bytes = &bytes[length..];
 
         // These are the offsets of `mask`, `pid` and `metadata_len` in `fanotify_event_metadata`.
@@ -374,7 +374,7 @@ mod tests {
         info.resize(info.len().next_multiple_of(4), 0);
         let length = u16::try_from(info.len()).unwrap();
         info[2..4].copy_from_slice(&length.to_ne_bytes());
-        let mut bytes = (u32::try_from(EVENT_BYTES).unwrap() + u32::from(length))
+        let mut bytes = (u32::try_from(EVENT_METADATA_BYTES).unwrap() + u32::from(length))
             .to_ne_bytes()
             .to_vec();
         bytes.extend([3, 0]);

@@ -1,4 +1,5 @@
-//! Tracks the agent's resource limits, so that the next run can explain why the kernel killed it.
+//! Tracks the agent's resource limits and usage. If the kernel kills the agent, the next run uses
+//! them to explain why.
 
 use std::fs;
 use std::path::Path;
@@ -6,8 +7,8 @@ use std::path::Path;
 use procfs::process::{LimitValue, Process};
 use serde::{Deserialize, Serialize};
 
-/// A run that was this close to its CPU limit at its last heartbeat probably hit the limit, since
-/// its threads can use this much CPU time between heartbeats.
+/// The agent's threads can use this much CPU time between two snapshots. If a killed run's last
+/// snapshot was within this margin of the CPU limit, the run probably hit the limit.
 const CPU_MARGIN_SECONDS: u64 = 8;
 
 /// cgroup v1 reports "no memory limit" as a number near 2^63, so anything this large means
@@ -17,7 +18,7 @@ const UNLIMITED_BYTES_MIN: u64 = 1 << 62;
 /// A snapshot of resource limits and usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Limits {
+pub(super) struct LimitsSnapshot {
     cpu_seconds: u64,
     cpu_seconds_max: Option<u64>,
     memory_bytes_max: Option<u64>,
@@ -26,7 +27,7 @@ pub(super) struct Limits {
     oom_kills: u64,
 }
 
-impl Limits {
+impl LimitsSnapshot {
     /// Reads the current values.
     pub(super) fn read() -> Option<Self> {
         let agent = Process::myself().ok()?;
@@ -97,15 +98,15 @@ mod tests {
     #[test]
     fn blames_only_limits_that_were_reached() {
         // The killed run's last snapshot, well under its CPU limit.
-        let last = Limits {
+        let last = LimitsSnapshot {
             cpu_seconds: 5,
             cpu_seconds_max: Some(60),
             memory_bytes_max: Some(64 << 20),
             oom_kills: 2,
         };
-        let after_oom = Limits {
+        let after_oom = LimitsSnapshot {
             oom_kills: 3,
-            ..Limits::default()
+            ..LimitsSnapshot::default()
         };
         assert_eq!(last.probable_cause(&last), None);
 
@@ -116,7 +117,7 @@ mod tests {
                 .contains("OOM killer, with a memory limit of 64 MiB")
         );
         assert!(
-            Limits {
+            LimitsSnapshot {
                 memory_bytes_max: None,
                 ..last
             }
@@ -127,7 +128,7 @@ mod tests {
 
         // A run that had nearly used up its CPU time probably hit that limit.
         assert!(
-            Limits {
+            LimitsSnapshot {
                 cpu_seconds: 59,
                 ..last
             }

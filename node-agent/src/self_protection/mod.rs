@@ -14,4 +14,4 @@ mod tamper;
 
 pub use file_watch::{FileWatch, protected_paths};
 pub use monitor::{Monitor, MonitorOptions};
-pub use rule_writers::RuleWriters;
+pub use rule_writers::RuleWriterWatch;

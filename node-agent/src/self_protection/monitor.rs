@@ -20,16 +20,16 @@ use tracing::{error, info, warn};
 use super::alert_limiter::AlertLimiter;
 use super::file_watch::{Change, FileWatch};
 use super::offending_process::OffendingProcess;
-use super::rule_writers::RuleWriters;
+use super::rule_writers::RuleWriterWatch;
 use super::run_marker::RunMarker;
 use super::tamper::{TamperAction, TamperAttempt};
 use crate::rules::RuleWriter;
 
 const BPFFS_MOUNT: &str = "/sys/fs/bpf";
 
-/// Maximum number of events per read, so that a flood can't delay alerts forever. Nothing gets
-/// stranded: the ring buffer holds fewer events than this, and each new event wakes the reader
-/// again.
+/// Maximum number of events per read, so that a flood can't delay alerts forever. Stopping at the
+/// limit is safe: the ring buffer holds fewer events than this, so any that remain arrived during
+/// the read and will trigger another wakeup.
 const EVENTS_MAX: usize = 1_024;
 
 /// Options for [`Monitor::start`].
@@ -39,10 +39,10 @@ pub struct MonitorOptions {
     pub(crate) programs: Result<SelfProtectionPrograms, SelfProtectionError>,
     pub files: FileWatch,
     /// Tracks which process modifies the rule files.
-    pub rule_writers: RuleWriters,
+    pub rule_writers: RuleWriterWatch,
     /// The paths to protect in enforcing mode, or `None` to only report tampering.
     pub enforce: Option<Vec<PathBuf>>,
-    /// The directory for the run marker. Without it, unclean shutdowns go undetected.
+    /// The directory for the [`RunMarker`]. If `None`, unclean shutdowns go undetected.
     pub state_directory: Option<PathBuf>,
 }
 
@@ -51,12 +51,12 @@ pub struct MonitorOptions {
 pub struct Monitor {
     programs: SelfProtection,
     files: FileWatch,
-    rule_writers: RuleWriters,
-    rule_writer: Option<OffendingProcess>,
+    rule_writers: RuleWriterWatch,
+    last_rule_writer: Option<OffendingProcess>,
     limiter: AlertLimiter,
     host: LinuxHost,
     marker: Option<RunMarker>,
-    pinned_signal: Option<PathBuf>,
+    signal_pin_path: Option<PathBuf>,
     own_parent_pid: u32,
     dropped: u64,
     /// The pending alert, if the previous run didn't shut down cleanly.
@@ -78,11 +78,11 @@ impl Monitor {
             programs: SelfProtection::attach(options.programs?)?,
             files: options.files,
             rule_writers: options.rule_writers,
-            rule_writer: None,
+            last_rule_writer: None,
             limiter: AlertLimiter::default(),
             host: LinuxHost::without_environments(),
             marker: None,
-            pinned_signal: None,
+            signal_pin_path: None,
             own_parent_pid: own_parent_pid(),
             dropped: 0,
             startup_alert: None,
@@ -128,9 +128,9 @@ impl Monitor {
             }
         };
 
-        // A BPF map records the last signal sent to the agent. Pinning it in bpffs lets it outlive
-        // the agent and show what killed the previous run. The name includes the state directory's
-        // ID, because several agents can share a host.
+        // A BPF map records the last signal sent to the agent. The map is pinned in bpffs so that
+        // it outlives the agent, and the next run can see what killed this one. The pin path
+        // includes the state directory's ID, because several agents can share a host.
         let pin_path =
             Path::new(BPFFS_MOUNT).join(format!("tiercel_agent_{}", marker.directory_id()));
         let boot_offset_ns = now.0.saturating_sub(boot_ns());
@@ -141,7 +141,7 @@ impl Monitor {
         // Replace the previous run's map.
         drop(fs::remove_file(&pin_path));
         match self.programs.pin_last_signal(&pin_path) {
-            Ok(()) => self.pinned_signal = Some(pin_path),
+            Ok(()) => self.signal_pin_path = Some(pin_path),
             Err(error) => {
                 let error = format!("{:#}", anyhow::Error::new(error));
                 info!(
@@ -197,8 +197,8 @@ impl Monitor {
         })
     }
 
-    /// Looks up a process by PID. fanotify reports only the PID, and a short-lived command will
-    /// have exited by now, so the BPF programs record each process's last exec.
+    /// Looks up a process that fanotify reported by PID. A short-lived command will have exited by
+    /// now, so this starts from the BPF programs' record of the process's last exec.
     fn process_by_pid(&mut self, pid: u32) -> OffendingProcess {
         let last_exec = self.programs.last_exec(pid);
         let mut process = last_exec.map_or_else(
@@ -211,7 +211,7 @@ impl Monitor {
 
     fn update_rule_writer(&mut self) {
         if let Some(pid) = self.rule_writers.last_writer() {
-            self.rule_writer = Some(self.process_by_pid(pid));
+            self.last_rule_writer = Some(self.process_by_pid(pid));
         }
     }
 
@@ -220,7 +220,7 @@ impl Monitor {
     pub(super) fn take_rule_writer(&mut self, paths: &[PathBuf]) -> Option<RuleWriter> {
         self.rule_writers.watch(paths);
         self.update_rule_writer();
-        self.rule_writer.take().map(|process| RuleWriter {
+        self.last_rule_writer.take().map(|process| RuleWriter {
             description: process.to_string(),
             fields: process.fields(),
         })
@@ -230,7 +230,7 @@ impl Monitor {
         let process = self.process_by_pid(change.pid);
         let action = TamperAction::File {
             path: change.path,
-            change: change.verb,
+            verb: change.verb,
             is_spool: change.is_spool,
         };
         TamperAttempt {
@@ -289,7 +289,7 @@ impl Monitor {
         if let Some(Err(error)) = self.marker.take().map(RunMarker::remove) {
             warn!(%error, "failed to remove run marker: the next run will report an unclean shutdown");
         }
-        if let Some(pin_path) = self.pinned_signal.take() {
+        if let Some(pin_path) = self.signal_pin_path.take() {
             drop(fs::remove_file(pin_path));
         }
         let mut alerts = self.read_events(now, context);

@@ -13,8 +13,8 @@ const TICK_NS: u64 = 10_000_000;
 /// The host's init process, which starts and stops services.
 const INIT_PID: u32 = 1;
 
-/// Container runtimes that stop a container from a separate process instead of from the agent's
-/// parent.
+/// Container runtimes that stop a container by sending the signal from a child of the agent's
+/// parent, rather than from the parent itself.
 const CONTAINER_RUNTIMES: [&str; 2] = ["runc", "crun"];
 
 /// A process that accessed the agent.
@@ -23,10 +23,10 @@ pub(super) struct OffendingProcess {
     pub(super) pid: u32,
     pub(super) parent_pid: u32,
     /// The path of the executable, or only its file name if the process has exited.
-    pub(super) program: Text,
+    pub(super) executable: Text,
     pub(super) name: Text,
     pub(super) parent_name: Text,
-    pub(super) command: Text,
+    pub(super) command_line: Text,
     pub(super) uid: u32,
     pub(super) user: Text,
     /// The audit user ID, or `u32::MAX` outside a login session.
@@ -54,10 +54,10 @@ impl OffendingProcess {
         Self {
             pid: actor.pid,
             parent_pid: actor.parent_pid,
-            program: from_nul_terminated(&actor.program),
+            executable: from_nul_terminated(&actor.program),
             name: from_nul_terminated(&actor.name),
             parent_name: from_nul_terminated(&actor.parent_name),
-            command: arguments.join(" ").into(),
+            command_line: arguments.join(" ").into(),
             uid: actor.uid,
             login_uid: actor.login_uid,
             ..Self::default()
@@ -95,10 +95,10 @@ impl OffendingProcess {
     fn update(&mut self, process: ScannedProcess) {
         // An exiting process is still in /proc, but has lost its executable and its arguments.
         if !process.exe_path.is_empty() {
-            self.program = process.exe_path;
+            self.executable = process.exe_path;
         }
         if !process.arguments.is_empty() {
-            self.command = process.arguments.join(" ").into();
+            self.command_line = process.arguments.join(" ").into();
         }
 
         self.container = container_id_in_path(&process.cgroup).map(Into::into);
@@ -111,10 +111,10 @@ impl OffendingProcess {
     /// Returns whether the process manages the agent: init, the agent's parent or its container
     /// runtime.
     pub(super) fn is_manager(&self, own_parent_pid: u32) -> bool {
-        let program = self.program.rsplit('/').next().unwrap_or_default();
+        let file_name = self.executable.rsplit('/').next().unwrap_or_default();
         let is_runtime = own_parent_pid != INIT_PID
             && self.parent_pid == own_parent_pid
-            && CONTAINER_RUNTIMES.contains(&program);
+            && CONTAINER_RUNTIMES.contains(&file_name);
         self.pid == INIT_PID || self.pid == own_parent_pid || is_runtime
     }
 
@@ -124,8 +124,8 @@ impl OffendingProcess {
         if !self.name.is_empty() {
             fields.extend([
                 text("proc.name", &self.name),
-                text("proc.exepath", &self.program),
-                text("proc.cmdline", &self.command),
+                text("proc.exepath", &self.executable),
+                text("proc.cmdline", &self.command_line),
                 number("proc.ppid", self.parent_pid),
                 text("user.name", &self.user),
                 number("user.uid", self.uid),
@@ -168,8 +168,8 @@ mod tests {
     fn recognizes_exiting_runtime() {
         let shim_pid = 50;
         let mut runc = OffendingProcess {
-            program: "runc".into(),
-            command: "runc kill".into(),
+            executable: "runc".into(),
+            command_line: "runc kill".into(),
             ..OffendingProcess::unknown(60)
         };
 
@@ -179,6 +179,6 @@ mod tests {
         });
 
         assert!(runc.is_manager(shim_pid));
-        assert_eq!(&*runc.command, "runc kill");
+        assert_eq!(&*runc.command_line, "runc kill");
     }
 }

@@ -1,9 +1,9 @@
 //! Drops the privileges that the agent doesn't need after startup.
 //!
 //! Capabilities are per-thread and inherited by new threads, so they are dropped before the agent
-//! spawns any. The agent keeps the capabilities for loading BPF programs, because a rule change may
-//! require different programs. Only the DNS programs need more, so a [`PrivilegedThread`] attaches
-//! them.
+//! spawns its worker threads. The agent keeps the capabilities needed to load BPF programs, because
+//! a rule change may require different programs. The BPF programs that capture DNS traffic need
+//! additional capabilities, so a [`PrivilegedThread`] attaches them.
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
@@ -92,8 +92,9 @@ fn required_capabilities(config: &Config) -> CapabilitySet {
 
 /// Drops unneeded capabilities from this thread and any threads it spawns.
 ///
-/// An output program might need any capability, for example to block an IP address. If one is
-/// configured, child processes keep full root privileges.
+/// If the configuration sends alerts to an external program, child processes keep full root
+/// privileges. We can't know which capabilities the program needs; it might block an IP address,
+/// for example.
 ///
 /// # Errors
 /// If a capability cannot be dropped.

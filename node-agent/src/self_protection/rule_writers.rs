@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::AT_FDCWD;
 use nix::sys::fanotify::{EventFFlags, Fanotify, InitFlags, MarkFlags, MaskFlags};
-use tiercel_agent_host::host_files::has_host_pids;
+use tiercel_agent_host::host_files::is_in_host_pid_namespace;
 
 use super::file_watch::{READ_BYTES, parse_events};
 
@@ -20,11 +20,11 @@ const DIRECTORY_EVENTS: MaskFlags = MaskFlags::FAN_CREATE
     .union(MaskFlags::FAN_DELETE)
     .union(MaskFlags::FAN_MOVE);
 
-/// A fanotify group for the rule files.
+/// Watches the rule files with fanotify to find out which process modifies them.
 #[derive(Debug)]
-pub struct RuleWriters(Option<Fanotify>);
+pub struct RuleWriterWatch(Option<Fanotify>);
 
-impl RuleWriters {
+impl RuleWriterWatch {
     /// Opens the fanotify group, which requires full privileges. Failures aren't logged here,
     /// because [`FileWatch`](super::FileWatch) hits and logs the same error.
     pub fn open() -> Self {
@@ -32,7 +32,7 @@ impl RuleWriters {
             | InitFlags::FAN_NONBLOCK
             | InitFlags::from_bits_retain(libc::FAN_REPORT_FID);
         let group = Fanotify::init(flags, EventFFlags::O_RDONLY).ok();
-        Self(group.filter(|_| has_host_pids()))
+        Self(group.filter(|_| is_in_host_pid_namespace()))
     }
 
     /// Replaces the set of watched paths. For a symlink, both the link and its target are watched.

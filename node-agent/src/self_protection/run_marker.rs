@@ -1,8 +1,9 @@
 //! Detects whether the previous run was killed, since the agent can't report its own SIGKILL.
 //!
 //! The run marker is a file in the state directory that is created at startup and removed on clean
-//! shutdown. Its mtime is the last heartbeat. The first line holds the boot ID, and the second
-//! holds the resource limits and usage.
+//! shutdown. The first line holds the boot ID, and the second holds the resource limits and usage.
+//! A periodic heartbeat rewrites the second line, so the file's mtime shows when the agent was last
+//! running.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _, Write as _};
@@ -14,12 +15,12 @@ use tiercel_agent_host::internal_alert::{self, number};
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_detection::OutputContext;
 
-use super::limits::Limits;
+use super::limits::LimitsSnapshot;
 use super::tamper::TamperAttempt;
 
 const FILE_NAME: &str = "running";
 
-/// The limits are padded to this length so that a single write overwrites them.
+/// The second line is padded to this length, so that each heartbeat overwrites it completely.
 const LIMITS_BYTES: usize = 200;
 
 const RULE: &str = "Tiercel internal: monitoring gap";
@@ -73,7 +74,7 @@ impl RunMarker {
         let is_same_boot = previous_boot_id == boot_id;
 
         // Usage counters are only comparable within the same boot.
-        let previous_limits = serde_json::from_str::<Limits>(limits)
+        let previous_limits = serde_json::from_str::<LimitsSnapshot>(limits)
             .ok()
             .filter(|_| is_same_boot);
         let last_heartbeat = modified_at(&file)?;
@@ -81,7 +82,7 @@ impl RunMarker {
             last_heartbeat,
             is_same_boot,
             probable_cause: previous_limits
-                .and_then(|limits| limits.probable_cause(&Limits::read()?)),
+                .and_then(|limits| limits.probable_cause(&LimitsSnapshot::read()?)),
         });
 
         if !is_same_boot {
@@ -111,7 +112,7 @@ impl RunMarker {
 
     /// Records a heartbeat.
     pub(super) fn heartbeat(&self) -> io::Result<()> {
-        let limits = serde_json::to_string(&Limits::read())?;
+        let limits = serde_json::to_string(&LimitsSnapshot::read())?;
         self.file.write_all_at(
             format!("{limits:LIMITS_BYTES$}").as_bytes(),
             self.limits_offset,

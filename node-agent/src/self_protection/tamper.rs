@@ -55,7 +55,7 @@ pub(super) enum TamperAction {
     /// A file or directory was changed.
     File {
         path: PathBuf,
-        change: &'static str,
+        verb: &'static str,
         is_spool: bool,
     },
 }
@@ -80,8 +80,8 @@ pub(super) struct TamperAttempt {
 }
 
 impl BpfCommand {
-    /// Converts an `enum bpf_cmd` value. Every other command that the BPF program reports opens an
-    /// object.
+    /// Converts an `enum bpf_cmd` value. The BPF program only reports commands that modify or open
+    /// an object, so any value not listed here maps to `Open`.
     fn from_number(number: u32) -> Self {
         match number {
             // MAP_UPDATE_ELEM, MAP_UPDATE_BATCH
@@ -101,8 +101,8 @@ impl BpfCommand {
 }
 
 impl TamperAction {
-    /// Converts a BPF event, or returns `None` if its kind is unknown. The meaning of `detail` and
-    /// `object` depends on the action.
+    /// Converts a BPF event, or returns `None` if it isn't recognized. The meaning of
+    /// `event.detail` and `event.object` depends on `event.action`.
     pub(super) fn from_kernel(event: &TamperEvent, from_manager: bool) -> Option<Self> {
         // Only meaningful for memory and `/proc` file accesses.
         let is_write = event.detail != 0;
@@ -130,7 +130,7 @@ impl TamperAction {
                     .unwrap_or_default();
                 Self::File {
                     path,
-                    change: "tried to change",
+                    verb: "tried to change",
                     is_spool: false,
                 }
             }
@@ -245,13 +245,13 @@ impl std::fmt::Display for TamperAction {
                 id,
             } => write!(f, "opened the agent's BPF {object} {id}"),
             Self::Bpf {
-                command: BpfCommand::Change(change),
+                command: BpfCommand::Change(verb),
                 object,
                 id,
             } => {
-                write!(f, "{change} the agent's BPF {object} {id}")
+                write!(f, "{verb} the agent's BPF {object} {id}")
             }
-            Self::File { path, change, .. } => write!(f, "{change} {}", path.display()),
+            Self::File { path, verb, .. } => write!(f, "{verb} {}", path.display()),
         }
     }
 }
@@ -275,7 +275,12 @@ impl TamperAttempt {
     /// Returns whether a service manager is stopping the agent. No alert is needed, because the
     /// cluster reports agents that don't reconnect.
     pub(super) fn is_orderly_stop(&self) -> bool {
-        let program = self.process.program.rsplit('/').next().unwrap_or_default();
+        let program = self
+            .process
+            .executable
+            .rsplit('/')
+            .next()
+            .unwrap_or_default();
         let is_sigterm_from_manager = matches!(
             self.action,
             TamperAction::Signal {

@@ -10,7 +10,7 @@ use tiercel_agent_host::metrics::{counter, counter_with, gauge, gauge_with};
 use super::versions::{VERSION, kernel_release};
 use crate::exporter::REJECTIONS;
 
-/// Updates the rejected connection, memory, CPU and uptime metrics. Called on every scrape.
+/// Updates the metrics for rejected connections, memory, CPU and uptime. Called on every scrape.
 pub(super) fn refresh() {
     for (reason, total) in REJECTIONS.totals() {
         counter_with(

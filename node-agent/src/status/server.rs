@@ -44,7 +44,8 @@ const LIMITS: Limits = Limits {
     buffered_bytes_max: 8 << 20,
 };
 
-/// How often the recorder aggregates histogram samples, which otherwise accumulate between scrapes.
+/// How often the metrics recorder aggregates histogram samples, which otherwise accumulate between
+/// scrapes.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Delay between attempts to bind an address that is in use or not yet available.
@@ -52,15 +53,15 @@ const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The data that the server reports.
 pub struct Status {
-    /// Refreshes component health.
-    pub probe: Arc<dyn Fn() + Send + Sync>,
-    /// Whether a stage has been stalled for so long that only a restart can help.
+    /// Updates component health before each readiness check.
+    pub refresh_health: Arc<dyn Fn() + Send + Sync>,
+    /// Whether a pipeline stage has been stalled for so long that only a restart can help.
     pub is_stuck: Arc<AtomicBool>,
     pub metrics: PrometheusHandle,
     /// The name of the event source.
     pub engine_name: &'static str,
-    /// Updates metrics before each scrape, so that their sums are consistent.
-    pub refresh: Box<dyn Fn() + Send + Sync>,
+    /// Updates metrics before each scrape, so that related counters are consistent with each other.
+    pub refresh_metrics: Box<dyn Fn() + Send + Sync>,
     /// Returns the rule status.
     pub rules: Box<dyn Fn() -> serde_json::Value + Send + Sync>,
 }
@@ -116,7 +117,8 @@ pub fn serve(
         }
     });
 
-    // Make the first attempt synchronously, so that clients can connect as soon as this returns.
+    // Make the first bind attempt synchronously, so that clients can connect as soon as this
+    // function returns.
     let first_attempt = tiercel_http_server::bind(listen);
     let router = router(options, status);
     let threads = options.workers;
@@ -180,8 +182,8 @@ fn router(options: &WebserverOptions, status: Status) -> Router {
         routes.push(("/metrics", get(handler)));
     }
 
-    // The configurable liveness path overrides any route with the same path. The fallback handler
-    // serves it, because the router would reject some paths as invalid patterns.
+    // The configurable liveness path overrides any route with the same path. It is served by the
+    // fallback handler, because a user-supplied path may not be a valid route pattern.
     let mut router = Router::new();
     for (path, handler) in routes {
         if path != options.health_path {
@@ -211,7 +213,7 @@ fn healthz(status: &Status) -> Response {
 }
 
 async fn readyz(State(status): State<Arc<Status>>) -> impl IntoResponse {
-    (status.probe)();
+    (status.refresh_health)();
     let all = components().all();
 
     let is_ready = all.iter().all(is_operational);
@@ -264,7 +266,7 @@ async fn render_metrics(status: Arc<Status>, scrape_lock: Arc<Mutex<()>>) -> imp
     tokio::task::yield_now().await;
 
     process::refresh();
-    (status.refresh)();
+    (status.refresh_metrics)();
     (
         [(CONTENT_TYPE, "text/plain; version=0.0.4")],
         status.metrics.render(),

@@ -179,12 +179,17 @@ fn add_rate(
     increase
 }
 
-/// Returns the configured values, in Falco's units.
+/// Returns the values that `config` selects, converted to Falco's units.
 fn select_fields(
     values: &BTreeMap<String, f64>,
     config: &SnapshotConfig,
 ) -> Vec<(Text, FieldValue)> {
-    let is_included = |key: &str| !config.omitted.iter().any(|prefix| key.starts_with(prefix));
+    let is_included = |key: &str| {
+        !config
+            .omitted_prefixes
+            .iter()
+            .any(|prefix| key.starts_with(prefix))
+    };
     let entries = values
         .iter()
         .filter(|(key, value)| is_included(key) && (config.include_zeros || **value != 0.0));
@@ -198,7 +203,7 @@ fn to_falco_field(key: &str, value: f64, config: &SnapshotConfig) -> (Text, Fiel
     let rounded = |value: f64| FieldValue::Float((value * 10.0).round() / 10.0);
     match key {
         "falco.cpu_usage_perc" => (key.into(), rounded(value * 100.0)),
-        "falco.memory_rss" | "falco.memory_vsz" if config.in_megabytes => {
+        "falco.memory_rss" | "falco.memory_vsz" if config.memory_in_megabytes => {
             (format!("{key}_mb").into(), rounded(value / 1_048_576.0))
         }
         "falco.memory_rss" | "falco.memory_vsz" => {

@@ -4,8 +4,8 @@ use tiercel_detection::RuleFile;
 
 use super::{Score, capture_dir, captures, engine, files_with_suffix, fixture, for_each_event};
 
-/// Every alert must match.
-const FLOOR_PPM: u64 = 1_000_000;
+/// Every alert must match Falco's.
+const MATCH_RATE_PPM_MIN: u64 = 1_000_000;
 
 #[test]
 #[ignore = "needs private data"]
@@ -51,7 +51,7 @@ fn alerts_match_falco() {
         }
     }
 
-    score.report("alerts", FLOOR_PPM);
+    score.report("alerts", MATCH_RATE_PPM_MIN);
 }
 
 /// Sorts the keys of a JSON object.

@@ -13,7 +13,7 @@ use super::{Score, capture_dir, captures, engine, files_with_suffix, fixture, fo
 /// Minimum match rate, in parts per million. The known differences come from Falco printing
 /// uninitialized or stale memory: unset `proc.exe_ino.ctime_duration_*` fields, and the data of
 /// empty reads.
-const FLOOR_PPM: u64 = 993_200;
+const MATCH_RATE_PPM_MIN: u64 = 993_200;
 
 /// Printed values are truncated to this length, since buffers can be long.
 const SHOWN_CHARS_MAX: usize = 400;
@@ -34,25 +34,25 @@ fn field_values_match_falco() {
         .map(|(name, path)| (name, read_falco_values(&path)))
         .collect();
     let events = expected.iter().flat_map(|(_, events)| events.values());
-    let names: BTreeSet<&String> = events.flat_map(|fields| fields.keys()).collect();
+    let field_names: BTreeSet<&String> = events.flat_map(|fields| fields.keys()).collect();
     let mut score = Score::default();
     for (name, expected) in &expected {
-        compare(&mut score, &captures[name], name, expected, &names);
+        compare(&mut score, &captures[name], name, expected, &field_names);
     }
-    score.report("fields", FLOOR_PPM);
+    score.report("fields", MATCH_RATE_PPM_MIN);
 }
 
-/// Scores the fields in `names` for every event in one capture. `expected` holds Falco's values by
-/// event number.
+/// Scores the given fields for every event in one capture. `expected` holds Falco's values by event
+/// number.
 fn compare(
     score: &mut Score,
     capture: &Path,
-    name: &str,
+    capture_name: &str,
     expected: &FieldValues,
-    names: &BTreeSet<&String>,
+    field_names: &BTreeSet<&String>,
 ) {
     // The values are read from the alerts of a rule that matches every event and prints all fields.
-    let mut engine = engine(&[rule(names)]);
+    let mut engine = engine(&[rule(field_names)]);
     let mut compared_events = 0;
     for_each_event(capture, |event| {
         let Some(expected) = expected.get(&event.number) else {
@@ -63,7 +63,7 @@ fn compare(
         engine.evaluate(event, &mut alerts);
         let alert = alerts.first().expect("the rule matches every event");
         let alert_json: Value = serde_json::from_str(&alert.to_falco_json()).unwrap();
-        for field in names {
+        for field in field_names {
             let actual = alert_json["output_fields"]
                 .get(field.as_str())
                 .filter(|value| !value.is_null());
@@ -72,7 +72,7 @@ fn compare(
             if actual.is_some() || expected.is_some() {
                 let is_match = actual.map(normalize) == expected.map(normalize);
                 score.count(
-                    name,
+                    capture_name,
                     is_match,
                     || field.to_string(),
                     || {
@@ -91,7 +91,7 @@ fn compare(
 
     // We must see every event that Falco reported.
     score.count(
-        name,
+        capture_name,
         compared_events == expected.len(),
         || "events".to_owned(),
         || format!("{compared_events} instead of {}", expected.len()),
@@ -115,8 +115,8 @@ fn normalize(value: &Value) -> Value {
 }
 
 /// Returns a rule that matches every event and outputs every field.
-fn rule(names: &BTreeSet<&String>) -> RuleFile {
-    let printable = names.iter().filter(|name| is_printable(name));
+fn rule(field_names: &BTreeSet<&String>) -> RuleFile {
+    let printable = field_names.iter().filter(|name| is_printable(name));
     let output: String = printable.map(|name| format!(" %{name}")).collect();
     let rule = serde_json::json!([{
         "rule": "fields", "desc": "all", "condition": "evt.num > 0", "output": output, "priority": "DEBUG",

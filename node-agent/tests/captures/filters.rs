@@ -11,7 +11,7 @@ use super::{Score, capture_dir, captures, engine, fixture, for_each_event};
 /// Minimum match rate, in parts per million. There are two known differences. First, old captures
 /// store some syscalls as generic events, which Falco doesn't match by name if the syscall now has
 /// its own event type. Second, one capture has cgroup names with trailing newlines.
-const FLOOR_PPM: u64 = 998_900;
+const MATCH_RATE_PPM_MIN: u64 = 998_900;
 
 #[derive(Deserialize)]
 struct FalcoResults {
@@ -109,7 +109,7 @@ fn filters_match_the_same_events_as_falco() {
         }
     }
 
-    score.report("filters", FLOOR_PPM);
+    score.report("filters", MATCH_RATE_PPM_MIN);
 }
 
 fn matches_falco(actual: &[u64], expected: &Matches) -> bool {

@@ -11,7 +11,7 @@ use super::{capture_dir, captures, engine, fixture, for_each_event};
 #[derive(Default)]
 struct Counts {
     total: u64,
-    /// Events without an alert that the kernel would filter.
+    /// Events that the kernel filters would discard.
     filtered: u64,
 }
 

@@ -37,8 +37,9 @@ use tiercel_scap::file::{Reader, ScapError};
 #[global_allocator]
 static ALLOCATOR: counting::CountingAllocator = counting::CountingAllocator;
 
-/// Number of captures that `make compat-data` provides. The minimum scores apply only to this set.
-const DEFAULT_CAPTURES: usize = 22;
+/// Number of captures that `make compat-data` provides. Minimum match rates are only enforced for
+/// this default set.
+const DEFAULT_CAPTURE_COUNT: usize = 22;
 
 /// Maximum number of differences to print, most frequent first.
 const DIFFERENCES_MAX: usize = 20;
@@ -113,8 +114,8 @@ fn captures(dir: &Path) -> BTreeMap<String, PathBuf> {
     paths_by_name
 }
 
-/// Creates an engine with the settings that produced Falco's results: all matching rules and ISO
-/// 8601 timestamps.
+/// Creates an engine with the settings that produced Falco's results: every matching rule raises an
+/// alert, and timestamps use ISO 8601.
 fn engine(rules: &[RuleFile]) -> Engine {
     let options = LoadOptions {
         matching: Matching::All,
@@ -130,8 +131,8 @@ fn engine(rules: &[RuleFile]) -> Engine {
     Engine::new(rules, context)
 }
 
-/// Calls `evaluate` for each event in a capture. A read error is printed, and the remaining events
-/// count as missing.
+/// Calls `evaluate` for each event in a capture. On a read error, prints the error and skips the
+/// rest of the capture.
 fn for_each_event(capture: &Path, evaluate: impl FnMut(&Event)) {
     if let Err(error) = try_for_each_event(capture, evaluate) {
         println!("CORRUPT: {}: {error}", capture.display());
@@ -188,7 +189,7 @@ impl Score {
     }
 
     /// Prints the score and the most frequent differences. With the default capture set, fails if
-    /// the match rate is below `floor_ppm` parts per million.
+    /// the match rate is below the given minimum, in parts per million.
     #[track_caller]
     fn report(&self, label: &str, floor_ppm: u64) {
         println!("{label}: matched {} of {}", self.matched, self.total);
@@ -220,7 +221,7 @@ impl Score {
         assert!(self.total > 0, "{label}: nothing was compared");
         let matched_ppm = self.matched * 1_000_000 / self.total;
         let is_default_set =
-            capture_dir().is_some_and(|dir| captures(&dir).len() == DEFAULT_CAPTURES);
+            capture_dir().is_some_and(|dir| captures(&dir).len() == DEFAULT_CAPTURE_COUNT);
         assert!(
             !is_default_set || matched_ppm >= floor_ppm,
             "{label}: match rate is {matched_ppm} ppm, expected at least {floor_ppm}"

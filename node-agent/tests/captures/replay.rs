@@ -14,7 +14,7 @@ const RULE: &str = "
 ";
 
 /// Replays a capture with [`RULE`].
-fn replay(capture: &Path, output: &str) -> Output {
+fn replay(capture: &Path, output_format: &str) -> Output {
     let rules = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
     std::fs::write(rules.path(), RULE).unwrap();
     Command::new(env!("CARGO_BIN_EXE_tiercel-agent"))
@@ -22,7 +22,7 @@ fn replay(capture: &Path, output: &str) -> Output {
         .arg(capture)
         .arg("--rules")
         .arg(rules.path())
-        .args(["--output", output])
+        .args(["--output", output_format])
         .env("TZ", "UTC")
         .output()
         .unwrap()

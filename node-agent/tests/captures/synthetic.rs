@@ -1,5 +1,6 @@
-//! Cases that the recorded captures don't cover: old process list formats, event flags,
-//! concatenated captures, and event sequences that change Falco's state.
+//! Builds synthetic captures for cases that the recorded ones don't cover: old process list
+//! formats, event flags, concatenated captures, and event sequences that change the tracked state,
+//! such as processes and file descriptors.
 
 use std::io::Cursor;
 
@@ -37,7 +38,7 @@ const PIDFD_GETFD: u16 = 407;
 const PIDFD_OPEN: u16 = 409;
 
 /// Creates a capture with the given `(tid, pid, parent)` threads running.
-fn host_with_threads(threads: &[(i64, i64, i64)]) -> Capture {
+fn capture_with_threads(threads: &[(i64, i64, i64)]) -> Capture {
     let list: Vec<u8> = threads
         .iter()
         .flat_map(|(tid, pid, parent)| process_entry(9, *tid, *pid, *parent))
@@ -46,8 +47,8 @@ fn host_with_threads(threads: &[(i64, i64, i64)]) -> Capture {
 }
 
 /// Creates a capture with one single-threaded, parentless process.
-fn host_with_process(pid: i64) -> Capture {
-    host_with_threads(&[(pid, pid, 0)])
+fn capture_with_process(pid: i64) -> Capture {
+    capture_with_threads(&[(pid, pid, 0)])
 }
 
 /// Returns `procexit` parameters. `reaper` is the process that adopts the orphans, or 0 if unknown.
@@ -183,13 +184,13 @@ fn reads_all_process_list_versions() {
     let versions = (1..)
         .zip(PROCESS_BLOCKS)
         .chain((1..).zip(PROVISIONAL_PROCESS_BLOCKS));
-    for (version, kind) in versions {
+    for (version, block_type) in versions {
         let list = [
             process_entry(version, 7, 7, 1),
             process_entry(version, 8, 8, 7),
         ]
         .concat();
-        let bytes = Capture::new().block(kind, &list).into_bytes();
+        let bytes = Capture::new().block(block_type, &list).into_bytes();
         let (_, metadata) = Reader::from_input(Cursor::new(bytes)).unwrap();
         let [first, second] = &metadata.processes[..] else {
             panic!("{version}: {}", metadata.processes.len())
@@ -296,7 +297,7 @@ fn reads_both_fd_list_formats() {
 
     // The first two block types use the old format. The new format (0x218) adds a length prefix to
     // each entry and a device number to files.
-    for (kind, entries) in [
+    for (block_type, entries) in [
         (0x203, [file.clone(), pipe.clone()].concat()),
         (0x8001_abcd, [file.clone(), pipe.clone()].concat()),
         (
@@ -310,9 +311,9 @@ fn reads_both_fd_list_formats() {
         ),
     ] {
         // The list belongs to thread 7, which then reads descriptors 3 and 4.
-        let capture = host_with_process(7).block(kind, &[le64(7), entries].concat());
+        let capture = capture_with_process(7).block(block_type, &[le64(7), entries].concat());
         let capture = read(read(capture, 7, 3), 7, 4);
-        let device = if kind == 0x218 { "803" } else { "0" };
+        let device = if block_type == 0x218 { "803" } else { "0" };
         let expected = [
             format!("/etc/passwd file {device} 42"),
             "pipe:[43] pipe 0 43".to_owned(),
@@ -337,7 +338,7 @@ fn reads_all_event_layouts() {
             le32(5),
             le64(6),
         ];
-        let capture = host_with_process(7).event(layout, 1, 7, OPEN, &values);
+        let capture = capture_with_process(7).event(layout, 1, 7, OPEN, &values);
         check(
             capture,
             &["evt.type", "fd.name", "fd.ino", "proc.name"],
@@ -356,13 +357,13 @@ fn state_only_events_are_numbered_but_not_evaluated() {
         le32(0),
         le64(0),
     ];
-    let capture = host_with_process(7).event_with_flags(1, 1, 7, OPEN, &values);
+    let capture = capture_with_process(7).event_with_flags(1, 1, 7, OPEN, &values);
     check(
         read(capture, 7, 5),
         &["evt.num", "evt.type", "fd.name"],
         &["2 read /etc/shadow"],
     );
-    let capture = host_with_process(7).event_with_flags(0, 1, 7, OPEN, &values);
+    let capture = capture_with_process(7).event_with_flags(0, 1, 7, OPEN, &values);
     check(
         capture,
         &["evt.num", "evt.type", "fd.name"],
@@ -372,8 +373,8 @@ fn state_only_events_are_numbered_but_not_evaluated() {
 
 #[test]
 fn concatenated_capture_resets_state() {
-    let first = open(host_with_process(7), 7, 5, "/etc/shadow");
-    let second = read(host_with_threads(&[(9, 9, 0)]), 9, 5);
+    let first = open(capture_with_process(7), 7, 5, "/etc/shadow");
+    let second = read(capture_with_threads(&[(9, 9, 0)]), 9, 5);
     let second = read(second, 7, 5);
     let expected = ["open /etc/shadow cat", "read - cat", "read - <NA>"];
     check(
@@ -385,7 +386,7 @@ fn concatenated_capture_resets_state() {
 
 #[test]
 fn enter_event_pairs_with_only_one_exit_event() {
-    let capture = host_with_process(7).event(Layout::V1, 1, 7, CLOSE - 1, &[le64(3)]);
+    let capture = capture_with_process(7).event(Layout::V1, 1, 7, CLOSE - 1, &[le64(3)]);
     let capture = capture.event(Layout::V1, 1, 7, CLOSE, &[le64(0)]);
     let capture = capture.event(Layout::V1, 2, 7, CLOSE, &[le64(0)]);
     check(
@@ -399,7 +400,7 @@ fn enter_event_pairs_with_only_one_exit_event() {
 fn vfork_children_are_created_by_their_own_event() {
     const VFORK: u32 = 1 << 27;
     let capture = with_event(
-        host_with_process(7),
+        capture_with_process(7),
         1,
         7,
         CLONE,
@@ -414,7 +415,7 @@ fn vfork_children_are_created_by_their_own_event() {
 
 #[test]
 fn unknown_parents_are_omitted() {
-    let capture = read(host_with_threads(&[(7, 7, 999), (8, 8, 7)]), 7, 3);
+    let capture = read(capture_with_threads(&[(7, 7, 999), (8, 8, 7)]), 7, 3);
     check(
         read(capture, 8, 3),
         &["proc.pid", "proc.ppid"],
@@ -429,7 +430,7 @@ fn threads_keep_fds_after_main_thread_exits() {
     let pid_index = 4;
     let mut thread = clone_parameters(0, 8, 1, clone_thread);
     thread[pid_index] = le64(7);
-    let capture = open(host_with_process(7), 7, 3, "/etc/hosts");
+    let capture = open(capture_with_process(7), 7, 3, "/etc/hosts");
     let capture = with_event(capture, 1, 8, CLONE, &thread);
     let exit = |capture, tid| with_event(capture, 3, tid, PROCEXIT, &exit_parameters(0));
 
@@ -453,7 +454,7 @@ fn orphans_are_reparented_to_the_nearest_subreaper() {
     const SET_CHILD_SUBREAPER: u32 = 36;
 
     // The process tree is 1 -> 7 -> 8 -> 9, so process 9 is orphaned when 8 exits.
-    let process_tree = || host_with_threads(&[(1, 1, 0), (7, 7, 1), (8, 8, 7), (9, 9, 8)]);
+    let process_tree = || capture_with_threads(&[(1, 1, 0), (7, 7, 1), (8, 8, 7), (9, 9, 8)]);
     let exit_parent =
         |capture, reaper| with_event(capture, 3, 8, PROCEXIT, &exit_parameters(reaper));
     let with_subreaper_7 = |capture| {
@@ -466,8 +467,8 @@ fn orphans_are_reparented_to_the_nearest_subreaper() {
         )
     };
 
-    // The final `read` shows process 9's new parent. A reaper named in the exit event wins, then a
-    // subreaper, then process 1.
+    // The final `read` shows process 9's new parent. In order of precedence, that is the reaper
+    // named in the exit event, the nearest subreaper, or process 1.
     for (capture, expected) in [
         (exit_parent(process_tree(), 0), vec!["procexit 7", "read 1"]),
         (
@@ -485,7 +486,7 @@ fn orphans_are_reparented_to_the_nearest_subreaper() {
 
 #[test]
 fn bound_datagram_sockets_are_named_by_their_latest_peer() {
-    let capture = host_with_process(7);
+    let capture = capture_with_process(7);
     let capture = with_event(capture, 1, 7, SOCKET, &[le64(3), le32(2), le32(2), le32(0)]);
     let address = [vec![2], ipv4([0; 4], 53)].concat();
     let capture = with_event(capture, 1, 7, BIND, &[le64(0), address, le64(3)]);
@@ -509,7 +510,7 @@ fn connections_between_mapped_addresses_are_ipv4() {
     // `[::ffff:10.0.0.9]:80`.
     let connect = |source: Vec<u8>| {
         let capture = with_event(
-            host_with_process(7),
+            capture_with_process(7),
             1,
             7,
             SOCKET,
@@ -555,7 +556,7 @@ fn creat_reports_the_overlay_layer() {
             le64(6),
             flags.to_le_bytes().to_vec(),
         ];
-        let capture = with_event(host_with_process(7), 1, 7, CREAT, &values);
+        let capture = with_event(capture_with_process(7), 1, 7, CREAT, &values);
         check(
             capture,
             &["fd.is_upper_layer", "fd.is_lower_layer"],
@@ -577,7 +578,7 @@ fn legacy_execve_takes_path_from_enter_event() {
     const AT_FDCWD: i64 = -100;
     const AT_EMPTY_PATH: u32 = 1;
     let run = |fd: i64, name: &str, flags: u32| {
-        let capture = open(host_with_process(7), 7, 5, "/opt/tools");
+        let capture = open(capture_with_process(7), 7, 5, "/opt/tools");
         let capture = with_event(
             capture,
             1,
@@ -600,7 +601,13 @@ fn legacy_execve_takes_path_from_enter_event() {
 
 #[test]
 fn legacy_execve_preserves_missing_attributes() {
-    let with_enter_event = with_event(host_with_process(7), 1, 7, EXECVE - 1, &[text("/bin/bash")]);
+    let with_enter_event = with_event(
+        capture_with_process(7),
+        1,
+        7,
+        EXECVE - 1,
+        &[text("/bin/bash")],
+    );
     let capture = with_event(with_enter_event, 1, 7, EXECVE, &legacy_execve_parameters());
     let fields = [
         "proc.exepath",
@@ -615,7 +622,7 @@ fn legacy_execve_preserves_missing_attributes() {
 #[test]
 fn pidfd_getfd_copies_the_descriptor() {
     let capture = open(
-        host_with_threads(&[(7, 7, 0), (8, 8, 7)]),
+        capture_with_threads(&[(7, 7, 0), (8, 8, 7)]),
         8,
         6,
         "/etc/shadow",
@@ -648,7 +655,7 @@ fn large_container_events_are_read() {
     }});
 
     // A read on the host is followed by the container event, which has no thread (-1).
-    let capture = read(host_with_process(7), 7, 3);
+    let capture = read(capture_with_process(7), 7, 3);
     let capture = capture.event(
         Layout::Large,
         1,
@@ -699,7 +706,7 @@ fn loopback_addresses_are_local_in_a_container() {
     // Process 9 starts in the container and creates an IPv4 stream socket (family 2, type 1) as
     // descriptor 3.
     let parameters = clone_in_container(&id[..64]);
-    let start = host_with_process(7).event(
+    let start = capture_with_process(7).event(
         Layout::Large,
         1,
         -1,
@@ -740,7 +747,7 @@ fn loopback_addresses_are_local_in_a_container() {
 #[test]
 fn metadata_events_do_not_create_processes() {
     let capture =
-        read(host_with_process(7), 7, 3).event(Layout::Large, 3, 0, CONTAINER, &[text("{}")]);
+        read(capture_with_process(7), 7, 3).event(Layout::Large, 3, 0, CONTAINER, &[text("{}")]);
     let capture = with_event(
         capture,
         4,
@@ -760,7 +767,7 @@ fn at_syscalls_report_directory_fd() {
     // Make four calls relative to either `/srv` (descriptor 3) or `AT_FDCWD` (-100), which has no
     // `fd.name`.
     for (fd, expected) in [(3, "3 /srv"), (-100, "-100 -")] {
-        let mut capture = open(host_with_process(7), 7, 3, "/srv");
+        let mut capture = open(capture_with_process(7), 7, 3, "/srv");
         for code in [MKDIRAT, UNLINKAT, FCHMODAT] {
             capture = with_event(
                 capture,
@@ -805,7 +812,7 @@ fn infers_preexisting_udp_socket_role_from_first_use() {
     let descriptor_list_block = 0x203;
 
     // If the socket sends or connects first, the peer is the server. If it receives first, the
-    // local end is.
+    // local end is the server.
     for (code, values, server_port) in [
         (
             SENDTO,
@@ -825,7 +832,7 @@ fn infers_preexisting_udp_socket_role_from_first_use() {
     ] {
         check(
             with_event(
-                host_with_process(7).block(descriptor_list_block, &descriptor_list),
+                capture_with_process(7).block(descriptor_list_block, &descriptor_list),
                 1,
                 7,
                 code,
@@ -848,7 +855,7 @@ fn unbound_socket_has_unspecified_address() {
             &[le64(3), le32(family), le32(1), le32(0)],
         )
     };
-    let capture = [1, 2, 10].into_iter().fold(host_with_process(7), socket);
+    let capture = [1, 2, 10].into_iter().fold(capture_with_process(7), socket);
     for (condition, expected) in [
         ("fd.ip != 2001:db8::1", &["ipv4", "ipv6"][..]),
         ("fd.net != 10.0.0.0/8", &["ipv4", "ipv6"]),

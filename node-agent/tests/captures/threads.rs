@@ -116,8 +116,8 @@ fn alerts_do_not_depend_on_threads_or_batches() {
     );
 }
 
-/// Correlations are tested on their own. Their alerts come after plain rule alerts within a batch,
-/// so the combined order would depend on batch lengths.
+/// Correlations are tested separately from plain rules. Within a batch, correlation alerts come
+/// last, so the combined order would depend on batch lengths.
 #[test]
 fn correlation_alerts_do_not_depend_on_threads_or_batches() {
     let Some(dir) = capture_dir() else { return };

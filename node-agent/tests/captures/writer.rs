@@ -40,14 +40,14 @@ impl Capture {
     }
 
     /// Appends a block.
-    pub(crate) fn block(mut self, kind: u32, body: &[u8]) -> Self {
+    pub(crate) fn block(mut self, block_type: u32, body: &[u8]) -> Self {
         let padding = body.len().next_multiple_of(4) - body.len();
         let length = u32::try_from(body.len() + padding + 12)
             .unwrap()
             .to_le_bytes();
         self.0.extend(
             [
-                &kind.to_le_bytes()[..],
+                &block_type.to_le_bytes()[..],
                 &length,
                 body,
                 &[0; 3][..padding],
@@ -70,19 +70,19 @@ impl Capture {
         layout: Layout,
         seconds: u64,
         tid: i64,
-        code: u16,
-        values: &[Vec<u8>],
+        event_type: u16,
+        parameters: &[Vec<u8>],
     ) -> Self {
-        let kind = match layout {
+        let block_type = match layout {
             Layout::V1 => 0x204,
             Layout::V2 => 0x216,
             Layout::Large => 0x221,
         };
         self.block(
-            kind,
+            block_type,
             &[
                 &[0; 2][..],
-                &encode_event(layout, seconds, tid, code, values),
+                &encode_event(layout, seconds, tid, event_type, parameters),
             ]
             .concat(),
         )
@@ -94,10 +94,10 @@ impl Capture {
         flags: u32,
         seconds: u64,
         tid: i64,
-        code: u16,
-        values: &[Vec<u8>],
+        event_type: u16,
+        parameters: &[Vec<u8>],
     ) -> Self {
-        let body = encode_event(Layout::V2, seconds, tid, code, values);
+        let body = encode_event(Layout::V2, seconds, tid, event_type, parameters);
         self.block(0x217, &[&[0; 2][..], &flags.to_le_bytes(), &body].concat())
     }
 
@@ -106,26 +106,32 @@ impl Capture {
     }
 }
 
-fn encode_event(layout: Layout, seconds: u64, tid: i64, code: u16, values: &[Vec<u8>]) -> Vec<u8> {
+fn encode_event(
+    layout: Layout,
+    seconds: u64,
+    tid: i64,
+    event_type: u16,
+    parameters: &[Vec<u8>],
+) -> Vec<u8> {
     let has_count = layout != Layout::V1;
-    let width = if layout == Layout::Large && LARGE_EVENT_TYPES.contains(&code) {
+    let width = if layout == Layout::Large && LARGE_EVENT_TYPES.contains(&event_type) {
         4
     } else {
         2
     };
-    let data_len: usize = values.iter().map(|value| value.len() + width).sum();
+    let data_len: usize = parameters.iter().map(|value| value.len() + width).sum();
     let length = 22 + usize::from(has_count) * 4 + data_len;
     let mut body = (seconds * 1_000_000_000).to_le_bytes().to_vec();
     body.extend(tid.to_le_bytes());
     body.extend(u32::try_from(length).unwrap().to_le_bytes());
-    body.extend(code.to_le_bytes());
+    body.extend(event_type.to_le_bytes());
     if has_count {
-        body.extend(u32::try_from(values.len()).unwrap().to_le_bytes());
+        body.extend(u32::try_from(parameters.len()).unwrap().to_le_bytes());
     }
-    for value in values {
+    for value in parameters {
         body.extend(&u32::try_from(value.len()).unwrap().to_le_bytes()[..width]);
     }
-    body.extend(values.concat());
+    body.extend(parameters.concat());
     body
 }
 

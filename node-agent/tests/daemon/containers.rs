@@ -188,8 +188,8 @@ fn resolves_own_cgroup_path_inside_cgroup_namespace() {
         return tiercel_skip::skip("needs cgroup v2");
     };
 
-    // The shell predates the agent, so its cgroup is read from `/proc`. It shows up there as `/`,
-    // the root of the agent's cgroup namespace.
+    // The shell predates the agent, so the agent reads the shell's cgroup from `/proc`. The path
+    // shown there is `/`, because the cgroup is the root of the agent's cgroup namespace.
     let mut shell = Shell::start();
     shell.run(&cgroup.enter());
     let commands = format!("{}; set -- unshare --cgroup \"$@\"", cgroup.enter());

@@ -16,9 +16,9 @@ const RULES: &str = "
    output: '%fd.sip.name'}
 ";
 
-/// Starts the DNS servers, then runs its arguments. The resolver listens on 127.0.0.53 and ::1, and
-/// a server not listed in `resolv.conf` listens on 127.0.0.66. Both resolve every name to the same
-/// address.
+/// A script that starts the DNS servers, then runs its arguments as a command. The resolver listens
+/// on 127.0.0.53 and ::1, and a server not listed in `resolv.conf` listens on 127.0.0.66. Both
+/// resolve names under `.test` to 192.0.2.7, except for `missing.test`.
 ///
 /// As in Docker, queries to 127.0.0.11 are redirected to another port.
 const NETWORK: &str = r#"
@@ -53,8 +53,8 @@ sock.sendto(b'ID\\1\\0\\0\\1' + bytes(6) + bytes([len(label)]) + label.encode() 
 sock.recv(512)
 socket.socket().connect_ex(('192.0.2.7', int(port)))";
 
-/// Tries to hide a DNS query by sending a packet to another port on the same socket between the
-/// `connect` and the query.
+/// Tries to hide a DNS query: connects a socket to the resolver, uses that socket to send a packet
+/// to a different address, and only then sends the query.
 const DETOUR: &str = "import socket
 sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 sock.connect(('127.0.0.11', 53))
@@ -221,7 +221,7 @@ fn resolves_names_in_rules_only_when_enabled() {
     server.set_nonblocking(true).unwrap();
     assert!(server.recv(&mut query).is_err());
 
-    let _resolving = start(
+    let _resolving_agent = start(
         Deployment::Host,
         &mut shell,
         "dns: {resolve_names_in_rules: true}",

@@ -1,4 +1,4 @@
-//! Runs `tiercel-agent falco` against Falco's configuration and rule files.
+//! Tests `tiercel-agent falco`, which runs the agent with Falco's configuration format and flags.
 
 use std::collections::BTreeSet;
 
@@ -84,7 +84,8 @@ fn privileges_match_run_command() {
         NO_COMMANDS,
     );
 
-    // If all threads agree, each key appears only once. Seccomp mode 2 means a filter is active.
+    // If all threads have the same privileges, each key appears only once. Seccomp mode 2 means a
+    // filter is active.
     let expected = privileges(&run);
     let keys: BTreeSet<_> = expected
         .iter()

@@ -12,7 +12,7 @@ const RULES: &str = "
    output: '%indicator.list %indicator.value'}
 ";
 
-/// Runs a shell from a memfd, which then waits for its own alert. The `memfd-loud` marker is
+/// Runs a shell from a memfd. The shell then waits for its own alert. The `memfd-loud` marker is
 /// hardcoded because passing it as an argument would also raise an alert for Python.
 const FROM_MEMFD: &str = "import os
 file = os.memfd_create('x')
@@ -20,7 +20,7 @@ os.write(file, open('shell', 'rb').read())
 os.execv(f'/proc/self/fd/{file}', ['sh', '-c', '. ./wait.sh', 'memfd-loud'])";
 
 /// Waits up to 30 seconds for an alert containing `$1`, which defaults to `$0`.
-const WAIT: &str =
+const WAIT_FOR_ALERT: &str =
     r#"until grep -q "${1:-$0}" alerts.jsonl || [ $((waited += 1)) = 600 ]; do sleep 0.05; done"#;
 
 /// Modifies a file's last byte through mmap. On tmpfs, this doesn't update any timestamps.
@@ -38,7 +38,7 @@ fn start(deployment: Deployment, shell: &mut Shell) -> Agent {
         ("rules.d/hashes.yaml", RULES),
         ("memfd.py", FROM_MEMFD),
         ("change.py", MODIFY_VIA_MMAP),
-        ("wait.sh", WAIT),
+        ("wait.sh", WAIT_FOR_ALERT),
     ] {
         fs::write(dir.path().join(name), text).unwrap();
     }
@@ -141,10 +141,10 @@ fn rehashes_program_modified_through_mmap() {
            memory/shell -c \". ./wait.sh\" after-loud; :'",
     );
 
-    let hash_at = |marker| alert_fields(&agent, marker)["proc.exe.sha256"].take();
-    assert_eq!(hash_at("before-loud"), sha256sum(&agent.path("shell")));
-    assert_eq!(hash_at("after-loud"), sha256sum(&agent.path("changed")));
-    assert_ne!(hash_at("before-loud"), hash_at("after-loud"));
+    let hash_for = |marker| alert_fields(&agent, marker)["proc.exe.sha256"].take();
+    assert_eq!(hash_for("before-loud"), sha256sum(&agent.path("shell")));
+    assert_eq!(hash_for("after-loud"), sha256sum(&agent.path("changed")));
+    assert_ne!(hash_for("before-loud"), hash_for("after-loud"));
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn dir_with_rules() -> tempfile::TempDir {
 
 /// Waits for alert `number` (1-based) from `rule`, and asserts that its output contains `expected`.
 #[track_caller]
-fn check_alert(agent: &Agent, rule: &str, number: usize, expected: &str) {
+fn assert_alert_contains(agent: &Agent, rule: &str, number: usize, expected: &str) {
     let alert = agent.nth_alert(rule, number);
     assert!(
         alert["output"].as_str().unwrap().contains(expected),
@@ -70,14 +70,14 @@ fn nss_users_are_resolved_on_first_event() {
         };
 
         run_as(61_234, 61_235);
-        check_alert(&agent, "Names", 1, "<alice.ldap domain users /home/alice>");
-        check_alert(&agent, "Argument", 1, " alice.ldap >");
+        assert_alert_contains(&agent, "Names", 1, "<alice.ldap domain users /home/alice>");
+        assert_alert_contains(&agent, "Argument", 1, " alice.ldap >");
         run_as(3_000_000_001, 0);
-        check_alert(&agent, "Names", 2, "<bob_example_org root /b>");
+        assert_alert_contains(&agent, "Names", 2, "<bob_example_org root /b>");
 
         // This user isn't in the directory service.
         run_as(61_236, 0);
-        check_alert(&agent, "Names", 3, "<<NA> root");
+        assert_alert_contains(&agent, "Names", 3, "<<NA> root");
         if deployment == Deployment::Host {
             // A FIFO with no writer makes the directory service hang. The new user's event waits
             // until its lookup times out, so the cached user's later event overtakes it.
@@ -86,8 +86,8 @@ fn nss_users_are_resolved_on_first_event() {
                 .unwrap();
             run_as(61_237, 0);
             run_as(61_234, 0);
-            check_alert(&agent, "Names", 4, "<alice.ldap root");
-            check_alert(&agent, "Names", 5, "<<NA> root");
+            assert_alert_contains(&agent, "Names", 4, "<alice.ldap root");
+            assert_alert_contains(&agent, "Names", 5, "<<NA> root");
             assert_eq!(count_lookups(&agent, "failed"), 1);
         }
     }
@@ -168,7 +168,7 @@ fn seccomp_filter_allows_reading_socket_type() {
         "bash -c 'exec 5<>/dev/udp/127.0.0.1/9 6</dev/full; read'"
     )
     .unwrap();
-    check_alert(&agent, "Types", 1, "ipv4");
+    assert_alert_contains(&agent, "Types", 1, "ipv4");
 }
 
 /// The agent runs in a container with its own users and PIDs, and monitors a shell on the host.
@@ -191,13 +191,13 @@ fn agent_in_pod_resolves_host_users_files_and_processes() {
 
     // On the host, UID 1 is `daemon`, whose home directory is `/usr/sbin`.
     shell.run("setpriv --reuid 1 --regid 1 --clear-groups /bin/true names");
-    check_alert(&agent, "Names", 1, "<daemon daemon /usr/sbin>");
+    assert_alert_contains(&agent, "Names", 1, "<daemon daemon /usr/sbin>");
 
     // The agent recognizes a hard link to the host's `/etc/shadow` and resolves the reader's
     // ancestors: the shell and this test binary, whose name starts with `daemon-`.
     shell.run(&format!("cat {}", agent.path("link").display()));
-    check_alert(&agent, "Shadow read", 1, "file=/etc/shadow user=root");
-    check_alert(&agent, "Shadow read", 1, "parent=sh gparent=daemon-");
+    assert_alert_contains(&agent, "Shadow read", 1, "file=/etc/shadow user=root");
+    assert_alert_contains(&agent, "Shadow read", 1, "parent=sh gparent=daemon-");
 
     // The agent's own reads of host files don't trigger alerts.
     assert!(
@@ -209,7 +209,7 @@ fn agent_in_pod_resolves_host_users_files_and_processes() {
 
     // Access to the agent's memory is attributed to the host user.
     shell.run(&format!("true </proc/{}/mem", agent.pid()));
-    check_alert(
+    assert_alert_contains(
         &agent,
         "Tiercel internal: agent process accessed",
         1,
@@ -268,12 +268,12 @@ fn inode_collision_across_overlay_layers_does_not_match() {
 
     // The first three alerts are for the real secret, so `link` didn't trigger one.
     for (number, name) in (1..).zip(["<bound/secret", "<renamed", "<merged/secret"]) {
-        check_alert(&agent, "Secret", number, name);
+        assert_alert_contains(&agent, "Secret", number, name);
     }
 }
 
-/// Starts a container whose shell reads from the `commands` FIFO. Write to file descriptor 3 to run
-/// commands in it.
+/// Starts a container whose shell reads from the `commands` FIFO. To run a command in the
+/// container, write the command to file descriptor 3.
 pub(crate) const START_CONTAINER: &str = r#"
     mkdir -p rootfs/bin rootfs/etc
     cp "$(command -v busybox)" rootfs/bin
@@ -338,7 +338,7 @@ fn resolves_accounts_added_or_renamed_in_container() {
             shell.run(&format!(
                 "echo \"{change}; su {user} -c '/bin/true names'\" >&3"
             ));
-            check_alert(&agent, "Names", number, expected);
+            assert_alert_contains(&agent, "Names", number, expected);
         }
 
         // The argument to `su`'s setuid call is resolved in the container, too: UID 1 is `app`
@@ -429,6 +429,6 @@ fn script_path_is_resolved_through_symlinks() {
         "sh <../link/s",
     ]) {
         shell.run(command);
-        check_alert(&agent, "Script", number, &format!("<{directory}/s>"));
+        assert_alert_contains(&agent, "Script", number, &format!("<{directory}/s>"));
     }
 }

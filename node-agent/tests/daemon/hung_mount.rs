@@ -6,9 +6,9 @@ use super::host::START_CONTAINER;
 use super::rules::rule;
 use super::*;
 
-/// Stacks the `outer` FUSE filesystem on `inner` and leaves the shell in the new mount namespace.
-/// While the `inner` server is stopped, the `outer` server accepts requests but never responds. A
-/// process blocked on one of these requests survives even SIGKILL.
+/// Stacks the `outer` FUSE filesystem on `inner` and changes into `outer`. While the `inner` server
+/// is stopped, the `outer` server accepts requests but never responds. A process blocked on one of
+/// these requests survives even SIGKILL.
 const MOUNTS: &str = r"
     mkdir -p lower/data inner outer && ln -s data lower/link
     bindfs -f -o attr_timeout=0,entry_timeout=0,suid,dev lower inner >&2 & inner=$!
@@ -19,7 +19,7 @@ const MOUNTS: &str = r"
     cd outer";
 
 /// Makes a variety of path-based syscalls through a symlink, using both relative and absolute
-/// paths, and then runs a command in the container.
+/// paths, and then runs a command in the container started by `START_CONTAINER`.
 const PATH_SYSCALLS: &str = r"
     for directory in link $PWD/link; do
         echo >$directory/a; cat $directory/a >/dev/null; chmod 700 $directory/a; chown 0 $directory/a
@@ -90,12 +90,12 @@ fn hung_filesystem_does_not_block_detection_without_helper() {
 
         // Kill or stop the helper, and kill its workers. The agent notices when it resolves the
         // symlink in the `mkdir` path.
-        let find = format!(
+        let find_pids = format!(
             "helper=$(pgrep -P {} tiercel-helper); workers=$(pgrep -P $helper)",
             agent.pid()
         );
         shell.run(&format!(
-            "{find}; kill -{signal} $helper; kill -KILL $workers; mkdir link/a"
+            "{find_pids}; kill -{signal} $helper; kill -KILL $workers; mkdir link/a"
         ));
         agent.wait("/readyz reports the unresponsive helper", || {
             agent
@@ -118,7 +118,8 @@ fn hung_filesystem_does_not_block_detection_without_helper() {
         shell.run("kill -CONT $inner");
         assert!(agent.stop().0.success());
 
-        // The helper must exit with the agent. If it doesn't, the `alive` output makes `run` fail.
+        // The helper must exit with the agent. If it doesn't, this command prints `alive`, and
+        // `Shell::run` fails on the unexpected output.
         shell.run(
             "timeout 20 sh -c \"while grep -qs 'State:.[^Z]' /proc/$helper/status; do sleep 0.1; done\" || echo alive",
         );
@@ -236,8 +237,8 @@ fn on_demand_field_timeout_marks_alert_incomplete() {
 
     // Each round triggers one alert with the workers running and one with them stopped. The second
     // alert must be marked incomplete if and only if the field is missing. Try up to ten rounds,
-    // because the periodic account lookup can claim the stopped worker, in which case a new worker
-    // reads the field in time.
+    // because the agent's periodic account lookup can occupy a stopped worker first, in which case
+    // a new worker reads the field in time.
     let find_workers = format!(
         "workers=$(pgrep -P $(pgrep -P {} tiercel-helper) tiercel-files)",
         agent.pid()

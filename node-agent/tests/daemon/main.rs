@@ -126,7 +126,8 @@ impl Agent {
         let log = fs::File::create(dir.path().join("agent.log")).unwrap();
 
         // The container setup script receives the agent's command line in `$@`. For the Helm chart,
-        // it swaps the agent binary for the `TIERCEL_TEST_AGENT` script.
+        // the setup script replaces the agent binary in that command line with
+        // `$TIERCEL_TEST_AGENT`.
         let (namespaces, container) = match deployment {
             Deployment::Host => ("--mount", ""),
             Deployment::Pod => ("--mount --pid --kill-child", include_str!("pod.sh")),
@@ -378,7 +379,7 @@ fn alert_contains_the_process_and_its_ancestors() {
     assert_eq!(alert["priority"], "Warning");
     assert_eq!(alert["source"], "syscall");
 
-    // Every received event is either evaluated, out of scope or state-only.
+    // Every received event is counted as evaluated, out of scope, or used only to update state.
     agent.wait("the counters add up", || {
         let received = agent.metric("tiercel_agent_events_received_total");
         let evaluated = agent.metric("tiercel_agent_events_evaluated_total");
@@ -571,7 +572,7 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
     assert_eq!(status.code(), Some(0));
 }
 
-/// An attacker can get the kernel to kill the agent by setting a CPU time limit on it.
+/// An attacker can make the kernel kill the agent by lowering the agent's CPU time limit.
 #[test]
 fn reports_cpu_limit_kill_after_restart() {
     const PERSIST_STATE: &str = "export STATE_DIRECTORY=$PWD";
@@ -615,7 +616,7 @@ fn reports_cpu_limit_kill_after_restart() {
     });
     agent.process.wait().unwrap();
 
-    // After a restart, the agent blames the gap on the limit.
+    // After a restart, the monitoring gap alert names the limit as the probable cause.
     let dir = std::mem::replace(&mut agent.dir, tempfile::tempdir().unwrap());
     let agent = Agent::launch(
         Deployment::Host,

@@ -36,8 +36,8 @@ fn start_node(commands: &str) -> Agent {
     fs::create_dir(dir.path().join("rules.d")).unwrap();
     fs::write(dir.path().join("rules.d/reader.yaml"), RULE).unwrap();
 
-    let init = 1;
-    Agent::launch(Deployment::Host, dir, init, NO_EXTRA_CONFIG, commands)
+    let init_pid = 1;
+    Agent::launch(Deployment::Host, dir, init_pid, NO_EXTRA_CONFIG, commands)
 }
 
 fn run_in(node: &Agent, command: &str) {

@@ -42,8 +42,8 @@ fn outputs_recover_and_escape_control_characters() {
                 .contains("stop Falco or the other agent")
         });
 
-        // When the port and the directory become available, both outputs get the alert, and the
-        // status server starts.
+        // When the port and the directory become available, the file and syslog outputs get the
+        // alert, and the status server starts.
         drop(conflicting_listener);
         agent.port = address.port();
         fs::create_dir(agent.path("log")).unwrap();

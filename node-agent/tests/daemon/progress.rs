@@ -1,4 +1,5 @@
-//! `/readyz` fails while an actor's thread is hung.
+//! `/readyz` fails while the thread of one of the agent's actors (capture, detection,
+//! self-protection or uplink) is hung.
 
 use nix::sys::wait::{WaitPidFlag, waitpid};
 

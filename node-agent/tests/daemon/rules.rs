@@ -189,8 +189,8 @@ fn warns_about_pod_owner_fields_without_kubernetes_api() {
     }
 
     // Deployment names are only available from the Kubernetes API, which is disabled. The agent
-    // always logs this, but `/readyz` only suggests enabling the API when running in Kubernetes,
-    // which the environment variable simulates.
+    // always logs a warning, but `/readyz` only suggests enabling the API if the agent is running
+    // in Kubernetes. Setting `KUBERNETES_SERVICE_HOST` simulates that case.
     for (environment, is_degraded) in [
         ("", false),
         ("export KUBERNETES_SERVICE_HOST=127.0.0.1", true),

@@ -3,7 +3,8 @@
 use super::rules::rule;
 use super::*;
 
-/// Starts a process in each state. On SIGUSR1, each process opens a file named after its state.
+/// Starts one process for each state given as an argument. On SIGUSR1, each process opens a file
+/// named after its state.
 const STATES: &str = r#"
 import ctypes, os, signal, sys, threading, time
 libc = ctypes.PyDLL(None)

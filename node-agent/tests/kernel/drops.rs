@@ -10,7 +10,7 @@ use tiercel_agent_capture::{
 use crate::harness::{Workload, capture};
 
 /// Returns the sequence numbers for each class and CPU, in delivery order.
-fn sequences(events: &[KernelEvent]) -> BTreeMap<(Class, u16), Vec<u64>> {
+fn sequence_numbers(events: &[KernelEvent]) -> BTreeMap<(Class, u16), Vec<u64>> {
     let mut streams: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for event in events {
         streams
@@ -26,7 +26,7 @@ fn sequence_numbers_are_contiguous_without_drops() {
     let Some(captured) = capture("paths") else {
         return;
     };
-    for (stream, numbers) in sequences(&captured.events) {
+    for (stream, numbers) in sequence_numbers(&captured.events) {
         let expected: Vec<u64> = (1..).take(numbers.len()).collect();
         assert_eq!(numbers, expected, "{stream:?}");
     }
@@ -96,7 +96,7 @@ fn assert_all_accounted_for(drops: &DropReport, events: &[KernelEvent]) {
     );
 
     // Sequence numbers increase within each CPU and class.
-    let streams = sequences(events);
+    let streams = sequence_numbers(events);
     for counters in &drops.classes {
         let numbers = streams
             .get(&(counters.class, counters.cpu))
@@ -209,12 +209,12 @@ fn unneeded_syscalls_are_not_captured() {
         .set_syscalls(&RequiredSyscalls::for_process_table())
         .unwrap();
     workload.run();
-    let bulk = source
+    let bulk_event_count = source
         .drops()
         .classes
         .iter()
         .filter(|counters| counters.class == Class::Bulk)
         .map(|counters| counters.captured)
         .sum::<u64>();
-    assert_eq!(bulk, 0);
+    assert_eq!(bulk_event_count, 0);
 }

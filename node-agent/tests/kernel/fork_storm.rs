@@ -19,9 +19,9 @@ const RULE: &str = "
   priority: INFO
 ";
 
-/// Four shells each fork 250 children, which each fork one more. Every forked process opens the
-/// marker twice.
-const OPENS: usize = 4 * 250 * 4;
+/// Four shells each fork 250 children, and each child forks a child of its own. Every forked
+/// process opens the `marker` file twice.
+const EXPECTED_OPENS: usize = 4 * 250 * 4;
 
 /// Evaluates the events and returns the alerts. The enricher has no access to `/proc`, so it only
 /// tracks a new process if the fork event arrives before the process's other events.
@@ -72,7 +72,7 @@ fn fork_storm_alerts_are_ordered_and_have_full_ancestry() {
     let snapshot = LinuxHost::new().snapshot().unwrap();
     let one_thread_one_batch = (1, usize::MAX);
     let alerts = evaluate(&captured.events, &snapshot, one_thread_one_batch);
-    assert_eq!(alerts.len(), OPENS);
+    assert_eq!(alerts.len(), EXPECTED_OPENS);
 
     // Event numbers must increase overall, and timestamps must increase within each process. A
     // process's parent must never change, and its parent and grandparent must both be shells.
@@ -99,7 +99,7 @@ fn fork_storm_alerts_are_ordered_and_have_full_ancestry() {
     }
     assert_eq!(
         parents.len(),
-        OPENS / 2,
+        EXPECTED_OPENS / 2,
         "each process opens the marker twice"
     );
 

@@ -1,4 +1,5 @@
-//! Starts workloads and captures their events.
+//! Starts workloads and captures their events. A workload is a child process that runs a scenario,
+//! which is a named sequence of syscalls.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -105,7 +106,7 @@ pub(crate) fn capture(scenario: &str) -> Option<CapturedRun> {
 /// Runs a workload's scenario with an already open source.
 pub(crate) fn capture_with(mut workload: Workload, mut source: KernelSource) -> CapturedRun {
     assert!(
-        source.capabilities().is_complete(),
+        source.capabilities().has_no_failed_hooks(),
         "{:?}",
         source.capabilities()
     );
@@ -137,7 +138,8 @@ pub(crate) fn script_alert_outputs(
 
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new("/bin/bash");
-    // The shell closes any inherited file descriptors and waits for the start signal.
+    // The shell closes any inherited file descriptors, then waits for a line on stdin before
+    // running the script.
     command
         .args([
             "-ec",

@@ -15,7 +15,7 @@ use crate::workload::{MISSING_FILE, STOP};
 /// Number of rule changes to make while the workload floods the sensor with events.
 const RULE_CHANGES: usize = 50;
 
-fn states(source: &KernelSource) -> Vec<(&'static str, HookState)> {
+fn hook_states(source: &KernelSource) -> Vec<(&'static str, HookState)> {
     source
         .capabilities()
         .hooks
@@ -30,14 +30,14 @@ fn syscall_hooks_are_attached_if_rules_need_them() {
         return;
     };
 
-    // If the rules only need exits, only the process and cgroup hooks are attached.
+    // If the rules only need process exit events, only the process and cgroup hooks are attached.
     let only_exits = RequiredSyscalls::for_kinds(&[kinds::PROCEXIT].into_iter().collect());
     let mut source = KernelSource::open(&KernelOptions {
         syscalls: only_exits.clone(),
         ..workload.options()
     })
     .unwrap();
-    for (hook, state) in states(&source) {
+    for (hook, state) in hook_states(&source) {
         let is_needed = hook.starts_with("sched_process_") || hook.starts_with("cgroup_");
         assert_eq!(
             matches!(state, HookState::Attached(_)),
@@ -53,11 +53,11 @@ fn syscall_hooks_are_attached_if_rules_need_them() {
     // If the rules need all system calls, all hooks are attached.
     source.set_syscalls(&RequiredSyscalls::all()).unwrap();
     assert!(
-        states(&source)
+        hook_states(&source)
             .iter()
             .all(|(_, state)| matches!(state, HookState::Attached(_))),
         "{:?}",
-        states(&source)
+        hook_states(&source)
     );
 
     // The hooks still work after being detached and reattached. The workload, which only runs now,
@@ -85,7 +85,7 @@ fn self_protection_always_needs_the_sys_exit_hook() {
     let mut source = KernelSource::open(&options).unwrap();
     for calls in [&only_exits, &RequiredSyscalls::all(), &only_exits] {
         source.set_syscalls(calls).unwrap();
-        let sys_exit = states(&source)
+        let sys_exit = hook_states(&source)
             .into_iter()
             .find(|(hook, _)| *hook == "sys_exit");
         let Some((_, HookState::Attached(backend))) = sys_exit else {
@@ -104,8 +104,8 @@ fn rule_changes_drop_no_events() {
     let Some(mut workload) = Workload::start("flood until stopped") else {
         return;
     };
-    // The flood outpaces a reader that is also changing the rules, so it has to fit in the ring
-    // buffer.
+    // The test can't keep up with the flood while it is also changing the rules, so the ring buffer
+    // must be large enough to hold all the events.
     let options = KernelOptions {
         ring_buffer_size: 256 << 20,
         ..workload.options()
@@ -152,7 +152,7 @@ fn rule_changes_drop_no_events() {
 
     // The workload saved its open count to `count`. Every open must have produced an event.
     let is_flood = |event: &&KernelEvent| match &event.data {
-        KernelEventData::Open(open) => event.pid == pid && &*open.given == MISSING_FILE,
+        KernelEventData::Open(open) => event.pid == pid && &*open.raw_path == MISSING_FILE,
         _ => false,
     };
     let count: usize = std::fs::read_to_string(workload.directory.path().join("count"))
@@ -171,7 +171,7 @@ fn rule_changes_drop_no_events() {
 }
 
 /// Counts the events by process and type.
-fn counts(captured: &CapturedRun) -> BTreeMap<String, usize> {
+fn event_counts(captured: &CapturedRun) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for KernelEvent { pid, data, .. } in &captured.events {
         let name = format!("{data:?}")
@@ -205,10 +205,14 @@ fn raw_tracepoints_report_the_same_events() {
         };
         let source = KernelSource::open(&options).unwrap();
         let is_raw = |(_, state): &(&str, HookState)| *state == HookState::Attached(Backend::Raw);
-        assert!(states(&source).iter().all(is_raw), "{:?}", states(&source));
+        assert!(
+            hook_states(&source).iter().all(is_raw),
+            "{:?}",
+            hook_states(&source)
+        );
         assert_eq!(
-            counts(&capture_with(workload, source)),
-            counts(&typed),
+            event_counts(&capture_with(workload, source)),
+            event_counts(&typed),
             "{scenario}"
         );
     }
@@ -247,7 +251,7 @@ fn first_event_wakes_the_reader() {
     };
     let mut source = KernelSource::open(&options).unwrap();
 
-    // Drain the ring buffers so that the next event is the first.
+    // Drain the ring buffers so that the next event arrives in an empty buffer.
     source.next_batch(&mut Vec::new()).unwrap();
 
     let runtime = tokio::runtime::Builder::new_current_thread()

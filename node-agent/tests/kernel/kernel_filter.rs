@@ -31,7 +31,7 @@ use crate::scope::Cgroup;
 use crate::workload::{AT_FDCWD, c_string, call, ptr};
 
 /// The number of random rule sets. Override with `TIERCEL_RANDOM_RULES`.
-const RANDOM_SETS: usize = 25;
+const RANDOM_RULE_SETS: usize = 25;
 const RULES_PER_SET: usize = 3;
 
 /// The scenario that most tests use.
@@ -246,7 +246,7 @@ fn use_numeric_arguments(directory: &Path) {
     );
 }
 
-/// Filenames for random trees. One is too long to be stored inline in a dentry.
+/// Filenames for random file trees. The last one is too long to be stored inline in a dentry.
 const NAMES: [&str; 7] = [
     "a",
     "key",
@@ -345,11 +345,11 @@ fn change_tree(kind: i32, from: &Path, to: &Path) -> std::io::Result<()> {
 /// Simulates a container escape: a process in its own mount namespace runs a command in the host's
 /// mount namespace.
 pub(crate) fn escape_container(_: &Path) {
-    let outside = fs::File::open("/proc/self/ns/mnt").unwrap();
+    let host_namespace = fs::File::open("/proc/self/ns/mnt").unwrap();
     let host_mounts = format!(
         "--mount=/proc/{}/fd/{}",
         std::process::id(),
-        outside.as_raw_fd()
+        host_namespace.as_raw_fd()
     );
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     for _ in std::io::stdin().lock().lines() {
@@ -415,11 +415,11 @@ impl Sensor {
             .unwrap()
             .handle(&events)
             .iter()
-            .map(summary)
+            .map(format_alert)
             .collect()
     }
 
-    fn filtered(&mut self) -> FilteredSyscalls {
+    fn filtered_syscalls(&mut self) -> FilteredSyscalls {
         let drops = self.source.drops();
         assert_eq!(drops.undelivered(), 0, "events were dropped");
         drops.filtered
@@ -427,11 +427,11 @@ impl Sensor {
 }
 
 fn is_end_marker(kernel_event: &KernelEvent) -> bool {
-    matches!(&kernel_event.data, KernelEventData::Path(call) if *call.first.given == *END_MARKER)
+    matches!(&kernel_event.data, KernelEventData::Path(call) if *call.first.raw == *END_MARKER)
 }
 
 /// Formats an alert without timestamps, which differ between the sensors.
-fn summary(alert: &Alert) -> String {
+fn format_alert(alert: &Alert) -> String {
     let fields = alert
         .fields
         .iter()
@@ -466,14 +466,14 @@ fn load(files: &[RuleFile]) -> RuleSet {
 fn assert_same_alerts(
     name: &str,
     mut workload: Workload,
-    sets: impl Iterator<Item = Vec<RuleFile>>,
+    rule_sets: impl Iterator<Item = Vec<RuleFile>>,
 ) -> (usize, FilteredSyscalls) {
     let [mut filtered, mut unfiltered] =
         [true, false].map(|kernel_filtering| Sensor::open(&workload, kernel_filtering));
 
     workload.send("go\n");
     let mut alert_count = 0;
-    for files in sets {
+    for files in rule_sets {
         let rules = load(&files);
         unfiltered.set_rules(rules.clone());
         filtered.set_rules(rules);
@@ -507,11 +507,11 @@ fn assert_same_alerts(
     }
 
     assert_eq!(
-        unfiltered.filtered(),
+        unfiltered.filtered_syscalls(),
         FilteredSyscalls::default(),
         "events were filtered even though filtering is disabled"
     );
-    let syscalls = filtered.filtered();
+    let syscalls = filtered.filtered_syscalls();
     workload.finish();
     eprintln!("{name}: {alert_count} alerts, filtered {syscalls:?}");
     (alert_count, syscalls)
@@ -622,8 +622,8 @@ fn correlations_have_the_same_alerts_with_kernel_filtering() {
 
 #[test]
 fn random_rules_have_the_same_alerts_with_kernel_filtering() {
-    let sets =
-        std::env::var("TIERCEL_RANDOM_RULES").map_or(RANDOM_SETS, |text| text.parse().unwrap());
+    let sets = std::env::var("TIERCEL_RANDOM_RULES")
+        .map_or(RANDOM_RULE_SETS, |text| text.parse().unwrap());
     let mut runner = TestRunner::default();
     let files = (0..sets).map(|_| {
         let conditions = prop::collection::vec(condition(), RULES_PER_SET)
@@ -679,8 +679,8 @@ fn random_trees_have_the_same_alerts_with_kernel_filtering() {
 
     let (count, filtered) = assert_same_alerts("random trees", workload, files);
 
-    // Expect more than one alert per round on average. Only 300 of a round's 600 opens are
-    // absolute, so filtering more than 330 shows that relative paths are filtered too.
+    // Expect more than one alert per round on average. Only 300 of a round's 600 opens use absolute
+    // paths, so filtering more than 330 shows that relative paths are filtered too.
     assert!(
         count > rounds && filtered.path > 330 * rounds as u64,
         "{count} alerts, {filtered:?}"
@@ -848,12 +848,12 @@ fn condition() -> impl Strategy<Value = String> {
         "evt.type in (dup, dup2, dup3)",
         "evt.type in (ptrace, bpf, kill, rename, renameat)",
     ]);
-    let tests = comparison().prop_recursive(2, 6, 3, |inner| {
+    let expression = comparison().prop_recursive(2, 6, 3, |inner| {
         prop_oneof![
             3 => prop::collection::vec(inner.clone(), 2..4).prop_map(|parts| format!("({})", parts.join(" and "))),
             2 => prop::collection::vec(inner.clone(), 2..4).prop_map(|parts| format!("({})", parts.join(" or "))),
             1 => inner.prop_map(|part| format!("not ({part})")),
         ]
     });
-    (kinds, tests).prop_map(|(kinds, tests)| format!("{kinds} and {tests}"))
+    (kinds, expression).prop_map(|(kinds, tests)| format!("{kinds} and {tests}"))
 }

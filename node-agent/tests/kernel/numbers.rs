@@ -1,5 +1,5 @@
-//! Syscall numbers. arm64 doesn't have the legacy syscalls, so tests use their modern equivalents
-//! there.
+//! Syscall numbers for x86-64 and arm64. Legacy syscalls such as `open` don't exist on arm64, so
+//! tests use their modern equivalents there.
 
 #[cfg(target_arch = "aarch64")]
 pub(crate) use legacy::*;
@@ -37,7 +37,8 @@ pub(crate) fn native_name(name: &str) -> &str {
         .map_or(name, |(_, modern)| modern)
 }
 
-/// Compares lines that each start with a syscall name. `expected` uses the x86-64 names.
+/// Asserts that `actual` matches `expected`, where each line starts with a syscall name. `expected`
+/// uses the x86-64 names, which are translated on arm64.
 #[track_caller]
 pub(crate) fn check_calls(expected: &expect_test::Expect, actual: &str) {
     if cfg!(target_arch = "x86_64") {

@@ -25,7 +25,7 @@ const RULE: &str = "
   priority: INFO
 ";
 
-/// Opens the marker twice, 50ms apart, then prints `ready` and waits for stdin to close.
+/// Opens the `marker` file twice, 50ms apart, then prints `ready` and waits for stdin to close.
 const SCRIPT: &str = "read -r go; exec 7</dev/null; : <marker; read -t 0.05 -r unused; : <marker; echo ready; read \
      -r end";
 
@@ -123,7 +123,7 @@ fn on_demand_fields_match_proc() {
         .unwrap()
         .read_exact(&mut [0; "ready\n".len()])
         .unwrap();
-    let opens_marker = |event: &KernelEvent| matches!(&event.data, KernelEventData::Open(open) if open.given.ends_with("marker"));
+    let opens_marker = |event: &KernelEvent| matches!(&event.data, KernelEventData::Open(open) if open.raw_path.ends_with("marker"));
     let events = drain_until(&mut source, |all| {
         all.iter().filter(|event| opens_marker(event)).count() == 2
     });

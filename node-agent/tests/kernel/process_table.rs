@@ -93,8 +93,8 @@ fn tracked_processes_match_proc() {
             workload_thread.is_finished() || directory.join("complete").exists()
         });
 
-        // Feed all events so far to the enricher. The workload keeps generating events until the
-        // `STOP` file exists, so a later event is guaranteed to arrive.
+        // Feed events to the enricher until one is newer than `complete_ns`. The workload keeps
+        // generating events until the `STOP` file exists, so a newer event is guaranteed to arrive.
         let complete_ns = boot_ns();
         wait_until("the workload's events to arrive", || {
             let mut batch = Vec::new();
@@ -105,8 +105,8 @@ fn tracked_processes_match_proc() {
                 .is_some_and(|event| event.boot_ns > complete_ns)
         });
 
-        // A second enricher is populated only from a fresh `/proc` scan. Both must describe the
-        // same processes. The workload starts at least eight.
+        // A second enricher is populated only from a fresh `/proc` scan. The workload starts at
+        // least eight processes, and both enrichers must describe them identically.
         let scanner = Enricher::new(
             &LinuxHost::new().snapshot().unwrap(),
             Box::new(LinuxHost::new()),

@@ -13,15 +13,15 @@ use crate::harness::{TIMEOUT, Workload, missing_requirement, skip};
 use crate::workload::STOP;
 
 /// Process ID, parent process ID and command line.
-type Row = (i64, i64, String);
+type ProcessSummary = (i64, i64, String);
 
 /// Returns the processes running in `directory`, according to `/proc`. The directory is private to
 /// the test.
-fn proc_rows(directory: &Path) -> BTreeSet<Row> {
+fn processes_in_proc(directory: &Path) -> BTreeSet<ProcessSummary> {
     let pids = fs::read_dir("/proc")
         .unwrap()
         .filter_map(|entry| entry.unwrap().file_name().to_str()?.parse().ok());
-    let row = |pid: i64| {
+    let summarize = |pid: i64| {
         let proc = Path::new("/proc").join(pid.to_string());
         let stat = fs::read_to_string(proc.join("stat")).ok()?;
         let parent = stat.rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()?;
@@ -33,11 +33,11 @@ fn proc_rows(directory: &Path) -> BTreeSet<Row> {
         (fs::read_link(proc.join("cwd")).ok()? == directory)
             .then(|| (pid, parent, words.collect::<Vec<_>>().join(" ")))
     };
-    pids.filter_map(row).collect()
+    pids.filter_map(summarize).collect()
 }
 
 /// Returns the processes running in `directory`, according to the process table.
-fn table_rows(directory: &Path, enricher: &Enricher) -> BTreeSet<Row> {
+fn processes_in_table(directory: &Path, enricher: &Enricher) -> BTreeSet<ProcessSummary> {
     let cwd = format!("{}/", directory.display());
     let matching = enricher.processes().filter(|process| *process.cwd == cwd);
     matching
@@ -112,10 +112,10 @@ fn process_table_matches_proc_after_drops() {
         });
         let (_, dropped) = handle_batch(&mut enricher);
         assert!(dropped > 0, "the smallest buffer must overflow");
-        let in_proc = proc_rows(&directory);
+        let in_proc = processes_in_proc(&directory);
         assert!(in_proc.len() > 50, "{in_proc:?}");
         assert_ne!(
-            table_rows(&directory, &enricher),
+            processes_in_table(&directory, &enricher),
             in_proc,
             "the drops did not affect the table"
         );
@@ -126,7 +126,7 @@ fn process_table_matches_proc_after_drops() {
         wait_until("the resync", || {
             handle_batch(&mut enricher);
             enricher.continue_resync_when_idle();
-            table_rows(&directory, &enricher) == in_proc
+            processes_in_table(&directory, &enricher) == in_proc
         });
         fs::write(directory.join(STOP), "").unwrap();
     });

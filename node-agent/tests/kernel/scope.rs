@@ -106,8 +106,8 @@ fn check_cgroup_scope(path_for_sensor: impl FnOnce(&Path) -> PathBuf) {
         all.iter().any(|event| is_process_exit(event, pid))
     });
 
-    // All events must come from `inside` or its children. Its thread is also reported as a fork, so
-    // `pids_in_scope` has three entries.
+    // All events must come from `inside` or its children. Thread creation is also reported as a
+    // fork, so `pids_in_scope` has three entries: the workload, its thread and its child process.
     let mut pids_in_scope = vec![pid];
     for event in &events {
         if let KernelEventData::Fork(fork) = &event.data {

@@ -1,4 +1,4 @@
-//! Modified hooks and BPF maps are restored, and most maps cannot be modified.
+//! Tests that the agent repairs tampered hooks and BPF maps, and that most maps cannot be modified.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use crate::harness::{Workload, capture, capture_with, missing_requirement};
 /// Values of `enum bpf_map_type`.
 const HASH: &str = "1";
 const ARRAY: &str = "2";
-const RING: &str = "27";
+const RINGBUF: &str = "27";
 
 const TRACEFS: &str = "/sys/kernel/tracing";
 
@@ -59,8 +59,9 @@ fn detached_hooks_are_reattached() {
     );
 }
 
-/// Returns the `sys_exit` link descriptors in execution order: the main program first, then its
-/// standbys if the kernel needs any.
+/// Returns the `sys_exit` link descriptors in execution order: the main program first, then any
+/// standbys. A standby is a backup program that records the event if the kernel skips the main
+/// program.
 fn sys_exit_links() -> Vec<RawFd> {
     let mut links = fdinfos_with("link_id");
     links.retain(|(_, link)| link["tp_name"] == "sys_exit");
@@ -145,7 +146,8 @@ fn perf_event_is_used_where_programs_can_be_preempted() {
     }
 }
 
-/// Without standbys, busy processes could hide a path change during a syscall.
+/// Without standbys, busy processes could make the kernel skip the `sys_enter` program, which would
+/// hide a path argument that changes during a syscall.
 #[test]
 fn sys_enter_has_standbys_where_programs_can_be_preempted() {
     let Some(workload) = Workload::start("paths") else {
@@ -263,9 +265,9 @@ fn only_ring_buffers_and_rule_data_are_writable() {
         (ARRAY, "32"),   // `socketcalls`: socketcall subcalls
         (ARRAY, "576"),  // `calls`: system calls
         // The ring buffers for critical, normal and bulk events.
-        (RING, "4194304"),
-        (RING, "4194304"),
-        (RING, "8388608"),
+        (RINGBUF, "4194304"),
+        (RINGBUF, "4194304"),
+        (RINGBUF, "8388608"),
     ];
     assert_eq!(
         writable,

@@ -1,4 +1,5 @@
-//! The workload: a child process that makes a scenario's syscalls.
+//! Workloads for the kernel tests. A workload is a child process that runs one scenario, which is a
+//! named sequence of syscalls.
 
 use std::ffi::CString;
 use std::io::{Read, Write};
@@ -154,8 +155,8 @@ fn long_lived_processes(directory: &Path) {
     run_until_stopped(directory, children, terminal);
 }
 
-/// Creates the `complete` file and keeps the children running until the [`STOP`] file exists. They
-/// exit when their stdin (a pipe or the terminal) is closed.
+/// Creates the `complete` file and keeps the children running until the [`STOP`] file exists. The
+/// children exit when their stdin (a pipe or the terminal) is closed.
 fn run_until_stopped(directory: &Path, children: Vec<Child>, terminal: Option<OwnedFd>) {
     const LIFETIME_MAX: std::time::Duration = std::time::Duration::from_secs(600);
     let started = std::time::Instant::now();
@@ -172,9 +173,9 @@ fn run_until_stopped(directory: &Path, children: Vec<Child>, terminal: Option<Ow
     }
 }
 
-/// A shell starts a second shell in the background and exits. The orphan then starts a process that
-/// opens a file. The escape sequence in its arguments simulates an attacker trying to manipulate
-/// terminal output.
+/// A shell starts a second shell in the background and exits. The orphaned shell then starts a
+/// process that opens a file. The escape sequence in the orphan's arguments simulates an attacker
+/// trying to manipulate terminal output.
 fn orphan() {
     let script = "exec 3<&0; sh -c 'read line; cat /dev/null; :' 'second\u{1b}[31m' <&3 & exit";
     let mut shell = Command::new("sh")
@@ -298,11 +299,11 @@ fn wait_for_execs(children: &[Child]) {
     }
 }
 
-/// Forks from four shells in parallel. Each forked process opens the marker twice.
+/// Forks from four shells in parallel. Each forked process opens the `marker` file twice.
 fn fork_storm(directory: &Path) {
     fs::write(directory.join("marker"), "").unwrap();
-    let family = "n=0; while [ $n -lt 250 ]; do ( : <marker; ( : <marker; : <marker ); : <marker ); n=$((n+1)); done";
-    let script = format!("for family in 1 2 3 4; do ( {family} ) & done; wait");
+    let fork_loop = "n=0; while [ $n -lt 250 ]; do ( : <marker; ( : <marker; : <marker ); : <marker ); n=$((n+1)); done";
+    let script = format!("for family in 1 2 3 4; do ( {fork_loop} ) & done; wait");
     assert!(
         Command::new("/bin/sh")
             .args(["-c", &script])
@@ -709,8 +710,8 @@ fn network(directory: &Path) {
     fs::write(directory.join("ports"), ports.join(" ")).unwrap();
 }
 
-/// How long to wait before interfering with a pending connect. After one second, the kernel would
-/// retransmit the SYN.
+/// How long to wait before interfering with a pending connect. This must be less than one second,
+/// after which the kernel retransmits the SYN.
 const CONNECT_WAIT: Duration = Duration::from_millis(300);
 
 /// Connects to a server with a full backlog. One pending connect has its descriptor replaced, and
@@ -764,9 +765,9 @@ fn slow_connections(directory: &Path) {
         )
     };
 
-    // While `swapped` is blocked in connect, another thread points its descriptor at a harmless
-    // connection. The `dup` keeps the original socket open, and the `accept` lets the connect
-    // finish.
+    // While `connect` is blocked on the `swapped` descriptor, another thread points that descriptor
+    // at a harmless connection. The `dup` keeps the original socket open, and the `accept` lets the
+    // connect finish.
     let _queued = net::TcpStream::connect(server.local_addr().unwrap()).unwrap();
     let harmless = net::TcpStream::connect(other.local_addr().unwrap()).unwrap();
     let swapped = socket();
@@ -800,9 +801,24 @@ fn slow_connections(directory: &Path) {
 
     // Connect to `other` with TCP Fast Open.
     let sender = socket();
-    let other = other.local_addr().unwrap().port().to_be_bytes();
+    let other_port = other.local_addr().unwrap().port().to_be_bytes();
     let address = [
-        2, 0, other[0], other[1], 127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0u8,
+        2,
+        0,
+        other_port[0],
+        other_port[1],
+        127,
+        0,
+        0,
+        1,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0u8,
     ];
     let data = b"hello";
     let to = [address.as_ptr() as usize, address.len()];

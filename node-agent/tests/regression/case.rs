@@ -1,4 +1,4 @@
-//! Reads the cases and converts them to command lines.
+//! Reads Falco's regression cases and converts them to command lines.
 
 use std::collections::HashMap;
 use std::fs;
@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::run::Invocation;
 
-/// The default configuration. Falco's tests use the file that Falco installs.
+/// The default configuration. It stands in for the installed `falco.yaml` that Falco's tests use.
 const DEFAULT_CONFIG: &str = "\
 append_output:
   - suggested_output: true
@@ -29,15 +29,15 @@ const AUDIT_RULES_FILE: &str = "k8s_audit_rules.yaml";
 pub(super) struct Suite {
     pub(super) cases: Vec<Case>,
     dir: PathBuf,
-    captures: PathBuf,
+    capture_dir: PathBuf,
     files: HashMap<String, FileEntry>,
-    audit_logs: PathBuf,
+    audit_log_dir: PathBuf,
     capture_paths: HashMap<String, String>,
     default_config: tempfile::NamedTempFile,
 }
 
 #[derive(Deserialize)]
-struct Document {
+struct CasesFile {
     cases: Vec<Case>,
     files: HashMap<String, FileEntry>,
     captures: HashMap<String, String>,
@@ -91,7 +91,7 @@ impl Suite {
     pub(super) fn read(dir: &Path) -> Self {
         let regression = dir.join("falco-regression");
         let text = fs::read_to_string(regression.join("cases.json")).unwrap();
-        let Document {
+        let CasesFile {
             cases,
             files,
             captures,
@@ -101,8 +101,8 @@ impl Suite {
         Self {
             cases,
             dir: regression,
-            captures: dir.join("scap/falco"),
-            audit_logs: dir.join("k8s_audit"),
+            capture_dir: dir.join("scap/falco"),
+            audit_log_dir: dir.join("k8s_audit"),
             files,
             capture_paths: captures,
             default_config,
@@ -125,13 +125,14 @@ impl Suite {
         Ok(self.dir.join(&entry.file))
     }
 
-    /// Finds an audit log at its listed path, falling back to the audit log directory.
+    /// Finds an audit log at the path listed in `cases.json`, falling back to the audit log
+    /// directory.
     fn audit_log(&self, name: &str) -> Result<PathBuf, String> {
         let path = self.capture_paths.get(name.trim_start_matches("captures."));
         let path = path
             .map(Path::new)
             .ok_or_else(|| format!("audit log {name} was never published"))?;
-        let fallback = path.file_name().map(|file| self.audit_logs.join(file));
+        let fallback = path.file_name().map(|file| self.audit_log_dir.join(file));
         let mut candidates = std::iter::once(self.dir.join(path)).chain(fallback);
         candidates
             .find(|file| file.is_file())
@@ -143,7 +144,7 @@ impl Suite {
         let path = self.capture_paths.get(name.trim_start_matches("captures."));
         let filename = path.and_then(|path| Path::new(path).file_name());
         let file = filename
-            .map(|file| self.captures.join(file))
+            .map(|file| self.capture_dir.join(file))
             .filter(|file| file.is_file());
         file.ok_or_else(|| format!("capture {name} was never published"))
     }
@@ -155,7 +156,7 @@ impl Suite {
             self.use_audit_log(&mut invocation, input)?;
         }
         for (option, values) in &case.options {
-            self.apply(&mut invocation, option, values)?;
+            self.apply_option(&mut invocation, option, values)?;
         }
         Ok(invocation)
     }
@@ -167,20 +168,20 @@ impl Suite {
     /// Loads the plugins and disables the syscall source, as Falco's tests do.
     fn use_audit_log(&self, invocation: &mut Invocation, input: &str) -> Result<(), String> {
         let log = self.audit_log(input)?;
-        invocation.set("plugins[0].name=k8saudit");
-        invocation.set("plugins[0].library_path=libk8saudit.so");
-        invocation.set(&format!("plugins[0].open_params={}", log.display()));
-        invocation.set("plugins[1].name=json");
-        invocation.set("plugins[1].library_path=libjson.so");
-        invocation.set("load_plugins[0]=k8saudit");
-        invocation.set("load_plugins[1]=json");
-        invocation.argument("--enable-source=k8s_audit");
+        invocation.set_option("plugins[0].name=k8saudit");
+        invocation.set_option("plugins[0].library_path=libk8saudit.so");
+        invocation.set_option(&format!("plugins[0].open_params={}", log.display()));
+        invocation.set_option("plugins[1].name=json");
+        invocation.set_option("plugins[1].library_path=libjson.so");
+        invocation.set_option("load_plugins[0]=k8saudit");
+        invocation.set_option("load_plugins[1]=json");
+        invocation.arg("--enable-source=k8s_audit");
         Ok(())
     }
 
     /// Translates an option from Falco's Go tests, such as `WithRules`, to command-line arguments.
     /// `values` are the option's arguments as Go source. Fails on an unknown option or value.
-    fn apply(
+    fn apply_option(
         &self,
         invocation: &mut Invocation,
         option: &str,
@@ -189,7 +190,7 @@ impl Suite {
         match option {
             "WithArgs" => {
                 for value in values {
-                    invocation.argument(
+                    invocation.arg(
                         &parse_go_string(value).ok_or_else(|| format!("unknown value {value}"))?,
                     );
                 }
@@ -198,32 +199,34 @@ impl Suite {
             "WithRules" | "WithRulesValidation" => {
                 let flag = if option == "WithRules" { "-r" } else { "-V" };
                 for value in values {
-                    invocation.argument(flag);
-                    invocation.argument(&self.file(value)?.display().to_string());
+                    invocation.arg(flag);
+                    invocation.arg(&self.file(value)?.display().to_string());
                 }
             }
             "WithCaptureFile" => {
                 let capture = self.capture(&values[0])?;
-                invocation.set("engine.kind=replay");
-                invocation.set(&format!("engine.replay.capture_file={}", capture.display()));
+                invocation.set_option("engine.kind=replay");
+                invocation.set_option(&format!("engine.replay.capture_file={}", capture.display()));
             }
-            "WithOutputJSON" => invocation.set("json_output=true"),
-            "WithAllEvents" => invocation.set("base_syscalls.all=true"),
-            "WithMinRulePriority" => invocation.set(&format!("priority={}", unquote(&values[0]))),
+            "WithOutputJSON" => invocation.set_option("json_output=true"),
+            "WithAllEvents" => invocation.set_option("base_syscalls.all=true"),
+            "WithMinRulePriority" => {
+                invocation.set_option(&format!("priority={}", unquote(&values[0])))
+            }
             "WithEnabledTags" => {
-                invocation.set("rules[].disable.rule=*");
+                invocation.set_option("rules[].disable.rule=*");
                 values.iter().for_each(|tag| {
-                    invocation.set(&format!("rules[].enable.tag={}", unquote(tag)))
+                    invocation.set_option(&format!("rules[].enable.tag={}", unquote(tag)))
                 });
             }
             "WithDisabledTags" => {
                 values.iter().for_each(|tag| {
-                    invocation.set(&format!("rules[].disable.tag={}", unquote(tag)))
+                    invocation.set_option(&format!("rules[].disable.tag={}", unquote(tag)))
                 });
             }
             "WithDisabledRules" => {
                 values.iter().for_each(|rule| {
-                    invocation.set(&format!("rules[].disable.rule={}", unquote(rule)))
+                    invocation.set_option(&format!("rules[].disable.rule={}", unquote(rule)))
                 });
             }
             other => return Err(format!("unsupported option {other}")),

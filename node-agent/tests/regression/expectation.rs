@@ -1,4 +1,5 @@
-//! Test case expectations, built from structured data and additional Go assertions.
+//! Builds each case's expectations from its structured data and the source code of its Go
+//! assertions, and checks them against the output of a run.
 
 use std::collections::HashMap;
 
@@ -21,14 +22,15 @@ pub(super) enum Expectation {
     Text {
         on_stderr: bool,
         pattern: Regex,
-        present: bool,
+        should_match: bool,
     },
     /// The first file passed to `-V` is valid.
     FirstFileIsValid,
 }
 
 /// Returns a case's expectations. Most come from the structured data extracted from Falco's Go test
-/// (exit code, detections and validation). The assertion source in `expect` fills in the gaps.
+/// (exit code, detections and validation). The rest are parsed from the Go assertions in
+/// `case.expect`.
 pub(super) fn for_case(case: &Case) -> Vec<Expectation> {
     let mut expected: Vec<_> = case
         .exit_code
@@ -36,9 +38,9 @@ pub(super) fn for_case(case: &Case) -> Vec<Expectation> {
         .into_iter()
         .collect();
 
-    // A detection has no rule name if the Go test wrote it as a raw string. Skip these detections,
-    // because `parse_assertion` recovers them from the source. The exception is a minimum count
-    // such as `>=1`, which that function can't parse.
+    // If the Go test wrote a rule name as a raw string, the name is missing from the extracted
+    // detection. Skip these detections, because `parse_assertion` recovers them from the Go source.
+    // Keep those with a minimum count such as `>=1`, which `parse_assertion` can't parse.
     let has_raw_rule_name = case.expect.iter().any(|text| text.contains(".OfRule(`"));
     let detections = case.detections.iter().filter(|detection| {
         let is_minimum = detection.count.starts_with('>');
@@ -63,11 +65,11 @@ pub(super) fn for_case(case: &Case) -> Vec<Expectation> {
 /// Parses a Go assertion such as `Contains(res.Stderr(), "text")`. Returns `None` for forms that
 /// the structured data already covers.
 fn parse_assertion(text: &str) -> Option<Expectation> {
-    let (verb, rest) = text.split_once('(')?;
-    match verb {
+    let (function, rest) = text.split_once('(')?;
+    match function {
         "Regexp" | "NotRegexp" | "Contains" => {
             // `Contains` takes the stream first; the other two take it last.
-            let (argument, stream) = match verb {
+            let (argument, stream) = match function {
                 "Contains" => {
                     let (stream, argument) = rest.strip_suffix(')')?.split_once(", ")?;
                     (argument, stream)
@@ -77,8 +79,8 @@ fn parse_assertion(text: &str) -> Option<Expectation> {
                     (argument, stream)
                 }
             };
-            let needle = string_literals(argument);
-            let pattern = if verb == "Contains" {
+            let needle = concat_string_literals(argument);
+            let pattern = if function == "Contains" {
                 regex::escape(&needle)
             } else {
                 needle
@@ -89,7 +91,7 @@ fn parse_assertion(text: &str) -> Option<Expectation> {
             Some(Expectation::Text {
                 on_stderr: stream.contains("Stderr"),
                 pattern,
-                present: verb != "NotRegexp",
+                should_match: function != "NotRegexp",
             })
         }
         "True" if text.contains("At(0).Successful") => Some(Expectation::FirstFileIsValid),
@@ -97,7 +99,7 @@ fn parse_assertion(text: &str) -> Option<Expectation> {
         "Equal" if text.contains(".OfRule(`") => {
             let (count, actual) = rest.split_once(", ")?;
             let detection = Detection {
-                rule: Some(string_literals(actual)),
+                rule: Some(concat_string_literals(actual)),
                 priority: None,
                 count: count.to_owned(),
             };
@@ -130,7 +132,7 @@ fn diagnostic_kind(text: &str) -> Option<&'static str> {
 }
 
 /// Concatenates the string literals in a Go expression.
-fn string_literals(expression: &str) -> String {
+fn concat_string_literals(expression: &str) -> String {
     let literals = Regex::new(r#"`[^`]*`|"(?:[^"\\]|\\.)*""#).unwrap();
     literals
         .find_iter(expression)
@@ -184,19 +186,20 @@ impl Expectation {
             Self::Text {
                 on_stderr,
                 pattern,
-                present,
+                should_match,
             } => {
                 let (name, text) = if *on_stderr {
                     ("stderr", &output.stderr)
                 } else {
                     ("stdout", &output.stdout)
                 };
-                let verb = if *present {
+                let verb = if *should_match {
                     "doesn't match"
                 } else {
                     "unexpectedly matches"
                 };
-                (pattern.is_match(text) != *present).then(|| format!("{name} {verb} `{pattern}`"))
+                (pattern.is_match(text) != *should_match)
+                    .then(|| format!("{name} {verb} `{pattern}`"))
             }
             Self::FirstFileIsValid => {
                 let is_valid = output
@@ -224,7 +227,7 @@ fn count_mismatch(detection: &Detection, output: &RunOutput) -> Option<String> {
             // Match by substring, because the cases abbreviate INFORMATIONAL to INFO.
             && priority.as_ref().is_none_or(|priority| alert_priority.contains(&priority.to_lowercase()))
     };
-    let actual = output.alerts().iter().filter(is_selected).count();
+    let actual = output.json_objects().iter().filter(is_selected).count();
     let count_matches = match count.strip_prefix(">=") {
         Some(min) => actual >= min.parse::<usize>().unwrap(),
         None => actual == count.parse::<usize>().unwrap(),

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use case::{Case, Suite};
 
-/// Number of concurrent processes.
+/// The number of cases to run concurrently.
 const CONCURRENCY: usize = 2;
 
 /// The result of a case.
@@ -33,12 +33,11 @@ enum Outcome {
     Skipped(String),
 }
 
-/// `passing.txt` lists the cases that must pass. Falco 0.44.1 itself passes one case fewer than
-/// Tiercel.
+/// `passing.txt` lists the cases that must pass.
 ///
-/// Both fail the gVisor cases, plus nine cases that expect alerts on both syscall entry and exit.
-/// Tiercel also fails one case because it reports every error in a file instead of just the first.
-/// Falco also fails two cases because its messages have changed.
+/// Tiercel and Falco 0.44.1 both fail the gVisor cases, plus nine cases that expect alerts on both
+/// syscall entry and exit. Tiercel fails one more case because it reports every error in a file
+/// instead of just the first. Falco fails two more because its messages have changed.
 #[test]
 #[ignore = "needs private data"]
 fn falco_regression_cases() {

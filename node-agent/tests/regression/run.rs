@@ -33,14 +33,14 @@ impl Invocation {
         }
     }
 
-    pub(super) fn argument(&mut self, argument: &str) {
+    pub(super) fn arg(&mut self, argument: &str) {
         self.arguments.push(argument.to_owned());
     }
 
     /// Adds `-o OPTION`, which overrides a configuration key.
-    pub(super) fn set(&mut self, option: &str) {
-        self.argument("-o");
-        self.argument(option);
+    pub(super) fn set_option(&mut self, option: &str) {
+        self.arg("-o");
+        self.arg(option);
     }
 
     pub(super) fn set_env(&mut self, name: &str, value: &str) {
@@ -111,8 +111,8 @@ fn wait(child: &mut Child) -> Option<i32> {
 }
 
 impl RunOutput {
-    /// Returns the JSON objects on stdout. In a normal run, these are the alerts.
-    pub(super) fn alerts(&self) -> Vec<Value> {
+    /// Returns the JSON objects on stdout, such as alerts or validation results.
+    pub(super) fn json_objects(&self) -> Vec<Value> {
         let lines = self
             .stdout
             .lines()
@@ -133,7 +133,7 @@ impl RunOutput {
 
     /// Returns the per-file results reported by `-V`.
     pub(super) fn load_results(&self) -> Vec<Value> {
-        let documents = self.alerts();
+        let documents = self.json_objects();
         let results = documents
             .iter()
             .filter_map(|document| document["falco_load_results"].as_array());

@@ -1,5 +1,5 @@
-//! Cases that Falco implements in code because they involve multiple runs, files or line-by-line
-//! comparisons.
+//! Handwritten ports of the Falco test cases that can't be expressed as data because they involve
+//! multiple runs, output files or line-by-line comparisons.
 
 use std::fs;
 use std::io::{self, Read as _, Write as _};
@@ -51,9 +51,9 @@ fn skipped(reason: String) -> Outcome {
 
 /// Checks that `--version` prints all the versions that Falco prints, as text and as JSON.
 fn version(suite: &Suite) -> CaseResult {
-    let mut run = suite.default_invocation();
-    run.argument("--version");
-    let output = run.run();
+    let mut invocation = suite.default_invocation();
+    invocation.arg("--version");
+    let output = invocation.run();
     let number = r"\d+\.\d+\.\d+[^\s]*[^\n]*";
     let pattern = format!(
         r"Falco version:\s+{number}\s+Libs version:\s+{number}\s+Plugin API:\s+{number}\s+Engine:\s+{number}\s+Driver:\s+API version:\s+{number}\s+Schema version:\s+{number}\s+Default driver:\s+{number}\s*"
@@ -63,8 +63,8 @@ fn version(suite: &Suite) -> CaseResult {
         output.stdout,
     )?;
 
-    run.set("json_output=true");
-    let output = run.run();
+    invocation.set_option("json_output=true");
+    let output = invocation.run();
     let keys = [
         "default_driver_version",
         "driver_api_version",
@@ -76,7 +76,7 @@ fn version(suite: &Suite) -> CaseResult {
     ];
     ensure(
         output
-            .alerts()
+            .json_objects()
             .iter()
             .any(|versions| keys.iter().all(|key| versions[key].is_string())),
         output.stdout,
@@ -121,9 +121,9 @@ fn help(suite: &Suite) -> CaseResult {
         "--page-size",
     ];
     for flag in ["-h", "--help"] {
-        let mut run = suite.default_invocation();
-        run.argument(flag);
-        let output = run.run();
+        let mut invocation = suite.default_invocation();
+        invocation.arg(flag);
+        let output = invocation.run();
         ensure(
             output.exit_code == Some(0),
             format!("exit code {:?}", output.exit_code),
@@ -142,9 +142,9 @@ fn help(suite: &Suite) -> CaseResult {
 }
 
 fn ignored_events(suite: &Suite) -> CaseResult {
-    let mut run = suite.default_invocation();
-    run.argument("-i");
-    let output = run.run();
+    let mut invocation = suite.default_invocation();
+    invocation.arg("-i");
+    let output = invocation.run();
     ensure(
         output.exit_code == Some(0) && output.stdout.contains("Ignored syscall(s)"),
         output.stdout,
@@ -153,20 +153,20 @@ fn ignored_events(suite: &Suite) -> CaseResult {
 
 /// Checks that `-L` fails on an invalid rule file and lists the rules in valid files.
 fn print_rules(suite: &Suite) -> CaseResult {
-    let rules = |names: &[&str]| {
-        let mut run = suite.default_invocation();
-        run.argument("-L");
+    let list_rules = |names: &[&str]| {
+        let mut invocation = suite.default_invocation();
+        invocation.arg("-L");
         for name in names {
-            run.argument("-r");
-            run.argument(&suite.file(name).map_err(skipped)?.display().to_string());
+            invocation.arg("-r");
+            invocation.arg(&suite.file(name).map_err(skipped)?.display().to_string());
         }
-        Ok::<RunOutput, Outcome>(run.run())
+        Ok::<RunOutput, Outcome>(invocation.run())
     };
 
-    let output = rules(&["rules.InvalidRuleOutput"])?;
+    let output = list_rules(&["rules.InvalidRuleOutput"])?;
     ensure(output.exit_code == Some(1), "-L accepted invalid rules")?;
 
-    let output = rules(&[
+    let output = list_rules(&[
         "rules.DetectConnectUsingIn",
         "rules.ListAppend",
         "rules.CatchallOrder",
@@ -184,32 +184,32 @@ fn print_rules(suite: &Suite) -> CaseResult {
         )?;
     }
 
-    // Falco's test has a third run that needs the `json` plugin, so the case counts as skipped.
-    // Falco 0.44.1 didn't find that plugin in our reference run either.
+    // Falco's test has a third run that needs the `json` plugin, so the case counts as skipped. The
+    // plugin was also missing when we ran the suite against Falco 0.44.1.
     Err(skipped(
         "needs the json plugin; the two runs without it pass".to_owned(),
     ))
 }
 
 fn rule_info(suite: &Suite) -> CaseResult {
-    let info = |name: &str| {
-        let mut run = suite.default_invocation();
+    let describe_rule = |name: &str| {
+        let mut invocation = suite.default_invocation();
         let rules = suite
             .file("rules.DisabledRuleUsingEnabledFlagOnly")
             .map_err(skipped)?;
         for argument in ["-r", &rules.display().to_string(), "-l", name] {
-            run.argument(argument);
+            invocation.arg(argument);
         }
-        Ok::<RunOutput, Outcome>(run.run())
+        Ok::<RunOutput, Outcome>(invocation.run())
     };
-    let output = info("open_from_cat")?;
+    let output = describe_rule("open_from_cat")?;
     let pattern =
         r"Rule\s+Description\s+-+\s+-+\s+open_from_cat\s+A process named cat does an open";
     ensure(
         output.exit_code == Some(0) && Regex::new(pattern).unwrap().is_match(&output.stdout),
         output.stdout,
     )?;
-    let output = info("invalid")?;
+    let output = describe_rule("invalid")?;
     ensure(
         output.exit_code != Some(0),
         "-l succeeded for a nonexistent rule",
@@ -219,19 +219,19 @@ fn rule_info(suite: &Suite) -> CaseResult {
 /// Checks that an invalid `rule_matching` value is rejected. The agent fails before it reads the
 /// capture file, so the case works without that file.
 fn invalid_rule_matching(suite: &Suite) -> CaseResult {
-    let mut run = suite.default_invocation();
-    run.config = suite
+    let mut invocation = suite.default_invocation();
+    invocation.config = suite
         .file("configs.RuleMatchingWrongValue")
         .map_err(skipped)?;
-    run.argument("-r");
-    run.argument(
+    invocation.arg("-r");
+    invocation.arg(
         &suite
             .file("rules.ShadowingRules")
             .map_err(skipped)?
             .display()
             .to_string(),
     );
-    let output = run.run();
+    let output = invocation.run();
     ensure(
         output.exit_code == Some(1) && output.stderr.contains("Unknown rule matching strategy"),
         output.stderr,
@@ -239,9 +239,9 @@ fn invalid_rule_matching(suite: &Suite) -> CaseResult {
 }
 
 fn startup_failure(suite: &Suite) -> CaseResult {
-    let mut run = suite.default_invocation();
-    run.config = suite.file("configs.EmptyConfig").map_err(skipped)?;
-    let output = run.run();
+    let mut invocation = suite.default_invocation();
+    invocation.config = suite.file("configs.EmptyConfig").map_err(skipped)?;
+    let output = invocation.run();
     let is_reported = output
         .stderr
         .contains("You must specify at least one rules file");
@@ -252,15 +252,15 @@ fn hot_reload(suite: &Suite) -> CaseResult {
     let dir = tempfile::tempdir().unwrap();
     let config = dir.path().join("falco.yaml");
     fs::write(&config, "watch_config_files: true\n").unwrap();
-    let mut run = suite.default_invocation();
-    run.config.clone_from(&config);
+    let mut invocation = suite.default_invocation();
+    invocation.config.clone_from(&config);
     let rules = suite.file("rules.SingleRule").map_err(skipped)?;
     for argument in ["-r", &rules.display().to_string(), "-M", "4"] {
-        run.argument(argument);
+        invocation.arg(argument);
     }
-    run.set("engine.kind=nodriver");
+    invocation.set_option("engine.kind=nodriver");
     let output = std::thread::scope(|scope| {
-        let agent = scope.spawn(|| run.run());
+        let agent = scope.spawn(|| invocation.run());
         std::thread::sleep(Duration::from_millis(1500));
         fs::write(&config, "watch_config_files: true\n  \n\n").unwrap();
         agent.join().unwrap()
@@ -276,10 +276,10 @@ fn metrics(suite: &Suite) -> CaseResult {
     let port = tiercel_ports::free_address()
         .map_err(|error| skipped(error.to_string()))?
         .port();
-    let mut run = suite.default_invocation();
+    let mut invocation = suite.default_invocation();
     let rules = suite.file("rules.SingleRule").map_err(skipped)?;
     for argument in ["-r", &rules.display().to_string(), "-M", "3"] {
-        run.argument(argument);
+        invocation.arg(argument);
     }
     let port_option = format!("webserver.listen_port={port}");
     for option in [
@@ -290,12 +290,12 @@ fn metrics(suite: &Suite) -> CaseResult {
         "webserver.listen_address=127.0.0.1",
         &port_option,
     ] {
-        run.set(option);
+        invocation.set_option(option);
     }
 
     // `-M 3` stops the agent after three seconds. Scrape the metrics halfway through.
     let (output, response) = std::thread::scope(|scope| {
-        let agent = scope.spawn(|| run.run());
+        let agent = scope.spawn(|| invocation.run());
         std::thread::sleep(Duration::from_millis(1500));
         let response = get(port, "/metrics");
         (agent.join().unwrap(), response)
@@ -321,7 +321,7 @@ fn get(port: u16, path: &str) -> io::Result<String> {
 
 /// Before version 0.42, Falco evaluated each syscall on both entry and exit, and printed two lines.
 const MISSING_ENTER_EVENTS: &str =
-    "missing lines for syscall enter events, which Falco 0.44 and later don't print either";
+    "missing lines for syscall enter events, which Falco 0.44 doesn't print either";
 
 fn text_lines(suite: &Suite, case: &Case, lines: impl Fn(RunOutput) -> String) -> CaseResult {
     let output = suite.invocation(case).map_err(skipped)?.run();
@@ -335,10 +335,10 @@ fn text_lines(suite: &Suite, case: &Case, lines: impl Fn(RunOutput) -> String) -
 fn file_lines(suite: &Suite) -> CaseResult {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("alerts.txt");
-    let mut run = cat_write_invocation(suite, "configs.FileOutput", "rules.SingleRule")?;
-    run.set("time_format_iso_8601=true");
-    run.set(&format!("file_output.filename={}", path.display()));
-    let output = run.run();
+    let mut invocation = cat_write_invocation(suite, "configs.FileOutput", "rules.SingleRule")?;
+    invocation.set_option("time_format_iso_8601=true");
+    invocation.set_option(&format!("file_output.filename={}", path.display()));
+    let output = invocation.run();
     ensure(output.exit_code == Some(0), output.stderr)?;
     compare_lines(
         &fs::read_to_string(&path).unwrap(),
@@ -367,17 +367,18 @@ fn compare_lines(output: &str, expected: &str) -> CaseResult {
 }
 
 fn json_lines(suite: &Suite) -> CaseResult {
-    let mut run = cat_write_invocation(suite, "configs.StdoutOutput", "rules.SingleRuleWithTags")?;
-    run.set("json_output=true");
+    let mut invocation =
+        cat_write_invocation(suite, "configs.StdoutOutput", "rules.SingleRuleWithTags")?;
+    invocation.set_option("json_output=true");
     for option in [
         "time_format_iso_8601",
         "json_include_output_property",
         "json_include_tags_property",
     ] {
-        run.set(&format!("{option}=true"));
+        invocation.set_option(&format!("{option}=true"));
     }
-    run.set_env("FALCO_HOSTNAME", "test-falco-hostname");
-    let actual = run.run().alerts();
+    invocation.set_env("FALCO_HOSTNAME", "test-falco-hostname");
+    let actual = invocation.run().json_objects();
     let expected = read_expected_output(suite, "outputs.SingleRuleWithCatWriteJSON")?;
     let expected: Vec<Value> = expected
         .lines()
@@ -397,16 +398,16 @@ fn cat_write_invocation(
     config: &str,
     rules: &str,
 ) -> Result<super::run::Invocation, Outcome> {
-    let mut run = suite.default_invocation();
-    run.config = suite.file(config).map_err(skipped)?;
-    run.argument("-r");
-    run.argument(&suite.file(rules).map_err(skipped)?.display().to_string());
-    run.set("engine.kind=replay");
-    run.set(&format!(
+    let mut invocation = suite.default_invocation();
+    invocation.config = suite.file(config).map_err(skipped)?;
+    invocation.arg("-r");
+    invocation.arg(&suite.file(rules).map_err(skipped)?.display().to_string());
+    invocation.set_option("engine.kind=replay");
+    invocation.set_option(&format!(
         "engine.replay.capture_file={}",
         suite.capture("CatWrite").map_err(skipped)?.display()
     ));
-    Ok(run)
+    Ok(invocation)
 }
 
 fn read_expected_output(suite: &Suite, name: &str) -> Result<String, Outcome> {

@@ -17,14 +17,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::config::JoinConfig;
-use super::join::{REJECTED, has_certificate, is_expired_but_renewable, join};
+use super::join::{CERTIFICATE_REJECTED, has_valid_certificate, is_expired_but_renewable, join};
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
 use super::request_handler::SharedHandler;
 use super::state_machine::WINDOW_BATCHES_MAX;
 
-/// The command queue's capacity: a full window of batches for each lane, plus the hello, heartbeats
-/// and one activity message. The worker never has more than this in flight, so the queue never
-/// fills up.
+/// The command queue's capacity. It fits a full send window for each of the three priority lanes,
+/// plus the hello, heartbeats and one activity message. The worker never has more than this in
+/// flight, so the queue never fills up.
 pub(super) const COMMANDS_MAX: usize = 3 * WINDOW_BATCHES_MAX + 8;
 
 /// How long an aggregator may take to open the stream.
@@ -45,11 +45,11 @@ const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(15);
 pub(super) struct Connection {
     /// Empty until the agent has joined.
     pub(super) credentials: Arc<OnceLock<Credentials>>,
-    pub(super) files: TlsFiles,
+    pub(super) tls_files: TlsFiles,
     pub(super) join: Option<JoinConfig>,
     /// Whether the aggregator rejected the certificate on the last attempt, in which case the agent
     /// must rejoin.
-    pub(super) is_rejected: bool,
+    pub(super) is_certificate_rejected: bool,
     pub(super) server_name: Option<String>,
     pub(super) handler: SharedHandler,
     pub(super) inbox: mpsc::Receiver<ConnectionCommand>,
@@ -106,21 +106,21 @@ impl Connection {
 
     /// Returns the credentials, reloading them if their files changed. If a join token is
     /// configured and the certificate is missing, invalid or rejected, joins the cluster first.
-    async fn credentials(&self, is_rejected: bool) -> anyhow::Result<&Credentials> {
+    async fn credentials(&self, is_certificate_rejected: bool) -> anyhow::Result<&Credentials> {
         if let Some(config) = &self.join
-            && (is_rejected || self.needs_to_join(&config.name))
+            && (is_certificate_rejected || self.needs_to_join(&config.name))
         {
             let token = read_secret(&config.token_file)
                 .map_err(anyhow::Error::msg)
                 .context("failed to join")?;
-            join(&config.server, &token, &config.name, &self.files)
+            join(&config.server, &token, &config.name, &self.tls_files)
                 .await
                 .context("failed to join")?;
             tracing::info!(server = config.server, "joined the cluster");
         }
 
         let Some(credentials) = self.credentials.get() else {
-            let loaded = Credentials::load(self.files.clone(), Role::Agent)?;
+            let loaded = Credentials::load(self.tls_files.clone(), Role::Agent)?;
             return Ok(self.credentials.get_or_init(|| loaded));
         };
         if let Err(error) = credentials.refresh() {
@@ -132,10 +132,12 @@ impl Connection {
     /// Returns whether the agent has no usable certificate. An expired certificate doesn't require
     /// rejoining as long as the aggregators can still renew it.
     fn needs_to_join(&self, name: &str) -> bool {
-        !has_certificate(&self.files, name) && !is_expired_but_renewable(&self.files, name)
+        !has_valid_certificate(&self.tls_files, name)
+            && !is_expired_but_renewable(&self.tls_files, name)
     }
 
-    /// Returns whether the join token is a Kubernetes service account token.
+    /// Returns whether the agent runs on a Kubernetes node, judging by whether its join token is a
+    /// service account token.
     fn is_kubernetes_node(&self) -> bool {
         let token = self.join.as_ref().map(|join| read_secret(&join.token_file));
         token.is_some_and(|token| token.is_ok_and(|token| is_service_account_token(&token)))
@@ -150,8 +152,8 @@ impl Connection {
         // A rejected certificate triggers a rejoin. Clear the flag so that if the join fails, the
         // next attempt uses the certificate on disk, which `tiercel-agent join` may have replaced
         // by then.
-        let is_rejected = std::mem::take(&mut self.is_rejected);
-        let credentials = self.credentials(is_rejected).await;
+        let is_certificate_rejected = std::mem::take(&mut self.is_certificate_rejected);
+        let credentials = self.credentials(is_certificate_rejected).await;
         let tls = ClientTls::new(credentials.map_err(|error| Chain(&*error).to_string())?);
 
         let connection = tls.connect(address, self.server_name.as_deref()).await;
@@ -165,7 +167,7 @@ impl Connection {
         match response {
             Ok(response) => Ok(response.into_inner()),
             Err(status) => {
-                self.is_rejected = status.code() == REJECTED;
+                self.is_certificate_rejected = status.code() == CERTIFICATE_REJECTED;
                 Err(WireError::from(&status).to_string())
             }
         }

@@ -39,10 +39,10 @@ pub struct UplinkHandle {
 impl UplinkHandle {
     /// Queues alerts without blocking. Returns them if the queue is full or the uplink has stopped.
     pub fn try_send(&self, alerts: Vec<OutgoingAlert>) -> Result<(), Vec<OutgoingAlert>> {
-        let (Ok(urgent), Ok(bulk)) = (self.commands.try_reserve(), self.bulk.try_reserve()) else {
+        let (Ok(command), Ok(bulk)) = (self.commands.try_reserve(), self.bulk.try_reserve()) else {
             return Err(alerts);
         };
-        enqueue(alerts, urgent, bulk);
+        enqueue(alerts, command, bulk);
         Ok(())
     }
 
@@ -51,10 +51,10 @@ impl UplinkHandle {
         let commands = self.commands.clone();
         let bulk = self.bulk.clone();
         async move {
-            let (Ok(bulk), Ok(urgent)) = (bulk.reserve().await, commands.reserve().await) else {
+            let (Ok(bulk), Ok(command)) = (bulk.reserve().await, commands.reserve().await) else {
                 return false;
             };
-            enqueue(alerts, urgent, bulk);
+            enqueue(alerts, command, bulk);
             true
         }
     }
@@ -102,7 +102,7 @@ impl UplinkHandle {
         self.status.lock().clone()
     }
 
-    /// Returns the `certificate` component's state and reason.
+    /// Returns the certificate's health state and the reason for it.
     pub fn certificate_health(&self) -> (State, String) {
         self.certificate.health()
     }
@@ -148,8 +148,8 @@ impl UplinkHandle {
 /// Sends critical alerts through the worker's command queue, and the rest through the bulk queue.
 fn enqueue(
     mut alerts: Vec<OutgoingAlert>,
-    urgent: mpsc::Permit<'_, WorkerCommand>,
-    bulk: mpsc::Permit<'_, Vec<OutgoingAlert>>,
+    command_permit: mpsc::Permit<'_, WorkerCommand>,
+    bulk_permit: mpsc::Permit<'_, Vec<OutgoingAlert>>,
 ) {
     let critical: Vec<_> = alerts
         .extract_if(.., |outgoing| {
@@ -157,10 +157,10 @@ fn enqueue(
         })
         .collect();
     if !critical.is_empty() {
-        urgent.send(WorkerCommand::AppendCritical(critical));
+        command_permit.send(WorkerCommand::AppendCritical(critical));
     }
     if !alerts.is_empty() {
-        bulk.send(alerts);
+        bulk_permit.send(alerts);
     }
 }
 
@@ -212,15 +212,15 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
     let renewal = Renewal {
         certificate: handle.certificate.clone(),
         members: KnownMembers::in_directory(&config.spool.directory),
-        files: config.tls.clone(),
+        tls_files: config.tls.clone(),
         aggregators: config.aggregators,
         server_name: config.server_name.clone(),
     };
     let connection = Connection {
         credentials,
-        files: config.tls,
+        tls_files: config.tls,
         join: config.join,
-        is_rejected: false,
+        is_certificate_rejected: false,
         server_name: config.server_name,
         handler: handle.handler.clone(),
         inbox: connection_inbox,

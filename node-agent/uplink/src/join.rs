@@ -17,12 +17,12 @@ use super::members::KnownMembers;
 
 /// The status code that aggregators return when an agent must rejoin, for example because its
 /// certificate was revoked.
-pub(super) const REJECTED: Code = Code::PermissionDenied;
+pub(super) const CERTIFICATE_REJECTED: Code = Code::PermissionDenied;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns whether the files contain a valid certificate for `name`.
-pub fn has_certificate(tls: &TlsFiles, name: &str) -> bool {
+pub fn has_valid_certificate(tls: &TlsFiles, name: &str) -> bool {
     Credentials::load(tls.clone(), Role::Agent).is_ok_and(|credentials| {
         credentials.identity().name() == name && credentials.verify(None).is_ok()
     })
@@ -37,9 +37,10 @@ pub(super) fn is_expired_but_renewable(tls: &TlsFiles, name: &str) -> bool {
     })
 }
 
-/// Checks whether the aggregators reject the certificate by opening an empty stream to each one,
-/// including the members saved in `spool_directory`. Returns `None` if none of them responds.
-pub async fn is_rejected(
+/// Returns whether any aggregator rejects the agent's certificate, or `None` if none of them
+/// responds. Probes `aggregators` and the members saved in `spool_directory` by opening an empty
+/// stream to each.
+pub async fn is_certificate_rejected(
     tls: &TlsFiles,
     aggregators: &[String],
     server_name: Option<&str>,
@@ -56,7 +57,7 @@ pub async fn is_rejected(
         };
         let mut client = IngestClient::new(channel);
         match tokio::time::timeout(RESPONSE_TIMEOUT, client.forward(tokio_stream::empty())).await {
-            Ok(Err(status)) if status.code() == REJECTED => return Some(true),
+            Ok(Err(status)) if status.code() == CERTIFICATE_REJECTED => return Some(true),
             Ok(Ok(_)) => result = Some(false),
             Ok(Err(_)) | Err(_) => {}
         }

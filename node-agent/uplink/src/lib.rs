@@ -41,7 +41,7 @@ mod worker;
 pub use config::{JoinConfig, UplinkConfig};
 pub use fallback::{Fallback, FallbackOutput};
 pub use handle::{StartError, UplinkHandle, start};
-pub use join::{has_certificate, is_rejected, join};
+pub use join::{has_valid_certificate, is_certificate_rejected, join};
 pub use metrics::{ConnectionState, NodeReport, UplinkMetrics, UplinkStatus};
 pub use outgoing::OutgoingAlert;
 pub use request_handler::RequestHandler;

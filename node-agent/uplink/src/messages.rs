@@ -31,8 +31,8 @@ pub(super) enum WorkerCommand {
     Goodbye(oneshot::Sender<()>),
 }
 
-/// A journal message that is waiting to be sent or acked. The journal retains the entries until the
-/// cluster responds, so they don't need to be spooled.
+/// An activity message (a batch of journal entries) that is waiting to be sent or acked. The
+/// journal retains the entries until the cluster responds, so they don't need to be spooled.
 #[derive(Debug)]
 pub(super) struct PendingActivity {
     pub(super) message: v1::Activity,

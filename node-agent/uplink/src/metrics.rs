@@ -47,28 +47,29 @@ pub struct UplinkStatus {
     /// Connections after the first one.
     pub reconnects: u64,
     /// Batches that an aggregator rejected or deferred.
-    pub rejected: u64,
+    pub rejected_batches: u64,
     pub connection: ConnectionState,
-    /// When the worker last finished a step, which it does every 500ms unless the disk hangs.
-    pub progress_at: Instant,
+    /// When the worker last finished a loop iteration, which it does at least every 500ms unless
+    /// the disk hangs.
+    pub last_progress_at: Instant,
 }
 
-/// The part of a heartbeat that other modules provide.
+/// The heartbeat data that the rest of the agent provides.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeReport {
     /// Events evaluated since startup.
     pub events_total: u64,
-    /// Events dropped since startup.
+    /// Events lost since startup.
     pub lost_total: u64,
     /// The state of each hook.
     pub capabilities: Vec<String>,
     pub dropped_by_class: Vec<(&'static str, u64)>,
-    /// Monitoring gaps caused by failed hooks.
+    /// The kinds of activity that aren't monitored because their hooks failed.
     pub not_monitored: Vec<&'static str>,
     /// The digest of the rule files.
     pub rules_sha256: String,
     /// A description of the rules, sent when the cluster requests it.
-    pub rules: Bytes,
+    pub rules_description: Bytes,
     /// The digest of the BPF programs.
     pub bpf_programs_sha256: String,
     /// `None` if the node has no responder.
@@ -110,7 +111,7 @@ pub struct UplinkMetrics {
     sent: Counter,
     retransmitted: Counter,
     reconnects: Counter,
-    rejected: Counter,
+    rejected_batches: Counter,
     connected: Gauge,
 }
 
@@ -166,7 +167,7 @@ impl Default for UplinkMetrics {
                 "tiercel_agent_uplink_reconnects_total",
                 "Reconnections to the cluster.",
             ),
-            rejected: counter(
+            rejected_batches: counter(
                 "tiercel_agent_uplink_batches_rejected_total",
                 "Batches that an aggregator rejected or deferred.",
             ),
@@ -196,7 +197,7 @@ impl UplinkMetrics {
         self.sent.absolute(status.sent);
         self.retransmitted.absolute(status.retransmitted);
         self.reconnects.absolute(status.reconnects);
-        self.rejected.absolute(status.rejected);
+        self.rejected_batches.absolute(status.rejected_batches);
         let is_connected = matches!(status.connection, ConnectionState::Connected { .. });
         self.connected.set(if is_connected { 1.0 } else { 0.0 });
     }

@@ -14,13 +14,14 @@ use tiercel_agent_host::host_files::host_proc;
 /// The maximum number of addresses per IP version. Most nodes have one or two.
 const ADDRESSES_MAX: usize = 8;
 
-/// How long addresses are cached. They rarely change, and the tables can be large on a router.
+/// How long addresses are cached. They rarely change, and the routing tables that they are read
+/// from can be large on a router.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 const TABLE_BYTES_MAX: u64 = 1 << 20;
 
-/// Name prefixes for local container and VM interfaces, whose addresses are often the same across
+/// Identifies interfaces for local containers and VMs, whose addresses are often the same across
 /// nodes.
-const INTERNAL_INTERFACES: [&str; 11] = [
+const INTERNAL_INTERFACE_PREFIXES: [&str; 11] = [
     "br-", "cali", "cilium_", "cni", "docker", "flannel", "kube-", "lxc", "podman", "veth", "virbr",
 ];
 
@@ -113,7 +114,8 @@ fn local_addresses(trie: &str) -> BTreeSet<Ipv4Addr> {
     addresses
 }
 
-/// Parses a line from `route`. Returns `None` for default routes and routes with a gateway.
+/// Parses a line from `/proc/1/net/route`. Returns `None` for default routes and routes with a
+/// gateway.
 fn parse_subnet(line: &str) -> Option<Subnet<'_>> {
     let columns: Vec<&str> = line.split_whitespace().collect();
     let [interface, network, gateway, _, _, _, _, mask, ..] = columns[..] else {
@@ -128,7 +130,7 @@ fn parse_subnet(line: &str) -> Option<Subnet<'_>> {
     (parse_route_address(gateway)? == 0 && subnet.mask != 0).then_some(subnet)
 }
 
-/// Parses an address from `route`, which is hexadecimal in network byte order.
+/// Parses an address from the routing table, where it is hexadecimal in network byte order.
 fn parse_route_address(text: &str) -> Option<u32> {
     u32::from_str_radix(text, 16).ok().map(u32::from_be)
 }
@@ -150,7 +152,7 @@ fn ipv6_addresses(table: &str) -> Vec<IpAddr> {
 }
 
 fn is_internal(interface: &str) -> bool {
-    INTERNAL_INTERFACES
+    INTERNAL_INTERFACE_PREFIXES
         .iter()
         .any(|prefix| interface.starts_with(prefix))
 }

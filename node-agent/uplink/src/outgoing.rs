@@ -8,7 +8,8 @@ use tiercel_proto::v1;
 #[derive(Debug, Clone)]
 pub struct OutgoingAlert {
     pub alert: Alert,
-    /// The response record that the alert describes, if any. Both are stored and acked as one item.
+    /// If the alert reports a response action, such as killing a process, the record of that
+    /// action. The alert and the record are stored and acked as one item.
     pub response: Option<Box<Record>>,
 }
 

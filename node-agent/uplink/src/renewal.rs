@@ -1,8 +1,9 @@
-//! Renews the agent's certificate, if it was issued by an aggregator, and reports its health.
+//! Reports the health of the agent's certificate, and renews the certificate if an aggregator
+//! issued it.
 //!
 //! Aggregators also renew expired certificates within a grace period, so a host can be powered off
-//! for months. Each renewal includes the current CA certificates, so a new CA reaches the agents
-//! within a day.
+//! for months. Certificates are renewed daily and each renewal includes the current CA
+//! certificates, so a new CA reaches the agents within a day.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
@@ -64,7 +65,7 @@ impl Certificate {
         }
     }
 
-    /// Returns the `certificate` component's state and reason.
+    /// Returns the certificate's health state and the reason for it.
     pub(super) fn health(&self) -> (State, String) {
         let Some(credentials) = self.credentials.get() else {
             return self.health_without_credentials();
@@ -125,7 +126,7 @@ fn time_left(credentials: &Credentials) -> Duration {
 #[derive(Debug)]
 pub(super) struct Renewal {
     pub(super) certificate: Certificate,
-    pub(super) files: TlsFiles,
+    pub(super) tls_files: TlsFiles,
     pub(super) aggregators: Vec<String>,
     pub(super) members: KnownMembers,
     pub(super) server_name: Option<String>,
@@ -198,13 +199,13 @@ impl Renewal {
             .context("the new certificate is invalid")?;
 
         // In Kubernetes, the CA file is read-only, and the kubelet updates it.
-        if let Err(error) = replace_ca_file(&self.files.ca, &renewed.ca) {
+        if let Err(error) = replace_ca_file(&self.tls_files.ca, &renewed.ca) {
             tracing::warn!(%error, "failed to save cluster CA certificates");
-            let existing_ca = std::fs::read_to_string(&self.files.ca)?;
+            let existing_ca = std::fs::read_to_string(&self.tls_files.ca)?;
             verify_issued(&renewed.certificate, &existing_ca).map_err(|_| error)?;
         }
 
-        request.save(&renewed.certificate, &self.files)?;
+        request.save(&renewed.certificate, &self.tls_files)?;
         Ok(credentials.reload()?)
     }
 }

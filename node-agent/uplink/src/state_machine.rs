@@ -11,8 +11,8 @@ use tiercel_proto::{Lane, Sequence};
 
 use super::spool::StreamId;
 
-/// The maximum number of unacked batches per lane. Four is enough to hide quorum latency, and
-/// limits retransmissions after a failure to 1,000 alerts per lane.
+/// The size of the send window: the maximum number of unacked batches per lane. Four is enough to
+/// hide quorum latency, and limits retransmissions after a failure to 1,000 alerts per lane.
 pub(super) const WINDOW_BATCHES_MAX: usize = 4;
 
 /// The minimum reconnect delay, short enough that users don't notice a failover.
@@ -21,11 +21,11 @@ const RECONNECT_DELAY_MIN: Duration = Duration::from_millis(250);
 /// The maximum reconnect delay. At this rate, 10,000 agents make about 300 attempts per second.
 const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// How long to wait for an ack before trying another aggregator. An election takes only a few
-/// seconds.
+/// How long to wait for an ack before trying another aggregator. This is long enough to ride out a
+/// leader election, which takes only a few seconds.
 const ACK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Caps the lane pause that an aggregator can request.
+/// The longest that an aggregator can ask the agent to pause a lane.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The minimum pause after a rejection, so that the other batches in the window don't each trigger
@@ -71,7 +71,8 @@ pub(super) enum Input {
         stream: Option<StreamId>,
         /// How long to pause the lane.
         pause: Duration,
-        /// The sequence number that the cluster expects, if the batch didn't match it.
+        /// The sequence number that the cluster expects next, if the batch was rejected for being
+        /// out of order.
         expected: Option<Sequence>,
     },
     /// The cluster sent its current members.
@@ -119,7 +120,7 @@ pub(super) enum Command {
         /// The last sequence number stored.
         through: Sequence,
     },
-    /// Resume the stream at the sequence number that the cluster expects.
+    /// Rewind the stream to the sequence number that the cluster expects.
     RewindToExpected {
         stream: StreamId,
         sequence: Sequence,
@@ -134,12 +135,12 @@ pub(super) struct StateMachine {
     /// The configured addresses, followed by the ones sent by the cluster.
     addresses: Vec<String>,
     /// The number of configured addresses, which are never removed.
-    configured: usize,
-    /// The index of the current or next address.
-    current: usize,
+    configured_count: usize,
+    /// The index of the address in use, or of the next one to try while disconnected.
+    address_index: usize,
     phase: Phase,
     reconnect_delay: Duration,
-    lanes: [Window; 3],
+    windows: [Window; 3],
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -157,23 +158,26 @@ enum Phase {
     Closing,
 }
 
-/// One lane's unacked batches.
+/// One lane's send window.
 #[derive(Debug, Default)]
 struct Window {
     /// Each unacked batch's stream and exclusive end sequence number, oldest first.
-    sent: VecDeque<(StreamId, Sequence)>,
+    unacked: VecDeque<(StreamId, Sequence)>,
     paused_until: Option<Instant>,
-    /// The number of batches awaiting a response, including any removed from `sent` by a rejection.
+    /// The number of batches awaiting a response, including any removed from `unacked` by a
+    /// rejection.
     in_flight: usize,
     /// How many in-flight batches were sent before the last ack arrived. During a leader change,
-    /// one of these can reach the log ahead of the acked batch. If it is rejected, the expected
-    /// sequence number in the rejection may be stale.
-    older_than_ack: usize,
+    /// such a batch can reach the Raft log ahead of the acked batch and be rejected as out of
+    /// order. The expected sequence number in that rejection is stale, because it doesn't reflect
+    /// the acked batch.
+    sent_before_last_ack: usize,
 }
 
 impl Window {
     fn may_send(&self, now: Instant) -> bool {
-        self.sent.len() < WINDOW_BATCHES_MAX && self.paused_until.is_none_or(|until| now >= until)
+        self.unacked.len() < WINDOW_BATCHES_MAX
+            && self.paused_until.is_none_or(|until| now >= until)
     }
 }
 
@@ -185,12 +189,12 @@ impl StateMachine {
             "the configuration requires an address"
         );
         Self {
-            configured: addresses.len(),
+            configured_count: addresses.len(),
             addresses,
-            current: 0,
+            address_index: 0,
             phase: Phase::Disconnected { retry_at: now },
             reconnect_delay: RECONNECT_DELAY_MIN,
-            lanes: Default::default(),
+            windows: Default::default(),
         }
     }
 
@@ -214,8 +218,8 @@ impl StateMachine {
             }
             Input::Disconnected { jitter } => self.on_disconnect(jitter, now),
             Input::Sent { stream, end } => {
-                let window = &mut self.lanes[stream.lane.index()];
-                window.sent.push_back((stream, end));
+                let window = &mut self.windows[stream.lane.index()];
+                window.unacked.push_back((stream, end));
                 window.in_flight += 1;
                 Vec::new()
             }
@@ -248,14 +252,14 @@ impl StateMachine {
             return;
         }
 
-        let current = self.addresses[self.current].clone();
-        self.addresses.truncate(self.configured);
+        let current = self.addresses[self.address_index].clone();
+        self.addresses.truncate(self.configured_count);
         for member in members.into_iter().take(MEMBERS_MAX) {
             if !self.addresses.contains(&member) {
                 self.addresses.push(member);
             }
         }
-        self.current = self
+        self.address_index = self
             .addresses
             .iter()
             .position(|address| *address == current)
@@ -265,7 +269,7 @@ impl StateMachine {
     /// Returns when the next [`Input::Tick`] is due if nothing else happens.
     pub(super) fn next_tick(&self, now: Instant) -> Instant {
         let pauses = self
-            .lanes
+            .windows
             .iter()
             .filter_map(|window| window.paused_until)
             .filter(|until| *until > now);
@@ -285,7 +289,7 @@ impl StateMachine {
             Phase::Disconnected { retry_at } if now >= retry_at => {
                 self.phase = Phase::Connecting;
                 vec![Command::Connect {
-                    address: self.addresses[self.current].clone(),
+                    address: self.addresses[self.address_index].clone(),
                 }]
             }
             Phase::Disconnected { .. } | Phase::Connecting | Phase::Closing => Vec::new(),
@@ -296,8 +300,8 @@ impl StateMachine {
         }
     }
 
-    /// Closes the connection if it has stalled. Otherwise, sends a heartbeat if one is due, and the
-    /// next batch.
+    /// Closes the connection if it has stalled. Otherwise, sends the next batch, preceded by a
+    /// heartbeat if one is due.
     fn tick_connected(
         &mut self,
         unsent: [bool; 3],
@@ -306,7 +310,7 @@ impl StateMachine {
         now: Instant,
     ) -> Vec<Command> {
         let is_idle =
-            self.lanes.iter().all(|window| window.sent.is_empty()) && unsent == [false; 3];
+            self.windows.iter().all(|window| window.unacked.is_empty()) && unsent == [false; 3];
         let progress_at = if is_idle { now } else { progress_at };
         if now >= progress_at + ACK_TIMEOUT {
             self.phase = Phase::Closing;
@@ -330,7 +334,7 @@ impl StateMachine {
         // Send only one batch, from the most urgent lane. The caller ticks again after each batch.
         let lane = Lane::ALL
             .into_iter()
-            .find(|lane| unsent[lane.index()] && self.lanes[lane.index()].may_send(now));
+            .find(|lane| unsent[lane.index()] && self.windows[lane.index()].may_send(now));
         commands.extend(lane.map(Command::Send));
         commands
     }
@@ -341,11 +345,11 @@ impl StateMachine {
         self.reconnect_delay = jitter
             .between(RECONNECT_DELAY_MIN, self.reconnect_delay * 3)
             .min(RECONNECT_DELAY_MAX);
-        self.current = (self.current + 1) % self.addresses.len();
+        self.address_index = (self.address_index + 1) % self.addresses.len();
         self.phase = Phase::Disconnected {
             retry_at: now + self.reconnect_delay,
         };
-        self.lanes = Default::default();
+        self.windows = Default::default();
         Lane::ALL.map(Command::Rewind).into()
     }
 
@@ -358,18 +362,18 @@ impl StateMachine {
         }
 
         let Window {
-            sent,
+            unacked,
             in_flight,
-            older_than_ack,
+            sent_before_last_ack,
             ..
-        } = &mut self.lanes[stream.lane.index()];
+        } = &mut self.windows[stream.lane.index()];
         *in_flight = in_flight.saturating_sub(1);
-        *older_than_ack = *in_flight;
-        while sent
+        *sent_before_last_ack = *in_flight;
+        while unacked
             .front()
             .is_some_and(|(front, end)| *front == stream && *end <= through.plus(1))
         {
-            sent.pop_front();
+            unacked.pop_front();
         }
         vec![Command::Ack { stream, through }]
     }
@@ -384,20 +388,20 @@ impl StateMachine {
         expected: Option<Sequence>,
         now: Instant,
     ) -> Vec<Command> {
-        let window = &mut self.lanes[lane.index()];
+        let window = &mut self.windows[lane.index()];
 
-        // Ignore the expected sequence number if the batch predates the last ack, because it may be
-        // stale.
-        let expected = expected.filter(|_| window.older_than_ack == 0);
-        window.older_than_ack = window.older_than_ack.saturating_sub(1);
+        // If the batch was sent before the last ack, the expected sequence number may be stale, so
+        // ignore it.
+        let expected = expected.filter(|_| window.sent_before_last_ack == 0);
+        window.sent_before_last_ack = window.sent_before_last_ack.saturating_sub(1);
         window.in_flight = window.in_flight.saturating_sub(1);
 
         // An empty window means that an earlier rejection already rewound the lane.
-        let Some((oldest, _)) = window.sent.front().copied() else {
+        let Some((oldest, _)) = window.unacked.front().copied() else {
             return Vec::new();
         };
 
-        window.sent.clear();
+        window.unacked.clear();
         window.paused_until = Some(now + pause.clamp(PAUSE_MIN, PAUSE_MAX));
         let mut commands = Vec::new();
         if let Some(sequence) = expected {

@@ -28,7 +28,7 @@ pub(super) const COMMANDS_MAX: usize = 256;
 
 /// How many non-critical alerts the worker appends before it checks for commands again. Appending
 /// this many takes a few milliseconds.
-const ALERTS_PER_STEP_MAX: usize = 1_024;
+const BULK_ALERTS_PER_ITERATION_MAX: usize = 1_024;
 
 /// Large enough to amortize the cluster's fsync over many alerts, but well below the gRPC message
 /// size limit.
@@ -41,11 +41,11 @@ const BATCH_LIMITS: BatchLimits = BatchLimits {
 /// power failure.
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The status that the worker updates after each step.
+/// The status that the worker updates after each loop iteration.
 pub(super) type SharedStatus = Arc<Mutex<UplinkStatus>>;
 
-/// The rule bundle that the cluster most recently requested, and the bundle status that the agent
-/// reports back. Clones share the same state.
+/// The rule bundle that the cluster most recently asked the agent to use, and the bundle status
+/// that the agent reports back. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub struct BundleExchange {
     requested: watch::Sender<Option<v1::UseBundle>>,
@@ -77,7 +77,7 @@ impl BundleExchange {
 pub(super) struct Worker {
     spool: Spool,
     fallback: Option<Fallback>,
-    state: StateMachine,
+    state_machine: StateMachine,
     members: KnownMembers,
     inbox: mpsc::Receiver<WorkerCommand>,
     /// Non-critical alerts have their own queue so that a flood can't delay critical alerts or
@@ -85,7 +85,7 @@ pub(super) struct Worker {
     bulk: mpsc::Receiver<Vec<OutgoingAlert>>,
     connection: mpsc::Sender<ConnectionCommand>,
     status: SharedStatus,
-    counters: Counters,
+    stats: Stats,
     attempt: Attempt,
     report: NodeReport,
     activity: Option<PendingActivity>,
@@ -94,7 +94,7 @@ pub(super) struct Worker {
     bundle_status: watch::Receiver<Option<v1::BundleStatus>>,
     /// Callers waiting for a flush, and their deadlines.
     flushes: Vec<(Instant, oneshot::Sender<u64>)>,
-    sync_at: Instant,
+    next_sync_at: Instant,
     has_unsynced_critical: bool,
     /// The most recently logged rejection reason. Cleared by an ack.
     logged_rejection: Option<String>,
@@ -108,11 +108,11 @@ pub(super) struct Worker {
 
 /// The status fields that the worker tracks itself.
 #[derive(Debug)]
-struct Counters {
+struct Stats {
     sent: u64,
     retransmitted: u64,
     connections: u64,
-    rejected: u64,
+    rejected_batches: u64,
     connection: ConnectionState,
 }
 
@@ -126,30 +126,30 @@ impl Worker {
         connection: mpsc::Sender<ConnectionCommand>,
     ) -> Self {
         let now = Instant::now();
-        let counters = Counters {
+        let stats = Stats {
             sent: 0,
             retransmitted: 0,
             connections: 0,
-            rejected: 0,
+            rejected_batches: 0,
             connection: ConnectionState::Disconnected { reason: None },
         };
         let bundles = BundleExchange::default();
 
         let members = KnownMembers::in_directory(&config.spool.directory);
-        let mut state = StateMachine::new(config.aggregators.clone(), now);
+        let mut state_machine = StateMachine::new(config.aggregators.clone(), now);
         let addresses = members.read();
-        state.handle(Input::Members { addresses }, now);
+        state_machine.handle(Input::Members { addresses }, now);
 
         Self {
-            status: Arc::new(Mutex::new(counters.status(&spool, now))),
+            status: Arc::new(Mutex::new(stats.status(&spool, now))),
             spool,
             fallback,
-            state,
+            state_machine,
             members,
             inbox,
             bulk,
             connection,
-            counters,
+            stats,
             attempt: Attempt(0),
             report: NodeReport::default(),
             activity: None,
@@ -157,7 +157,7 @@ impl Worker {
             bundle_status: bundles.status.subscribe(),
             bundles,
             flushes: Vec::new(),
-            sync_at: now + SYNC_INTERVAL,
+            next_sync_at: now + SYNC_INTERVAL,
             has_unsynced_critical: false,
             logged_rejection: None,
             is_cluster_replaced: false,
@@ -190,7 +190,7 @@ impl Worker {
                 Some(alerts) = self.bulk.recv() => self.spool.append(&alerts, Instant::now()),
                 () = tokio::time::sleep_until(wake_at.into()) => {}
             }
-            self.append_bulk(ALERTS_PER_STEP_MAX);
+            self.append_bulk(BULK_ALERTS_PER_ITERATION_MAX);
 
             let now = Instant::now();
             self.sync(now);
@@ -203,7 +203,7 @@ impl Worker {
                 fallback.tick(&mut self.spool, now);
             }
             self.complete_flushes(now);
-            self.publish(now);
+            self.publish_status(now);
         }
 
         self.sync_all();
@@ -218,11 +218,11 @@ impl Worker {
     fn wake_at(&self, now: Instant) -> Instant {
         let flush = self.flushes.iter().map(|(deadline, _)| *deadline).min();
         let tick_at = if self.has_sent_goodbye {
-            self.sync_at
+            self.next_sync_at
         } else {
-            self.state.next_tick(now)
+            self.state_machine.next_tick(now)
         };
-        let wake_at = self.sync_at.min(tick_at);
+        let wake_at = self.next_sync_at.min(tick_at);
         flush.map_or(wake_at, |flush| flush.min(wake_at))
     }
 
@@ -255,9 +255,9 @@ impl Worker {
                 self.spool.append(&alerts, now);
             }
             WorkerCommand::Report(report) => {
-                // The cluster needs new rules right away, because notifications include each rule's
-                // advice.
-                if report.rules != self.report.rules {
+                // The cluster needs the new rule descriptions right away, because its notifications
+                // include the advice from each rule.
+                if report.rules_description != self.report.rules_description {
                     self.apply(Input::StatusChanged, now);
                 }
                 self.report = report;
@@ -285,22 +285,22 @@ impl Worker {
     fn handle_event(&mut self, event: ConnectionEvent, now: Instant) {
         match event {
             ConnectionEvent::Connected => {
-                self.counters.connections += 1;
+                self.stats.connections += 1;
                 self.is_cluster_replaced = false;
-                if let ConnectionState::Connecting { address } = &self.counters.connection {
+                if let ConnectionState::Connecting { address } = &self.stats.connection {
                     tracing::info!(%address, "connected to aggregator");
-                    self.counters.connection = ConnectionState::Connected {
+                    self.stats.connection = ConnectionState::Connected {
                         address: address.clone(),
                     };
                 }
                 self.apply(Input::Connected, now);
             }
             ConnectionEvent::Disconnected { .. } if self.has_sent_goodbye => {
-                self.counters.connection = ConnectionState::Disconnected { reason: None };
+                self.stats.connection = ConnectionState::Disconnected { reason: None };
             }
             ConnectionEvent::Disconnected { reason } => {
                 tracing::warn!(%reason, "not connected to any aggregator, keeping alerts in the spool");
-                self.counters.connection = ConnectionState::Disconnected {
+                self.stats.connection = ConnectionState::Disconnected {
                     reason: Some(reason),
                 };
                 let jitter = Jitter::from_bits(rand::random());
@@ -348,7 +348,7 @@ impl Worker {
                 Some(self.resolve_conflict(stream, &retry.reason))
             }
             forward_response::Kind::Retry(retry) => {
-                self.counters.rejected += 1;
+                self.stats.rejected_batches += 1;
                 self.log_rejection(&retry);
 
                 // On the wire, 0 means that no particular sequence number is expected.
@@ -397,10 +397,11 @@ impl Worker {
     }
 
     /// Assigns new IDs to a stream's unacked alerts, because the cluster may have different alerts
-    /// under the current ones. Returns the input that makes the state machine resend them.
+    /// under the current IDs. Returns the input that makes the state machine resend the unacked
+    /// alerts.
     fn resolve_conflict(&mut self, stream: StreamId, reason: &str) -> Input {
         tracing::warn!(%stream, reason, "resending unacked alerts with new IDs");
-        self.counters.rejected += 1;
+        self.stats.rejected_batches += 1;
         self.spool.rename(stream);
         Input::Rejected {
             lane: stream.lane,
@@ -412,7 +413,7 @@ impl Worker {
 
     /// Sends the rule set description, unless it is too large.
     fn send_rules(&mut self) {
-        let description = self.report.rules.clone();
+        let description = self.report.rules_description.clone();
         if description.len() > RULES_BYTES_MAX {
             tracing::debug!(
                 bytes = description.len(),
@@ -445,8 +446,8 @@ impl Worker {
         if std::mem::take(&mut self.has_unsynced_critical) {
             self.spool.sync(Lane::Critical, now);
         }
-        if now >= self.sync_at {
-            self.sync_at = now + SYNC_INTERVAL;
+        if now >= self.next_sync_at {
+            self.next_sync_at = now + SYNC_INTERVAL;
             self.spool.sync(Lane::Important, now);
             self.spool.sync(Lane::Rest, now);
             self.spool.checkpoint();
@@ -463,7 +464,7 @@ impl Worker {
         self.spool.checkpoint();
     }
 
-    /// Sends batches until every window is full or every lane is empty.
+    /// Sends batches until each lane has either a full send window or nothing to send.
     fn send_all(&mut self, now: Instant) {
         // A heartbeat after the goodbye would mark the agent as connected again.
         while !self.has_sent_goodbye {
@@ -491,7 +492,7 @@ impl Worker {
         let Some(activity) = &mut self.activity else {
             return;
         };
-        let is_connected = matches!(self.counters.connection, ConnectionState::Connected { .. })
+        let is_connected = matches!(self.stats.connection, ConnectionState::Connected { .. })
             && !self.is_cluster_replaced
             && !self.has_sent_goodbye;
         let counts = self.spool.counts();
@@ -510,7 +511,7 @@ impl Worker {
     /// Feeds `input` to the state machine and executes the resulting commands. Returns whether a
     /// batch was sent, in which case there may be more to send.
     fn apply(&mut self, input: Input, now: Instant) -> bool {
-        let commands = self.state.handle(input, now);
+        let commands = self.state_machine.handle(input, now);
         let has_sent = commands
             .iter()
             .any(|command| matches!(command, Command::Send(_)));
@@ -526,7 +527,7 @@ impl Worker {
                 // Number each attempt so that stale messages about an earlier connection can be
                 // ignored.
                 self.attempt = Attempt(self.attempt.0 + 1);
-                self.counters.connection = ConnectionState::Connecting {
+                self.stats.connection = ConnectionState::Connecting {
                     address: address.clone(),
                 };
                 let hello = self.hello();
@@ -562,9 +563,9 @@ impl Worker {
     }
 
     fn send_batch(&mut self, batch: Batch, now: Instant) {
-        self.counters.sent += batch.alerts;
-        self.counters.retransmitted += batch.retransmitted;
-        self.state.handle(
+        self.stats.sent += batch.alerts;
+        self.stats.retransmitted += batch.retransmitted;
+        self.state_machine.handle(
             Input::Sent {
                 stream: batch.stream,
                 end: batch.end,
@@ -616,12 +617,13 @@ impl Worker {
             .unwrap_or_default();
         let report = self.report.clone();
 
-        // The first heartbeat can precede the first report. It must not prompt the cluster to
-        // request the rules, because such requests are limited to two per agent per minute.
-        let rules_description_sha256 = if report.rules.is_empty() {
+        // The first heartbeat can precede the first `NodeReport`. Leave the digest empty in that
+        // case, so that the cluster doesn't waste a request for the rules. It makes at most two
+        // such requests per agent per minute.
+        let rules_description_sha256 = if report.rules_description.is_empty() {
             String::new()
         } else {
-            description_sha256(&report.rules)
+            description_sha256(&report.rules_description)
         };
 
         v1::Heartbeat {
@@ -684,22 +686,22 @@ impl Worker {
         }
     }
 
-    fn publish(&self, now: Instant) {
-        let status = self.counters.status(&self.spool, now);
+    fn publish_status(&self, now: Instant) {
+        let status = self.stats.status(&self.spool, now);
         *self.status.lock() = status;
     }
 }
 
-impl Counters {
+impl Stats {
     fn status(&self, spool: &Spool, now: Instant) -> UplinkStatus {
         UplinkStatus {
             spool: spool.counts(),
             sent: self.sent,
             retransmitted: self.retransmitted,
             reconnects: self.connections.saturating_sub(1),
-            rejected: self.rejected,
+            rejected_batches: self.rejected_batches,
             connection: self.connection.clone(),
-            progress_at: now,
+            last_progress_at: now,
         }
     }
 }

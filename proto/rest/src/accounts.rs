@@ -8,8 +8,8 @@ use crate::common::Secret;
 use crate::string_enum::string_enum;
 
 string_enum! {
-    /// The access level of a user or token. Each role includes the permissions of the roles before
-    /// it.
+    /// The access level of a user or token. From lowest to highest, the roles are `viewer`,
+    /// `analyst`, `responder` and `admin`. Each role includes the permissions of the lower roles.
     pub enum Role {
         Viewer = "viewer",
         Analyst = "analyst",
@@ -201,8 +201,8 @@ pub struct Token {
     pub name: String,
     /// The token's role.
     pub role: Role,
-    /// A condition that limits which alerts the token can access, including its owner's scope.
-    /// Empty if unrestricted.
+    /// A condition that limits which alerts the token can access. The condition incorporates the
+    /// owner's scope. Empty if unrestricted.
     pub scope: String,
     /// When the token was created.
     pub created_at: String,

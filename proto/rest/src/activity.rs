@@ -38,7 +38,8 @@ pub struct Command {
     /// The command line, or a description of the alert if the alert has no process.
     pub command: String,
     /// Whether the activity comes from a process that was already running, such as a shell that
-    /// writes a file with `echo`. If true, `time` is when the activity started, not the process.
+    /// writes a file with `echo`. If true, `time` is the start time of the activity rather than of
+    /// the process.
     pub started_earlier: bool,
     /// Path to the script, or to the executable if there is no script. Empty if unknown.
     pub program: String,
@@ -141,11 +142,11 @@ pub struct CleanupItem {
 }
 
 string_enum! {
-    /// Why a file needs attention. A `secret` is a credential file that was read. All other kinds
-    /// were written: `key` (SSH authorized keys), `job` (a scheduled job), `unit` (a service or
-    /// timer), `account` (users, groups or privileges), `startup` (a file that is read at every
-    /// login or program start), `program` (a file that was also executed or made setuid) and `copy`
-    /// (a copy of a secret, made by a program such as `cp`).
+    /// Why a file needs attention. A `secret` is a credential file that was read. The other kinds
+    /// are files that were written: `key` (SSH authorized keys), `job` (a scheduled job), `unit` (a
+    /// service or timer), `account` (users, groups or privileges), `startup` (a file that is read
+    /// at every login or program start), `program` (a file that was also executed or made setuid)
+    /// and `copy` (a copy of a secret, made by a program such as `cp`).
     pub enum CleanupKind {
         Key = "key",
         Job = "job",
@@ -170,8 +171,8 @@ pub struct RunningProcesses {
     pub total: u64,
     /// Number of hosts that responded.
     pub hosts_checked: usize,
-    /// Whether all of the incident's alerts were read. If not, `alerted` may be false for a process
-    /// that triggered an alert, and some hosts may not have been queried.
+    /// Whether the check covered all of the incident's alerts. If not, `alerted` may be false for a
+    /// process that triggered an alert, and some hosts may not have been queried.
     pub alerts_complete: bool,
     /// Hosts involved in the incident whose processes couldn't be listed.
     pub missing: Vec<MissingHost>,
@@ -198,7 +199,8 @@ pub struct RunningProcess {
     pub sockets: Vec<String>,
     /// Whether the process triggered one of the incident's alerts.
     pub alerted: bool,
-    /// Identifies the process on its host in response actions, even if its PID is reused.
+    /// An ID for targeting the process in response actions. Unlike a PID, it is not reused on the
+    /// host.
     pub id: String,
     /// The response targets that the host allows for this process.
     pub targets: Vec<ResponseTarget>,

@@ -98,7 +98,8 @@ pub struct AgentTokens {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AgentToken {
-    /// The token ID: either the first part of the token or `preloaded`.
+    /// The token ID, which is the first part of the token. The token from `agent_ca.token_file` has
+    /// the ID `preloaded`.
     pub id: String,
     /// Number of remaining uses. Absent if unlimited.
     pub uses: Option<u32>,
@@ -138,7 +139,7 @@ pub struct MissingHost {
 pub struct NewAgent {
     /// Name of the node.
     pub name: String,
-    /// The part of the token before the colon.
+    /// The part of the join token before the colon.
     pub token: Secret,
     /// PEM-encoded PKCS #10 certificate signing request. Only its public key is used.
     pub signing_request: String,

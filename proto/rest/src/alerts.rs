@@ -20,8 +20,8 @@ pub struct Alerts {
     pub head: Option<String>,
     /// Warnings about likely errors in the `match` parameters.
     pub warnings: Vec<String>,
-    /// Set if the page may be incomplete. Describes how many alerts this member is missing, and
-    /// from which time range.
+    /// Set if the page may be incomplete. Describes how many alerts are missing on the cluster
+    /// member that served the request, and from which time range.
     pub missing: Option<String>,
 }
 
@@ -87,7 +87,7 @@ pub enum Outcome {
     },
     /// The receivers were already notified of the finding.
     Duplicate {
-        /// ID of the first alert.
+        /// ID of the earlier alert that this one duplicates.
         duplicate_of: String,
     },
     /// The rule exceeded its rate limit, so the alert is covered by a summary.
@@ -226,7 +226,7 @@ pub struct RouteGroup {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Duplicate {
-    /// ID of the first alert.
+    /// ID of the earlier alert.
     pub duplicate_of: String,
     /// When alerts for this finding will trigger a notification again.
     pub until: String,

@@ -37,7 +37,8 @@ pub struct RuleBundle {
     pub comment: String,
     /// Number of agents that use the bundle.
     pub agents: usize,
-    /// The first 10 agents that should be using the bundle but aren't, mapped to the reason.
+    /// The first 10 agents that should be using the bundle but aren't, as a map from agent name to
+    /// reason.
     pub failures: BTreeMap<String, String>,
 }
 

@@ -15,8 +15,8 @@ pub struct NewMember {
     pub raft: String,
     /// The address that agents connect to, as `host:port`.
     pub ingest: String,
-    /// Whether the new host still needs a certificate. If true, the token also identifies the CA,
-    /// for use with `tiercel-aggregator join --server`.
+    /// Whether the new member still needs the cluster's keys to issue its certificate. If true, the
+    /// returned join token also identifies the CA, for use with `tiercel-aggregator join --server`.
     #[serde(default)]
     pub needs_keys: bool,
 }
@@ -95,7 +95,7 @@ pub struct TransferTarget {
 pub struct ClusterChange {
     /// A description of the change.
     pub message: String,
-    /// ID of the member.
+    /// ID of the affected member.
     pub member: Option<u64>,
     /// The join token for a new member.
     pub token: Option<String>,

@@ -60,12 +60,13 @@ pub struct NewSecret {
     pub secret: crate::Secret,
 }
 
-/// The location of a stored secret. Each member copies the file once the shared configuration
-/// references it. Secrets that no stored version references may be deleted after an hour.
+/// The location of a stored secret. Each member copies the secret file once the shared
+/// configuration references it. A secret may be deleted after an hour if it isn't referenced by any
+/// stored version of the configuration.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct StoredSecret {
-    /// The path to use in a key such as `url_file`.
+    /// The path to use in a configuration key such as `url_file`.
     pub file: String,
 }
 
@@ -95,7 +96,7 @@ pub struct ConfigChange {
     pub version: u64,
     /// The keys that changed. Empty if the configuration is identical to the current one.
     pub changes: Vec<String>,
-    /// The shared sections of the file.
+    /// The shared sections of the submitted configuration.
     pub text: String,
     /// Warnings about values that are valid but probably unintended.
     pub warnings: Vec<String>,

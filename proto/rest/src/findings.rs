@@ -90,8 +90,8 @@ pub enum StreamEvent {
     Incident(Box<Incident>),
     /// The cluster status, sent when the stream opens and whenever the status changes.
     Status(StreamStatus),
-    /// The client missed too many events, or the member is missing some alerts. The stream
-    /// continues, but the client should reload its data.
+    /// The client missed too many events, or the cluster member serving the stream is missing some
+    /// alerts. The stream continues, but the client should reload its data.
     Reload(Empty),
 }
 

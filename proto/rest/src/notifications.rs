@@ -171,7 +171,8 @@ pub struct DeadLetterSelection {
 /// The result of resending dead letters.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ResendResult {
-    /// Number of notifications requeued, plus alerts that archives accepted.
+    /// Number of notifications that were requeued, plus the number of resent alerts that archives
+    /// accepted.
     pub resent: usize,
     /// Number of pending notifications that were retried without waiting for their retry delay.
     /// Nonzero only if the selection has neither `ids` nor `reason`.
@@ -226,7 +227,7 @@ pub struct Receiver {
     pub last_error: Option<String>,
     /// When the last failed attempt ended.
     pub last_error_at: Option<String>,
-    /// Delivery attempts made by this member.
+    /// Delivery attempts made by the cluster member that served the request.
     pub local_attempts: LocalAttempts,
     /// Number of alerts that the archive has accepted.
     pub archived: u64,

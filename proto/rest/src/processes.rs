@@ -1,4 +1,4 @@
-//! Alert process trees.
+//! Process trees for alerts.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,8 @@ pub struct ProcessTree {
     pub processes: Vec<Process>,
     /// Index of the alerting process in `processes`.
     pub alerted: Option<usize>,
-    /// Whether all alerts within an hour of this one were searched for related processes.
+    /// Whether all alerts within an hour of the requested alert were searched for related
+    /// processes.
     pub complete: bool,
 }
 

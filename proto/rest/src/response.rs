@@ -89,7 +89,7 @@ pub struct NewResponse {
     /// The reason to record in the audit log and the incident log. Required except for previews.
     #[serde(default)]
     pub reason: String,
-    /// An idempotency key of up to 64 letters, digits and dashes. Requests with the same ID are
+    /// An idempotency key of up to 64 letters, digits and dashes. Requests with the same key are
     /// executed and audited only once. Generated if omitted.
     #[serde(default)]
     pub request_id: Option<String>,
@@ -134,7 +134,7 @@ pub struct ResponseResult {
 pub struct Suspension {
     /// While this is true, all actions on all hosts are dry runs.
     pub suspended: bool,
-    /// The hosts whose agents haven't confirmed the new setting yet. Only populated in the response
-    /// to a change. These agents pick up the setting with their next heartbeat.
+    /// The hosts whose agents haven't confirmed the new setting yet. These agents pick it up with
+    /// their next heartbeat. Only populated for requests that change the setting.
     pub missing: Vec<crate::MissingHost>,
 }

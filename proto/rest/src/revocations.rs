@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::string_enum::string_enum;
 
-/// The names whose certificates were revoked.
+/// The certificate revocations. Certificates are revoked by the role and name that they were issued
+/// to.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Revocations {

@@ -141,7 +141,7 @@ string_enum! {
     }
 }
 
-/// Number of alerts over time.
+/// Number of alerts over time, counted in equal intervals called steps.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Histogram {

@@ -114,7 +114,7 @@ pub struct SilenceAdded {
     pub warnings: Vec<String>,
 }
 
-/// The alerts in the history that a silence with these matchers would have matched.
+/// A preview of a silence: the alerts in the history that it would have matched.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Preview {

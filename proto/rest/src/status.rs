@@ -87,7 +87,7 @@ string_enum! {
     }
 }
 
-/// One or more alerts from a single request that the HTTP input rejected.
+/// One or more alerts that the HTTP input rejected, all from the same request.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RejectedAlert {
@@ -180,8 +180,8 @@ pub struct History {
     pub queued: u64,
     /// Number of alerts that this member is currently missing.
     pub missing: u64,
-    /// Number of alerts since the member started that were committed to the Raft log but dropped
-    /// before reaching the history.
+    /// Number of alerts that were committed to the Raft log but dropped before reaching the
+    /// history. Resets when the member restarts.
     pub dropped: u64,
     /// Number of alerts evicted because the history was full.
     pub evicted: u64,
@@ -194,7 +194,7 @@ pub struct History {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Counters {
-    /// Time of the last applied command.
+    /// Time of the last command applied from the Raft log.
     pub as_of: String,
     /// Index of the last applied log entry.
     pub applied_index: Option<u64>,

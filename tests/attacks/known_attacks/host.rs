@@ -1,4 +1,5 @@
-//! Attacks that run on the host. Attacks that change system directories run in the container.
+//! Attacks that run on the host. Attacks that change system directories are in the `container`
+//! module instead.
 
 use tiercel_tests::harness::workloads::attack_steps::{AttackStep, step};
 

@@ -1,8 +1,8 @@
 //! Runs 66 known attacks, each of which must trigger a specific Falco rule.
 //!
 //! Half run on the host and half in a container. The two sets run in parallel, in separate network
-//! namespaces where all target addresses are on the loopback device. Each attack cleans up after
-//! itself.
+//! namespaces where every address that an attack connects to is assigned to the loopback device.
+//! Each attack cleans up after itself.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -19,7 +19,7 @@ use tiercel_tests::harness::workloads::attack_steps::{
     print_stderr, write_script,
 };
 use tiercel_tests::harness::{
-    Container, Rootfs, missing_kernel_support, official_rules, run_with_timeout, skip, wait_for,
+    Container, Rootfs, falco_rule_files, missing_kernel_support, run_with_timeout, skip, wait_for,
 };
 
 /// How long to wait for alerts after the last attack.
@@ -36,8 +36,8 @@ const DISABLED_BY_DEFAULT: [&str; 8] = [
     "Read Shell Configuration File",
 ];
 
-/// Runs a script with all target addresses on the loopback device and listeners on two ports, so
-/// that no packets leave the machine.
+/// Assigns the attacks' destination addresses to the loopback device, so that no packets leave the
+/// machine. Then listens on ports 80 and 443 and runs the attack script.
 const NETWORK_WRAPPER: &str = r#"
 ip link set lo up
 for address in 203.0.113.9 169.254.169.254 10.2.3.4; do ip address add $address/32 dev lo; done
@@ -59,7 +59,7 @@ fn every_attack_triggers_its_rule() {
     if let Some(reason) = missing_kernel_support() {
         return skip(TEST, &reason);
     }
-    let Some(official) = official_rules() else {
+    let Some(falco_rules) = falco_rule_files() else {
         return skip(
             TEST,
             "Falco rule files not found; set TIERCEL_COMPAT_DIR to a directory containing rules/",
@@ -71,14 +71,15 @@ fn every_attack_triggers_its_rule() {
         .map(|rule| format!("- rule: {rule}\n  enabled: true\n  override: {{enabled: replace}}\n"));
 
     // An attack can match several rules, so use the `all` matching mode to report every match.
-    let test = AttackTest::start("known-attacks", official, &overrides.concat(), "all").unwrap();
+    let test = AttackTest::start("known-attacks", falco_rules, &overrides.concat(), "all").unwrap();
     thread::scope(|threads| {
         threads.spawn(|| attack_host(&test));
         threads.spawn(|| attack_container(&test));
     });
 
-    // Each set of attacks ends with a marker alert. Sleep first, so that alerts waiting for a file
-    // hash are released. After that, the two markers prove that all alerts have arrived.
+    // Each set of attacks ends with a marker alert. The agent holds some alerts back while it
+    // hashes a file, so sleep until those are released. After that, the two markers prove that all
+    // alerts have arrived.
     thread::sleep(HASH_GRACE_PERIOD);
     let is_on_host = |alert: &Value| alert["output_fields"]["container.id"] == "host";
     let alerts = wait_for(
@@ -103,7 +104,11 @@ fn every_attack_triggers_its_rule() {
 
 fn attack_host(test: &AttackTest) {
     let script = test.scratch.join("host.sh");
-    write_script(&script, host::ATTACKS.iter().map(AttackStep::script)).unwrap();
+    write_script(
+        &script,
+        host::ATTACKS.iter().map(AttackStep::name_and_script),
+    )
+    .unwrap();
     let mut command = test.scope.command(Path::new("/usr/bin/unshare"));
     command
         .args(["--net", "bash", "-c", NETWORK_WRAPPER])
@@ -122,7 +127,11 @@ fn attack_container(test: &AttackTest) {
         )
         .unwrap();
     let script = rootfs.host_path(Path::new("/usr/bin/container.sh"));
-    write_script(&script, container::ATTACKS.iter().map(AttackStep::script)).unwrap();
+    write_script(
+        &script,
+        container::ATTACKS.iter().map(AttackStep::name_and_script),
+    )
+    .unwrap();
     let name = format!("tiercel-attacked-{}", std::process::id());
     let command = [
         "/usr/bin/bash",

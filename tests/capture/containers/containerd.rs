@@ -41,11 +41,11 @@ impl Containerd {
         .map_err(|error| format!("{error:#}"))?;
         let containerd = Self { socket, daemon };
         wait_for("containerd to listen", LISTEN_TIMEOUT, || {
-            containerd.run(&["version"]).ok()
+            containerd.ctr(&["version"]).ok()
         })
         .map_err(|error| format!("{error:#}{}", containerd.daemon.log_tail()))?;
         for namespace in ["default", "k8s.io"] {
-            containerd.run(&[
+            containerd.ctr(&[
                 "--namespace",
                 namespace,
                 "images",
@@ -58,7 +58,7 @@ impl Containerd {
         Ok(containerd)
     }
 
-    /// Runs a container with a `nerdctl`-style ID.
+    /// Runs a container with the given ID through `ctr`, outside any pod.
     pub(crate) fn run_container(&self, id: &str) -> Result<(), String> {
         let options = [
             "run",
@@ -68,7 +68,7 @@ impl Containerd {
             "--label",
             "tier=front",
         ];
-        self.run(&[options.as_slice(), &[IMAGE, id, PROGRAM, "true"]].concat())
+        self.ctr(&[options.as_slice(), &[IMAGE, id, PROGRAM, "true"]].concat())
     }
 
     /// Runs a container in a pod, as the kubelet would.
@@ -76,14 +76,14 @@ impl Containerd {
         let run = || {
             let mut kubelet = Kubelet::connect(&self.socket)?;
             let pod = kubelet.start_pod("web-0", "shop", "63b3ebfc-2890-11e9-8154-16bf8ef8d9dc")?;
-            let started = kubelet.start_container(&pod, name, IMAGE, &[PROGRAM, "true"]);
+            let start_result = kubelet.start_container(&pod, name, IMAGE, &[PROGRAM, "true"]);
             kubelet.stop_pod(&pod)?;
-            started.map(drop)
+            start_result.map(drop)
         };
         run().map_err(|error: anyhow::Error| format!("{error:#}"))
     }
 
-    fn run(&self, arguments: &[&str]) -> Result<(), String> {
+    fn ctr(&self, arguments: &[&str]) -> Result<(), String> {
         let output = run_with_timeout(
             Command::new("ctr")
                 .arg("--address")

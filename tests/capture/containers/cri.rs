@@ -10,7 +10,8 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-/// This timeout is generous because the `native` snapshotter copies the image for each sandbox.
+/// This timeout is generous because containerd's `native` snapshotter copies the image for each
+/// pod.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 const NAMESPACE_MODE_NODE: i32 = 2;
@@ -19,7 +20,7 @@ const NAMESPACE_MODE_POD: i32 = 0;
 
 /// A stand-in for the kubelet, connected to a CRI runtime.
 pub(crate) struct Kubelet {
-    runtime: tokio::runtime::Runtime,
+    tokio_runtime: tokio::runtime::Runtime,
     client: Grpc<Channel>,
 }
 
@@ -31,13 +32,16 @@ pub(crate) struct Pod {
 
 impl Kubelet {
     pub(crate) fn connect(socket: &Path) -> anyhow::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
+        let tokio_runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
         let endpoint =
             Endpoint::from_shared(format!("unix:{}", socket.display()))?.timeout(CALL_TIMEOUT);
-        let client = Grpc::new(runtime.block_on(endpoint.connect())?);
-        Ok(Self { runtime, client })
+        let client = Grpc::new(tokio_runtime.block_on(endpoint.connect())?);
+        Ok(Self {
+            tokio_runtime,
+            client,
+        })
     }
 
     /// Starts a pod on the host network, so that no CNI plugin is needed.
@@ -84,8 +88,8 @@ impl Kubelet {
         })
     }
 
-    /// Starts a container in a pod and returns its ID. The container shares the node's network and
-    /// the pod's IPC namespace, and has its own PID namespace.
+    /// Starts a container in a pod and returns the container ID. The container shares the host
+    /// network and the pod's IPC namespace, and has its own PID namespace.
     pub(crate) fn start_container(
         &mut self,
         pod: &Pod,
@@ -115,7 +119,7 @@ impl Kubelet {
             }),
         };
         let request = CreateContainer {
-            pod: pod.id.clone(),
+            pod_id: pod.id.clone(),
             config: Some(config),
             pod_config: Some(pod.config.clone()),
         };
@@ -142,7 +146,7 @@ impl Kubelet {
     {
         let path = PathAndQuery::try_from(format!("/runtime.v1.RuntimeService/{method}"))?;
         let client = &mut self.client;
-        self.runtime.block_on(async {
+        self.tokio_runtime.block_on(async {
             client.ready().await?;
             let response = client
                 .unary(
@@ -228,7 +232,7 @@ struct NamespaceOption {
 #[derive(Clone, PartialEq, Message)]
 struct CreateContainer {
     #[prost(string, tag = "1")]
-    pod: String,
+    pod_id: String,
     #[prost(message, optional, tag = "2")]
     config: Option<ContainerConfig>,
     #[prost(message, optional, tag = "3")]

@@ -9,7 +9,8 @@ use tiercel_tests::harness::{Daemon, Scratch, run_with_timeout, system_program, 
 
 use super::image::IMAGE;
 
-/// Timeout for running a container. The storage driver used here copies the whole image.
+/// Timeout for running a container. It is generous because the `vfs` storage driver copies the
+/// whole image for each container.
 pub(crate) const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long to wait for an engine to start listening.
@@ -118,8 +119,8 @@ impl Engine {
         Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
     }
 
-    /// Waits for the engine, then imports and runs the image. Fails with a skip reason if the
-    /// engine can't run containers on this machine.
+    /// Waits for the engine to listen, then imports the test image and runs it once. Fails with a
+    /// skip reason if the engine can't run containers on this machine.
     pub(crate) fn prepare(&self, archive: &Path) -> Result<(), String> {
         wait_for("the engine to listen", LISTEN_TIMEOUT, || {
             self.socket.exists().then_some(())

@@ -1,5 +1,5 @@
-//! Checks that faults injected into agents show up in the cluster within a minute and clear without
-//! a restart.
+//! Checks that the cluster reports faults injected into agents within a minute, and that the agents
+//! recover without a restart.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -22,17 +22,18 @@ use super::image::{self, IMAGE};
 const TEST: &str = "agent_faults_are_reported_until_recovery";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pairs of a thread to stop and the component that fails as a result. Each pair gets its own
+/// Pairs of a thread to pause and the component that fails as a result. Each pair gets its own
 /// agent, named after the thread.
-const STAGES: [(&str, &str); 4] = [
+const THREAD_FAULTS: [(&str, &str); 4] = [
     ("capture", "capture_loop"),
     ("detect", "detect"),
     ("self-protection", "self_protection"),
     ("uplink-spool", "uplink"),
 ];
 
-/// The components that are degraded simultaneously on the `sources` agent.
-const SOURCES: [&str; 4] = [
+/// The components that depend on an external data source. They are all degraded simultaneously on
+/// one agent, named `sources`.
+const SOURCE_COMPONENTS: [&str; 4] = [
     "container_runtime",
     "kubernetes_api",
     "name_service",
@@ -59,8 +60,8 @@ server.serve_forever()"#;
 
 /// Waits until the cluster reports each (agent, component, state), both in its agent list and as an
 /// alert.
-fn wait_for_states(cluster: &Cluster, faults: &[(&str, &str, &str)]) {
-    let (started, mut pending) = (Instant::now(), faults.to_vec());
+fn wait_for_states(cluster: &Cluster, expected: &[(&str, &str, &str)]) {
+    let (started, mut pending) = (Instant::now(), expected.to_vec());
     let result = wait_for_success("the expected component states", TIMEOUT, || {
         std::thread::sleep(Duration::from_millis(500));
         let (agents, alerts) = (cluster.get(0, "/api/v1/agents")?, cluster.history(0)?);
@@ -109,9 +110,9 @@ fn write_script(scratch: &Scratch, name: &str, commands: &str) -> std::path::Pat
     path
 }
 
-/// Injects faults into five agents. Four of them have one thread stopped, as listed in `STAGES`.
-/// The fifth, named `sources`, loses Docker, the Kubernetes API, the name service and its rule
-/// file.
+/// Injects faults into five agents. Four of them have one thread paused, as listed in
+/// `THREAD_FAULTS`. The fifth, named `sources`, loses its data sources: Docker, the Kubernetes API,
+/// the name service and its rule file.
 #[test]
 fn agent_faults_are_reported_until_recovery() {
     if let Some(reason) = missing_kernel_support() {
@@ -126,7 +127,7 @@ fn agent_faults_are_reported_until_recovery() {
     // tree that the agent monitors.
     nix::sys::prctl::set_child_subreaper(true).unwrap();
     let engine = Engine::docker(&scratch).unwrap();
-    if let Err(reason) = engine.prepare(&image::layer(&scratch)) {
+    if let Err(reason) = engine.prepare(&image::build_layer(&scratch)) {
         return skip(
             TEST,
             &format!("Docker cannot run a container here: {reason}"),
@@ -139,7 +140,7 @@ fn agent_faults_are_reported_until_recovery() {
     );
     let setup = ClusterSetup {
         members: 1,
-        webhook: receiver.url(),
+        webhook_url: receiver.url(),
         rate_per_minute: 600,
     };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
@@ -178,7 +179,7 @@ fn agent_faults_are_reported_until_recovery() {
         let rules = vec![scratch.write(&format!("{name}.yaml"), RULE).unwrap()];
         let setup = AgentSetup {
             rules,
-            scope: Scope::ProcessTree.section(),
+            scope: Scope::ProcessTree.config_section(),
             uplink,
         };
         let agent = Agent::start_binary(&program, &scratch.join(name), &setup, |config| {
@@ -191,7 +192,7 @@ fn agent_faults_are_reported_until_recovery() {
 
     // Only the `detect` agent reports to the watchdog.
     let systemd = format!("env WATCHDOG_USEC=120000000 NOTIFY_SOCKET={dir}/notify");
-    let thread_agents = STAGES
+    let thread_agents = THREAD_FAULTS
         .map(|(name, _)| start_agent(name, if name == "detect" { &systemd } else { "" }, &|_| ()));
 
     // Start a container that runs `sleep 0.25` in a loop, then pause Docker. The `sources` agent
@@ -216,7 +217,7 @@ fn agent_faults_are_reported_until_recovery() {
 
     // The `sources` agent gets a fake `getent` that hangs while the `hangs` file exists, and
     // otherwise resolves UID 61234 to `ann`.
-    let hangs = scratch.write("hangs", "").unwrap();
+    let hang_flag = scratch.write("hangs", "").unwrap();
     write_script(
         &scratch,
         "getent",
@@ -240,13 +241,13 @@ fn agent_faults_are_reported_until_recovery() {
         (cluster.get(0, "/api/v1/agents").ok()?["agents"]
             .as_array()?
             .len()
-            == STAGES.len() + 1)
+            == THREAD_FAULTS.len() + 1)
             .then_some(())
     })
     .unwrap();
 
-    // Inject the remaining faults: hang the API server, break the `sources` rule file, and stop the
-    // threads. Running a process as `ann` makes the agent call `getent`.
+    // Inject the remaining faults: hang the API server, break the `sources` agent's rule file, and
+    // pause the threads. Running a process as `ann` makes the agent call `getent`.
     api_server.pause().unwrap();
     scratch.write("sources.yaml", "- rule: [").unwrap();
     let run_as_ann = || {
@@ -258,21 +259,21 @@ fn agent_faults_are_reported_until_recovery() {
     run_as_ann();
     let paused: Vec<_> = thread_agents
         .iter()
-        .zip(STAGES)
+        .zip(THREAD_FAULTS)
         .map(|(agent, (thread, _))| agent.daemon().pause_thread(thread).unwrap())
         .collect();
 
-    let faults = |thread_state, source_state| {
-        let stages = STAGES.map(|(name, component)| (name, component, thread_state));
+    let expected_states = |thread_state, source_state| {
+        let thread_states = THREAD_FAULTS.map(|(name, component)| (name, component, thread_state));
         [
-            stages,
-            SOURCES.map(|component| ("sources", component, source_state)),
+            thread_states,
+            SOURCE_COMPONENTS.map(|component| ("sources", component, source_state)),
         ]
         .concat()
     };
-    wait_for_states(&cluster, &faults("failed", "degraded"));
+    wait_for_states(&cluster, &expected_states("failed", "degraded"));
 
-    // A stopped thread triggers the watchdog and fails `/healthz`. Degraded sources don't affect
+    // A paused thread triggers the watchdog and fails `/healthz`. Degraded components don't affect
     // `/healthz`.
     let [_, detect, ..] = &thread_agents;
     let health = |agent: &Agent| get(agent.status_address(), "/healthz").unwrap().0;
@@ -289,9 +290,9 @@ fn agent_faults_are_reported_until_recovery() {
     drop(paused);
     engine.daemon.resume().unwrap();
     api_server.resume().unwrap();
-    fs::remove_file(hangs).unwrap();
+    fs::remove_file(hang_flag).unwrap();
     scratch.write("sources.yaml", RULE).unwrap();
-    wait_for_states(&cluster, &faults("recovered", "recovered"));
+    wait_for_states(&cluster, &expected_states("recovered", "recovered"));
     assert_eq!(health(detect), 200);
 
     // Alerts include container names and usernames again. The rule matches `sleep 0.25`, which both

@@ -32,16 +32,16 @@ pub(crate) fn build_rootfs(scratch: &Scratch) -> PathBuf {
     directory
 }
 
-/// Creates an archive for `docker import`.
-pub(crate) fn layer(scratch: &Scratch) -> PathBuf {
+/// Creates a tar archive of the root filesystem, for `docker import`.
+pub(crate) fn build_layer(scratch: &Scratch) -> PathBuf {
     let archive = scratch.join("layer.tar");
     tar(&build_rootfs(scratch), &archive);
     archive
 }
 
-/// Creates an image archive in `docker save` format. Its default command sleeps, like a pod's pause
-/// container.
-pub(crate) fn archive(scratch: &Scratch, layer: &Path) -> PathBuf {
+/// Creates an image archive in `docker save` format. The image's default command sleeps, like a
+/// pod's pause container.
+pub(crate) fn build_archive(scratch: &Scratch, layer: &Path) -> PathBuf {
     let directory = scratch.join("saved");
     fs::create_dir(&directory).unwrap();
     fs::copy(layer, directory.join("layer.tar")).unwrap();

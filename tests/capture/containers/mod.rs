@@ -65,7 +65,7 @@ fn check(test: &str, engine_binary: &str, start: fn(&Scratch) -> anyhow::Result<
     }
     let scratch = Scratch::new(test).unwrap();
     let engine = start(&scratch).unwrap();
-    if let Err(reason) = engine.prepare(&image::layer(&scratch)) {
+    if let Err(reason) = engine.prepare(&image::build_layer(&scratch)) {
         return skip(
             test,
             &format!("{} cannot run a container here: {reason}", engine.name),
@@ -74,7 +74,7 @@ fn check(test: &str, engine_binary: &str, start: fn(&Scratch) -> anyhow::Result<
     let rules = vec![scratch.write("first.yaml", RULE).unwrap()];
     let setup = AgentSetup {
         rules,
-        scope: Scope::ProcessTree.section(),
+        scope: Scope::ProcessTree.config_section(),
         uplink: None,
     };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
@@ -101,7 +101,7 @@ fn check(test: &str, engine_binary: &str, start: fn(&Scratch) -> anyhow::Result<
         ];
         engine.run_container(&options, PROGRAM).unwrap();
     }
-    check_counts(&agent, engine.name, SHORT_LIVED_CONTAINERS);
+    check_counters(&agent, engine.name, SHORT_LIVED_CONTAINERS);
 
     // Run one more container in the host's namespaces, privileged if possible.
     let unisolated = name(SHORT_LIVED_CONTAINERS);
@@ -140,7 +140,7 @@ fn check(test: &str, engine_binary: &str, start: fn(&Scratch) -> anyhow::Result<
         assert_eq!(fields["container.host_pid"], false);
         assert_eq!(fields["container.host_network"], false);
 
-        // `false` means that the mount is read-only.
+        // The `:false:` in a mount entry means that the mount is read-only.
         let mounts = fields["container.mounts"].as_str().unwrap();
         assert!(
             mounts.starts_with(&format!("{}:/data:", shared.display()))
@@ -162,15 +162,15 @@ fn check(test: &str, engine_binary: &str, start: fn(&Scratch) -> anyhow::Result<
 
 /// Checks the agent's counters after `count` containers have run: one metadata lookup per
 /// container, and no events without metadata.
-fn check_counts(agent: &Agent, engine: &str, count: usize) {
+fn check_counters(agent: &Agent, engine: &str, count: usize) {
     let counter = |name: &str| {
         let metrics = agent.metrics().unwrap();
         metric_sum(&metrics, &format!("tiercel_agent_container_{name}_total"))
     };
     let expected = u64::try_from(count).unwrap();
 
-    // The results are delayed, because the agent queries Docker for IP addresses one second after a
-    // container starts.
+    // The lookup results are delayed, because the agent queries Docker for IP addresses one second
+    // after a container starts.
     wait_for("all lookup results", ALERTS_TIMEOUT, || {
         (counter("lookup_results") == expected).then_some(())
     })
@@ -218,7 +218,7 @@ fn builtin_rules_report_sensitive_host_mount() {
 
     let scratch = Scratch::new(TEST).unwrap();
     let engine = Engine::docker(&scratch).unwrap();
-    if let Err(reason) = engine.prepare(&image::layer(&scratch)) {
+    if let Err(reason) = engine.prepare(&image::build_layer(&scratch)) {
         return skip(
             TEST,
             &format!("Docker cannot run a container here: {reason}"),
@@ -226,7 +226,7 @@ fn builtin_rules_report_sensitive_host_mount() {
     }
     let setup = AgentSetup {
         rules: vec![builtin_rules_dir()],
-        scope: Scope::ProcessTree.section(),
+        scope: Scope::ProcessTree.config_section(),
         uplink: None,
     };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
@@ -271,7 +271,7 @@ fn correlation_keeps_step_order_while_metadata_is_pending() {
     // tree that the agent monitors.
     nix::sys::prctl::set_child_subreaper(true).unwrap();
     let engine = Engine::docker(&scratch).unwrap();
-    if let Err(reason) = engine.prepare(&image::layer(&scratch)) {
+    if let Err(reason) = engine.prepare(&image::build_layer(&scratch)) {
         return skip(
             TEST,
             &format!("Docker cannot run a container here: {reason}"),
@@ -281,7 +281,7 @@ fn correlation_keeps_step_order_while_metadata_is_pending() {
     // The container runs programs in a loop. Docker is paused before the agent starts, so the agent
     // can't look up the container's name.
     let script = "for i in $(/bin/seq 800); do /bin/sleep 0.1; done";
-    let run = [
+    let run_arguments = [
         "run",
         "-d",
         "--rm",
@@ -293,12 +293,12 @@ fn correlation_keeps_step_order_while_metadata_is_pending() {
         "-c",
         script,
     ];
-    engine.run(&run).unwrap();
+    engine.run(&run_arguments).unwrap();
     engine.daemon.pause().unwrap();
     let rules = vec![scratch.write("c.yaml", CORRELATION).unwrap()];
     let setup = AgentSetup {
         rules,
-        scope: Scope::ProcessTree.section(),
+        scope: Scope::ProcessTree.config_section(),
         uplink: None,
     };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
@@ -308,14 +308,14 @@ fn correlation_keeps_step_order_while_metadata_is_pending() {
     let agent = agent.unwrap();
 
     // Trigger the second step as soon as container events are being delayed.
-    let delayed = || {
+    let delayed_events = || {
         metric_sum(
             &agent.metrics().unwrap(),
             "tiercel_agent_container_events_delayed_total",
         )
     };
     let wait_result = wait_for("delayed events", ALERTS_TIMEOUT, || {
-        (delayed() > 0).then_some(())
+        (delayed_events() > 0).then_some(())
     });
     Command::new("sh")
         .args(["-c", "/bin/true second; sleep 0.3"])

@@ -1,5 +1,5 @@
-//! Runs one container with each installed runtime, then prints and checks the metadata of its first
-//! event.
+//! Runs one container with each installed runtime, then prints and checks the metadata of each
+//! container's first event.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use super::{ALERTS_TIMEOUT, RULE};
 const TEST: &str = "runtimes";
 
 /// A `nerdctl`-style container ID.
-const ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
+const CONTAINER_ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
 
 /// The fields shown in the printed table.
 const COLUMNS: [&str; 6] = [
@@ -67,7 +67,7 @@ fn first_event_has_metadata_on_every_runtime() {
         return skip(TEST, "/usr/bin/busybox is not installed");
     }
     let scratch = Scratch::new(TEST).unwrap();
-    let layer = image::layer(&scratch);
+    let layer = image::build_layer(&scratch);
     let root = scratch.join("image");
     let name = format!("tiercel-{}", id());
 
@@ -112,7 +112,7 @@ fn first_event_has_metadata_on_every_runtime() {
 
     // Test containerd twice: through its `ctr` client, and through CRI with a Kubernetes-style pod.
     if require_installed("containerd", "/usr/bin/containerd").is_some() {
-        match Containerd::start(&scratch, &image::archive(&scratch, &layer)) {
+        match Containerd::start(&scratch, &image::build_archive(&scratch, &layer)) {
             Err(reason) => skip("containerd", &reason),
             Ok(containerd) => {
                 sockets["cri"] = json!([containerd.socket]);
@@ -120,12 +120,12 @@ fn first_event_has_metadata_on_every_runtime() {
                 let cri = containerd.clone();
                 let expected = [
                     ("container.type", "containerd"),
-                    ("container.full_id", ID),
+                    ("container.full_id", CONTAINER_ID),
                     REPOSITORY,
                     TIER,
                 ];
                 subjects.push(Subject::new("containerd (ctr)", &expected, move || {
-                    containerd.run_container(ID)
+                    containerd.run_container(CONTAINER_ID)
                 }));
                 let expected = [
                     ("container.type", "containerd"),
@@ -148,7 +148,7 @@ fn first_event_has_metadata_on_every_runtime() {
     let rules = vec![scratch.write("first.yaml", RULE).unwrap()];
     let setup = AgentSetup {
         rules,
-        scope: Scope::ProcessTree.section(),
+        scope: Scope::ProcessTree.config_section(),
         uplink: None,
     };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
@@ -234,8 +234,8 @@ fn daemonless_subjects(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subjec
     subjects
 }
 
-/// Creates a runc bundle. The program sleeps to give the agent time to read the state in
-/// `/run/runc`.
+/// Creates a runc bundle. The container's program sleeps to give the agent time to read the
+/// container state in `/run/runc`.
 fn runc_bundle(scratch: &Scratch, root: &Path, name: &str) -> PathBuf {
     let bundle = scratch.join("bundle");
     let rootfs = Rootfs::build(&scratch.join("unused"), &[]).unwrap();
@@ -266,10 +266,11 @@ fn run(command: &mut Command) -> Result<(), String> {
     }
 }
 
-/// The cgroup for a systemd-nspawn machine. The test creates it because systemd may not be running.
+/// A systemd-nspawn machine and its cgroup. The test creates the cgroup itself because systemd may
+/// not be running.
 struct Machine {
     name: String,
-    scope: PathBuf,
+    cgroup: PathBuf,
 }
 
 impl Machine {
@@ -279,17 +280,17 @@ impl Machine {
             .into_iter();
         let unified = roots.find(|directory| directory.join("cgroup.procs").exists());
         let escaped = name.replace('-', "\\x2d");
-        let scope = unified
+        let cgroup = unified
             .unwrap_or(Path::new("/sys/fs/cgroup"))
             .join(format!("machine.slice/machine-{escaped}.scope"));
         Self {
             name: name.to_owned(),
-            scope,
+            cgroup,
         }
     }
 
     fn run(&self, root: &Path) -> Result<(), String> {
-        fs::create_dir_all(&self.scope)
+        fs::create_dir_all(&self.cgroup)
             .map_err(|error| format!("failed to create the machine's cgroup: {error}"))?;
         let enter = r#"echo $$ > "$0/cgroup.procs" && exec systemd-nspawn "$@""#;
         let options = [
@@ -302,7 +303,7 @@ impl Machine {
         ];
         run(Command::new("sh")
             .args(["-c", enter])
-            .arg(&self.scope)
+            .arg(&self.cgroup)
             .args(options)
             .arg(root)
             .args([PROGRAM, "true"]))
@@ -311,11 +312,11 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        let children = ["payload", "supervisor"].map(|name| self.scope.join(name));
+        let children = ["payload", "supervisor"].map(|name| self.cgroup.join(name));
         for directory in children
             .iter()
             .map(PathBuf::as_path)
-            .chain(self.scope.ancestors().take(2))
+            .chain(self.cgroup.ancestors().take(2))
         {
             // Only empty cgroups can be removed, so this can't affect other machines.
             drop(fs::remove_dir(directory));
@@ -329,13 +330,13 @@ type Observation = Result<(Value, u64), String>;
 
 /// Runs the container and waits for its alert.
 fn observe(subject: &Subject, agent: &Agent) -> Observation {
-    let delayed = || {
+    let delayed_events = || {
         metric_sum(
             &agent.metrics().unwrap(),
             "tiercel_agent_container_events_delayed_total",
         )
     };
-    let (alerts_before, delayed_before) = (agent.alerts().len(), delayed());
+    let (alerts_before, delayed_before) = (agent.alerts().len(), delayed_events());
     (subject.run)().inspect_err(|reason| skip(subject.runtime, reason))?;
     let alerts = wait_for("the alert", ALERTS_TIMEOUT, || {
         Some(agent.alerts()).filter(|alerts| alerts.len() > alerts_before)
@@ -350,7 +351,7 @@ fn observe(subject: &Subject, agent: &Agent) -> Observation {
     );
     Ok((
         alerts[alerts_before]["output_fields"].clone(),
-        delayed() - delayed_before,
+        delayed_events() - delayed_before,
     ))
 }
 

@@ -8,8 +8,8 @@ use super::*;
 use crate::containers::engine::Engine;
 use crate::containers::image::{self, IMAGE};
 
-/// Writes a line to stdout ten times per second.
-const TICKS: &str = "while sleep 0.1; do echo; done";
+/// A shell loop that writes an empty line (a "tick") to stdout ten times per second.
+const TICK_LOOP: &str = "while sleep 0.1; do echo; done";
 
 struct Docker {
     engine: Engine,
@@ -27,7 +27,7 @@ impl Docker {
         // process tree.
         nix::sys::prctl::set_child_subreaper(true).unwrap();
         let engine = Engine::docker(scratch).unwrap();
-        if let Err(reason) = engine.prepare(&image::layer(scratch)) {
+        if let Err(reason) = engine.prepare(&image::build_layer(scratch)) {
             skip(
                 test,
                 &format!("Docker cannot run a container here: {reason}"),
@@ -63,7 +63,7 @@ impl Docker {
     }
 
     fn configure(&self, config: &mut Value) {
-        config["capture"]["scope"] = Scope::ProcessTree.section();
+        config["capture"]["scope"] = Scope::ProcessTree.config_section();
         config["containers"] = self.engine.config_section();
         config["containers"]["metadata_timeout"] = "8s".into();
     }
@@ -137,9 +137,9 @@ fn isolates_pauses_and_kills_only_the_target_container() {
     // whether it is running at all.
     let listen =
         |port: u16, name: &str| format!("sleep 999 | busybox nc -l -p {port} >/tmp/{name} &");
-    let send = |to: &str| format!("until {TICKS} | busybox nc {to}; do sleep 0.1; done &");
+    let send = |to: &str| format!("until {TICK_LOOP} | busybox nc {to}; do sleep 0.1; done &");
     let peer_script = format!(
-        "{} {} {TICKS} >/tmp/runs",
+        "{} {} {TICK_LOOP} >/tmp/runs",
         listen(1, "denied"),
         listen(2, "allowed")
     );
@@ -151,15 +151,15 @@ fn isolates_pauses_and_kills_only_the_target_container() {
         send("127.0.0.1 3"),
     ];
     let shop_script = format!(
-        "{} {TICKS} >/tmp/runs & /bin/true alarm; exec /bin/sleep 300",
+        "{} {TICK_LOOP} >/tmp/runs & /bin/true alarm; exec /bin/sleep 300",
         streams.concat()
     );
     let shop = docker.run("shop", &shop_script);
     connect(shop, peer);
 
-    let [denied, allowed, neighbor] =
+    let [denied, allowed, peer_heartbeat] =
         ["denied", "allowed", "runs"].map(|name| Ticker::new(peer, name));
-    let [loopback, heartbeat] = ["loopback", "runs"].map(|name| Ticker::new(shop, name));
+    let [loopback, shop_heartbeat] = ["loopback", "runs"].map(|name| Ticker::new(shop, name));
     denied.wait_for_ticks(2);
 
     let incident = fleet.wait_for_incident("web");
@@ -208,29 +208,29 @@ fn isolates_pauses_and_kills_only_the_target_container() {
     // A pause is lifted when it expires, when it is undone on the node, or when the agent restarts
     // after being killed.
     respond("pause");
-    heartbeat.assert_stalled(&neighbor);
+    shop_heartbeat.assert_stalled(&peer_heartbeat);
     wait_for_record(&web.agent, "pause", "expired", "container shop");
-    heartbeat.wait_for_ticks(2);
+    shop_heartbeat.wait_for_ticks(2);
 
     respond("pause");
     assert!(
-        run_agent(&web.agent, &["response", "list"])
+        run_agent_command(&web.agent, &["response", "list"])
             .starts_with("pause    container shop, by operator")
     );
     assert_eq!(
-        run_agent(&web.agent, &["response", "undo", "--all"]),
+        run_agent_command(&web.agent, &["response", "undo", "--all"]),
         "actions undone: 1\n"
     );
-    heartbeat.wait_for_ticks(2);
+    shop_heartbeat.wait_for_ticks(2);
 
     respond("pause");
     web.agent.daemon().pause().unwrap();
     kill_responder(&web.agent);
     web.agent.kill().unwrap();
-    heartbeat.assert_stalled(&neighbor);
+    shop_heartbeat.assert_stalled(&peer_heartbeat);
     web.agent.restart().unwrap();
     wait_for_record(&web.agent, "pause", "undone", "the responder was restarted");
-    heartbeat.wait_for_ticks(2);
+    shop_heartbeat.wait_for_ticks(2);
 
     // A pause is also lifted if the restarted agent has no responder because of a typo in
     // `response.mode`.
@@ -242,7 +242,7 @@ fn isolates_pauses_and_kills_only_the_target_container() {
     let enforcing = fs::read_to_string(&file).unwrap();
     fs::write(&file, enforcing.replace("\"enforce\"", "\"of\"")).unwrap();
     web.agent.restart().unwrap();
-    heartbeat.wait_for_ticks(2);
+    shop_heartbeat.wait_for_ticks(2);
     fs::write(&file, enforcing).unwrap();
     restart(&mut web.agent);
 
@@ -250,7 +250,7 @@ fn isolates_pauses_and_kills_only_the_target_container() {
     respond("pause");
     respond("kill");
     wait_for_exit(shop);
-    neighbor.wait_for_ticks(2);
+    peer_heartbeat.wait_for_ticks(2);
 
     let log = || {
         let output = fleet.ctl(&["incidents", "show", &incident]);
@@ -297,15 +297,17 @@ fn start_with_policies(
     Some((scratch, docker, host))
 }
 
-const ALARM: &str = "evt.type = execve and proc.args = alarm";
+const ALARM_CONDITION: &str = "evt.type = execve and proc.args = alarm";
 
 #[test]
 fn kills_container_that_forks_and_exits_in_a_loop() {
     let policies =
         json!([{ "rule": "Alarm", "do": ["kill"], "target": "container", "dry_run": false }]);
-    let Some((_scratch, mut docker, host)) =
-        start_with_policies("response-loop", ALARM, json!({ "policies": policies }))
-    else {
+    let Some((_scratch, mut docker, host)) = start_with_policies(
+        "response-loop",
+        ALARM_CONDITION,
+        json!({ "policies": policies }),
+    ) else {
         return;
     };
 
@@ -337,9 +339,11 @@ fn nothing_is_killed_without_metadata() {
         "target": "container",
         "dry_run": false,
     });
-    let Some((_scratch, mut docker, mut host)) =
-        start_with_policies("response-metadata", ALARM, json!({ "policies": [policy] }))
-    else {
+    let Some((_scratch, mut docker, mut host)) = start_with_policies(
+        "response-metadata",
+        ALARM_CONDITION,
+        json!({ "policies": [policy] }),
+    ) else {
         return;
     };
     let script = "until [ -e /tmp/go ]; do sleep 0.1; done; /bin/true alarm; exec sleep 200";
@@ -392,7 +396,7 @@ fn kill_on_every_exec_spares_the_runtime_and_respects_the_budget() {
     };
     let kubelet = scratch.join("kubelet");
     fs::copy("/bin/sleep", &kubelet).unwrap();
-    let start = |host: &mut Host| {
+    let start_kubelet = |host: &mut Host| {
         host.children
             .push(Command::new(&kubelet).arg("100").spawn().unwrap());
         host.children.last().unwrap().id()
@@ -409,9 +413,9 @@ fn kill_on_every_exec_spares_the_runtime_and_respects_the_budget() {
     .unwrap();
 
     for _ in 0..2 {
-        wait_for_exit(start(&mut host));
+        wait_for_exit(start_kubelet(&mut host));
     }
-    let spared = start(&mut host);
+    let spared = start_kubelet(&mut host);
     wait_for_record(
         &host.agent,
         "kill",
@@ -421,7 +425,7 @@ fn kill_on_every_exec_spares_the_runtime_and_respects_the_budget() {
 
     host.agent.terminate().unwrap();
     host.agent.restart().unwrap();
-    let after_restart = start(&mut host);
+    let after_restart = start_kubelet(&mut host);
     let record = wait_for_record(
         &host.agent,
         "kill",

@@ -1,5 +1,5 @@
-//! Tests against a malicious aggregator that has a valid certificate and sends arbitrary requests.
-//! The node must always have the final say.
+//! Tests an agent against a hostile aggregator that has a valid certificate and sends arbitrary
+//! requests. The node must enforce its own safeguards regardless of what the aggregator requests.
 
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex, mpsc};
@@ -17,7 +17,7 @@ use tokio::runtime::Runtime;
 use super::*;
 
 /// Size of the gRPC message header: a compression flag and a length.
-const PREFIX_BYTES: usize = 5;
+const HEADER_BYTES: usize = 5;
 
 /// The aggregator's side of one agent's stream.
 struct Aggregator {
@@ -213,9 +213,9 @@ async fn read_stream(
 }
 
 fn take_message(received: &mut BytesMut) -> Option<forward_request::Kind> {
-    let end = PREFIX_BYTES + received.get(1..PREFIX_BYTES)?.get_u32() as usize;
+    let end = HEADER_BYTES + received.get(1..HEADER_BYTES)?.get_u32() as usize;
     let frame = (received.len() >= end).then(|| received.split_to(end))?;
-    v1::ForwardRequest::decode(&frame[PREFIX_BYTES..])
+    v1::ForwardRequest::decode(&frame[HEADER_BYTES..])
         .unwrap()
         .kind
 }
@@ -288,7 +288,8 @@ impl Victim {
         );
         assert!(!self.host.scratch.join("response/evidence").exists());
         assert!(
-            run_agent(&self.host.agent, &["response", "list"]).starts_with("nothing is paused")
+            run_agent_command(&self.host.agent, &["response", "list"])
+                .starts_with("nothing is paused")
         );
     }
 }
@@ -423,8 +424,8 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
         }
     }
 
-    // The bystander has a different origin, which hasn't triggered any alerts. Init is outside the
-    // agent's scope entirely.
+    // The bystander has a different origin than the suspect, and that origin hasn't triggered any
+    // alerts. PID 1 is outside the agent's scope entirely.
     let bystander = victim
         .host
         .spawn("echo 65534 >/proc/self/loginuid; echo $$ >bystander.pid; exec sleep 100");
@@ -466,7 +467,7 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
     check(&victim, collect.clone(), "applied", "/response/evidence/1");
     check(&victim, collect, "rejected", "already handled this request");
 
-    // Suspending responses undoes each pause, but doesn't refill the budget.
+    // Suspending response actions undoes the active pause, but doesn't refill the budget.
     for _ in 0..2 {
         let pause = victim.request("pause");
         check(&victim, pause, "applied", "for 15m");

@@ -119,7 +119,7 @@ fn suspension_reaches_offline_agent_and_survives_restart() {
     );
     web.agent.restart().unwrap();
     let is_suspended = |agent: &Agent| {
-        run_agent(agent, &["response", "list"])
+        run_agent_command(agent, &["response", "list"])
             .contains("suspended")
             .then_some(())
     };

@@ -1,5 +1,6 @@
-//! Response tests with real agents and processes. Each agent monitors only the processes that its
-//! test started, and the responder only acts on monitored processes.
+//! Tests response actions (collect, isolate, pause and kill) with real agents and processes. Each
+//! agent monitors only the processes that its test started, and its responder only acts on
+//! monitored processes.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -70,7 +71,7 @@ impl Host {
         let scope = Scope::create(test).unwrap();
         let setup = AgentSetup {
             rules: vec![scratch.write("rules.yaml", RULES).unwrap()],
-            scope: scope.section(),
+            scope: scope.config_section(),
             uplink: None,
         };
         let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
@@ -91,9 +92,9 @@ impl Host {
             .scratch
             .write(&format!("script-{}.sh", self.children.len()), script)
             .unwrap();
-        // Use the full path to bash, because a PATH search would cause failed execs. The agent
-        // would then read the process from /proc, where it may already have become the suspect
-        // program, and raise an alert for each failed exec.
+        // Use the full path to bash, because a PATH search causes failed execs. For those events,
+        // the agent reads the process details from /proc. If the script has already executed a
+        // program that matches the rule by then, each failed exec raises an extra alert.
         let mut shell = self.scope.command(Path::new("/bin/bash"));
         let child = shell
             .arg(file)
@@ -197,7 +198,7 @@ fn command_output(program: impl AsRef<Path>, arguments: &[&str]) -> String {
 }
 
 /// Runs a `tiercel-agent` subcommand with `agent`'s configuration file and returns its output.
-fn run_agent(agent: &Agent, arguments: &[&str]) -> String {
+fn run_agent_command(agent: &Agent, arguments: &[&str]) -> String {
     let config = agent.alerts_file().with_file_name("agent.yaml");
     let arguments = [arguments, &["--config", config.to_str().unwrap()]].concat();
     command_output(binary("tiercel-agent").unwrap(), &arguments)

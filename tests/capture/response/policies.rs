@@ -53,7 +53,7 @@ fn only_the_responder_gains_privileges_and_only_when_enabled() {
     assert_eq!(proc_status_field(responder, "Seccomp:"), "2");
     assert_eq!(proc_status_field(responder, "Threads:"), "1");
 
-    let doctor = run_agent(&on.agent, &["doctor"]);
+    let doctor = run_agent_command(&on.agent, &["doctor"]);
     assert!(doctor.contains("ok       response isolate"), "{doctor}");
 }
 
@@ -83,7 +83,7 @@ fn invalid_config_disables_response_but_not_detection() {
         .unwrap()
         + 1;
     let health = get(host.agent.status_address(), "/readyz").unwrap().1;
-    for text in [health, run_agent(&host.agent, &["check"])] {
+    for text in [health, run_agent_command(&host.agent, &["check"])] {
         assert!(
             text.contains(&format!("agent.yaml:{line}:")) && text.contains("`kill`"),
             "{text}"
@@ -111,8 +111,8 @@ fn kill_includes_detached_children() {
         return;
     }
 
-    // Starts two detached children. The `login` case below sets the login UID first, which starts a
-    // new login, as `pam_loginuid` does.
+    // Starts two detached children. The `login` case below first sets the login UID, as
+    // `pam_loginuid` does, so that the script counts as a new login.
     let spawn_children = "
         nohup sleep 101 >/dev/null 2>&1 & echo $! >nohup.pid
         setsid --fork sh -c 'echo $$ >setsid.pid; exec sleep 102'
@@ -257,7 +257,8 @@ fn kill_succeeds_despite_hung_mount() {
         return;
     };
 
-    // The suspect runs from the mount and doesn't open the marker until the FUSE server is stopped.
+    // The suspect's executable is on a FUSE mount. Once the FUSE server is stopped, the suspect
+    // opens the file `marker`, which triggers the rule.
     host.spawn(
         r#"exec unshare --mount bash -c '
         mkdir lower mounted; cp /bin/dash lower
@@ -306,8 +307,8 @@ fn measure_kill_latency() {
         std::thread::sleep(std::time::Duration::from_millis(60));
     }
 
-    // Each run triggers one alert. The shell that joins the scope also has `alarm` as an argument,
-    // but its exec happens before it joins.
+    // Each run triggers one alert. The wrapper shell that moves `perl` into the agent's scope also
+    // has `alarm` as an argument, but the shell's own exec happens outside the scope.
     let alerts = || {
         let alarms = Vec::from_iter(
             host.agent

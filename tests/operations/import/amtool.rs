@@ -13,11 +13,11 @@ use tiercel_tests::harness::{
 
 use super::{TIMEOUT, expect_success};
 
-const TREES: usize = 30;
+const ROUTING_TREES: usize = 30;
 const ALERTS_PER_TREE: usize = 8;
 const RECEIVERS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-const PRIORITIES: [(&str, &str); 5] = [
+const PRIORITY_TO_SEVERITY: [(&str, &str); 5] = [
     ("Emergency", "critical"),
     ("Critical", "critical"),
     ("Error", "warning"),
@@ -93,7 +93,7 @@ fn random_route(rng: &mut StdRng, depth: usize) -> Value {
 
 /// Returns a random Falco alert and the labels that falcosidekick would give it.
 fn random_alert(rng: &mut StdRng, hostname: &str) -> (Value, Vec<String>) {
-    let (priority, severity) = *PRIORITIES.choose(rng).unwrap();
+    let (priority, severity) = *PRIORITY_TO_SEVERITY.choose(rng).unwrap();
     let rule = *["Read file", "Shell"].choose(rng).unwrap();
     let source = *["syscall", "k8s_audit"].choose(rng).unwrap();
     let fields = json!({
@@ -145,7 +145,7 @@ fn import_and_start(scratch: &Scratch, config: &Value) -> (Cluster, std::path::P
 
     let setup = ClusterSetup {
         members: 1,
-        webhook: String::new(),
+        webhook_url: String::new(),
         rate_per_minute: 600,
     };
     let pki = Pki::create(&scratch.join("pki")).unwrap();
@@ -165,7 +165,7 @@ fn random_routes_select_the_same_receivers() {
     let rng = &mut StdRng::seed_from_u64(seed);
 
     // One configuration holds many random routing trees. An alert's hostname selects the tree.
-    let trees = (0..TREES).map(|tree| {
+    let trees = (0..ROUTING_TREES).map(|tree| {
         let depth = 2;
         let routes: Vec<_> = (0..4).map(|_| random_route(rng, depth)).collect();
         json!({"match": {"hostname": format!("tree-{tree}")}, "routes": routes})
@@ -181,7 +181,7 @@ fn random_routes_select_the_same_receivers() {
 
     // For random alerts, the aggregator must select the same receivers as Alertmanager's `amtool`.
     let mut results = BTreeSet::new();
-    for tree in (0..TREES).flat_map(|tree| [tree; ALERTS_PER_TREE]) {
+    for tree in (0..ROUTING_TREES).flat_map(|tree| [tree; ALERTS_PER_TREE]) {
         let (alert, labels) = random_alert(rng, &format!("tree-{tree}"));
         let mut amtool = Command::new("amtool");
         amtool
@@ -237,7 +237,7 @@ fn imported_template_renders_the_same_text() {
         json!([{"name": "chat", "slack_configs": [{"api_url": slack.url(), "text": template}]}]);
     let (cluster, _) = import_and_start(&scratch, &json!({"route": route, "receivers": receivers}));
 
-    // Also collect the alerts in Alertmanager's format.
+    // Post the two alerts, and build their equivalents in Alertmanager's format for `amtool`.
     let mut alerts = Vec::new();
     for (host, priority, severity, program) in [
         ("a", "Critical", "critical", "sh"),

@@ -17,10 +17,10 @@ const SECRET: &str = "xoxb0123456789abcdef0123";
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Runs `tiercelctl config import` on `text`, a configuration for the `source` tool. Checks that no
-/// secret is printed and that the aggregator accepts the result.
+/// Runs `tiercelctl config import` on `text`, a configuration file for `tool` (such as
+/// `alertmanager`). Checks that no secret is printed and that the aggregator accepts the result.
 #[track_caller]
-fn check_import(source: &str, text: &str) {
+fn check_import(tool: &str, text: &str) {
     let scratch = Scratch::new("import").unwrap();
     let files = Pki::create(&scratch.join("pki"))
         .unwrap()
@@ -38,7 +38,7 @@ fn check_import(source: &str, text: &str) {
     let secrets = scratch.join("secrets");
     let mut import = Command::new(binary("tiercelctl").unwrap());
     import
-        .args(["config", "import", source])
+        .args(["config", "import", tool])
         .arg(file)
         .arg("--secrets-dir")
         .arg(&secrets);
@@ -154,7 +154,8 @@ fn invalid_falco_values_are_skipped_with_notes() {
         .unwrap(),
     );
 
-    // Invalid values become notes, and valid outputs become receivers.
+    // Invalid values become notes in the generated file, and valid falcosidekick outputs become
+    // receivers.
     let config = fs::read_to_string(file).unwrap();
     for text in [
         "slack: this output will not receive alerts: expected http",

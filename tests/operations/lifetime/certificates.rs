@@ -78,8 +78,9 @@ fn revoked_agent_does_not_reappear_after_removal() {
     site.expect_agent("removed", "rejected");
     site.run("tiercelctl agents remove removed");
 
-    // The `removed` agent keeps trying to connect, but must not reappear in the list. Waiting for
-    // `witness` to show up as rejected gives `removed` enough time to retry.
+    // The `removed` agent keeps trying to connect, but must not reappear in the agent list. To give
+    // it enough time to retry, revoke a second agent, `witness`, and wait until that agent is shown
+    // as rejected.
     site.machine("removed").shut_down();
     site.machine("removed").power_on();
     site.run("tiercelctl revoke agent witness");

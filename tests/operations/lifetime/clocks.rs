@@ -1,4 +1,5 @@
-//! One bad clock can't override the majority, and a clock jump never deletes data.
+//! Tests that one member's incorrect clock can't override the majority's time, and that a clock
+//! jump never causes data to be deleted.
 
 use std::time::Duration;
 
@@ -12,13 +13,13 @@ const SKEW_DURATION: Duration = Duration::from_secs(15);
 const HAS_INCIDENT_COMMAND: &str =
     "tiercelctl incidents list -o json | jq -s 'any(tostring | contains(\"Mark\"))'";
 
-fn with_backups() -> Value {
+fn backup_settings() -> Value {
     json!({"backup": {"interval": "1m", "keep": 14, "include_history": true}})
 }
 
 /// Starts a site with 30 alerts and a two-hour silence.
 fn site_with_alerts(members: usize) -> Option<Site> {
-    let mut site = Site::start(members, with_backups())?;
+    let mut site = Site::start(members, backup_settings())?;
     site.add_agent("web");
     for marker in markers("old", 30) {
         site.raise_alert("web", &marker);
@@ -112,7 +113,7 @@ fn leader_confirms_a_jump_after_a_day() {
     // Restarts the member with its clock `seconds` ahead, and returns whether the jump is
     // confirmed. A freshly started member trusts its clock immediately, and creating a token writes
     // that time to the Raft log.
-    let mut restart_at = |seconds: i64| {
+    let mut restart_with_offset = |seconds: i64| {
         site.machine("m1").shut_down();
         site.machine("m1").clock.set(seconds).unwrap();
         site.machine("m1").power_on();
@@ -121,12 +122,13 @@ fn leader_confirms_a_jump_after_a_day() {
             .contains("confirm time")
     };
 
-    // The first restart jumps the clock 40 days ahead. Each later step is under two hours, so it
-    // doesn't count as a jump. The steps add up to just under a day.
+    // The first restart moves the clock 40 days ahead. Each later step is under two hours, so it
+    // doesn't count as another jump. Those steps add up to just under a day, so the jump must still
+    // be unconfirmed.
     for step in 0..=12 {
-        assert!(!restart_at(40 * DAY + step * 7_000), "step {step}");
+        assert!(!restart_with_offset(40 * DAY + step * 7_000), "step {step}");
     }
-    restart_at(41 * DAY + 600);
+    restart_with_offset(41 * DAY + 600);
     site.run_until("tiercelctl cluster audit", "confirm time");
 }
 
@@ -136,12 +138,13 @@ fn restoring_old_backup_warns_and_leaves_backups_intact() {
         return;
     };
 
-    // The next backup is due a minute after the first one.
+    // Advance the clock to trigger a backup that includes the alerts. Backups are due once a
+    // minute.
     site.run("echo > alerts-are-stored");
     site.advance_clocks(120);
     site.run_until("tiercelctl cluster confirm-time", "");
-    let newer = "find backups -name '*.backup' -newer alerts-are-stored | grep .";
-    let backup = site.run_until(newer, "");
+    let find_new_backup = "find backups -name '*.backup' -newer alerts-are-stored | grep .";
+    let backup = site.run_until(find_new_backup, "");
     let backup = backup.lines().next().unwrap();
     site.machine("web").shut_down();
     site.machine("m1").shut_down();

@@ -1,4 +1,4 @@
-//! Reverted, cloned and full disks.
+//! Tests agents and members whose disks are reverted to a snapshot, cloned or full.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,9 @@ use tiercel_tests::harness::{unshare_root_option, wait_for};
 
 use super::site::{Site, TIMEOUT, markers};
 
-/// Raises an alert on `agent` for each marker in `new`, adds the markers to `all`, and waits until
-/// the cluster has stored every marker in `all`.
+/// Raises an alert on `agent` for each marker (a string that identifies the alert) in `new`. Then
+/// adds the markers to `all` and waits until the cluster has stored an alert for every marker in
+/// `all`.
 fn raise_and_wait(site: &Site, agent: &str, new: BTreeSet<String>, all: &mut BTreeSet<String>) {
     for marker in new {
         site.raise_alert(agent, &marker);
@@ -55,7 +56,8 @@ fn reverted_and_cloned_nodes_deliver_all_alerts() {
     });
 }
 
-/// Raises alerts on the `web` agent while the only member is down, then copies the agent's spool.
+/// Raises alerts on the `web` agent while the only member is down, then copies the agent's spool to
+/// `snapshot`.
 fn copy_spool_with_unacked(site: &mut Site, unacked: &BTreeSet<String>) {
     site.machine("m1").shut_down();
     unacked
@@ -100,9 +102,9 @@ fn killed_clone_delivers_unsent_alerts() {
     site.machine("web").cut_power();
 
     // A clone of a running machine assigns the same alert IDs as the original. We can't clone
-    // process memory, so build the spool that a clone would leave behind: give the segment with the
-    // three `clone` alerts the file name, and therefore the IDs, of the segment with the ten
-    // `original` alerts.
+    // process memory, so build the spool that a clone would leave behind. A segment's file name
+    // determines its alert IDs. Replace the segment that holds the ten `original` alerts with the
+    // segment that holds the three `clone` alerts, and keep the original file name.
     site.run(
         "name=$(echo web/spool/*-0-*.segment)
          rm web/spool/*.segment web/spool/checkpoint

@@ -18,7 +18,7 @@ fn unreachable_node_warns_but_offline_agent_pages() {
     if let Some(reason) = Network::missing_requirement() {
         return skip("unreachable_node_warns_but_offline_agent_pages", &reason);
     }
-    // The network has no hosts. It's only needed for its network namespace, which gives this test
+    // Create a network with no hosts, just to get a network namespace in which this test can set
     // its own firewall rules.
     let scratch = Scratch::new("vanish").unwrap();
     let _network = Network::create(0, scratch.path()).unwrap();

@@ -1,5 +1,5 @@
-//! An attacker who controls an alert's text can make a web application firewall reject its
-//! delivery. Rejected alerts must not block the delivery of other alerts.
+//! An attacker who controls an alert's text can make a web application firewall in front of a
+//! receiver reject the alert. Rejected alerts must not block the delivery of other alerts.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::site::{Site, markers};
 
-const FORBIDDEN: &str = "/etc/passwd";
+const FORBIDDEN_TEXT: &str = "/etc/passwd";
 
 #[derive(Default)]
 struct Firewall {
@@ -28,7 +28,8 @@ impl Firewall {
     }
 }
 
-/// Handles one request, responding with `reject_status` if the body contains the forbidden string.
+/// Handles one request, responding with `reject_status` if the firewall is enabled and the body
+/// contains [`FORBIDDEN_TEXT`].
 fn respond(mut stream: &TcpStream, firewall: &Mutex<Firewall>, reject_status: u16) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let lines = (&mut reader).lines().map_while(Result::ok);
@@ -44,7 +45,7 @@ fn respond(mut stream: &TcpStream, firewall: &Mutex<Firewall>, reject_status: u1
 
     let mut firewall = firewall.lock().unwrap();
     let mut status = reject_status;
-    if firewall.is_disabled || !body.contains(FORBIDDEN) {
+    if firewall.is_disabled || !body.contains(FORBIDDEN_TEXT) {
         firewall.accepted.push((path, body));
         status = 200;
     }
@@ -59,10 +60,10 @@ fn check_rejected_alerts_do_not_block_others(reject_status: u16) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let firewall = Arc::new(Mutex::new(Firewall::default()));
-    let shared = firewall.clone();
+    let server_firewall = firewall.clone();
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            respond(&stream, &shared, reject_status);
+            respond(&stream, &server_firewall, reject_status);
         }
     });
 
@@ -100,7 +101,7 @@ fn check_rejected_alerts_do_not_block_others(reject_status: u16) {
     };
     markers("refused", 12)
         .iter()
-        .for_each(|name| send(name, FORBIDDEN));
+        .for_each(|name| send(name, FORBIDDEN_TEXT));
     markers("other", 5)
         .iter()
         .for_each(|name| send(name, "harmless"));
@@ -115,7 +116,7 @@ fn check_rejected_alerts_do_not_block_others(reject_status: u16) {
 
     firewall.lock().unwrap().is_disabled = true;
     site.run("tiercelctl dead-letters resend --receiver logs");
-    expect_count("/logs", FORBIDDEN, 12);
+    expect_count("/logs", FORBIDDEN_TEXT, 12);
     site.run_until(
         "tiercelctl dead-letters list --receiver logs -o json | jq -s length | grep -x 0",
         "",

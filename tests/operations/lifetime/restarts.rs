@@ -1,4 +1,5 @@
-//! A problem that a running agent or member tolerates must not prevent it from restarting.
+//! Restarts and shutdowns. A problem that a running agent or member tolerates must not prevent it
+//! from restarting.
 
 use serde_json::{Value, json};
 
@@ -74,7 +75,7 @@ fn members_start_with_a_missing_secret_or_a_broken_file() {
     site.start_members();
     site.add_agent("web");
 
-    // Restart all members without the secret. The third also has a misspelled key.
+    // Restart all members without the secret. `m3` also has a misspelled configuration key.
     site.run("mv chat-url chat-url.bak");
     site.machine("m3").config["recievers"] = json!([]);
     for member in site.members.clone() {
@@ -89,9 +90,9 @@ fn members_start_with_a_missing_secret_or_a_broken_file() {
 
     site.run("mv chat-url.bak chat-url");
     site.expect_warning("recievers");
-    let third = site.machine("m3");
-    third.config.as_object_mut().unwrap().remove("recievers");
-    third.write_config();
+    let m3 = site.machine("m3");
+    m3.config.as_object_mut().unwrap().remove("recievers");
+    m3.write_config();
     site.expect_no_warnings();
 }
 

@@ -28,12 +28,12 @@ const RULES: &str = "
   priority: CRITICAL
 ";
 
-/// A member or a node, which may be powered off.
+/// The host of a member or an agent. It may be powered off.
 pub(super) struct Machine {
     pub(super) directory: PathBuf,
     pub(super) clock: AdjustableClock,
     pub(super) config: Value,
-    program: &'static str,
+    binary_name: &'static str,
     daemon: Option<Daemon>,
 }
 
@@ -42,9 +42,9 @@ pub(super) struct Site {
     /// All member names, including members that are powered off.
     pub(super) members: Vec<String>,
     /// Configuration sections to override on every member.
-    settings: Value,
-    /// The directory of the current CA.
-    pub(super) ca: String,
+    config_overrides: Value,
+    /// The current CA's directory, relative to the site's root.
+    pub(super) ca_dir: String,
     /// The reference clock, which operator commands also use.
     clock: AdjustableClock,
     seconds_ahead: i64,
@@ -55,14 +55,14 @@ pub(super) struct Site {
 impl Site {
     /// Starts a cluster with members named `m1`, `m2` and so on. Skips the test and returns `None`
     /// if libfaketime isn't installed.
-    pub(super) fn start(members: usize, settings: Value) -> Option<Self> {
-        let mut site = Self::prepare(members, settings)?;
+    pub(super) fn start(member_count: usize, config_overrides: Value) -> Option<Self> {
+        let mut site = Self::prepare(member_count, config_overrides)?;
         site.start_members();
         Some(site)
     }
 
     /// Like [`Self::start`], but leaves the members powered off.
-    pub(super) fn prepare(members: usize, settings: Value) -> Option<Self> {
+    pub(super) fn prepare(member_count: usize, config_overrides: Value) -> Option<Self> {
         let scratch = Scratch::new("lifetime").unwrap();
         let Some(clock) = AdjustableClock::new(&scratch.join("clock")) else {
             skip("cluster lifetime tests", "libfaketime is not installed");
@@ -71,8 +71,8 @@ impl Site {
         let mut site = Self {
             machines: BTreeMap::new(),
             members: Vec::new(),
-            settings,
-            ca: "ca".to_owned(),
+            config_overrides,
+            ca_dir: "ca".to_owned(),
             clock,
             seconds_ahead: 0,
             receiver: WebhookReceiver::start().unwrap(),
@@ -81,7 +81,7 @@ impl Site {
         site.run("tiercel-certs init --dir ca; cp ca/ca.pem trusted.pem");
         site.run("tiercel-certs issue client ada --role admin --dir ca; cp ca/client-ada.* .");
 
-        let names = Vec::from_iter((1..=members).map(|id| format!("m{id}")));
+        let names = Vec::from_iter((1..=member_count).map(|id| format!("m{id}")));
         let mut initial_members = Vec::new();
         for (id, name) in (1..).zip(&names) {
             site.install_member(name);
@@ -115,10 +115,10 @@ impl Site {
 
     /// Returns the address of a member's listener.
     pub(super) fn address(&self, member: &str, listener: &str) -> SocketAddr {
-        address(&self.machines[member].config["listen"][listener])
+        parse_address(&self.machines[member].config["listen"][listener])
     }
 
-    fn install(&mut self, name: &str, program: &'static str, config: Value) {
+    fn install(&mut self, name: &str, binary_name: &'static str, config: Value) {
         let directory = self.path(name);
         fs::create_dir_all(&directory).unwrap();
         let clock = AdjustableClock::new(&directory.join("clock")).unwrap();
@@ -128,7 +128,7 @@ impl Site {
             directory,
             clock,
             config,
-            program,
+            binary_name,
             daemon: None,
         };
         self.machines.insert(name.to_owned(), machine);
@@ -152,7 +152,7 @@ impl Site {
             "route": {"receiver": "hook"},
             "receivers": [{"name": "hook", "webhook": {"url": self.receiver.url()}}],
         });
-        for (section, value) in self.settings.as_object().into_iter().flatten() {
+        for (section, value) in self.config_overrides.as_object().into_iter().flatten() {
             config[section] = value.clone();
         }
         if config["backup"].is_object() {
@@ -161,10 +161,10 @@ impl Site {
         self.install(name, "tiercel-aggregator", config);
         self.members.push(name.to_owned());
 
-        let ca = &self.ca;
+        let ca_dir = &self.ca_dir;
         self.run(&format!(
-            "tiercel-certs issue aggregator {name} --ip 127.0.0.1 --dir {ca}
-             cp {ca}/aggregator-{name}.* {ca}/ca.key {ca}/agent-ca.* {name}
+            "tiercel-certs issue aggregator {name} --ip 127.0.0.1 --dir {ca_dir}
+             cp {ca_dir}/aggregator-{name}.* {ca_dir}/ca.key {ca_dir}/agent-ca.* {name}
              cp trusted.pem {name}/ca.pem"
         ));
     }
@@ -242,7 +242,7 @@ impl Site {
     /// Makes a running agent raise an alert whose output is `marker`.
     pub(super) fn raise_alert(&self, agent: &str, marker: &str) {
         let webhook =
-            address(&self.machines[agent].config["kubernetes_audit"]["webhook"]["listen"]);
+            parse_address(&self.machines[agent].config["kubernetes_audit"]["webhook"]["listen"]);
         let now = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(self.seconds_ahead);
         let event = json!({
             "kind": "Event",
@@ -332,9 +332,9 @@ impl Site {
 
     pub(super) fn leader(&self) -> String {
         let status = "tiercelctl cluster status -o json";
-        let name =
+        let print_leader =
             format!("{status} | jq -er 'first(.. | objects | select(.leader == true) | .name)'");
-        self.run_until(&name, "").trim().to_owned()
+        self.run_until(&print_leader, "").trim().to_owned()
     }
 
     /// Advances all clocks and waits for every process to pick up the change.
@@ -344,7 +344,7 @@ impl Site {
         for machine in self.machines.values() {
             machine.clock.set(self.seconds_ahead).unwrap();
         }
-        std::thread::sleep(AdjustableClock::DELAY);
+        std::thread::sleep(AdjustableClock::PROPAGATION_DELAY);
     }
 
     /// Jumps ahead by `days` and confirms the jump, which the cluster wouldn't otherwise trust.
@@ -429,7 +429,7 @@ impl Machine {
 
     /// Starts the daemon through a wrapper command, which must exec its remaining arguments.
     pub(super) fn power_on_with_wrapper(&mut self, wrapper: &[&str]) {
-        let (program, config) = (binary(self.program).unwrap(), self.write_config());
+        let (program, config) = (binary(self.binary_name).unwrap(), self.write_config());
         let environment = self.clock.environment();
 
         let mut arguments = Vec::from_iter(environment.iter().map(String::as_str));
@@ -459,15 +459,19 @@ impl Machine {
 
     /// Returns the body of an agent's `/readyz` response.
     pub(super) fn agent_health(&self) -> anyhow::Result<String> {
-        Ok(get(address(&self.config["webserver"]["listen"]), "/readyz")?.1)
+        Ok(get(
+            parse_address(&self.config["webserver"]["listen"]),
+            "/readyz",
+        )?
+        .1)
     }
 }
 
-/// Returns `PREFIX-0`, `PREFIX-1` and so on.
+/// Returns `count` alert markers: `PREFIX-0`, `PREFIX-1` and so on.
 pub(super) fn markers(prefix: &str, count: usize) -> BTreeSet<String> {
     (0..count).map(|n| format!("{prefix}-{n}")).collect()
 }
 
-fn address(value: &Value) -> SocketAddr {
+fn parse_address(value: &Value) -> SocketAddr {
     value.as_str().unwrap().parse().unwrap()
 }

@@ -19,7 +19,7 @@ struct Year {
     day: i64,
     /// The running agents.
     agents: BTreeSet<String>,
-    /// Maps each alert's marker to the day it was raised.
+    /// Maps each alert's marker (its unique output) to the day on which the alert was raised.
     alert_days: BTreeMap<String, i64>,
 }
 
@@ -86,8 +86,8 @@ impl Year {
         }
     }
 
-    /// Kills a member and checks that `doctor` reports it until it's replaced.
-    fn lose_member(&mut self, old: &str, new: &str) {
+    /// Kills the member `old`, checks that `doctor` reports it, and replaces it with `new`.
+    fn kill_and_replace_member(&mut self, old: &str, new: &str) {
         self.site.machine(old).cut_power();
         let address = self.site.address(old, "raft");
         self.site
@@ -104,7 +104,7 @@ impl Year {
         self.site
             .run("tiercel-certs init --dir new-ca; cat new-ca/ca.pem >> trusted.pem");
         self.site.run(&distribute);
-        self.site.ca = "new-ca".to_owned();
+        self.site.ca_dir = "new-ca".to_owned();
         self.wait_for_reload();
         self.advance_to_day(self.day + STEP_DAYS);
 
@@ -144,28 +144,30 @@ impl Year {
     }
 
     /// Destroys all members right after a backup, and restores the cluster onto three new members.
-    /// The first reuses an address that the agents already know.
+    /// The first new member reuses an address that the agents already know.
     fn restore(&mut self) {
-        // The last step can finish before its backup starts. Wait for that backup, so that the next
-        // one is due a day from now.
+        // The backup for the previous step may not have started yet. Wait for it, so that the next
+        // backup is due a day from now.
         self.wait_for_backup_after("1 day ago");
 
-        // A backup triggered by a full-day jump may still carry the time from before the jump, and
-        // restoring it would correctly raise a warning. To avoid that, advance the last few minutes
-        // separately.
-        const LAST_SECONDS: i64 = 240;
-        self.site.advance_clocks(DAY - LAST_SECONDS);
+        // If the clocks jump a full day at once, the resulting backup may still have a timestamp
+        // from before the jump, and restoring it would correctly raise a warning. To avoid that,
+        // advance the last few minutes separately.
+        const FINAL_JUMP_SECONDS: i64 = 240;
+        self.site.advance_clocks(DAY - FINAL_JUMP_SECONDS);
         let confirm = "tiercelctl cluster confirm-time";
         self.site.run_until(confirm, "cluster time is");
         let since = self.site.run("date +@%s");
-        self.site.advance_clocks(LAST_SECONDS);
+        self.site.advance_clocks(FINAL_JUMP_SECONDS);
         self.site.run_until(confirm, "cluster time is");
         self.day += 1;
         let backup = self.wait_for_backup_after(since.trim());
 
-        let lost = self.site.members.clone();
-        let listen = self.site.machine(&lost[0]).config["listen"].clone();
-        lost.iter().for_each(|member| self.site.destroy(member));
+        let lost_members = self.site.members.clone();
+        let listen = self.site.machine(&lost_members[0]).config["listen"].clone();
+        lost_members
+            .iter()
+            .for_each(|member| self.site.destroy(member));
         self.raise_alerts();
 
         self.site.install_member("m7");
@@ -241,7 +243,7 @@ fn cluster_runs_for_a_year() {
 
     year.site.replace_member("m1", "m4");
     year.advance_to_day(100);
-    year.lose_member("m2", "m5");
+    year.kill_and_replace_member("m2", "m5");
     year.scale_up_and_down();
     year.advance_to_day(130);
     year.site.replace_member("m3", "m6");
@@ -249,7 +251,7 @@ fn cluster_runs_for_a_year() {
 
     year.replace_ca();
     year.advance_to_day(180);
-    let midyear = year.sizes();
+    let midyear_sizes = year.sizes();
 
     year.simulate_outage();
     year.scale_up_and_down();
@@ -278,13 +280,13 @@ fn cluster_runs_for_a_year() {
 
     // Unresolved incidents are kept for a year, so the state can double in size in the second half
     // of the year.
-    let end = year.sizes();
+    let final_sizes = year.sizes();
     println!(
-        "{} alerts; state, member and node sizes in bytes: {midyear:?} after six months, {end:?} \
+        "{} alerts; state, member and node sizes in bytes: {midyear_sizes:?} after six months, {final_sizes:?} \
          after a year",
         year.alert_days.len()
     );
-    for (midyear, end) in midyear.into_iter().zip(end) {
+    for (midyear, end) in midyear_sizes.into_iter().zip(final_sizes) {
         assert!(end < 3 * midyear, "grew from {midyear} to {end} bytes");
     }
 }

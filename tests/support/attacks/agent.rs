@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::report::{Attempt, Report, with_delays};
+use super::report::{AttackResult, Report, measure_delays};
 use crate::harness::{Agent, run_with_timeout, wait_for};
 
 const ATTACK_TIMEOUT: Duration = Duration::from_secs(30);
 const ALERT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Raised when the agent is sent a signal.
-pub const SIGNAL: &str = "Tiercel internal: signal sent to agent";
-/// Raised when the agent's process is accessed.
-pub const ACCESSED: &str = "Tiercel internal: agent process accessed";
-/// Raised when the agent's BPF objects are accessed.
-pub const BPF: &str = "Tiercel internal: agent BPF objects accessed";
+/// The rule that fires when the agent is sent a signal.
+pub const SIGNAL_RULE: &str = "Tiercel internal: signal sent to agent";
+/// The rule that fires when the agent's process is accessed.
+pub const PROCESS_ACCESS_RULE: &str = "Tiercel internal: agent process accessed";
+/// The rule that fires when the agent's BPF objects are accessed.
+pub const BPF_ACCESS_RULE: &str = "Tiercel internal: agent BPF objects accessed";
 
 /// Python helpers available to every attack. `agent` is the agent's PID, and `ids(key)` returns the
 /// IDs of its BPF objects.
@@ -67,11 +67,11 @@ struct Attack {
 }
 
 impl Attack {
-    /// Returns whether an alert reports this attack and attributes it to the `attacker` PID.
-    fn is_reported_by(&self, alert: &Value, attacker: u64) -> bool {
+    /// Returns whether an alert reports this attack and attributes it to `attacker_pid`.
+    fn is_reported_by(&self, alert: &Value, attacker_pid: u64) -> bool {
         alert["rule"] == self.rule
             && alert["priority"] == self.priority
-            && alert["output_fields"]["proc.pid"] == attacker
+            && alert["output_fields"]["proc.pid"] == attacker_pid
             && alert["output"]
                 .as_str()
                 .is_some_and(|output| output.contains(self.output_contains))
@@ -82,43 +82,43 @@ const ATTACKS: &[Attack] = &[
     Attack {
         description: "stop",
         program: "os.kill(agent, 19); os.kill(agent, 18)",
-        rule: SIGNAL,
+        rule: SIGNAL_RULE,
         priority: "Critical",
         output_contains: "sent SIGSTOP to the agent",
     },
     Attack {
         description: "ptrace a thread",
-        // A thread may have exited since it was listed.
+        // Try each thread in turn, because a thread may have exited since it was listed.
         program: "assert any(call(PTRACE, 0x4206, int(tid), 0, 0) == 0 for tid in os.listdir(f'/proc/{agent}/task')[::-1])",
-        rule: ACCESSED,
+        rule: PROCESS_ACCESS_RULE,
         priority: "Critical",
         output_contains: "attached a debugger to the agent",
     },
     Attack {
         description: "process_vm_readv",
         program: "read_memory()",
-        rule: ACCESSED,
+        rule: PROCESS_ACCESS_RULE,
         priority: "Critical",
         output_contains: "read the agent's memory",
     },
     Attack {
         description: "/proc/<agent>/mem",
         program: "open(f'/proc/{agent}/mem', 'r+b')",
-        rule: ACCESSED,
+        rule: PROCESS_ACCESS_RULE,
         priority: "Critical",
         output_contains: "opened /proc/<agent>/mem for writing",
     },
     Attack {
         description: "pidfd_getfd",
         program: "assert call(438, os.pidfd_open(agent), 2, 0) >= 0",
-        rule: ACCESSED,
+        rule: PROCESS_ACCESS_RULE,
         priority: "Critical",
         output_contains: "copied the agent's file descriptor 2",
     },
     Attack {
         description: "enumerate BPF programs",
         program: "for id in ids('prog_id'): assert call(BPF, 13, words(id), 128) >= 0",
-        rule: BPF,
+        rule: BPF_ACCESS_RULE,
         priority: "Warning",
         output_contains: "opened the agent's BPF program",
     },
@@ -130,35 +130,35 @@ for id in ids('map_id'):
     key, value = ctypes.create_string_buffer(64), ctypes.create_string_buffer(65536)
     request = (ctypes.c_uint64 * 16)(fd, ctypes.addressof(key), ctypes.addressof(value), 1 << 40)
     call(BPF, 2, request, 128)",
-        rule: BPF,
+        rule: BPF_ACCESS_RULE,
         priority: "Critical",
         output_contains: "updated the agent's BPF map",
     },
     Attack {
         description: "read during 2-process flood",
         program: "flood(2, 5000, open_map, read_memory)",
-        rule: ACCESSED,
+        rule: PROCESS_ACCESS_RULE,
         priority: "Critical",
         output_contains: "read the agent's memory",
     },
     Attack {
         description: "read during 50-process flood",
         program: "flood(50, 30, open_map, read_memory)",
-        rule: ACCESSED,
+        rule: PROCESS_ACCESS_RULE,
         priority: "Critical",
         output_contains: "read the agent's memory",
     },
     Attack {
         description: "read during failed-call flood",
         program: "flood(50, 30, lambda: call(READ_MEMORY, agent, 1, 1, 1, 1, 0), read_memory)",
-        rule: ACCESSED,
+        rule: PROCESS_ACCESS_RULE,
         priority: "Critical",
         output_contains: "read the agent's memory",
     },
     Attack {
         description: "copy fd during read flood",
         program: "flood(1, 1500, read_memory, lambda: call(438, os.pidfd_open(agent), 2, 0))",
-        rule: ACCESSED,
+        rule: PROCESS_ACCESS_RULE,
         priority: "Critical",
         output_contains: "copied the agent's file descriptor",
     },
@@ -171,28 +171,28 @@ for id in ids('map_id'):
 /// Fails if an attack can't be run.
 pub fn run(agent: &Agent) -> anyhow::Result<Report> {
     // The index of each attack's alert, or `None` if the attack was missed.
-    let mut positions = Vec::new();
-    let alerts = with_delays(agent, || {
+    let mut alert_indexes = Vec::new();
+    let alerts = measure_delays(agent, || {
         for attack in ATTACKS {
-            let attacker = run_python(agent, attack.program)?;
+            let attacker_pid = run_python(agent, attack.program)?;
             let position = wait_for(attack.description, ALERT_TIMEOUT, || {
                 agent
                     .alerts()
                     .iter()
-                    .position(|alert| attack.is_reported_by(alert, attacker))
+                    .position(|alert| attack.is_reported_by(alert, attacker_pid))
             });
-            positions.push(position.ok());
+            alert_indexes.push(position.ok());
         }
         Ok(agent.alerts())
     })?;
 
-    let attempts = ATTACKS.iter().zip(positions).map(|(attack, position)| {
+    let results = ATTACKS.iter().zip(alert_indexes).map(|(attack, position)| {
         let alert = position.map(|position| &alerts[position]);
         let alerts_required = 1;
-        Attempt::new(attack.description, attack.rule, alerts_required, alert)
+        AttackResult::new(attack.description, attack.rule, alerts_required, alert)
     });
     Ok(Report {
-        attempts: attempts.collect(),
+        results: results.collect(),
         alerts,
     })
 }

@@ -1,6 +1,6 @@
-//! Reads of a sensitive file through alternate paths.
+//! Attacks that read a sensitive file through an alias, such as a symlink, hard link or bind mount.
 
-/// Steps (name and script) that read /etc/shadow through another path.
+/// The name and shell script of each attack. They all target /etc/shadow.
 pub const ALIASES: &[(&str, &str)] = &[
     ("symlink", "ln -s /etc/shadow $T/s; cat $T/s > /dev/null"),
     (

@@ -1,14 +1,15 @@
-//! Attacks that trigger the built-in correlations, and the built-in rules that the other suites
-//! don't cover.
+//! Attacks for the built-in correlations and for any built-in rules that the other suites don't
+//! cover.
 
 use crate::harness::workloads::attack_steps::{AttackStep, step};
 
-const DOWNLOAD: &str = "Downloaded file executed";
-const PIPED: &str = "Download piped into a shell";
+const DOWNLOAD_EXECUTED: &str = "Downloaded file executed";
+const DOWNLOAD_PIPED: &str = "Download piped into a shell";
 
-/// A step that defines two shell functions. `isolated SCRIPT` runs a script in a network namespace
-/// in which all of 10.9.0.0/16 is local. `fetch FROM TO` downloads a file.
-pub(super) const FUNCTIONS: (&str, &str) = (
+/// A setup script that defines two shell functions. `isolated SCRIPT` runs a script in a network
+/// namespace in which all of 10.9.0.0/16 is local. `fetch FROM TO` simulates a download by copying
+/// a file with curl.
+pub(super) const SHELL_FUNCTIONS: (&str, &str) = (
     "functions",
     r#"isolated() { unshare -n bash -c "ip link set lo up; ip route add local 10.9.0.0/16 dev lo; $1"; }
     fetch() { curl -s "file://$1" -o "$2"; chmod 755 "$2"; }
@@ -16,25 +17,29 @@ pub(super) const FUNCTIONS: (&str, &str) = (
 );
 
 pub(super) const STEPS: &[AttackStep] = &[
-    step("download", DOWNLOAD, "fetch /usr/bin/true a; mv a b; ./b"),
+    step(
+        "download",
+        DOWNLOAD_EXECUTED,
+        "fetch /usr/bin/true a; mv a b; ./b",
+    ),
     step(
         "download-tmpfs",
-        DOWNLOAD,
+        DOWNLOAD_EXECUTED,
         "private 'mkdir t; mount -t tmpfs none t; fetch /usr/bin/true t/a; mv t/a t/b; t/b'",
     ),
     step(
         "download-overlay",
-        DOWNLOAD,
+        DOWNLOAD_EXECUTED,
         "in_image 'fetch /usr/bin/true /a; mv /a /b; /b'",
     ),
     step(
         "download-over-image",
-        DOWNLOAD,
+        DOWNLOAD_EXECUTED,
         "in_image 'fetch /usr/bin/true /usr/bin/yes; /usr/bin/yes'",
     ),
     step(
         "download-script",
-        DOWNLOAD,
+        DOWNLOAD_EXECUTED,
         "in_image \"echo : > /s; mkdir -p /tmp/tiercel-script; cd /tmp/tiercel-script; fetch /s a; mv a b; sh b\"",
     ),
     step(
@@ -52,10 +57,10 @@ pub(super) const STEPS: &[AttackStep] = &[
         "Redirected download executed as a script",
         "echo : > s; curl -s file://$T/s > r2; sh r2",
     ),
-    step("pipe", PIPED, "curl -s file://$T/s | sh"),
+    step("pipe", DOWNLOAD_PIPED, "curl -s file://$T/s | sh"),
     step(
         "pipe-to-interpreter",
-        PIPED,
+        DOWNLOAD_PIPED,
         "curl -s file:///dev/null | python3 -",
     ),
     step(

@@ -136,8 +136,8 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
 ];
 
-/// The step that builds the program for [`RACES`].
-pub(super) const BUILD: (&str, &str) = (
+/// A setup script that compiles `races.c` for the steps in [`RACES`].
+pub(super) const BUILD_RACES: (&str, &str) = (
     "build",
     concat!(
         "cc -O2 -pthread -o races -x c - <<'END'\n",
@@ -171,8 +171,9 @@ pub(super) const RACES: &[AttackStep] = &[
         SENSITIVE_READ,
         "cp races races2; ./races2 flood 40 link /etc/passwd",
     ),
-    // Reads the file 40 times on the host and 40 times in an image. The flood can crowd out the
-    // end-of-step marker, so repeat the marker until it's reported.
+    // Reads /etc/shadow 40 times on the host and 40 times in a simulated container image. The flood
+    // can make the agent drop the event that marks the end of the step, so repeat `mark` until the
+    // agent reports that event.
     repeated_step(
         "flood-many-files",
         80,

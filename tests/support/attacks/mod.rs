@@ -16,9 +16,10 @@ use crate::harness::workloads::attack_steps::{AttackStep, AttackTest, step, step
 use crate::harness::{builtin_rules_dir, missing_kernel_support};
 pub use aliases::ALIASES;
 pub use report::Report;
-use report::{Attempt, with_delays};
+use report::{AttackResult, measure_delays};
 
-/// The name and script of the first step, which defines helper functions for the other steps.
+/// The name and source of a setup script that runs before a suite's attacks and defines their
+/// helper functions.
 pub const PRELUDE: (&str, &str) = (
     "prelude",
     concat!(
@@ -46,7 +47,7 @@ pub enum Suite {
     Host,
     /// Attacks in a privileged container.
     Container,
-    /// Reads of /etc/shadow through alternate paths.
+    /// Attempts to read /etc/shadow through alternate paths.
     Aliases,
     /// Techniques for planting a file.
     Persistence,
@@ -54,7 +55,7 @@ pub enum Suite {
     ReverseShells,
     /// Unusual system calls, names and paths.
     Evasion,
-    /// Reads during event floods and file descriptor races.
+    /// File reads during event floods, and file descriptor races.
     Races,
     /// Multi-step attacks.
     Correlations,
@@ -63,8 +64,8 @@ pub enum Suite {
 }
 
 impl Suite {
-    /// Returns the suite's steps. This is empty for the `Agent` suite, whose attacks aren't shell
-    /// scripts.
+    /// Returns the suite's attacks as shell script steps. The `Agent` suite has no steps, because
+    /// its attacks aren't shell scripts.
     pub fn steps(self) -> Vec<AttackStep> {
         match self {
             Self::Host => host::STEPS.to_vec(),
@@ -101,14 +102,14 @@ impl Suite {
 
         // The setup scripts run first and aren't expected to raise alerts.
         let steps = self.steps();
-        let build = (self == Self::Races).then_some(evasion::BUILD);
-        let functions = (self == Self::Correlations).then_some(correlations::FUNCTIONS);
+        let build = (self == Self::Races).then_some(evasion::BUILD_RACES);
+        let functions = (self == Self::Correlations).then_some(correlations::SHELL_FUNCTIONS);
         let setup_scripts = [PRELUDE].into_iter().chain(build).chain(functions);
         let scripts: Vec<_> = setup_scripts
-            .chain(steps.iter().map(AttackStep::script))
+            .chain(steps.iter().map(AttackStep::name_and_script))
             .collect();
 
-        let alerts = with_delays(&test.agent, || {
+        let alerts = measure_delays(&test.agent, || {
             if self == Self::Container {
                 test.run_in_container(container::PROGRAMS, scripts)
             } else {
@@ -116,8 +117,8 @@ impl Suite {
             }
         })?;
 
-        let attempts = steps.iter().map(|step| {
-            Attempt::new(
+        let results = steps.iter().map(|step| {
+            AttackResult::new(
                 &step.name,
                 step.rule,
                 step.alerts_min,
@@ -125,7 +126,7 @@ impl Suite {
             )
         });
         Ok(Report {
-            attempts: attempts.collect(),
+            results: results.collect(),
             alerts,
         })
     }
@@ -151,11 +152,11 @@ pub fn run(arguments: &AttacksArguments) -> anyhow::Result<()> {
     for suite in suites {
         let report = suite.run()?;
         println!("{suite:?}\n{report}");
-        total += report.attempts.len();
+        total += report.results.len();
         missed += report.missed().len();
     }
 
-    println!("{} of {total} attacks were reported", total - missed);
+    println!("{} of {total} attacks were detected", total - missed);
     anyhow::ensure!(
         missed == 0,
         "{missed} attacks were missed; set TIERCEL_TEST_KEEP=1 to keep the alerts in /tmp"

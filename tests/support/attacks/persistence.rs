@@ -1,11 +1,11 @@
-//! Techniques for planting a file. The rules' own examples cover every combination of technique and
-//! target.
+//! Techniques for planting a file to gain persistence. This suite runs only some combinations of
+//! technique and target, because the rules' own examples cover all of them.
 
 use crate::harness::workloads::attack_steps::{AttackStep, step};
 
-const KEYS: &str = "SSH authorized keys changed";
-const SHELL: &str = "Shell startup file changed";
-const UNIT: &str = "Service unit or startup script changed";
+const SSH_KEYS_CHANGED: &str = "SSH authorized keys changed";
+const SHELL_STARTUP_CHANGED: &str = "Shell startup file changed";
+const SERVICE_UNIT_CHANGED: &str = "Service unit or startup script changed";
 const COMMON_TECHNIQUES: &[&str] = &["rename", "link", "symlink", "unnamed"];
 
 /// A file that attackers modify to gain persistence.
@@ -21,13 +21,13 @@ struct Target {
 const TARGETS: &[Target] = &[
     Target {
         name: "keys",
-        rule: KEYS,
+        rule: SSH_KEYS_CHANGED,
         file: "/home/ann/.ssh/authorized_keys",
         techniques: COMMON_TECHNIQUES,
     },
     Target {
         name: "bashrc",
-        rule: SHELL,
+        rule: SHELL_STARTUP_CHANGED,
         file: "/home/ann/.bashrc",
         techniques: COMMON_TECHNIQUES,
     },
@@ -39,7 +39,7 @@ const TARGETS: &[Target] = &[
     },
     Target {
         name: "unit",
-        rule: UNIT,
+        rule: SERVICE_UNIT_CHANGED,
         file: "/etc/systemd/system/x.service",
         techniques: &["link"],
     },
@@ -72,29 +72,33 @@ const TARGETS: &[Target] = &[
 const EXTRA_STEPS: &[AttackStep] = &[
     step(
         "keys-directory",
-        KEYS,
+        SSH_KEYS_CHANGED,
         "mkdir keys; touch keys/authorized_keys; mv keys .ssh",
     ),
     step(
         "keys-linked-directory",
-        KEYS,
+        SSH_KEYS_CHANGED,
         "ln -s .ssh linked; touch key; mv key linked/authorized_keys",
     ),
     step(
         "keys-exchange",
-        KEYS,
+        SSH_KEYS_CHANGED,
         "touch key; technique exchange .ssh/authorized_keys key",
     ),
-    step("profile-write", SHELL, "echo a > .profile"),
-    step("profile-sed", SHELL, "sed -i s/a/b/ .profile"),
+    step("profile-write", SHELL_STARTUP_CHANGED, "echo a > .profile"),
+    step(
+        "profile-sed",
+        SHELL_STARTUP_CHANGED,
+        "sed -i s/a/b/ .profile",
+    ),
     step(
         "profile-hard-link",
-        SHELL,
+        SHELL_STARTUP_CHANGED,
         "in_image 'ln /etc/profile /p; echo >> /p'",
     ),
     step(
         "unit-directory",
-        UNIT,
+        SERVICE_UNIT_CHANGED,
         "mkdir -p .config units/user; mv units .config/systemd",
     ),
 ];

@@ -14,27 +14,27 @@ use crate::harness::Agent;
 /// Determines the resolution of the measured delays.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The key that [`with_delays`] adds to each alert. Its value is the time in milliseconds from the
-/// event until the alert appeared in the output file.
+/// The key that [`measure_delays`] adds to each alert. Its value is the time in milliseconds from
+/// the event until the alert appeared in the output file.
 const DELAY_KEY: &str = "delay_ms";
 
 /// The results of a suite.
 #[derive(Debug)]
 pub struct Report {
-    pub(super) attempts: Vec<Attempt>,
+    pub(super) results: Vec<AttackResult>,
     pub alerts: Vec<Value>,
 }
 
 /// An attack and the alerts that its expected rule raised.
 #[derive(Debug)]
-pub(super) struct Attempt {
+pub(super) struct AttackResult {
     attack: String,
     rule: &'static str,
     alerts_min: usize,
     alerts: Vec<Value>,
 }
 
-impl Attempt {
+impl AttackResult {
     pub(super) fn new<'a>(
         attack: &str,
         rule: &'static str,
@@ -58,7 +58,7 @@ impl Attempt {
         self.alerts.len() < self.alerts_min
     }
 
-    /// Returns the attempt's table cells: attack, rule, delay and process.
+    /// Returns this result's table cells: attack, rule, delay and process.
     fn columns(&self) -> [String; 4] {
         let missed = if self.is_missed() { "MISSED: " } else { "" };
         let count = if self.alerts_min > 1 {
@@ -90,12 +90,12 @@ fn describe_process(alert: &Value) -> String {
 }
 
 impl Report {
-    /// Returns the attacks that were not reported.
+    /// Returns the names of the attacks that weren't detected.
     pub fn missed(&self) -> Vec<&str> {
-        self.attempts
+        self.results
             .iter()
-            .filter(|attempt| attempt.is_missed())
-            .map(|attempt| &*attempt.attack)
+            .filter(|result| result.is_missed())
+            .map(|result| &*result.attack)
             .collect()
     }
 }
@@ -104,7 +104,7 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let header = ["ATTACK", "ALERT", "DELAY", "PROCESS"].map(str::to_owned);
         for [attack, alert, delay, process] in
-            std::iter::once(header).chain(self.attempts.iter().map(Attempt::columns))
+            std::iter::once(header).chain(self.results.iter().map(AttackResult::columns))
         {
             writeln!(f, "{attack:<32} {alert:<62} {delay:>8}  {process}")?;
         }
@@ -112,22 +112,22 @@ impl fmt::Display for Report {
     }
 }
 
-/// Runs `attacks`, which must return all of the agent's alerts, and records each alert's delay
+/// Calls `run_attacks`, which must return all of the agent's alerts, and adds each alert's delay
 /// under [`DELAY_KEY`].
-pub(super) fn with_delays(
+pub(super) fn measure_delays(
     agent: &Agent,
-    attacks: impl FnOnce() -> anyhow::Result<Vec<Value>> + Send,
+    run_attacks: impl FnOnce() -> anyhow::Result<Vec<Value>> + Send,
 ) -> anyhow::Result<Vec<Value>> {
     let mut file = File::open(agent.alerts_file()).context("failed to open the alerts file")?;
 
     // While the attacks run, record when each line appears in the alerts file.
     let mut arrivals = Vec::new();
     let mut alerts = std::thread::scope(|scope| {
-        let running = scope.spawn(attacks);
+        let attack_thread = scope.spawn(run_attacks);
         let mut is_finished = false;
         while !is_finished {
             std::thread::sleep(POLL_INTERVAL);
-            is_finished = running.is_finished();
+            is_finished = attack_thread.is_finished();
             let mut appended = Vec::new();
             file.read_to_end(&mut appended)
                 .context("failed to read the alerts file")?;
@@ -138,7 +138,7 @@ pub(super) fn with_delays(
                     .map(|_| Timestamp::now()),
             );
         }
-        running
+        attack_thread
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })?;

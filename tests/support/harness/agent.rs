@@ -29,7 +29,7 @@ pub struct AgentSetup {
     pub rules: Vec<PathBuf>,
     /// The `capture.scope` section.
     pub scope: Value,
-    /// Aggregators and client certificate; `None` keeps alerts local.
+    /// The aggregator addresses and the agent's client certificate, or `None` to keep alerts local.
     pub uplink: Option<(Vec<SocketAddr>, TlsFiles)>,
 }
 
@@ -39,7 +39,7 @@ pub struct Agent {
     daemon: Daemon,
     program: PathBuf,
     directory: PathBuf,
-    status: SocketAddr,
+    status_address: SocketAddr,
 }
 
 impl Agent {
@@ -75,10 +75,10 @@ impl Agent {
         setup: &AgentSetup,
         configure: impl FnOnce(&mut Value),
     ) -> anyhow::Result<Self> {
-        let status = free_address()?;
+        let status_address = free_address()?;
         std::fs::create_dir_all(directory).context("failed to create the agent directory")?;
 
-        let mut config = config(directory, status, setup);
+        let mut config = build_config(directory, status_address, setup);
         configure(&mut config);
         let config = serde_json::to_string_pretty(&config)
             .context("failed to serialize the configuration")?;
@@ -89,7 +89,7 @@ impl Agent {
             daemon: launch(program, directory)?,
             program: program.to_owned(),
             directory: directory.to_path_buf(),
-            status,
+            status_address,
         };
         agent.wait_ready()?;
         Ok(agent)
@@ -144,7 +144,7 @@ impl Agent {
         self.directory.join("alerts.jsonl")
     }
 
-    /// Returns the alerts as text.
+    /// Returns the text-format alerts that the agent has written to stdout.
     pub fn text_lines(&self) -> Vec<String> {
         self.daemon.output().lines().map(str::to_owned).collect()
     }
@@ -154,12 +154,12 @@ impl Agent {
     /// # Errors
     /// Fails if the agent does not respond.
     pub fn metrics(&self) -> anyhow::Result<String> {
-        Ok(http::get(self.status, "/metrics")?.1)
+        Ok(http::get(self.status_address, "/metrics")?.1)
     }
 
     /// Returns the address of the agent's web server, which serves its status and metrics.
     pub fn status_address(&self) -> SocketAddr {
-        self.status
+        self.status_address
     }
 
     /// Returns the underlying process.
@@ -168,12 +168,12 @@ impl Agent {
     }
 
     fn wait_ready(&mut self) -> anyhow::Result<()> {
-        let status = self.status;
+        let status_address = self.status_address;
         let daemon = &mut self.daemon;
         let mut has_exited = false;
         let ready = wait_for("the agent to be ready", READY_TIMEOUT, || {
             has_exited = !daemon.is_running();
-            let is_ready = http::get(status, "/readyz").is_ok_and(|(code, _)| code == 200);
+            let is_ready = http::get(status_address, "/readyz").is_ok_and(|(code, _)| code == 200);
             (is_ready || has_exited).then_some(())
         });
 
@@ -196,7 +196,7 @@ fn launch(program: &Path, directory: &Path) -> anyhow::Result<Daemon> {
     Daemon::start("agent", program, &["run", "--config", config], directory)
 }
 
-fn config(directory: &Path, status: SocketAddr, setup: &AgentSetup) -> Value {
+fn build_config(directory: &Path, status_address: SocketAddr, setup: &AgentSetup) -> Value {
     let mut config = json!({
         "node": { "name": "web-1" },
         "rules": { "builtin": false, "files": setup.rules, "watch": false },
@@ -205,7 +205,7 @@ fn config(directory: &Path, status: SocketAddr, setup: &AgentSetup) -> Value {
             "stdout": { "enabled": true, "format": "text" },
             "file": { "enabled": true, "path": directory.join("alerts.jsonl"), "format": "json" },
         },
-        "webserver": { "listen": status },
+        "webserver": { "listen": status_address },
     });
     if let Some((aggregators, tls)) = &setup.uplink {
         config["uplink"] = json!({

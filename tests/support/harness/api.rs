@@ -112,20 +112,20 @@ impl Api {
     /// Fails if a page cannot be fetched or the cursor does not advance.
     pub fn history(&self, address: SocketAddr) -> anyhow::Result<Vec<Value>> {
         let mut alerts = Vec::new();
-        let mut cursor = String::new();
+        let mut cursor_parameter = String::new();
         for _ in 0..PAGES_MAX {
             let mut page = self.get(
                 address,
-                &format!("/api/v1/alerts?limit={PAGE_SIZE}{cursor}"),
+                &format!("/api/v1/alerts?limit={PAGE_SIZE}{cursor_parameter}"),
             )?;
             let page_alerts = page["alerts"]
                 .as_array_mut()
-                .context("the page has no alerts")?;
+                .context("response has no `alerts` array")?;
             alerts.append(page_alerts);
             let Some(next) = page["next_cursor"].as_str().filter(|next| !next.is_empty()) else {
                 return Ok(alerts);
             };
-            cursor = format!("&cursor={next}");
+            cursor_parameter = format!("&cursor={next}");
         }
         anyhow::bail!("history has more than {PAGES_MAX} pages")
     }

@@ -6,8 +6,9 @@ use std::time::Duration;
 /// The library from Debian's libfaketime package, relative to the multiarch directory.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
 
-/// A killed process leaves behind libfaketime's per-PID files in `/dev/shm`. On Debian 13, a
-/// process that reuses the PID can then hang at startup. Our clocks don't need these files.
+/// Stops libfaketime from creating per-PID files in `/dev/shm`, which our clocks don't need. A
+/// killed process leaves these files behind, and on Debian 13, a process that reuses the PID can
+/// then hang at startup.
 const DISABLE_SHARED_MEMORY: &str = "FAKETIME_DISABLE_SHM=1";
 
 /// A wall clock with a fixed offset.
@@ -21,12 +22,12 @@ impl SkewedClock {
     /// Returns `None` if libfaketime is not installed.
     pub fn new(seconds_ahead: i64) -> Option<Self> {
         Some(Self {
-            library: library()?,
+            library: find_libfaketime()?,
             seconds_ahead,
         })
     }
 
-    /// Environment variables for the process.
+    /// Returns the `env` arguments that make a process use this clock.
     pub(super) fn environment(&self) -> [String; 5] {
         [
             format!("LD_PRELOAD={}", self.library.display()),
@@ -48,13 +49,13 @@ pub struct AdjustableClock {
 impl AdjustableClock {
     /// How long a running process can take to see a change. libfaketime rereads the file once its
     /// cached copy is more than a full second old.
-    pub const DELAY: Duration = Duration::from_millis(2_100);
+    pub const PROPAGATION_DELAY: Duration = Duration::from_millis(2_100);
 
     /// Creates a clock whose offset, initially zero, is stored in `file`. Returns `None` if
     /// libfaketime is not installed.
     pub fn new(file: &Path) -> Option<Self> {
         let clock = Self {
-            library: library()?,
+            library: find_libfaketime()?,
             file: file.to_owned(),
         };
         clock.set(0).ok()?;
@@ -84,7 +85,7 @@ impl AdjustableClock {
     }
 }
 
-fn library() -> Option<PathBuf> {
+fn find_libfaketime() -> Option<PathBuf> {
     let directories = std::fs::read_dir("/usr/lib").ok()?.flatten();
     directories
         .map(|directory| directory.path().join(LIBRARY))

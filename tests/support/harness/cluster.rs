@@ -19,16 +19,15 @@ use super::wait::{wait_for, wait_for_success};
 
 const BINARY_NAME: &str = "tiercel-aggregator";
 
-/// How long to wait for the first election.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
+const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Settings for a test cluster.
 #[derive(Debug)]
 pub struct ClusterSetup {
     /// Number of members.
     pub members: u64,
-    /// URL of the receiver.
-    pub webhook: String,
+    /// The receiver to which all notifications are routed by default.
+    pub webhook_url: String,
     /// Maximum notifications per rule per minute.
     pub rate_per_minute: u32,
 }
@@ -37,8 +36,8 @@ pub struct ClusterSetup {
 #[derive(Debug, Clone)]
 pub struct Host {
     pub address: IpAddr,
-    /// Network namespace, or `None` to use the current one.
-    pub network: Option<PathBuf>,
+    /// The path to the host's network namespace, or `None` to use the current namespace.
+    pub network_namespace: Option<PathBuf>,
     /// Where to store data, or `None` to use the member's own directory.
     pub disk: Option<PathBuf>,
 }
@@ -62,8 +61,8 @@ pub struct Member {
     daemon: Daemon,
 }
 
-/// Configuration shared by all members.
-struct Blueprint<'a> {
+/// The inputs from which each initial member's configuration is generated.
+struct MemberTemplate<'a> {
     directory: &'a Path,
     pki: &'a Pki,
     setup: &'a ClusterSetup,
@@ -106,7 +105,7 @@ impl Cluster {
             .iter()
             .map(Addresses::for_host)
             .collect::<anyhow::Result<_>>()?;
-        let blueprint = Blueprint {
+        let template = MemberTemplate {
             directory,
             pki,
             setup,
@@ -116,7 +115,7 @@ impl Cluster {
 
         let members = (1..)
             .zip(hosts)
-            .map(|(id, host)| Member::start(&blueprint, id, host));
+            .map(|(id, host)| Member::start(&template, id, host));
         let members = members.collect::<anyhow::Result<Vec<_>>>()?;
 
         let api = Api::new(pki.issue(Role::Client, "operator")?)?;
@@ -126,13 +125,17 @@ impl Cluster {
             replacements: 0,
         };
 
-        // A member reports the leader role before it accepts proposals and before its followers
-        // know about it. Wait for a linearizable read on each member instead, which succeeds only
-        // after both have happened.
+        // Waiting for a member to report the leader role isn't enough, because it may not accept
+        // proposals yet, and its followers may not know about it. Instead, wait until a
+        // linearizable read succeeds on each member.
         for index in 0..cluster.len() {
             let read = || cluster.get(index, "/api/v1/counters");
-            wait_for_success("every member to have a leader", ELECTION_TIMEOUT, read)
-                .with_context(|| cluster.log_tails())?;
+            wait_for_success(
+                "every member to have a leader",
+                FIRST_ELECTION_TIMEOUT,
+                read,
+            )
+            .with_context(|| cluster.log_tails())?;
         }
         Ok(cluster)
     }
@@ -331,16 +334,16 @@ impl Cluster {
 
 impl Member {
     /// Configures and starts one of the cluster's initial members. IDs start at 1 and follow the
-    /// order of the addresses in `blueprint`.
-    fn start(blueprint: &Blueprint<'_>, id: u64, host: &Host) -> anyhow::Result<Self> {
-        let Blueprint {
+    /// order of the addresses in `template`.
+    fn start(template: &MemberTemplate<'_>, id: u64, host: &Host) -> anyhow::Result<Self> {
+        let MemberTemplate {
             pki,
             setup,
             addresses: all_addresses,
             ..
-        } = blueprint;
+        } = template;
         let name = format!("aggregator-{id}");
-        let directory = blueprint.directory.join(&name);
+        let directory = template.directory.join(&name);
         std::fs::create_dir_all(&directory).context("failed to create the aggregator directory")?;
 
         let members = (1..)
@@ -351,14 +354,14 @@ impl Member {
         let mut config = json!({
             "member": { "id": id, "name": name },
             "data_dir": host.disk.as_ref().unwrap_or(&directory).join("data"),
-            "listen": own_addresses.section(),
+            "listen": own_addresses.listen_section(),
             "tls": tls_section(&pki.issue_for_ip(Role::Aggregator, &name, host.address)?),
             "cluster": { "bootstrap": true, "members": members.collect::<Vec<_>>() },
             "rate_limit": { "per_minute": setup.rate_per_minute, "burst": setup.rate_per_minute },
             "route": { "receiver": "hook" },
-            "receivers": [{ "name": "hook", "webhook": { "url": setup.webhook } }],
+            "receivers": [{ "name": "hook", "webhook": { "url": setup.webhook_url } }],
         });
-        merge(&mut config, blueprint.settings);
+        merge(&mut config, template.settings);
         write_config(&directory, &config)?;
 
         let daemon = launch(&binary(BINARY_NAME)?, &directory, host, None)?;
@@ -388,7 +391,7 @@ impl Member {
         let mut config = self.config()?;
         config["member"] = json!({ "name": name });
         config["data_dir"] = json!(self.host.disk.as_ref().unwrap_or(&directory).join(name));
-        config["listen"] = addresses.section();
+        config["listen"] = addresses.listen_section();
         config["tls"] =
             tls_section(&pki.issue_for_ip(Role::Aggregator, name, self.host.address)?);
         let cluster = config["cluster"]
@@ -487,7 +490,7 @@ impl Host {
     pub fn loopback() -> Self {
         Self {
             address: Ipv4Addr::LOCALHOST.into(),
-            network: None,
+            network_namespace: None,
             disk: None,
         }
     }
@@ -502,7 +505,7 @@ impl Addresses {
     /// Like [`Self::for_host`], but adds `10 * replacements` to the default ports so that a new
     /// member can run alongside the one it replaces.
     fn for_replacement(host: &Host, replacements: u16) -> anyhow::Result<Self> {
-        let [ingest, raft, http_input, api] = match &host.network {
+        let [ingest, raft, http_input, api] = match &host.network_namespace {
             Some(_) => [5050, 5051, 2801, 2802]
                 .map(|port| SocketAddr::new(host.address, port + 10 * replacements)),
             None => [
@@ -520,14 +523,13 @@ impl Addresses {
         })
     }
 
-    /// Returns the `listen` configuration section.
-    fn section(&self) -> Value {
+    fn listen_section(&self) -> Value {
         json!({ "ingest": self.ingest, "raft": self.raft, "http_input": self.http_input, "api": self.api })
     }
 }
 
-/// Merges settings into a configuration. Object sections are merged key by key, and other sections
-/// are replaced.
+/// Merges `settings` into `config`. A top-level section that is an object in both is merged key by
+/// key, and any other section is replaced.
 fn merge(config: &mut Value, settings: &Value) {
     for (section, value) in settings.as_object().into_iter().flatten() {
         match (config[section].as_object_mut(), value.as_object()) {
@@ -557,10 +559,10 @@ fn launch(
         .to_str()
         .context("temporary directory path is not UTF-8")?;
 
-    let network = host.network.as_deref();
+    let network_namespace = host.network_namespace.as_deref();
     let Some(clock) = clock else {
         return Daemon::start_in(
-            network,
+            network_namespace,
             "aggregator",
             program,
             &["run", "--config", config],
@@ -578,7 +580,7 @@ fn launch(
         config,
     ]);
     Daemon::start_in(
-        network,
+        network_namespace,
         "aggregator",
         Path::new("env"),
         &arguments,

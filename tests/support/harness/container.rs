@@ -156,7 +156,8 @@ pub struct Container {
 }
 
 impl Container {
-    /// Prepares a container that runs in a Docker-style cgroup. `id` must be 64 hexadecimal digits.
+    /// Writes an OCI bundle to the `bundle` directory for a container that runs in a Docker-style
+    /// cgroup. `id` must be 64 hexadecimal digits.
     ///
     /// # Errors
     /// Fails if the bundle cannot be written.
@@ -167,8 +168,8 @@ impl Container {
         scope: &Scope,
         command: &[&str],
     ) -> anyhow::Result<Self> {
-        let spec = spec(&rootfs.directory, &scope.container_path(id), command);
-        Self::write(bundle, id, &spec, bundle.join("state"))
+        let spec = oci_spec(&rootfs.directory, &scope.container_path(id), command);
+        Self::write_bundle(bundle, id, &spec, bundle.join("state"))
     }
 
     /// Like [`Self::prepare`], with a plain name as the ID. Uses runc's default state directory,
@@ -183,11 +184,16 @@ impl Container {
         scope: &Scope,
         command: &[&str],
     ) -> anyhow::Result<Self> {
-        let spec = spec(&rootfs.directory, &scope.child_path(name), command);
-        Self::write(bundle, name, &spec, PathBuf::from(RUNC_STATE_DIR))
+        let spec = oci_spec(&rootfs.directory, &scope.child_path(name), command);
+        Self::write_bundle(bundle, name, &spec, PathBuf::from(RUNC_STATE_DIR))
     }
 
-    fn write(bundle: &Path, id: &str, spec: &Value, state_dir: PathBuf) -> anyhow::Result<Self> {
+    fn write_bundle(
+        bundle: &Path,
+        id: &str,
+        spec: &Value,
+        state_dir: PathBuf,
+    ) -> anyhow::Result<Self> {
         fs::create_dir_all(bundle).context("failed to create the bundle")?;
         let spec =
             serde_json::to_string_pretty(spec).context("failed to serialize the OCI spec")?;
@@ -266,7 +272,7 @@ fn effective_capabilities() -> Vec<String> {
     enabled.map(|(_, name)| format!("CAP_{name}")).collect()
 }
 
-fn spec(rootfs: &Path, cgroup: &str, command: &[&str]) -> Value {
+fn oci_spec(rootfs: &Path, cgroup: &str, command: &[&str]) -> Value {
     let capabilities = effective_capabilities();
     let namespaces = ["pid", "network", "ipc", "uts", "mount"].map(|kind| json!({ "type": kind }));
     json!({

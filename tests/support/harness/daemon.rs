@@ -21,9 +21,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of log lines in error messages.
 const LOG_TAIL_LINES: usize = 30;
 
-/// A Python script that pauses the thread with the given ID, prints a line, and resumes the thread
-/// when stdin is closed.
-const PAUSE_THREAD: &str = "import ctypes, os, sys
+/// A Python script that attaches to the thread with the given ID as a ptrace tracer. It pauses the
+/// thread, prints a line, and resumes the thread when stdin is closed.
+const TRACER_SCRIPT: &str = "import ctypes, os, sys
 SEIZE, INTERRUPT, ALL = 0x4206, 0x4207, 0x40000000
 thread = int(sys.argv[1])
 assert all(ctypes.CDLL(None).ptrace(request, thread, None, None) == 0 for request in [SEIZE, INTERRUPT])
@@ -51,10 +51,10 @@ impl Drop for PausedThread {
 pub struct Daemon {
     name: String,
     child: Option<Child>,
-    /// The program's PID, when `child` is just its container runtime.
+    /// The program's PID if it runs in a container, in which case `child` is the container runtime.
     container_pid: Option<u32>,
-    log: PathBuf,
-    output: PathBuf,
+    log_file: PathBuf,
+    output_file: PathBuf,
 }
 
 impl Daemon {
@@ -72,28 +72,28 @@ impl Daemon {
         Self::start_in(None, name, program, arguments, directory)
     }
 
-    /// Like [`Daemon::start`], but optionally in another network namespace. `network` is the
-    /// namespace's path under /proc.
+    /// Like [`Daemon::start`], but optionally in another network namespace, identified by its path
+    /// under /proc.
     ///
     /// # Errors
     /// Fails if the program cannot be started.
     pub fn start_in(
-        network: Option<&Path>,
+        network_namespace: Option<&Path>,
         name: &str,
         program: &Path,
         arguments: &[&str],
         directory: &Path,
     ) -> anyhow::Result<Self> {
-        let log = directory.join(format!("{name}.log"));
-        let output = directory.join(format!("{name}.out"));
+        let log_file = directory.join(format!("{name}.log"));
+        let output_file = directory.join(format!("{name}.out"));
 
         // `setpriv` and `nsenter` each exec the next command, so the PID doesn't change.
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]);
-        if let Some(network) = network {
+        if let Some(namespace) = network_namespace {
             command
                 .arg("nsenter")
-                .arg(format!("--net={}", network.display()))
+                .arg(format!("--net={}", namespace.display()))
                 .arg("--");
         }
 
@@ -101,16 +101,16 @@ impl Daemon {
             .arg(program)
             .args(arguments)
             .stdin(Stdio::null())
-            .stdout(open_for_append(&output)?)
-            .stderr(open_for_append(&log)?)
+            .stdout(open_for_append(&output_file)?)
+            .stderr(open_for_append(&log_file)?)
             .spawn()
             .with_context(|| format!("failed to start {}", program.display()))?;
         Ok(Self {
             name: name.to_owned(),
             child: Some(child),
             container_pid: None,
-            log,
-            output,
+            log_file,
+            output_file,
         })
     }
 
@@ -169,7 +169,7 @@ impl Daemon {
         })
     }
 
-    /// Stops the first thread whose name starts with `name`, as if it were stuck. Requires root.
+    /// Pauses the first thread whose name starts with `name`, as if it were stuck. Requires root.
     ///
     /// # Errors
     /// Fails if there is no such thread, or it cannot be traced.
@@ -184,7 +184,7 @@ impl Daemon {
 
         let mut command = Command::new("python3");
         command
-            .args(["-c", PAUSE_THREAD])
+            .args(["-c", TRACER_SCRIPT])
             .arg(task.file_name())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
@@ -202,7 +202,7 @@ impl Daemon {
         Ok(tracer)
     }
 
-    /// Returns whether the process is stopped.
+    /// Returns whether the process has been paused by a signal such as SIGSTOP.
     pub fn is_paused(&self) -> bool {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid()));
         status.is_ok_and(|status| status.contains("State:\tT"))
@@ -242,12 +242,12 @@ impl Daemon {
 
     /// Returns everything written to stderr so far.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
+        std::fs::read_to_string(&self.log_file).unwrap_or_default()
     }
 
     /// Returns everything written to stdout so far.
     pub fn output(&self) -> String {
-        std::fs::read_to_string(&self.output).unwrap_or_default()
+        std::fs::read_to_string(&self.output_file).unwrap_or_default()
     }
 
     /// Returns the last lines of the log, for error messages.
@@ -258,7 +258,7 @@ impl Daemon {
             .iter()
             .skip(lines.len().saturating_sub(LOG_TAIL_LINES));
         tail.fold(
-            format!("\n--- last lines of {}:\n", self.log.display()),
+            format!("\n--- last lines of {}:\n", self.log_file.display()),
             |text, line| text + line + "\n",
         )
     }

@@ -8,22 +8,23 @@ use super::agent::Agent;
 use super::http::metric_sum;
 use super::wait::wait_for;
 
-/// How long to wait for the counters to agree. Capture and detection each update their counters
-/// independently, once per second.
+/// How long to wait for the counters to become consistent. The agent's capture and detection stages
+/// update their counters independently, once per second.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the counters must remain unchanged. Longer than their update interval.
 const QUIET_PERIOD: Duration = Duration::from_millis(1500);
 
-/// Event counts since the agent started.
+/// Event counts since the agent started. The agent counts events by priority class: critical,
+/// normal or bulk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EventCounts {
     /// Captured critical and normal events. These are combined because forks and exits can be in
     /// either class, depending on how full the ring buffers are.
-    pub captured_rare: u64,
+    pub captured_non_bulk: u64,
     /// Captured bulk events.
     pub captured_bulk: u64,
-    /// Events received by detection.
+    /// Events received by the detection stage.
     pub received: u64,
     /// Dropped critical events.
     pub dropped_critical: u64,
@@ -42,7 +43,7 @@ impl EventCounts {
         let dropped = |class| class_sum("tiercel_agent_events_dropped_total", class);
 
         Ok(Self {
-            captured_rare: captured("critical") + captured("normal"),
+            captured_non_bulk: captured("critical") + captured("normal"),
             captured_bulk: captured("bulk"),
             received: metric_sum(&metrics, "tiercel_agent_events_received_total"),
             dropped_critical: dropped("critical"),
@@ -59,7 +60,7 @@ impl EventCounts {
     pub fn wait_until_settled(agent: &Agent) -> anyhow::Result<Self> {
         let mut last = None;
         let settled = wait_for(
-            "captured = received + dropped events",
+            "every captured event to be counted as received or dropped",
             SETTLE_TIMEOUT,
             || {
                 let before = last.replace(Self::read(agent).ok()?);
@@ -73,7 +74,7 @@ impl EventCounts {
     }
 
     pub fn captured(&self) -> u64 {
-        self.captured_rare + self.captured_bulk
+        self.captured_non_bulk + self.captured_bulk
     }
 
     /// Returns the total number of events that did not reach detection.
@@ -84,7 +85,7 @@ impl EventCounts {
     /// Returns the increase since `earlier`.
     pub fn since(&self, earlier: &Self) -> Self {
         Self {
-            captured_rare: self.captured_rare - earlier.captured_rare,
+            captured_non_bulk: self.captured_non_bulk - earlier.captured_non_bulk,
             captured_bulk: self.captured_bulk - earlier.captured_bulk,
             received: self.received - earlier.received,
             dropped_critical: self.dropped_critical - earlier.dropped_critical,

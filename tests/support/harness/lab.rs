@@ -23,10 +23,10 @@ pub struct Lab {
 
 impl Lab {
     /// Client addresses that users log in from.
-    pub const A: &str = "192.0.2.10";
-    pub const B: &str = "192.0.2.20";
-    pub const C: &str = "198.51.100.30";
-    pub const D: &str = "198.51.100.40";
+    pub const CLIENT_A: &str = "192.0.2.10";
+    pub const CLIENT_B: &str = "192.0.2.20";
+    pub const CLIENT_C: &str = "198.51.100.30";
+    pub const CLIENT_D: &str = "198.51.100.40";
 
     /// The address of the `web-1` host.
     pub const WEB_1: &str = "10.77.0.11";
@@ -80,23 +80,23 @@ impl Lab {
 
     /// Runs a scenario from `dev/lab/scenarios` and returns the alerts it raised.
     pub fn run_scenario(&self, scenario: &str) -> anyhow::Result<Vec<Value>> {
-        self.new_alerts(&["scenario", scenario])
+        self.run_and_collect_alerts(&["scenario", scenario])
     }
 
-    /// Logs in to `target` (such as `alice@db-1`) from `client` (such as `A`), runs a command, and
+    /// Logs in to `target` (such as `alice@db-1`) from `client` (such as `CLIENT_A`), runs a command, and
     /// returns the alerts it raised.
     pub fn log_in(&self, client: &str, target: &str, command: &str) -> anyhow::Result<Vec<Value>> {
-        self.new_alerts(&["login", client, target, command])
+        self.run_and_collect_alerts(&["login", client, target, command])
     }
 
     /// Runs `lab.sh` with the given arguments and returns the alerts raised while it ran.
-    pub fn new_alerts(&self, arguments: &[&str]) -> anyhow::Result<Vec<Value>> {
-        let known = self.alerts()?;
+    pub fn run_and_collect_alerts(&self, arguments: &[&str]) -> anyhow::Result<Vec<Value>> {
+        let earlier_alerts = self.alerts()?;
         self.run(arguments)?;
         self.run(&["settle"])?;
 
         let mut alerts = self.alerts()?;
-        alerts.retain(|alert| known.iter().all(|old| old["id"] != alert["id"]));
+        alerts.retain(|alert| earlier_alerts.iter().all(|old| old["id"] != alert["id"]));
         Ok(alerts)
     }
 
@@ -106,7 +106,7 @@ impl Lab {
     }
 
     /// Returns the request bodies sent to the `pagerduty` or `webhook` receiver, in order.
-    pub fn received(&self, receiver: &str) -> anyhow::Result<Vec<Value>> {
+    pub fn received_bodies(&self, receiver: &str) -> anyhow::Result<Vec<Value>> {
         let mut requests = self.json_lines(&["received", receiver])?;
         Ok(requests
             .iter_mut()

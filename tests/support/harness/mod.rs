@@ -40,7 +40,7 @@ pub use lab::Lab;
 pub use network::Network;
 pub use pki::Pki;
 pub use requirements::{
-    builtin_rules_dir, missing_kernel_support, official_rules, relaunch_outside_login, skip,
+    builtin_rules_dir, falco_rule_files, missing_kernel_support, relaunch_outside_login, skip,
     system_program, unshare_root_option,
 };
 pub use resource_usage::{cpu_time_ns, peak_resident_mib, resident_mib};

@@ -65,7 +65,7 @@ impl Network {
     ///
     /// # Errors
     /// Fails if the namespaces can't be created or a command fails.
-    pub fn create(hosts: u8, directory: &Path) -> anyhow::Result<Self> {
+    pub fn create(host_count: u8, directory: &Path) -> anyhow::Result<Self> {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)
             .context("failed to create namespaces")?;
 
@@ -76,7 +76,10 @@ impl Network {
 
         // The new namespace is the router between the hosts.
         run("ip", "link set lo up")?;
-        run("ip", &format!("address add {}/32 dev lo", Self::router()))?;
+        run(
+            "ip",
+            &format!("address add {}/32 dev lo", Self::router_address()),
+        )?;
         fs::write("/proc/sys/net/ipv4/ip_forward", "1")
             .context("failed to enable IP forwarding")?;
 
@@ -85,10 +88,10 @@ impl Network {
         run("nft", ADD_CHAIN)?;
 
         // Each host is a separate network namespace that lives as long as its keeper process.
-        let keepers = (1..=hosts)
+        let keepers = (1..=host_count)
             .map(|number| spawn_keeper(number, directory))
             .collect::<anyhow::Result<Vec<_>>>()?;
-        let hosts = (1..=hosts)
+        let hosts = (1..=host_count)
             .zip(&keepers)
             .map(|(number, keeper)| connect(number, keeper));
         Ok(Self {
@@ -98,7 +101,7 @@ impl Network {
     }
 
     /// Returns this process's address, which is always reachable from every host.
-    pub fn router() -> IpAddr {
+    pub fn router_address() -> IpAddr {
         Ipv4Addr::new(10, 77, 0, 1).into()
     }
 
@@ -139,16 +142,17 @@ impl Network {
     /// # Errors
     /// Fails if a command fails.
     pub fn restore(&self) -> anyhow::Result<u64> {
-        let mut affected = sum_numbers_after(&run("nft", "list table ip cuts")?, "packets ");
+        let mut affected_packets =
+            sum_numbers_after(&run("nft", "list table ip cuts")?, "packets ");
         run("nft", "flush chain ip cuts forward")?;
         for link in (1..=self.hosts.len()).map(link_name) {
             let queue = run("tc", &format!("-s qdisc show dev {link}"))?;
             if queue.contains("netem") || queue.contains("tbf") {
-                affected += sum_numbers_after(&queue, "bytes ");
+                affected_packets += sum_numbers_after(&queue, "bytes ");
                 run("tc", &format!("qdisc delete dev {link} root"))?;
             }
         }
-        Ok(affected)
+        Ok(affected_packets)
     }
 }
 
@@ -200,7 +204,7 @@ fn connect(number: u8, keeper: &Daemon) -> anyhow::Result<Host> {
     ip_in_host(&format!("route add default via {router_address}"))?;
     Ok(Host {
         address: host_address.into(),
-        network: Some(network),
+        network_namespace: Some(network),
         disk: None,
     })
 }

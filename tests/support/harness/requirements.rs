@@ -6,13 +6,13 @@ use std::process::{Command, Stdio};
 use std::{env, fs, thread};
 
 /// Falco's rule files in load order.
-const OFFICIAL_RULE_FILES: [&str; 3] = [
+const FALCO_RULE_FILES: [&str; 3] = [
     "falco_rules.yaml",
     "falco-incubating_rules.yaml",
     "falco-sandbox_rules.yaml",
 ];
 
-/// Calls [`tiercel_skip::skip`] for a test, or a part of one.
+/// Reports that a test, or part of a test, was skipped. See [`tiercel_skip::skip`].
 #[track_caller]
 pub fn skip(test: &str, reason: &str) {
     tiercel_skip::skip(format!("{test}: {reason}"));
@@ -54,10 +54,10 @@ pub fn system_program(name: &str) -> String {
 
 /// Returns Falco's rule files, if available, from the `rules` directory under `TIERCEL_COMPAT_DIR`
 /// (`.compat-data` by default).
-pub fn official_rules() -> Option<Vec<PathBuf>> {
+pub fn falco_rule_files() -> Option<Vec<PathBuf>> {
     let directory = env::var_os("TIERCEL_COMPAT_DIR")
-        .map_or_else(|| workspace().join(".compat-data"), PathBuf::from);
-    let files: Vec<PathBuf> = OFFICIAL_RULE_FILES
+        .map_or_else(|| workspace_root().join(".compat-data"), PathBuf::from);
+    let files: Vec<PathBuf> = FALCO_RULE_FILES
         .iter()
         .map(|name| directory.join("rules").join(name))
         .collect();
@@ -66,10 +66,10 @@ pub fn official_rules() -> Option<Vec<PathBuf>> {
 
 /// Returns the directory containing the built-in rules.
 pub fn builtin_rules_dir() -> PathBuf {
-    workspace().join("detection/rules")
+    workspace_root().join("detection/rules")
 }
 
-fn workspace() -> PathBuf {
+fn workspace_root() -> PathBuf {
     let manifest_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
     manifest_dir
         .parent()
@@ -77,8 +77,8 @@ fn workspace() -> PathBuf {
         .to_path_buf()
 }
 
-/// Environment variables passed to the transient service. Any local user can read them, so nothing
-/// else is forwarded.
+/// The environment variables that [`relaunch_outside_login`] passes to the systemd service. Any
+/// local user can read a service's environment, so nothing else is forwarded.
 const FORWARDED_VARIABLES: [&str; 4] = ["CI", "PATH", "RUST_BACKTRACE", "TIERCEL_BIN_DIR"];
 
 /// If the current test was started from a login session, reruns the test as a transient systemd
@@ -116,14 +116,14 @@ pub fn relaunch_outside_login() -> bool {
         .output()
         .expect("failed to start systemd-run");
 
-    // The exit status would also be 0 if no test had this name.
+    // Check the output rather than the exit status, which is also 0 if no test matches the name.
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(report.contains("test result: ok. 1 passed"), "{report}");
     true
 }
 
-/// Checks the cgroup as well as the login UID, because `su` and `run0` can open a logind session
-/// without setting a login UID.
+/// Returns whether this process is in a login session. Checks the cgroup as well as the login UID,
+/// because `su` and `run0` can open a logind session without setting a login UID.
 fn is_in_login() -> bool {
     fs::read_to_string("/proc/self/loginuid").is_ok_and(|uid| uid != u32::MAX.to_string())
         || fs::read_to_string("/proc/self/cgroup")

@@ -26,9 +26,9 @@ impl Scope {
     /// # Errors
     /// Fails if the mount table cannot be read.
     pub fn create(test: &str) -> anyhow::Result<Self> {
-        // The name is one path component, because agents derive container names from deeper paths.
+        // Use a top-level cgroup, because agents derive container names from nested cgroup paths.
         let name = format!("tiercel-{test}-{}", std::process::id());
-        let Some(mount) = unified_mount()? else {
+        let Some(mount) = cgroup_v2_mount_point()? else {
             return Ok(Self::ProcessTree);
         };
         let directory = mount.join(&name);
@@ -39,7 +39,7 @@ impl Scope {
     }
 
     /// Returns the agent's `capture.scope` configuration section.
-    pub fn section(&self) -> serde_json::Value {
+    pub fn config_section(&self) -> serde_json::Value {
         match self {
             Self::Cgroup { directory, .. } => json!({ "cgroup": directory }),
             Self::ProcessTree => json!({ "process_tree": std::process::id() }),
@@ -63,7 +63,8 @@ impl Scope {
         command
     }
 
-    /// Returns the cgroup path of a container in the scope; the runtime creates it.
+    /// Returns the cgroup path for a container in the scope. The container runtime creates the
+    /// cgroup.
     pub fn container_path(&self, container_id: &str) -> String {
         self.child_path(&format!("docker-{container_id}.scope"))
     }
@@ -82,15 +83,14 @@ impl Drop for Scope {
         let Self::Cgroup { name, .. } = self else {
             return;
         };
-        for hierarchy in hierarchies() {
+        for hierarchy in cgroup_mount_points() {
             // Only empty cgroups can be removed, so this never affects a running process.
             drop(fs::remove_dir(hierarchy.join(&name)));
         }
     }
 }
 
-/// Returns the cgroup v2 mount point.
-fn unified_mount() -> anyhow::Result<Option<PathBuf>> {
+fn cgroup_v2_mount_point() -> anyhow::Result<Option<PathBuf>> {
     let mounts =
         fs::read_to_string("/proc/self/mounts").context("failed to read the mount table")?;
     Ok(mounts.lines().find_map(|line| {
@@ -101,7 +101,7 @@ fn unified_mount() -> anyhow::Result<Option<PathBuf>> {
     }))
 }
 
-fn hierarchies() -> Vec<PathBuf> {
+fn cgroup_mount_points() -> Vec<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let mount_points = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);

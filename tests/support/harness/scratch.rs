@@ -11,7 +11,7 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// Creates the directory; `name` becomes part of its name.
+    /// Creates a directory whose name starts with `tiercel-{name}-`.
     ///
     /// # Errors
     /// Fails if the directory cannot be created.

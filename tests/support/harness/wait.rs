@@ -11,8 +11,9 @@ use anyhow::Context;
 const DELAY_MIN: Duration = Duration::from_millis(20);
 const DELAY_MAX: Duration = Duration::from_millis(500);
 
-/// The delay as a multiple of the previous attempt's duration. Many conditions spawn a process or
-/// open a TLS connection, and would otherwise keep a core busy.
+/// The delay between attempts, as a multiple of the previous attempt's duration. Many conditions
+/// spawn a process or open a TLS connection, so polling them at a short fixed interval would keep a
+/// core busy.
 const DELAY_FACTOR: u32 = 4;
 
 /// Polls a condition until it returns a value. Expensive conditions are polled less often, so the
@@ -77,13 +78,13 @@ pub fn wait_for_success<T>(
     timeout: Duration,
     mut attempt: impl FnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let mut reason = String::new();
+    let mut last_error = String::new();
     let result = wait_for(what, timeout, || {
         attempt()
-            .map_err(|error| reason = format!("{error:#}"))
+            .map_err(|error| last_error = format!("{error:#}"))
             .ok()
     });
-    result.map_err(|error| anyhow::anyhow!("{error}: {reason}"))
+    result.map_err(|error| anyhow::anyhow!("{error}: {last_error}"))
 }
 
 /// Runs a command, killing it if it's still running after `timeout`.

@@ -24,7 +24,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct FirstUser {
     name: String,
-    /// If `None`, a one-time link is generated.
+    /// How the user logs in. If `None`, a one-time link for setting a password is generated.
     login: Option<LoginMethod>,
 }
 
@@ -63,7 +63,7 @@ pub async fn add_first_user(
     member_name: String,
     FirstUser {
         name,
-        login: configured,
+        login: configured_login,
     }: FirstUser,
     config: CurrentConfig,
     address: String,
@@ -71,7 +71,7 @@ pub async fn add_first_user(
 ) {
     let author = Author::new(AuthorKind::Member, member_name);
     loop {
-        let (login, link) = match &configured {
+        let (login, link) = match &configured_login {
             Some(login) => (login.clone(), None),
             None => {
                 let (login, link) = new_link(&name, view.now());

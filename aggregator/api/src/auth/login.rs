@@ -76,7 +76,7 @@ pub(crate) async fn verify_password(
 /// created.
 const LINK_LIFETIME: Duration = Duration::from_hours(24);
 
-/// Creates a one-time link.
+/// Creates a one-time link. Returns the login method to store and the link to give to the user.
 pub(crate) fn new_link(name: &str, now: UnixMillis) -> (LoginMethod, rest::PasswordLink) {
     let (rest::Secret(secret), hash) = new_secret(name);
     let expires_at = now.plus(LINK_LIFETIME);

@@ -40,7 +40,7 @@ pub(crate) use password::hash_password;
 pub(crate) use permission::Permission;
 pub(crate) use preload::ensure_preloaded;
 pub use preload::preload_agent_token;
-use proxy::Proxies;
+use proxy::TrustedProxies;
 pub(crate) use secret::{
     cookie, is_valid_name, new_oidc_name, new_secret, parse_secret, set_session_cookie, sha256,
 };
@@ -56,8 +56,8 @@ use self::login::verify_login;
 use super::content_type::is_json;
 use super::{Api, ApiError};
 
-/// Maximum number of concurrent requests that can wait on the leader because this member doesn't
-/// recognize their secret.
+/// Maximum number of requests that can wait concurrently for this member to catch up with the
+/// leader. A request waits if this member doesn't recognize its token or session.
 const LOOKUPS_MAX: usize = 8;
 
 /// Configuration and local state for authenticating requests. Users and their credentials are
@@ -67,8 +67,8 @@ pub struct Authenticator {
     tokens: Vec<Token>,
     /// Hash of the token in `agent_ca.token_file`. The replicated state determines whether the
     /// token is valid.
-    pub(crate) agent_token: Option<SecretHash>,
-    proxy: Proxies,
+    pub(crate) agent_token_hash: Option<SecretHash>,
+    proxies: TrustedProxies,
     pub(crate) passwords: Passwords,
     pub(crate) failed_logins: FailedLogins,
     pub(crate) oidc: Option<Oidc>,
@@ -87,7 +87,7 @@ impl Authenticator {
         });
         let tokens = tokens.collect();
 
-        let agent_token = settings.agent_token_file.as_ref().and_then(|path| {
+        let agent_token_hash = settings.agent_token_file.as_ref().and_then(|path| {
             let result =
                 token::read_join_token_file(path).context("failed to load `agent_ca.token_file`");
             Some(sha256(&result.map_err(|error| errors.push(error)).ok()?))
@@ -98,7 +98,7 @@ impl Authenticator {
             result.map_err(|error| errors.push(error)).ok()
         });
         Self {
-            agent_token,
+            agent_token_hash,
             oidc,
             ..Self::new(tokens, settings.proxy.clone())
         }
@@ -108,8 +108,8 @@ impl Authenticator {
     pub fn new(tokens: Vec<Token>, proxy: ApiProxy) -> Self {
         Self {
             tokens,
-            agent_token: None,
-            proxy: Proxies(proxy),
+            agent_token_hash: None,
+            proxies: TrustedProxies(proxy),
             passwords: Passwords::default(),
             failed_logins: FailedLogins::default(),
             oidc: None,
@@ -120,7 +120,7 @@ impl Authenticator {
 
     /// Returns the client address used to rate-limit logins.
     pub(crate) fn client_address(&self, request: &Parts) -> IpAddr {
-        self.proxy
+        self.proxies
             .client_address(remote_address(request).ip(), &request.headers)
     }
 }
@@ -132,8 +132,8 @@ pub(crate) struct Principal {
     pub(crate) author: Author,
     /// Role and scope.
     pub(crate) access: Access,
-    /// Hash of the session secret or user token.
-    pub(crate) secret: Option<SecretHash>,
+    /// Identifies the session or user token, if one was used to authenticate the request.
+    pub(crate) secret_hash: Option<SecretHash>,
     /// The client certificate, if it was used to authenticate the request.
     pub(crate) certificate: Option<Peer>,
 }
@@ -153,7 +153,7 @@ impl Principal {
         Self {
             author: Author::new(kind, name),
             access,
-            secret: None,
+            secret_hash: None,
             certificate: None,
         }
     }
@@ -170,7 +170,7 @@ impl Principal {
     }
 
     /// Returns whether the caller can manage other users and their tokens. Scoped callers can't,
-    /// because those tokens might grant access to all alerts.
+    /// because another user's token might grant access to alerts outside the caller's scope.
     pub(crate) fn can_manage_users(&self) -> bool {
         self.has_permission(Permission::ManageUsers) && self.access.scope.is_empty()
     }
@@ -203,11 +203,13 @@ impl Principal {
     /// responses such as streams check this periodically.
     pub(crate) fn is_valid(&self, api: &Api) -> bool {
         let user = self.author.username();
-        let access = match (self.secret, self.author.kind) {
-            (Some(secret), _) => {
+        let access = match (self.secret_hash, self.author.kind) {
+            (Some(secret_hash), _) => {
                 let now = api.view.now();
                 read_user(api, user, |account| {
-                    account.authenticate(&secret, now).map(|found| found.access)
+                    account
+                        .authenticate(&secret_hash, now)
+                        .map(|found| found.access)
                 })
             }
             // The user was authenticated by a proxy.
@@ -281,7 +283,7 @@ pub(crate) async fn require_proxy(
     let (head, body) = request.into_parts();
 
     let peer = remote_address(&head).ip().to_canonical();
-    if !api.auth.proxy.allows(peer) {
+    if !api.auth.proxies.allows(peer) {
         return Err(ApiError::Forbidden {
             message: format!("{peer} is not a trusted proxy"),
             hint: "use HTTPS, or add the address to `api.proxy.addresses`".to_owned(),
@@ -297,7 +299,7 @@ pub(crate) struct Guard {
     pub(crate) api: Arc<Api>,
     pub(crate) permission: Permission,
     /// Whether the route filters by the caller's scope, which makes it available to scoped users.
-    pub(crate) enforces_scope: bool,
+    pub(crate) is_scope_aware: bool,
 }
 
 /// Per-route middleware that attaches the [`Principal`] to the request. Responds with 401 if
@@ -324,7 +326,7 @@ pub(crate) async fn authorize(
     if guard.permission != Permission::Public {
         let principal = authenticate(&guard.api, &head).await?;
         mark_authenticated(&head);
-        check_permission(&principal, guard.permission, guard.enforces_scope)?;
+        check_permission(&principal, guard.permission, guard.is_scope_aware)?;
         head.extensions.insert(principal);
     }
 
@@ -334,7 +336,7 @@ pub(crate) async fn authorize(
 fn check_permission(
     principal: &Principal,
     permission: Permission,
-    enforces_scope: bool,
+    is_scope_aware: bool,
 ) -> Result<(), ApiError> {
     let name = permission.name();
     let role = permission.role();
@@ -357,7 +359,7 @@ fn check_permission(
         });
     }
 
-    if !enforces_scope && !principal.access.scope.is_empty() {
+    if !is_scope_aware && !principal.access.scope.is_empty() {
         return Err(ApiError::Forbidden {
             message:
                 "this operation is not available to scoped users because it exposes or affects \
@@ -369,13 +371,13 @@ fn check_permission(
     Ok(())
 }
 
-/// Identifies the caller. Secrets take precedence over the client certificate, because browsers
-/// send certificates automatically.
+/// Identifies the caller. Passwords, tokens and sessions take precedence over the client
+/// certificate, because browsers send certificates automatically.
 async fn authenticate(api: &Arc<Api>, request: &Parts) -> Result<Principal, ApiError> {
     let address = remote_address(request);
 
     // A trusted proxy can pass the username in a header.
-    if let Some(name) = api.auth.proxy.user(address.ip(), &request.headers) {
+    if let Some(name) = api.auth.proxies.user(address.ip(), &request.headers) {
         let message = "the user authenticated by the proxy is unknown or disabled";
         return enabled_access(api, name)
             .filter(|_| is_valid_name(name))
@@ -499,8 +501,12 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
     }
 
     // All other secrets are prefixed with the username. The state stores only their hashes.
-    let (user, secret) = parse_secret(text)?;
-    let find = |now| read_user(api, &user, |account| account.authenticate(&secret, now));
+    let (user, secret_hash) = parse_secret(text)?;
+    let find = |now| {
+        read_user(api, &user, |account| {
+            account.authenticate(&secret_hash, now)
+        })
+    };
     let mut found = find(api.view.now());
     if found.is_none() {
         // The secret may have just been created on another member. Anyone can send a bogus secret,
@@ -511,12 +517,12 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
     }
     let found = found?;
 
-    let (kind, name) = match found.token {
+    let (kind, name) = match found.token_name {
         Some(token) => (AuthorKind::Token, format!("{user}/{token}").into()),
         None => (AuthorKind::User, user.clone()),
     };
     let principal = Principal {
-        secret: Some(secret),
+        secret_hash: Some(secret_hash),
         ..Principal::new(kind, name, found.access)
     };
 
@@ -528,7 +534,7 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
         let author = principal.author.clone();
         // Do this in the background so that reads keep working without a quorum.
         tokio::spawn(async move {
-            let change = UserAction::ChangeAccount(AccountChange::Use { user, secret });
+            let change = UserAction::ChangeAccount(AccountChange::Use { user, secret_hash });
             if let Err(error) = api.view.apply_user_action(author, change).await {
                 tracing::debug!(%error, "failed to update last-used time of session or token");
             }
@@ -564,7 +570,7 @@ fn check_origin(api: &Api, request: &Parts) -> Result<(), ApiError> {
 
     // A cross-site form can send a POST, but not with a JSON content type.
     if request.method == Method::POST && !is_json(&request.headers) {
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "body",
             "not JSON",
             "set Content-Type to application/json",

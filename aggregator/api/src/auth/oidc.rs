@@ -23,10 +23,10 @@ use tiercel_http_client::{HttpClient, HttpOptions, Url, is_confidential, read_se
 use tiercel_state::{Access, OidcIdentity};
 
 /// The redirect URI, relative to `external_url`.
-const CALLBACK: &str = "api/v1/login/oidc/callback";
+const CALLBACK_PATH: &str = "api/v1/login/oidc/callback";
 
-/// Claims to try, in order, for the username when `user_claim` isn't set. The fallback is the
-/// subject.
+/// Claims to try, in order, for the username when `user_claim` isn't set. If neither is present,
+/// the `sub` claim is used.
 const NAME_CLAIMS: [&str; 2] = ["preferred_username", "email"];
 
 /// Maximum length of the `sub` claim (OpenID Connect Core, section 2). Usernames are truncated to
@@ -58,8 +58,8 @@ struct Claims(Map<String, Value>);
 
 impl AdditionalClaims for Claims {}
 
-/// An OpenID Connect provider. Its metadata and keys are fetched on every login, so they can change
-/// at any time.
+/// An OpenID Connect provider. Its metadata and keys are fetched on every login, so changes at the
+/// provider take effect immediately.
 #[derive(Debug)]
 pub(crate) struct Oidc {
     settings: OidcSettings,
@@ -106,10 +106,10 @@ impl Oidc {
     }
 
     /// Returns the provider's authorization URL and the state that the browser needs to complete
-    /// the login. `base` is the web UI's URL, with a trailing slash.
+    /// the login. `ui_url` must have a trailing slash.
     pub(crate) async fn start(
         &self,
-        base: &Url,
+        ui_url: &Url,
         return_to: Option<String>,
     ) -> anyhow::Result<(Url, OidcLogin)> {
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
@@ -122,7 +122,7 @@ impl Oidc {
             .cloned()
             .map(Scope::new);
 
-        let client = self.discover(base).await?;
+        let client = self.discover(ui_url).await?;
         let flow = CoreAuthenticationFlow::AuthorizationCode;
         let request = client.authorize_url(flow, CsrfToken::new_random, Nonce::new_random);
         let (url, state, nonce) = request
@@ -153,7 +153,7 @@ impl Oidc {
     /// user's identity and permissions.
     pub(crate) async fn finish(
         &self,
-        base: &Url,
+        ui_url: &Url,
         login: OidcLogin,
         state: &str,
         code: &str,
@@ -163,7 +163,7 @@ impl Oidc {
             return Err(error.context(super::SsoRejection::Expired));
         }
 
-        let client = self.discover(base).await?;
+        let client = self.discover(ui_url).await?;
         let request = client
             .exchange_code(AuthorizationCode::new(code.to_owned()))?
             .set_pkce_verifier(login.verifier);
@@ -181,7 +181,7 @@ impl Oidc {
         Ok((identity, access))
     }
 
-    async fn discover(&self, base: &Url) -> anyhow::Result<Client> {
+    async fn discover(&self, ui_url: &Url) -> anyhow::Result<Client> {
         let issuer = IssuerUrl::new(self.settings.issuer_url.clone())?;
         let provider = CoreProviderMetadata::discover_async(issuer, self).await;
         let provider = provider.context("failed to fetch the provider configuration")?;
@@ -197,7 +197,7 @@ impl Oidc {
             ClientId::new(self.settings.client_id.clone()),
             secret,
         );
-        Ok(client.set_redirect_uri(RedirectUrl::from_url(base.join(CALLBACK)?)))
+        Ok(client.set_redirect_uri(RedirectUrl::from_url(ui_url.join(CALLBACK_PATH)?)))
     }
 
     /// Verifies the ID token and returns its claims, merged with the UserInfo claims.
@@ -279,7 +279,8 @@ impl Oidc {
     fn access(&self, Claims(claims): &Claims) -> anyhow::Result<Access> {
         let claim = &self.settings.groups_claim;
 
-        // If the user is in more than 200 groups, Entra ID sends a link instead of the list.
+        // If the user is in more than 200 groups, Entra ID sends a reference to the group list
+        // instead of the list itself.
         let is_reference = claims
             .get("_claim_names")
             .is_some_and(|names| names.get(claim).is_some());

@@ -19,8 +19,8 @@ const CHARACTERS_MIN: usize = 12;
 /// Maximum password length, which bounds the work per request.
 const BYTES_MAX: usize = 1024;
 
-/// Maximum number of hashes computed concurrently. Each takes 20 MiB of memory and about 20ms of
-/// CPU time away from alert processing.
+/// Maximum number of hashes computed concurrently. Each one uses 20 MiB of memory and about 20ms of
+/// CPU time, and competes with alert processing.
 const CONCURRENT_HASHES_MAX: usize = 2;
 /// Logins are sharded across queues by client address, so a single attacker can't delay everyone
 /// else.
@@ -39,7 +39,7 @@ const DUMMY_HASH: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5bm9ib2R5bm9ib2Q
 pub(crate) struct Passwords {
     running: Arc<Semaphore>,
     queues: [Semaphore; QUEUES],
-    hasher: RandomState,
+    address_hasher: RandomState,
 }
 
 impl Default for Passwords {
@@ -47,7 +47,7 @@ impl Default for Passwords {
         Self {
             running: Arc::new(Semaphore::new(CONCURRENT_HASHES_MAX)),
             queues: std::array::from_fn(|_| Semaphore::new(QUEUED_MAX)),
-            hasher: RandomState::new(),
+            address_hasher: RandomState::new(),
         }
     }
 }
@@ -82,12 +82,12 @@ impl Passwords {
                 .as_ref()
                 .map_or(DUMMY_HASH, |PasswordHash(text)| &**text);
             let parsed = phc::PasswordHash::new(text);
-            let is_equal = parsed.is_ok_and(|parsed| {
+            let is_match = parsed.is_ok_and(|parsed| {
                 Argon2::default()
                     .verify_password(password.as_bytes(), &parsed)
                     .is_ok()
             });
-            is_equal && hash.is_some()
+            is_match && hash.is_some()
         };
         self.compute(address, verify).await
     }
@@ -98,8 +98,8 @@ impl Passwords {
         address: IpAddr,
         compute: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
-        let queue =
-            usize::try_from(self.hasher.hash_one(address) % QUEUES as u64).unwrap_or_default();
+        let queue = usize::try_from(self.address_hasher.hash_one(address) % QUEUES as u64)
+            .unwrap_or_default();
         let _queued = self.queues[queue]
             .try_acquire()
             .map_err(|_| ApiError::TooManyLogins {
@@ -133,7 +133,7 @@ pub(crate) fn is_too_short(Secret(password): &Secret) -> bool {
 
 fn invalid_length() -> ApiError {
     let hint = format!("use at least {CHARACTERS_MIN} characters, such as four random words");
-    ApiError::parameter("password", "too short or too long", hint)
+    ApiError::invalid_parameter("password", "too short or too long", hint)
 }
 
 /// Hashes a new password with the recommended parameters and a random salt.

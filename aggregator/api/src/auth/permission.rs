@@ -2,8 +2,8 @@
 
 use tiercel_tls::ClientRole;
 
-/// The permission that a route requires. Everything except `Public` and `Read` is recorded in the
-/// audit log.
+/// The permission that a route requires. Operations are recorded in the audit log unless they
+/// require only `Public` or `Read`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub(crate) enum Permission {

@@ -1,4 +1,4 @@
-//! Adds the token in `agent_ca.token_file` to the cluster's agent tokens.
+//! Preloads the agent join token from `agent_ca.token_file` into the replicated state.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Preloads this member's agent token, if it has one. Retries until the cluster can commit.
 pub async fn preload_agent_token(api: Api) {
-    let Some(hash) = api.auth.agent_token else {
+    let Some(hash) = api.auth.agent_token_hash else {
         return;
     };
     while ensure_preloaded(&api).await.is_err() || api.operations.catch_up().await.is_err() {
@@ -33,7 +33,7 @@ pub async fn preload_agent_token(api: Api) {
 /// depend on the token also call this, because a request can arrive before [`preload_agent_token`]
 /// finishes.
 pub(crate) async fn ensure_preloaded(api: &Api) -> Result<(), ApiError> {
-    let Some(hash) = api.auth.agent_token else {
+    let Some(hash) = api.auth.agent_token_hash else {
         return Ok(());
     };
     let mut is_known = false;

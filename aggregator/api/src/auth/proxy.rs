@@ -8,9 +8,9 @@ use tiercel_aggregator_config::ApiProxy;
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 #[derive(Debug)]
-pub(super) struct Proxies(pub(super) ApiProxy);
+pub(super) struct TrustedProxies(pub(super) ApiProxy);
 
-impl Proxies {
+impl TrustedProxies {
     fn contains(&self, address: IpAddr) -> bool {
         self.0
             .addresses
@@ -65,7 +65,7 @@ mod tests {
     fn trusts_headers_only_from_configured_proxies() {
         let network = |text: &str| text.parse().unwrap();
         let addresses = vec![network("10.0.0.0/24"), network("192.0.2.1/32")];
-        let proxy = Proxies(ApiProxy {
+        let proxies = TrustedProxies(ApiProxy {
             addresses,
             user_header: Some("x-forwarded-user".to_owned()),
         });
@@ -89,13 +89,15 @@ mod tests {
 
         // Behind a trusted proxy, the client is the rightmost untrusted address.
         assert_eq!(
-            proxy.client_address(peer("10.0.0.7"), &headers).to_string(),
+            proxies
+                .client_address(peer("10.0.0.7"), &headers)
+                .to_string(),
             "198.51.100.7"
         );
 
         // Headers from any other peer are ignored.
         assert_eq!(
-            proxy
+            proxies
                 .client_address(peer("198.51.100.8"), &headers)
                 .to_string(),
             "198.51.100.8"
@@ -103,7 +105,10 @@ mod tests {
 
         // Only a trusted proxy can set the user, and the last header value wins. IPv4-mapped
         // addresses are recognized.
-        assert_eq!(proxy.user(peer("::ffff:192.0.2.1"), &headers), Some("ada"));
-        assert_eq!(proxy.user(peer("192.0.2.2"), &headers), None);
+        assert_eq!(
+            proxies.user(peer("::ffff:192.0.2.1"), &headers),
+            Some("ada")
+        );
+        assert_eq!(proxies.user(peer("192.0.2.2"), &headers), None);
     }
 }

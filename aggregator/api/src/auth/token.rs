@@ -30,7 +30,7 @@ pub enum TokenError {
     Colon { path: PathBuf },
 }
 
-/// Reads the join token that a member preloads.
+/// Reads an agent join token from `agent_ca.token_file`.
 pub(super) fn read_join_token_file(path: &Path) -> Result<String, TokenError> {
     let token = read_token_file(path)?;
     if token.contains(':') {
@@ -100,7 +100,7 @@ impl Token {
         Self::new("test", ClientRole::Viewer, token)
     }
 
-    /// Returns whether a client presented this token.
+    /// Returns whether `presented` is equal to this token.
     pub fn matches(&self, presented: &str) -> bool {
         hmac::verify(&self.key, presented.as_bytes(), self.tag.as_ref()).is_ok()
     }

@@ -86,7 +86,7 @@ pub(crate) async fn add(
     Json(body): Json<NewEvent>,
 ) -> Result<Json<Value>, ApiError> {
     let invalid = |error: &dyn std::fmt::Display| {
-        ApiError::parameter("event", error, "expected an alert in Falco's JSON format")
+        ApiError::invalid_parameter("event", error, "expected an alert in Falco's JSON format")
     };
     let mut alert = Alert::from_falco_value(&body.event).map_err(|error| invalid(&error))?;
     if alert.time == Timestamp(0) {
@@ -103,7 +103,7 @@ pub(crate) async fn add(
         .router
         .route((&alert).into(), sender, api.view.now())
         .map_err(|error| invalid(&error))?;
-    api.spool.store(vec![alert]).await?;
+    api.alert_store.store(vec![alert]).await?;
     Ok(Json(json!("{}")))
 }
 
@@ -125,7 +125,7 @@ pub(crate) async fn count_by(
     UrlQuery(filters): UrlQuery<Filters>,
 ) -> Result<Json<Value>, ApiError> {
     if !["priority", "rule", "source", "tags", "hostname"].contains(&field.as_str()) {
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "field",
             "unknown field",
             "use priority, rule, source, tags or hostname",
@@ -154,7 +154,7 @@ pub(crate) async fn search(
     // Pages are numbered from 1.
     let end = Some(page.saturating_mul(limit)).filter(|end| *end <= EVENTS_MAX);
     let end = end.ok_or_else(|| {
-        ApiError::parameter(
+        ApiError::invalid_parameter(
             "page",
             format!("cannot page beyond {EVENTS_MAX} events"),
             "use GET /api/v1/alerts/export",

@@ -18,14 +18,16 @@ use crate::server::body::bounded_text;
 use crate::server::extract::{Json, Path, RawBody};
 use crate::{Api, ApiError};
 
-/// Contains comma-separated body signatures such as `v1=0a1b...`, one per active secret.
+/// The header that contains the body's signatures, such as `v1=0a1b...`. There is one signature per
+/// active secret, separated by commas.
 const SIGNATURE_HEADER: &str = "x-pagerduty-signature";
 
 /// The note added when a resolution is downgraded to an acknowledgment.
-const UNSEEN_NOTE: &str = "resolved in PagerDuty before the latest findings were sent there";
+const UNSEEN_FINDINGS_NOTE: &str =
+    "resolved in PagerDuty before the latest findings were sent there";
 
-/// Acknowledges or resolves the incidents behind a PagerDuty incident, up to the revisions that
-/// were sent to PagerDuty. Ignores all other event types.
+/// Acknowledges or resolves the Tiercel incidents that a PagerDuty incident was created for. The
+/// decision covers only the findings that were sent to PagerDuty. Other event types are ignored.
 pub(crate) async fn handle_webhook(
     State(api): State<Arc<Api>>,
     Path(receiver): Path<String>,
@@ -35,7 +37,7 @@ pub(crate) async fn handle_webhook(
     let config = api.config.get();
     let key = config
         .receivers
-        .get(&receiver)
+        .notifier(&receiver)
         .and_then(|receiver| receiver.webhook_key());
     let key = key.ok_or_else(|| ApiError::NotFound {
         message: format!("receiver `{receiver}` does not exist or has no `webhook_secret_file`"),
@@ -64,8 +66,8 @@ pub(crate) async fn handle_webhook(
     };
     let decision = match string_at("/event/event_type") {
         "incident.acknowledged" => Decision::Acknowledge,
-        // PagerDuty has no classifications. A true positive is the safe choice, because it does not
-        // mark the activity as expected.
+        // PagerDuty doesn't classify resolved incidents. A true positive is the safe choice,
+        // because it does not mark the activity as expected.
         "incident.resolved" => Decision::Resolve(Classification::TruePositive),
         _ => return Ok(Json(rest::Empty {})),
     };
@@ -86,8 +88,9 @@ pub(crate) async fn handle_webhook(
     Ok(Json(rest::Empty {}))
 }
 
-/// Returns the incidents in the message identified by `incident_key`, at the revisions sent to the
-/// receiver. Skips resolved incidents so that PagerDuty doesn't overwrite a user's classification.
+/// Returns the Tiercel incidents that were sent to `receiver` under `incident_key`, each at the
+/// revision that was sent. Skips resolved incidents so that PagerDuty doesn't overwrite a user's
+/// classification.
 fn unresolved_incidents(api: &Api, receiver: &str, incident_key: &str) -> Vec<SeenIncident> {
     // The PagerDuty service may also have incidents from other sources, whose keys aren't in our
     // format.
@@ -112,7 +115,7 @@ fn unresolved_incidents(api: &Api, receiver: &str, incident_key: &str) -> Vec<Se
         tracing::warn!(
             receiver,
             incident_key,
-            "message is too old; leaving its incidents unchanged"
+            "ignoring PagerDuty event because the notification that it refers to is too old"
         );
     }
     incidents
@@ -137,7 +140,7 @@ async fn decide(
         .apply_user_action(author.clone(), action(decision, ""))
         .await?;
     if result == Err(UserActionError::UnseenFindings) {
-        let acknowledge = action(Decision::Acknowledge, UNSEEN_NOTE);
+        let acknowledge = action(Decision::Acknowledge, UNSEEN_FINDINGS_NOTE);
         result = api.view.apply_user_action(author, acknowledge).await?;
     }
 

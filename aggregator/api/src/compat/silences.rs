@@ -74,7 +74,7 @@ pub(crate) struct PostableSilence {
 enum PostableMatcher {
     Text(String),
     #[serde(rename_all = "camelCase")]
-    Parts {
+    Structured {
         name: String,
         value: String,
         #[serde(default)]
@@ -222,13 +222,14 @@ pub(crate) async fn preview(
         ..FacetQuery::default()
     };
     let with_baseline = false;
-    let results = search::run_in(&api, api.history.backend(), query, move |history, query| {
-        Ok((
-            history.facets(query, &facet_query)?,
-            history.histogram(query, until, PREVIEW_BUCKETS, with_baseline)?,
-            history.variants(query, &RESOURCE_FIELDS)?,
-        ))
-    });
+    let results =
+        search::run_with_backend(&api, api.history.backend(), query, move |history, query| {
+            Ok((
+                history.facets(query, &facet_query)?,
+                history.histogram(query, until, PREVIEW_BUCKETS, with_baseline)?,
+                history.variants(query, &RESOURCE_FIELDS)?,
+            ))
+        });
     let (facets, histogram, (variants, are_variants_complete)) = results.await?;
 
     let mut top_resources = count_by_resource(&variants);
@@ -299,7 +300,7 @@ impl PostableSilence {
     /// Validates the request and converts it to a silence with a new ID.
     fn into_silence(self, force: bool) -> Result<Silence, ApiError> {
         if self.matchers.len() > MATCHERS_MAX {
-            return Err(ApiError::parameter(
+            return Err(ApiError::invalid_parameter(
                 "matchers",
                 "too many matchers",
                 format!("use at most {MATCHERS_MAX}"),
@@ -313,7 +314,7 @@ impl PostableSilence {
             .collect::<Result<Vec<_>, _>>()?;
         let matchers = Matchers::new(matchers);
         if !matchers.is_selective() && !force {
-            return Err(ApiError::parameter(
+            return Err(ApiError::invalid_parameter(
                 "matchers",
                 "would match nearly all alerts",
                 "add a matcher such as rule = \"...\", or use ?force=true (tiercelctl: --force)",
@@ -355,7 +356,7 @@ fn parse_recurrence(
         }
         _ => {
             let hint = r#"for example, {"every": "1day", "duration": "2h"}"#;
-            Err(ApiError::parameter(
+            Err(ApiError::invalid_parameter(
                 "recurrence",
                 "expected a duration of at least 1s that is shorter than `every`",
                 hint,
@@ -368,7 +369,7 @@ impl PostableMatcher {
     fn parse(self) -> Result<Matcher, ApiError> {
         match self {
             Self::Text(text) => parse_matcher(&text),
-            Self::Parts {
+            Self::Structured {
                 name,
                 value,
                 is_regex,
@@ -402,7 +403,7 @@ const ORDERING_OPERATORS: [&str; 4] = ["<=", ">=", "<", ">"];
 
 fn parse_matcher(text: &str) -> Result<Matcher, ApiError> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "matchers",
             "matcher is too long",
             format!("use at most {TEXT_BYTES_MAX} bytes"),
@@ -424,7 +425,7 @@ fn label_name(name: &str) -> &str {
 }
 
 fn invalid_matcher(error: &tiercel_detection::search::matcher::MatcherError) -> ApiError {
-    ApiError::parameter(
+    ApiError::invalid_parameter(
         "matchers",
         error,
         "for example, rule = \"Read sensitive file\" or proc.name =~ \"python.*\"",
@@ -484,8 +485,8 @@ fn find(api: &Api, id: Uuid) -> Result<Silence, ApiError> {
     found.ok_or_else(|| not_found(id))
 }
 
-/// Returns whether the silence has a matcher on the filter's field whose value satisfies the
-/// filter.
+/// Returns whether one of the silence's matchers has the same field as `filter` and a value that
+/// `filter` accepts.
 fn matches_filter(silence: &Silence, filter: &Matcher) -> bool {
     silence.matchers.iter().any(|matcher| {
         let (key, _, value) = matcher.parts();
@@ -502,7 +503,7 @@ fn sort_rank(state: SilenceState) -> usize {
 
 fn parse_id(text: &str) -> Result<Uuid, ApiError> {
     text.parse().map_err(|_| {
-        ApiError::parameter(
+        ApiError::invalid_parameter(
             "id",
             format!("invalid silence ID `{text}`"),
             "run `tiercelctl silence list` to find the ID",
@@ -537,7 +538,7 @@ mod tests {
     #[test]
     fn parses_ordering_prefix_only_in_equality_matchers() {
         let operator = |is_equal, is_regex| {
-            let parts = PostableMatcher::Parts {
+            let parts = PostableMatcher::Structured {
                 name: "user.uid".to_owned(),
                 value: "< 1000".to_owned(),
                 is_regex,

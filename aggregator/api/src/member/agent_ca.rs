@@ -143,7 +143,7 @@ impl AgentCa {
         Ok(ca.sign(&request(agent, times.validity()), signing_request)?)
     }
 
-    /// Returns the state of the `agent_ca` component and the reason for it.
+    /// Returns the health of the `agent_ca` component, with a reason if it is degraded or failed.
     pub fn health(&self) -> (State, String) {
         if let Err(error) = self.verified_ca() {
             let reason = format!(
@@ -195,8 +195,9 @@ impl AgentCa {
         ca_certificates(&self.ca_file)
     }
 
-    /// Returns the join token for a secret. The token also lets a new host verify the aggregators.
-    pub fn token(&self, secret: &str) -> Result<String, CertsError> {
+    /// Builds a join token from `secret`. The token includes the trusted CA, which a new node needs
+    /// to verify the aggregators.
+    pub fn join_token(&self, secret: &str) -> Result<String, CertsError> {
         token_with_ca(secret, &self.ca_file)
     }
 }

@@ -51,7 +51,8 @@ pub struct ReplicatedCounters {
     /// Time of the last applied command.
     pub as_of: UnixMillis,
     pub counters: Counters,
-    /// The difference between totals and the sums of their parts. Anything but 0 is a bug.
+    /// The difference between the counter totals and the sums of their parts. Anything but 0 is a
+    /// bug.
     pub imbalance: u64,
     /// Pending notifications per receiver.
     pub backlogs: Vec<Backlog>,
@@ -59,8 +60,8 @@ pub struct ReplicatedCounters {
     pub silences: Vec<(SilenceState, usize)>,
     /// Number of incidents with each status.
     pub incidents: Vec<(IncidentStatus, usize)>,
-    /// Number of alert-receiver pairs awaiting notification.
-    pub waiting: u64,
+    /// Number of alerts waiting to be included in a notification, counted once per receiver.
+    pub waiting_alerts: u64,
     /// Number of dead letters.
     pub dead_letters: usize,
     /// Number of agents in each state.
@@ -95,7 +96,7 @@ impl ReplicatedCounters {
             backlogs: state.backlogs(),
             silences: silences.into(),
             incidents: state.incidents_by_status().into(),
-            waiting: state.waiting_len(),
+            waiting_alerts: state.waiting_len(),
             dead_letters: state.dead_letter_count(),
             agents: agents.into(),
             agent_limit_exceeded: state.agents().limit_exceeded_count(),

@@ -9,8 +9,8 @@ use tiercel_certs::{KeyPairFiles, token_with_ca};
 use tiercel_rest as rest;
 use tiercel_state::JoiningMember;
 
-/// The certificate and key files for both CAs. They can be replaced at run time, so they are reread
-/// for each new member.
+/// The certificate and key files of the cluster CA and the agent CA. The files can be replaced at
+/// run time, so they are reread for each new member.
 #[derive(Debug)]
 pub struct ClusterKeys {
     ca: KeyPairFiles,
@@ -29,9 +29,9 @@ impl ClusterKeys {
         })
     }
 
-    /// Appends the CA certificates to a join token, so that a new host can verify the member before
-    /// sending the token.
-    pub(crate) fn complete_token(&self, token: &str) -> anyhow::Result<String> {
+    /// Appends the CA certificates to a join token, so that the joining member can verify the
+    /// server before sending it the token.
+    pub(crate) fn append_ca_to_token(&self, token: &str) -> anyhow::Result<String> {
         Ok(token_with_ca(token, &self.ca.certificate)?)
     }
 

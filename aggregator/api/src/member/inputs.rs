@@ -16,13 +16,13 @@ const REJECTIONS_MAX: usize = 20;
 /// HTTP input statistics since process startup.
 #[derive(Debug)]
 pub struct InputStats {
-    accepted: Counter,
-    rejected: Counter,
+    accepted_requests: Counter,
+    rejected_requests: Counter,
     corrected_alerts: Counter,
     /// Indexed by [`RejectionReason`].
     rejected_alerts: [Counter; RejectionReason::ALL.len()],
     /// Recent rejections with their timestamps and sender addresses, newest first.
-    latest: Mutex<VecDeque<(UnixMillis, Text, Rejection)>>,
+    recent_rejections: Mutex<VecDeque<(UnixMillis, Text, Rejection)>>,
 }
 
 /// Why the HTTP input rejected an alert.
@@ -86,8 +86,8 @@ impl Default for InputStats {
             )
         };
         Self {
-            accepted: requests("accepted"),
-            rejected: requests("rejected"),
+            accepted_requests: requests("accepted"),
+            rejected_requests: requests("rejected"),
             corrected_alerts: counter!(
                 description: "Alerts received by this member's HTTP input that contained invalid JSON \
                      values.",
@@ -101,7 +101,7 @@ impl Default for InputStats {
                     "reason" => reason.name(),
                 )
             }),
-            latest: Mutex::default(),
+            recent_rejections: Mutex::default(),
         }
     }
 }
@@ -110,9 +110,9 @@ impl InputStats {
     /// Counts a request. A request is accepted if all of its alerts were stored.
     pub fn count_request(&self, is_accepted: bool) {
         let request_counter = if is_accepted {
-            &self.accepted
+            &self.accepted_requests
         } else {
-            &self.rejected
+            &self.rejected_requests
         };
         request_counter.increment(1);
     }
@@ -121,9 +121,9 @@ impl InputStats {
     pub fn record_rejection(&self, at: UnixMillis, sender: &Text, rejection: Rejection) {
         self.rejected_alerts[rejection.reason as usize].increment(rejection.alerts);
 
-        let mut latest = self.latest.lock();
-        latest.truncate(REJECTIONS_MAX - 1);
-        latest.push_front((at, sender.clone(), rejection));
+        let mut recent = self.recent_rejections.lock();
+        recent.truncate(REJECTIONS_MAX - 1);
+        recent.push_front((at, sender.clone(), rejection));
     }
 
     /// Counts an alert whose invalid JSON values were corrected.
@@ -132,7 +132,7 @@ impl InputStats {
     }
 
     /// Returns recent rejections with their timestamps and senders, newest first.
-    pub fn latest_rejections(&self) -> Vec<(UnixMillis, Text, Rejection)> {
-        self.latest.lock().iter().cloned().collect()
+    pub fn recent_rejections(&self) -> Vec<(UnixMillis, Text, Rejection)> {
+        self.recent_rejections.lock().iter().cloned().collect()
     }
 }

@@ -7,8 +7,8 @@ use tiercel_aggregator_config::KubernetesSettings;
 use tiercel_http_client::{HttpClient, StatusCode, read_text};
 use tiercel_state::UnixMillis;
 
-/// The audience of agent tokens. The API server doesn't accept this audience for its own API, so an
-/// aggregator can't use a token to impersonate an agent.
+/// The audience of the agents' service account tokens. The API server doesn't accept this audience
+/// for its own API, so an aggregator can't use a token to impersonate an agent.
 const AUDIENCE: &str = "tiercel";
 
 /// The TokenReview key that holds the pod's node name. Available since Kubernetes 1.30.

@@ -1,4 +1,5 @@
-//! Helpers for the activity handlers: scope checks, timestamps and agent error messages.
+//! Helpers for the handlers that serve process activity from agents' journals: scope checks,
+//! timestamps and agent error messages.
 
 use tiercel_detection::search::SearchCondition;
 use tiercel_proto::v1::agent_response;

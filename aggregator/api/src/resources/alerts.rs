@@ -31,7 +31,7 @@ pub(crate) async fn by_id(
     id: &str,
 ) -> Result<HistoryAlert, ApiError> {
     let id: AlertId = id.parse().map_err(|error| {
-        ApiError::parameter(
+        ApiError::invalid_parameter(
             "id",
             error,
             "run `tiercelctl alerts list --ids` to find the ID",
@@ -59,7 +59,7 @@ pub(crate) async fn find(
         }
 
         // If this member's history has any gaps, the alert could be in one of them.
-        Err(match api.backend.missing(&Query::default()) {
+        Err(match api.backend.describe_missing(&Query::default()) {
             Some(missing) => ApiError::NotFound {
                 message: format!("alert {id} not found, but {missing}"),
                 hint: "try another member",
@@ -161,7 +161,8 @@ pub(crate) fn tree_id(alert: &HistoryAlert) -> Option<String> {
     if let Some(tree) = &alert.processes.first()?.tree {
         return Some(format!("{}/{tree}", alert.sender.name));
     }
-    // Older agents don't send a tree ID, so fall back to the topmost unshared ancestor.
+    // Older agents don't send a tree ID, so fall back to the topmost ancestor that isn't shared
+    // with unrelated process trees.
     let top = strip_shared_ancestors(&alert.processes).last()?;
     Some(format!(
         "{}/{}/{}",
@@ -169,9 +170,9 @@ pub(crate) fn tree_id(alert: &HistoryAlert) -> Option<String> {
     ))
 }
 
-/// Strips init and the service it started from an ancestry chain. Unrelated SSH sessions share
-/// these two ancestors, as do all of a runtime's containers. The alert's own process is always
-/// kept.
+/// Strips init and its direct child, such as sshd, from an ancestry chain. Unrelated SSH sessions
+/// share these two ancestors, as do all of a runtime's containers. The alert's own process is
+/// always kept.
 pub(crate) fn strip_shared_ancestors(processes: &[ProcessSummary]) -> &[ProcessSummary] {
     let init = processes.iter().position(|process| process.pid == INIT_PID);
     let end = init.map_or(processes.len(), |init| init.saturating_sub(1));

@@ -22,7 +22,7 @@ pub(crate) async fn record(api: &Api, author: &Author, change: Change) {
 
     let result = api
         .view
-        .apply_user_action(author.clone(), UserAction::Record(change))
+        .apply_user_action(author.clone(), UserAction::Audit(change))
         .await;
     if let Err(error) = result {
         tracing::warn!(%error, %author, "failed to add a change to the audit log");
@@ -30,7 +30,7 @@ pub(crate) async fn record(api: &Api, author: &Author, change: Change) {
 }
 
 /// Like [`record`], but a no-op if the log has a recent entry with the same author and action.
-pub(crate) async fn record_once(api: &Api, author: &Author, change: Change) {
+pub(crate) async fn record_unless_recent(api: &Api, author: &Author, change: Change) {
     let now = api.view.now();
     let mut is_recorded = false;
     api.view.read(&mut |state| {

@@ -1,4 +1,5 @@
-//! Truncates a list fairly, so that one sender can't crowd out the others.
+//! Truncates a list fairly, so that items from one alert sender can't crowd out items from other
+//! senders.
 
 use rustc_hash::FxHashMap;
 use tiercel_alert::Priority;
@@ -13,15 +14,16 @@ pub(crate) struct Truncated<T> {
     pub(crate) omitted: Vec<T>,
 }
 
-/// Keeps up to `count` items from a list sorted by descending importance. Each sender first gets up
-/// to a fifth of the slots, and any leftover slots go to the most important remaining items. An
-/// item with multiple senders qualifies if any of them has quota left.
+/// Keeps up to `capacity` items from a list sorted by descending importance. Each sender first gets
+/// a quota of a fifth of the slots, and any leftover slots go to the most important remaining
+/// items. An item with multiple senders can use the quota of any one of them.
 ///
 /// A sender's quota is spent on the items where its own alerts are most severe. Otherwise, an
-/// attacker could exhaust another sender's quota by escalating that sender's routine items.
+/// attacker could exhaust another sender's quota by adding severe alerts to that sender's routine
+/// items.
 pub(crate) fn truncate<'a, T, Contributors: IntoIterator<Item = &'a Contributor>>(
     items: Vec<T>,
-    count: usize,
+    capacity: usize,
     get_contributors: impl Fn(&T) -> Contributors,
 ) -> Truncated<T> {
     let mut claims: Vec<(Priority, usize, &Sender)> = Vec::new();
@@ -33,8 +35,8 @@ pub(crate) fn truncate<'a, T, Contributors: IntoIterator<Item = &'a Contributor>
     }
     claims.sort_by_key(|(priority, index, _)| (*priority, *index));
 
-    let quota = count.div_ceil(QUOTA_DIVISOR);
-    let mut slots_left = count;
+    let quota = capacity.div_ceil(QUOTA_DIVISOR);
+    let mut slots_left = capacity;
     let mut slots_taken: FxHashMap<&Sender, usize> = FxHashMap::default();
 
     let mut is_within_quota = vec![false; items.len()];
@@ -74,13 +76,13 @@ mod tests {
 
     /// Truncates a list in which each letter is an item from the sender with that name, and returns
     /// the kept items.
-    fn kept(items: &str, count: usize) -> String {
+    fn kept(items: &str, capacity: usize) -> String {
         let items = Vec::from_iter(
             items
                 .chars()
                 .map(|name| contributor(name, Priority::Warning)),
         );
-        let truncated = truncate(items.iter().collect(), count, |item| [*item]);
+        let truncated = truncate(items.iter().collect(), capacity, |item| [*item]);
         truncated
             .kept
             .iter()

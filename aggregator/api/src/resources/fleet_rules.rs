@@ -19,13 +19,13 @@ struct RuleSetDescription {
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct RuleDescription {
-    pub(crate) info: Info,
-    pub(crate) details: Details,
+    pub(crate) info: RuleInfo,
+    pub(crate) details: RuleDetails,
     pub(crate) position: Position,
 }
 
 #[derive(Debug, PartialEq, Eq, Deserialize)]
-pub(crate) struct Info {
+pub(crate) struct RuleInfo {
     pub(crate) name: String,
     pub(crate) condition: String,
     pub(crate) priority: rest::Priority,
@@ -37,7 +37,7 @@ pub(crate) struct Info {
 }
 
 #[derive(Debug, PartialEq, Eq, Deserialize)]
-pub(crate) struct Details {
+pub(crate) struct RuleDetails {
     pub(crate) macros: Vec<String>,
     pub(crate) condition_compiled: String,
 }
@@ -67,7 +67,7 @@ pub(crate) struct MacroDetails {
 
 /// The rule sets of all agents that have not stopped.
 #[derive(Debug, Default)]
-pub(crate) struct Fleet {
+pub(crate) struct FleetRules {
     /// Sorted by agent count, highest first.
     pub(crate) sets: Vec<ActiveRuleSet>,
     /// Whether every agent's rule set is known.
@@ -83,7 +83,7 @@ pub(crate) struct ActiveRuleSet {
     pub(crate) agents: Vec<Text>,
 }
 
-impl Fleet {
+impl FleetRules {
     /// Reads the rule sets of all connected and offline agents. The result is marked incomplete if
     /// a set is missing or can't be parsed.
     pub(crate) fn read(api: &Api) -> Self {

@@ -53,7 +53,7 @@ pub(crate) fn sort_by_urgency(incidents: &mut [Arc<Incident>]) {
     incidents.sort_by_cached_key(|incident| (Urgency::from_incident(incident), incident.id));
 }
 
-/// Returns an incident from the replicated state, even if it is unlisted (see
+/// Returns an incident from the replicated state, even if it is hidden from incident lists (see
 /// [`Incident::is_listed`]).
 pub(crate) fn get(api: &Api, id: AlertId) -> Option<Arc<Incident>> {
     let mut incident = None;
@@ -68,8 +68,8 @@ pub(crate) fn by_id(api: &Api, id: &str) -> Result<Arc<Incident>, ApiError> {
     get(api, id).ok_or_else(|| not_found(id))
 }
 
-/// Looks up the incidents listed in a request body, in order and from a consistent snapshot. Fails
-/// if any of them doesn't exist.
+/// Looks up the incidents specified in a request body, in order and from a consistent snapshot.
+/// Fails if any of them doesn't exist.
 pub(crate) fn by_ids<'a>(
     api: &Api,
     ids: impl Iterator<Item = &'a str>,
@@ -77,14 +77,14 @@ pub(crate) fn by_ids<'a>(
     let ids = ids.map(parse_id).collect::<Result<Vec<_>, _>>()?;
     if !(1..=TRIAGE_BATCH_MAX).contains(&ids.len()) {
         let reason = format!("got {} incidents", ids.len());
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "incidents",
             reason,
             format!("specify 1 to {TRIAGE_BATCH_MAX} incidents"),
         ));
     }
     if BTreeSet::from_iter(&ids).len() < ids.len() {
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "incidents",
             "duplicate ID",
             "list each ID only once",
@@ -104,7 +104,7 @@ pub(crate) fn by_ids<'a>(
 
 fn parse_id(text: &str) -> Result<AlertId, ApiError> {
     text.parse().map_err(|error| {
-        ApiError::parameter(
+        ApiError::invalid_parameter(
             "id",
             error,
             "run `tiercelctl incidents list` to find the ID",
@@ -115,12 +115,12 @@ fn parse_id(text: &str) -> Result<AlertId, ApiError> {
 pub(crate) fn not_found(id: AlertId) -> ApiError {
     ApiError::NotFound {
         message: format!("incident {id} not found"),
-        hint: "run `tiercelctl incidents list` to find the ID; incidents are kept for 90 days after \
-             they are resolved, or only until they end if they are below warning priority",
+        hint: "run `tiercelctl incidents list` to find the ID; resolved incidents are deleted after \
+             90 days, and incidents below warning priority are deleted when they end",
     }
 }
 
-/// Returns the listed incidents that satisfy `predicate`.
+/// Returns the incidents that satisfy `predicate`, except those hidden from incident lists.
 pub(crate) fn select(api: &Api, predicate: impl Fn(&Incident) -> bool) -> Vec<Arc<Incident>> {
     let mut incidents = Vec::new();
     api.view.read(&mut |state| {
@@ -130,8 +130,8 @@ pub(crate) fn select(api: &Api, predicate: impl Fn(&Incident) -> bool) -> Vec<Ar
     incidents
 }
 
-/// Returns the listed incidents that satisfy `predicate` and have an alert matching `query`,
-/// restricted to the user's scope. `query` must already include the scope.
+/// Like [`select`], but also requires an alert that matches `query`, and restricts the incidents to
+/// the user's scope. `query` must already include the scope.
 pub(crate) async fn find(
     api: &Api,
     principal: &Principal,
@@ -163,7 +163,8 @@ pub(crate) async fn find(
         incidents.retain(|incident| matching.contains_key(&incident.id));
     }
 
-    // Restricting an incident can change its priority and time range, so filter again.
+    // Restricting an incident to the user's scope can change its priority and time range, so filter
+    // again.
     let mut found = restrict_to_scope(api, principal, incidents).await?;
     found.is_complete &= is_complete;
     found
@@ -204,15 +205,18 @@ pub(crate) fn narrow(original: &Incident, counts: &IncidentCounts) -> Option<Inc
     let mut rules: Vec<_> = counts.rules.iter().collect();
     rules.sort_by_key(|(_, rule_counts)| rule_counts.oldest);
     let rules = rules.into_iter().map(|(name, rule_counts)| {
-        // An overflow incident does not list all of its rules.
-        let listed = original.rules.iter().find(|rule| *rule.name == **name);
+        // The rule may be missing from an overflow incident, which collects alerts from many
+        // origins and doesn't list all of their rules.
+        let original_rule = original.rules.iter().find(|rule| *rule.name == **name);
         IncidentRule {
             name: name.as_str().into(),
             priority: rule_counts.priority,
             findings: rule_counts.findings.len() as u64,
             alerts: rule_counts.alerts,
-            first_alert: listed.map_or(original.id, |rule| rule.first_alert),
-            sender: listed.map_or(&original.sender, |rule| &rule.sender).clone(),
+            first_alert: original_rule.map_or(original.id, |rule| rule.first_alert),
+            sender: original_rule
+                .map_or(&original.sender, |rule| &rule.sender)
+                .clone(),
         }
     });
 
@@ -227,7 +231,7 @@ pub(crate) fn narrow(original: &Incident, counts: &IncidentCounts) -> Option<Inc
     incident
         .locations
         .retain(|location| occurrences.hostnames.contains(&*location.hostname));
-    [incident.first_at, incident.last_at] = occurrences.times?;
+    [incident.first_at, incident.last_at] = occurrences.time_range?;
     incident.alerts = occurrences.alerts;
     incident.tactics = counts.tactics;
     Some(incident)
@@ -262,7 +266,7 @@ pub(crate) fn with_ids(mut filter: Filter, ids: impl IntoIterator<Item = AlertId
 }
 
 /// Returns the receivers with undelivered notifications, by incident.
-pub(crate) fn undelivered(api: &Api) -> HashMap<AlertId, BTreeSet<String>> {
+pub(crate) fn undelivered_receivers(api: &Api) -> HashMap<AlertId, BTreeSet<String>> {
     let mut found: HashMap<AlertId, BTreeSet<String>> = HashMap::new();
     api.view.read(&mut |state| {
         for (incident, receiver) in state.undelivered() {
@@ -286,7 +290,8 @@ pub(crate) fn parse_statuses(text: Option<&str>) -> Result<Option<Vec<IncidentSt
             .into_iter()
             .find(|status| status.name() == name);
         let hint = "use a comma-separated list of open, acknowledged, resolved or expired";
-        let unknown = || ApiError::parameter("status", format!("unknown status `{name}`"), hint);
+        let unknown =
+            || ApiError::invalid_parameter("status", format!("unknown status `{name}`"), hint);
         statuses.push(status.ok_or_else(unknown)?);
     }
     Ok(Some(statuses))
@@ -298,7 +303,7 @@ pub(crate) fn parse_classification(name: &str) -> Result<Classification, ApiErro
         .find(|candidate| candidate.name() == name);
     let hint = "use true_positive, benign or false_positive";
     classification.ok_or_else(|| {
-        ApiError::parameter(
+        ApiError::invalid_parameter(
             "classification",
             format!("unknown classification `{name}`"),
             hint,
@@ -309,7 +314,7 @@ pub(crate) fn parse_classification(name: &str) -> Result<Classification, ApiErro
 pub(crate) fn parse_group(text: &str) -> Result<IncidentGroupKey, ApiError> {
     let key = u128::from_str_radix(text, 16).map_err(|_| {
         let hint = "run `tiercelctl incidents queue` to find the key";
-        ApiError::parameter(
+        ApiError::invalid_parameter(
             "group",
             format!("invalid incident group key `{text}`"),
             hint,

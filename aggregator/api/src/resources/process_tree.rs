@@ -10,8 +10,9 @@ use tiercel_state::{UnixMillis, rfc3339};
 
 use crate::resources::to_rest;
 
-/// Merges the alerts' processes into a tree, which may have multiple roots. Returns the processes
-/// in depth-first order, along with the process index for each `primary` alert.
+/// Merges the processes of the `primary` and `related` alerts into a tree, which may have multiple
+/// roots. Returns the processes in depth-first order, along with the position of each `primary`
+/// alert's process in that list.
 pub(crate) fn build<'a>(
     primary: &'a [HistoryAlert],
     related: impl Iterator<Item = &'a HistoryAlert>,
@@ -192,7 +193,7 @@ impl<'a> Tree<'a> {
 mod tests {
     use expect_test::{Expect, expect};
     use tiercel_alert::{Fingerprint, Priority, Timestamp};
-    use tiercel_history::{Cursor, Position};
+    use tiercel_history::{Cursor, LogPosition};
     use tiercel_state::{AlertOutcome, Sender};
 
     use super::*;
@@ -264,7 +265,7 @@ mod tests {
             alert_id: testing::alert_id(number),
             cursor: Cursor {
                 received_at: UnixMillis(number),
-                position: Position {
+                position: LogPosition {
                     log_index: number,
                     offset: 0,
                 },

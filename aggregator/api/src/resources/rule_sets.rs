@@ -24,17 +24,18 @@ struct RuleSetDescription {
 
 #[derive(Deserialize)]
 struct RuleDescription {
-    info: Info,
+    info: RuleInfo,
 }
 
 #[derive(Deserialize)]
-struct Info {
+struct RuleInfo {
     name: String,
     description: String,
 }
 
 /// Returns each rule's advice as a single line, keyed by rule name. Returns an empty map if the set
-/// can't be parsed, since listing the rules already reports that error.
+/// can't be parsed. That error isn't logged here, because the endpoint that lists rules already
+/// logs it.
 pub fn advice_by_rule(set: &RuleSet) -> BTreeMap<String, String> {
     let RuleSetDescription { rules } = parse(set).unwrap_or_default();
     let advice = rules.into_iter().filter_map(|RuleDescription { info }| {

@@ -22,8 +22,8 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// Attaches the status and assignee of every listed incident to `query`, if its conditions or
-/// `facet_fields` need them. The history doesn't store these two fields.
+/// Attaches each incident's status and assignee to `query` if the query's conditions or
+/// `facet_fields` use either field. The history doesn't store these two fields.
 pub(crate) fn attach_incident_states(api: &Api, query: &mut Query, facet_fields: &[String]) {
     let is_needed = |name: &str| {
         query.filter.uses_field(name) || facet_fields.iter().any(|field| field == name)
@@ -51,12 +51,12 @@ pub(crate) async fn run<T: Send + 'static>(
     query: Query,
     search: impl FnOnce(&dyn Backend, &Query) -> Result<T, HistoryError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    run_in(api, api.backend.clone(), query, search).await
+    run_with_backend(api, api.backend.clone(), query, search).await
 }
 
 /// Like [`run`], but uses the given backend. Callers that need only recent alerts pass the local
 /// history.
-pub(crate) async fn run_in<T: Send + 'static>(
+pub(crate) async fn run_with_backend<T: Send + 'static>(
     api: &Api,
     backend: Arc<dyn Backend>,
     mut query: Query,

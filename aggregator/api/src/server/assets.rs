@@ -34,8 +34,8 @@ static COMPRESSED: LazyLock<BTreeMap<&str, Bytes>> = LazyLock::new(|| {
         .collect()
 });
 
-/// Alerts contain attacker-controlled text, so allow only same-origin resources, with no inline
-/// scripts or frames.
+/// The Content Security Policy. Alerts contain attacker-controlled text, so it allows only
+/// same-origin resources, with no inline scripts or frames.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; \
                       connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; \
                       frame-ancestors 'none'";

@@ -30,7 +30,7 @@ pub(crate) struct Endpoint {
     pub(crate) permission: Permission,
     /// Whether the route is available to scoped users. If so, it must not expose alerts outside the
     /// caller's scope.
-    pub(crate) enforces_scope: bool,
+    pub(crate) is_scope_aware: bool,
     pub(crate) is_paged: bool,
     pub(crate) describe: fn(&mut Operation<'_>),
     pub(crate) route: MethodRouter<Arc<Api>>,
@@ -78,7 +78,7 @@ impl Endpoint {
             tag: "",
             summary: "",
             permission,
-            enforces_scope: false,
+            is_scope_aware: false,
             is_paged: false,
             describe: |_| {},
             route,
@@ -88,7 +88,7 @@ impl Endpoint {
     /// Makes the route available to scoped users. The handler must enforce the scope.
     pub(crate) fn scope_aware(self) -> Self {
         Self {
-            enforces_scope: true,
+            is_scope_aware: true,
             ..self
         }
     }
@@ -148,26 +148,26 @@ impl<T> IntoResponse for Cacheable<T> {
 
 /// The request and response schemas for a handler.
 pub(crate) struct Operation<'a> {
-    pub(super) requests: &'a mut SchemaGenerator,
-    pub(super) responses: &'a mut SchemaGenerator,
+    pub(super) request_generator: &'a mut SchemaGenerator,
+    pub(super) response_generator: &'a mut SchemaGenerator,
     /// The schema of the path parameters: one value, or a tuple if there are several.
     pub(super) path: Option<Schema>,
     /// Schemas of objects whose properties are the query parameters.
     pub(super) queries: Vec<Schema>,
     /// The schema of the JSON request body.
     pub(super) body: Option<Schema>,
-    /// The response's media types and schemas. Empty for a redirect.
-    pub(super) content: Vec<(&'static str, Schema)>,
+    /// Pairs of media type and schema. Empty for a redirect.
+    pub(super) response_content: Vec<(&'static str, Schema)>,
 }
 
 impl Operation<'_> {
     pub(crate) fn returns<T: JsonSchema>(&mut self, media_type: &'static str) {
-        self.content
-            .push((media_type, self.responses.subschema_for::<T>()));
+        self.response_content
+            .push((media_type, self.response_generator.subschema_for::<T>()));
     }
 
     pub(super) fn add_query<T: JsonSchema>(&mut self) {
-        self.queries.push(T::json_schema(self.requests));
+        self.queries.push(T::json_schema(self.request_generator));
     }
 }
 
@@ -183,7 +183,7 @@ impl Describe for Result<Redirect, ApiError> {}
 
 impl<T: JsonSchema> Describe for Path<T> {
     fn describe(operation: &mut Operation<'_>) {
-        operation.path = Some(operation.requests.subschema_for::<T>());
+        operation.path = Some(operation.request_generator.subschema_for::<T>());
     }
 }
 
@@ -200,7 +200,7 @@ impl<T: JsonSchema> Describe for UrlQuery<T> {
 
 impl<T: JsonSchema> Describe for Json<T> {
     fn describe(operation: &mut Operation<'_>) {
-        operation.body = Some(operation.requests.subschema_for::<T>());
+        operation.body = Some(operation.request_generator.subschema_for::<T>());
     }
 }
 
@@ -213,7 +213,7 @@ impl Describe for RawBody {
 
 impl Describe for Result<Bytes, ApiError> {
     fn describe(operation: &mut Operation<'_>) {
-        operation.content.push((
+        operation.response_content.push((
             "application/octet-stream",
             json_schema!({"type": "string", "format": "binary"}),
         ));

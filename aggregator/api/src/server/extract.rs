@@ -60,7 +60,7 @@ impl<S: Sync> FromRequest<S> for RawBody {
         read_body(request.into_body(), BODY_BYTES_MAX)
             .await
             .map(Self)
-            .map_err(|error| ApiError::parameter("body", error, JSON_HINT))
+            .map_err(|error| ApiError::invalid_parameter("body", error, JSON_HINT))
     }
 }
 
@@ -72,13 +72,13 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         if !is_json(request.headers()) {
-            return Err(ApiError::parameter("body", "not JSON", JSON_HINT));
+            return Err(ApiError::invalid_parameter("body", "not JSON", JSON_HINT));
         }
 
         let RawBody(body) = RawBody::from_request(request, state).await?;
         serde_json::from_slice(&body)
             .map(Self)
-            .map_err(|error| ApiError::parameter("body", error, JSON_HINT))
+            .map_err(|error| ApiError::invalid_parameter("body", error, JSON_HINT))
     }
 }
 

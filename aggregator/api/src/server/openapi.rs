@@ -38,12 +38,12 @@ pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Va
     // Requests and responses need separate generators, because a type's schema differs between
     // deserialization and serialization. Each generator collects definitions for the types it
     // encounters.
-    let mut requests = settings
+    let mut request_generator = settings
         .clone()
         .for_deserialize()
         .with_transform(RecursiveTransform(simplify_input))
         .into_generator();
-    let mut responses = settings
+    let mut response_generator = settings
         .for_serialize()
         .with_transform(RecursiveTransform(remove_default))
         .into_generator();
@@ -51,13 +51,17 @@ pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Va
     let mut paths = json!({});
     for endpoint in endpoints {
         let path = format!("{prefix}{}", endpoint.path);
-        paths[&path][endpoint.method.as_str().to_lowercase()] =
-            operation(&endpoint, &path, &mut requests, &mut responses);
+        paths[&path][endpoint.method.as_str().to_lowercase()] = operation(
+            &endpoint,
+            &path,
+            &mut request_generator,
+            &mut response_generator,
+        );
     }
 
     let apply_transforms = true;
-    let mut schemas = responses.take_definitions(apply_transforms);
-    schemas.extend(requests.take_definitions(apply_transforms));
+    let mut schemas = response_generator.take_definitions(apply_transforms);
+    schemas.extend(request_generator.take_definitions(apply_transforms));
     for (name, schema) in &mut schemas {
         name_variants(name, schema);
     }
@@ -86,8 +90,8 @@ fn remove_default(schema: &mut Schema) {
     schema.remove("default");
 }
 
-/// Names each variant of a union after the union and its tag. Code generators need unique names,
-/// and would otherwise number the variants.
+/// Gives each variant of a tagged union a title made of the union's name and the variant's tag.
+/// Code generators need unique names, and would otherwise number the variants.
 fn name_variants(union: &str, schema: &mut Value) {
     for variant in schema
         .get_mut("oneOf")
@@ -129,22 +133,22 @@ fn simplify_input(schema: &mut Schema) {
 fn operation(
     endpoint: &Endpoint,
     path: &str,
-    requests: &mut SchemaGenerator,
-    responses: &mut SchemaGenerator,
+    request_generator: &mut SchemaGenerator,
+    response_generator: &mut SchemaGenerator,
 ) -> Value {
-    let error =
-        json!({"application/json": {"schema": responses.subschema_for::<rest::ErrorResponse>()}});
+    let error = json!({"application/json": {"schema": response_generator.subschema_for::<rest::ErrorResponse>()}});
 
-    // Every POST requires a JSON body, even if it is empty, because cross-site forms can't send
-    // JSON.
-    let body = (endpoint.method == Method::POST).then(|| requests.subschema_for::<rest::Empty>());
+    // Every POST requires a JSON body, even if it is just `{}`. This prevents CSRF, because
+    // cross-site forms can't send JSON.
+    let body =
+        (endpoint.method == Method::POST).then(|| request_generator.subschema_for::<rest::Empty>());
     let mut schemas = Operation {
-        requests,
-        responses,
+        request_generator,
+        response_generator,
         path: None,
         queries: Vec::new(),
         body,
-        content: Vec::new(),
+        response_content: Vec::new(),
     };
 
     // Derive the parameters, body and content from the handler's signature.
@@ -155,7 +159,7 @@ fn operation(
 
     // A handler with no response content is a redirect.
     let content: Map<_, _> = schemas
-        .content
+        .response_content
         .iter()
         .map(|(media_type, schema)| ((*media_type).to_owned(), json!({"schema": schema})))
         .collect();

@@ -39,8 +39,9 @@ const PAGE_PARAMETERS: [&str; 2] = ["limit", "cursor"];
 /// Maximum number of matchers per search.
 const MATCHERS_MAX: usize = 32;
 
-/// Parses search parameters into a query restricted to `scope`. Skips empty parameters, which HTML
-/// forms send, and the parameters in `extra_names`, which the caller handles itself.
+/// Parses search parameters into a query restricted to `scope`. Ignores empty parameters, because
+/// HTML forms send them for blank fields. Also ignores the parameters in `extra_names`, which the
+/// caller handles itself.
 pub(crate) fn parse(
     pairs: Vec<(String, String)>,
     extra_names: &[&str],
@@ -99,7 +100,7 @@ pub(crate) fn parse_page(
     let mut page = Parameters::new(page_pairs.cloned(), &names)?;
 
     Ok(Query {
-        cursor: page.take("cursor", FromStr::from_str)?,
+        before: page.take("cursor", FromStr::from_str)?,
         limit: page.take("limit", parse_limit)?.unwrap_or(LIMIT_DEFAULT),
         ..parse(pairs, &[&names, extra_names].concat(), now, scope)?
     })
@@ -119,7 +120,7 @@ impl Parameters {
                 return Err(unknown_parameter(&name, names));
             }
             if map.contains_key(&name) {
-                return Err(ApiError::parameter(
+                return Err(ApiError::invalid_parameter(
                     &name,
                     "specified more than once",
                     "remove the duplicate",
@@ -141,7 +142,7 @@ impl Parameters {
         };
         parse(&text)
             .map(Some)
-            .map_err(|error| ApiError::parameter(name, error, hint(name)))
+            .map_err(|error| ApiError::invalid_parameter(name, error, hint(name)))
     }
 
     fn take_condition(&mut self) -> Result<Option<SearchCondition>, ApiError> {
@@ -155,7 +156,7 @@ impl Parameters {
             let hint = error.hint.unwrap_or_else(|| {
                 "see GET /api/v1/fields and POST /api/v1/conditions/check".to_owned()
             });
-            ApiError::parameter("condition", reason, hint)
+            ApiError::invalid_parameter("condition", reason, hint)
         })?;
         Ok(Some(condition))
     }
@@ -170,7 +171,7 @@ fn unknown_parameter(name: &str, names: &[&str]) -> ApiError {
         "did you mean {nearest}? valid parameters: {}",
         names.join(", ")
     );
-    ApiError::parameter(name, "no such parameter", hint)
+    ApiError::invalid_parameter(name, "no such parameter", hint)
 }
 
 fn hint(name: &str) -> &'static str {
@@ -194,7 +195,7 @@ fn hint(name: &str) -> &'static str {
 /// Checks that `name` is a known field.
 pub(crate) fn check_field(parameter: &'static str, name: &str) -> Result<(), ApiError> {
     match label::hint(name).filter(|_| !is_property(name)) {
-        Some(hint) => Err(ApiError::parameter(
+        Some(hint) => Err(ApiError::invalid_parameter(
             parameter,
             format!("unknown field {name}"),
             hint,
@@ -211,7 +212,7 @@ pub(crate) fn matchers(pairs: &[(String, String)]) -> Result<Vec<Matcher>, ApiEr
          \"Read.*\""
     );
     if pairs.len() > MATCHERS_MAX {
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "match",
             format!("specified {} times", pairs.len()),
             usage_hint,
@@ -224,7 +225,7 @@ pub(crate) fn matchers(pairs: &[(String, String)]) -> Result<Vec<Matcher>, ApiEr
         .filter(|text| !text.is_empty());
     let parse = |text| {
         Matcher::parse(text)
-            .map_err(|error| ApiError::parameter("match", error, usage_hint.as_str()))
+            .map_err(|error| ApiError::invalid_parameter("match", error, usage_hint.as_str()))
     };
     values.map(parse).collect()
 }
@@ -232,7 +233,8 @@ pub(crate) fn matchers(pairs: &[(String, String)]) -> Result<Vec<Matcher>, ApiEr
 pub(crate) fn conditions<'a>(
     matchers: impl IntoIterator<Item = &'a Matcher>,
 ) -> Result<Vec<SearchCondition>, ApiError> {
-    let invalid = |error| ApiError::parameter("match", error, "use a label name such as proc.name");
+    let invalid =
+        |error| ApiError::invalid_parameter("match", error, "use a label name such as proc.name");
     matchers
         .into_iter()
         .map(|matcher| matcher.condition().map_err(invalid))
@@ -285,9 +287,9 @@ pub(crate) fn parse_duration(
     hint: &'static str,
 ) -> Result<Duration, ApiError> {
     let duration = text.map_or(Ok(default), humantime::parse_duration);
-    let duration = duration.map_err(|error| ApiError::parameter(parameter, error, hint))?;
+    let duration = duration.map_err(|error| ApiError::invalid_parameter(parameter, error, hint))?;
     if duration.is_zero() || duration > max {
-        return Err(ApiError::parameter(parameter, "out of range", hint));
+        return Err(ApiError::invalid_parameter(parameter, "out of range", hint));
     }
     Ok(duration)
 }
@@ -296,7 +298,7 @@ pub(crate) fn parse_duration(
 pub(crate) fn parse_limit_or(text: Option<&str>, default: usize) -> Result<usize, ApiError> {
     let text = text.filter(|text| !text.is_empty());
     let limit = text.map_or(Ok(default), parse_limit);
-    limit.map_err(|error| ApiError::parameter("limit", error, hint("limit")))
+    limit.map_err(|error| ApiError::invalid_parameter("limit", error, hint("limit")))
 }
 
 fn parse_limit(text: &str) -> Result<usize, String> {
@@ -307,17 +309,18 @@ fn parse_limit(text: &str) -> Result<usize, String> {
     limit.ok_or_else(|| format!("`{text}` is not a number from 1 to {LIMIT_MAX}"))
 }
 
-/// Parses the cursor for a list in the replicated state, which is a plain offset.
+/// Parses a cursor that is a plain offset. Lists from the replicated state use this kind of cursor.
 pub(crate) fn parse_offset(cursor: Option<&str>) -> Result<usize, ApiError> {
     let text = cursor.filter(|text| !text.is_empty()).unwrap_or("0");
     text.parse().map_err(|_| {
-        ApiError::parameter("cursor", format!("invalid cursor `{text}`"), hint("cursor"))
+        ApiError::invalid_parameter("cursor", format!("invalid cursor `{text}`"), hint("cursor"))
     })
 }
 
 /// Parses the `since` parameter for a list that isn't a search, such as the audit log.
 pub(crate) fn parse_since(text: &str, now: UnixMillis) -> Result<UnixMillis, ApiError> {
-    parse_time_or_age(text, now).map_err(|error| ApiError::parameter("since", error, hint("since")))
+    parse_time_or_age(text, now)
+        .map_err(|error| ApiError::invalid_parameter("since", error, hint("since")))
 }
 
 fn parse_time_or_age(text: &str, now: UnixMillis) -> Result<UnixMillis, String> {
@@ -393,7 +396,7 @@ mod tests {
         let query =
             parse_query("rule=&priority=&hostname=&source=&since=&until=&text=&limit=&cursor=")
                 .unwrap();
-        assert_eq!((query.limit, query.since, query.cursor), (100, None, None));
+        assert_eq!((query.limit, query.since, query.before), (100, None, None));
         assert!(query.filter.conditions.is_empty());
     }
 

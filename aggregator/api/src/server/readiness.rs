@@ -52,8 +52,8 @@ pub(crate) fn checks(view: &dyn ClusterView) -> Vec<Check> {
 
 /// Returns why this member isn't ready, or `None` if it is.
 pub(crate) fn unready_reason(view: &dyn ClusterView) -> Option<String> {
-    // If the `state` component failed, report it as the root cause, because quarantine also makes
-    // other components such as `commits` fail.
+    // A failed `state` component means that the member is quarantined. Report it as the root cause,
+    // because quarantine also makes other components such as `commits` fail.
     checks(view)
         .into_iter()
         .filter(|check| check.state == State::Fail)

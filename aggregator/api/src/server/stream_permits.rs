@@ -8,8 +8,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::ApiError;
 
-/// Maximum number of streams per member, since every open stream polls for events. This is enough
-/// for one stream per visible browser tab on a large team.
+/// Maximum number of streams per member. The limit exists because every open stream polls for
+/// events. It allows one stream per visible browser tab on a large team.
 const STREAMS_MAX: usize = 256;
 /// Keeps one user from starving the others.
 const STREAMS_PER_USER_MAX: usize = 32;

@@ -7,7 +7,8 @@ use tiercel_state::{BundleChange, BundleReport, BundleResult};
 
 use super::*;
 
-/// Pushes a bundle with a single rule. If it is rejected, returns the response body as the error.
+/// Pushes a bundle with a single rule. If the push is rejected, returns the response body as the
+/// error.
 async fn push(server: &TestServer, version: u64, output: &str) -> Result<(), String> {
     let text = format!(
         "- {{rule: First, desc: d, condition: evt.type = execve, output: {output}, priority: INFO}}"
@@ -39,7 +40,7 @@ async fn push(server: &TestServer, version: u64, output: &str) -> Result<(), Str
 #[tokio::test]
 async fn stale_rules_digest_does_not_block_push() {
     let server = TestServer::with_alerts(0);
-    let report = async |action| {
+    let apply_as_agent = async |action| {
         let agent = Author::new(AuthorKind::Agent, "web-1");
         let result = server.cluster.apply_user_action(agent, action).await;
         result.unwrap().unwrap();
@@ -48,7 +49,7 @@ async fn stale_rules_digest_does_not_block_push() {
 
     // An agent joins with a local rule that the next push would remove.
     let local_rules = rule_set("own", &[("Local", 1, "a")]);
-    report(UserAction::StoreRules(local_rules)).await;
+    apply_as_agent(UserAction::StoreRules(local_rules)).await;
     let heartbeat = heartbeats(&[("web-1", "own")]);
     server.cluster.state.lock().unwrap().apply(heartbeat);
     let version_report = |active| {
@@ -58,11 +59,11 @@ async fn stale_rules_digest_does_not_block_push() {
             result: BundleResult::Pending,
         }))
     };
-    report(version_report(0)).await;
+    apply_as_agent(version_report(0)).await;
     let error = push(&server, 2, "new").await.unwrap_err();
     assert!(error.contains("rules: Local"), "{error}");
 
     // The agent has activated version 1, but its last heartbeat still reports its local rules.
-    report(version_report(1)).await;
+    apply_as_agent(version_report(1)).await;
     push(&server, 2, "new").await.unwrap();
 }

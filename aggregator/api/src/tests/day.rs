@@ -25,9 +25,9 @@ fn seeds() -> std::ops::Range<u64> {
     first..first + env_var("TIERCEL_DAYS").unwrap_or(1)
 }
 
-/// Generates a day with at least `count` alerts and replays each one at its own timestamp.
-fn generated_day(seed: u64, count: usize) -> (Scenario, Vec<DayAlert>) {
-    let alerts = generate(seed, count, NOW.0);
+/// Generates a day with at least `alerts_min` alerts and replays each alert at its own timestamp.
+fn generated_day(seed: u64, alerts_min: usize) -> (Scenario, Vec<DayAlert>) {
+    let alerts = generate(seed, alerts_min, NOW.0);
     let mut day = Scenario::new();
     day.seed = seed;
 
@@ -42,7 +42,8 @@ fn generated_day(seed: u64, count: usize) -> (Scenario, Vec<DayAlert>) {
         };
         day.admit(&sender, std::slice::from_ref(&day_alert.alert));
 
-        // Searches always read whole blocks, so keep blocks small to let them stop early.
+        // Each flush writes a history block. Searches always read whole blocks, so small blocks let
+        // them stop early.
         if number.is_multiple_of(400) {
             day.flush();
         }
@@ -70,48 +71,49 @@ struct AttackOrigin {
     kind: Option<&'static str>,
     /// The expected prefix of the incident's entry point.
     entry_point: &'static str,
-    /// Maximum number of messages for this origin. The first alert and each priority increase
-    /// trigger an immediate message. All other alerts are batched into one reply.
-    messages_max: usize,
+    /// Maximum number of notifications for this origin. The first alert and each priority increase
+    /// trigger an immediate notification. All other alerts are batched into one reply.
+    notifications_max: usize,
 }
 
-/// Every origin in the four attacks. Only the first three have a critical alert.
+/// The origins of the four attacks in a generated day. Only the first three origins have a critical
+/// alert.
 const ATTACK_ORIGINS: [AttackOrigin; 6] = [
     AttackOrigin {
         attack: 0,
         kind: Some("service"),
         entry_point: "apache2, CGI program lookup, as www-data",
-        messages_max: 2,
+        notifications_max: 2,
     },
     AttackOrigin {
         attack: 1,
         kind: Some("login"),
         entry_point: "login by alice from 198.51.100.30, as root",
-        messages_max: 4,
+        notifications_max: 4,
     },
     AttackOrigin {
         attack: 2,
         kind: None,
         entry_point: "sh, as app, in pod checkout-",
-        messages_max: 3,
+        notifications_max: 3,
     },
     AttackOrigin {
         attack: 0,
         kind: Some("login"),
         entry_point: "login by deploy from 10.77.0.11, as root",
-        messages_max: 3,
+        notifications_max: 3,
     },
     AttackOrigin {
         attack: 0,
         kind: Some("job"),
         entry_point: "scheduled job for www-data: curl ",
-        messages_max: 2,
+        notifications_max: 2,
     },
     AttackOrigin {
         attack: 3,
         kind: Some("login"),
         entry_point: "login by deploy from 198.51.100.40, as root",
-        messages_max: 2,
+        notifications_max: 2,
     },
 ];
 
@@ -153,10 +155,10 @@ async fn attacks_rank_first_with_one_incident_per_origin() {
 
             let outputs = origin.outputs(&alerts);
             check_timeline(&day, &reports[position], &outputs, &context).await;
-            let messages = count_messages(&day, &outputs);
+            let notifications = count_notifications(&day, &outputs);
             assert!(
-                (1..=origin.messages_max).contains(&messages),
-                "{context}: {messages} messages"
+                (1..=origin.notifications_max).contains(&notifications),
+                "{context}: {notifications} notifications"
             );
 
             positions.push(position);
@@ -165,8 +167,8 @@ async fn attacks_rank_first_with_one_incident_per_origin() {
         let attack_alerts = alerts.iter().filter(|day_alert| day_alert.attack.is_some());
         assert_eq!(alerts_checked, attack_alerts.count(), "seed {seed}");
 
-        // The origins with a critical alert are the top three groups. The rest may rank below
-        // benign errors or critical alerts, but not below benign warnings.
+        // The origins with a critical alert are the top three groups. The other origins may rank
+        // below benign groups of error or critical priority, but not below benign warnings.
         assert!(
             positions[..3].iter().all(|position| *position < 3),
             "seed {seed}: {positions:?}"
@@ -221,25 +223,25 @@ async fn check_timeline(day: &Scenario, report: &Value, outputs: &[&str], contex
     assert_eq!(Vec::from_iter(actual), findings, "{context}");
 }
 
-/// Counts the notifications that mention an alert with one of these outputs, either as their
-/// finding or as an example within a group.
-fn count_messages(day: &Scenario, outputs: &[&str]) -> usize {
+/// Counts the notifications that mention an alert with one of these outputs, either as the reported
+/// finding or as an example in a group notification.
+fn count_notifications(day: &Scenario, outputs: &[&str]) -> usize {
     let is_match = |finding: &tiercel_state::Finding| outputs.contains(&&*finding.alert.output);
-    let messages = day
-        .notifications
-        .iter()
-        .filter(|notification| match &notification.content {
-            Content::Finding(finding) => {
-                notification.event == NotificationEvent::Alert && is_match(finding)
-            }
-            Content::Group(group) => group
-                .spreads
-                .iter()
-                .filter_map(|spread| spread.example.as_ref())
-                .any(is_match),
-            Content::RateLimitSummary(_) => false,
-        });
-    messages.count()
+    let notifications =
+        day.notifications
+            .iter()
+            .filter(|notification| match &notification.content {
+                Content::Finding(finding) => {
+                    notification.event == NotificationEvent::Alert && is_match(finding)
+                }
+                Content::Group(group) => group
+                    .spreads
+                    .iter()
+                    .filter_map(|spread| spread.example.as_ref())
+                    .any(is_match),
+                Content::RateLimitSummary(_) => false,
+            });
+    notifications.count()
 }
 
 /// Runs random searches with random scopes and checks every count against the alerts that `/alerts`
@@ -306,8 +308,8 @@ async fn check_findings(day: &Scenario, search: &[(&str, &str)], alerts: &[Value
     assert!(oldest_first.iter().rev().eq(alerts), "{context}");
 
     // Each finding's count, latest ID, timestamps and hosts match its alerts.
-    let all = [search, &[("limit", "1000")]].concat();
-    let findings = day.get("/findings", &all).await;
+    let query = [search, &[("limit", "1000")]].concat();
+    let findings = day.get("/findings", &query).await;
     for finding in items(&findings["findings"]) {
         let finding_alerts = Vec::from_iter(
             alerts
@@ -348,7 +350,8 @@ async fn check_findings(day: &Scenario, search: &[(&str, &str)], alerts: &[Value
 }
 
 /// Checks the incident list and the queue against `alerts`, the results of the same search. The
-/// search only selects incidents. Each incident still counts all of its in-scope alerts.
+/// search only determines which incidents are listed. Each incident still counts all of its
+/// in-scope alerts.
 async fn check_incidents(day: &Scenario, search: &[(&str, &str)], alerts: &[Value], context: &str) {
     let in_scope = day.list_alerts(&[]).await;
     let count = |alerts: &[Value], id: &Value| {
@@ -493,7 +496,7 @@ async fn check_random_incident(day: &Scenario, rng: &mut StdRng, context: &str) 
             .await;
         let mut hosts = BTreeSet::from_iter(alerts.iter().map(|alert| text(&alert["hostname"])));
         hosts.retain(|name| !items(&report["incident"]["hostnames"]).contains(&json!(name)));
-        let listed = json!([
+        let expected = json!([
             alerts.len(),
             hosts.len(),
             alerts[alerts.len() - 1]["received_at"]
@@ -504,7 +507,7 @@ async fn check_random_incident(day: &Scenario, rng: &mut StdRng, context: &str) 
                 artifact["other_hosts"],
                 artifact["first_seen"]
             ]),
-            listed,
+            expected,
             "{context}, {artifact}"
         );
     }
@@ -516,8 +519,8 @@ async fn file_seen_in_another_workload_is_not_new() {
     check_other_workload("k8smeta.ns.name", "k8smeta.pod.name").await;
 }
 
-/// Checks that a file artifact isn't marked as new if another workload on the same node used it
-/// earlier.
+/// Checks that a file artifact isn't marked as new if another workload on the same node used the
+/// file earlier.
 async fn check_other_workload(namespace_field: &str, pod_field: &str) {
     let in_pod = |(rule, pod, file, seconds_ago): (&str, &str, &str, u64)| {
         let fields = json!({namespace_field: "shop", pod_field: pod, "fd.name": file, "fs.path.written": file});
@@ -535,7 +538,7 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
     day.post_from_falco(&alerts.map(in_pod));
 
     let incidents = day.get("/incidents", &[]).await;
-    let found = day
+    let response = day
         .get(
             &format!(
                 "/incidents/{}/artifacts",
@@ -556,22 +559,22 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
 
     // `/x` is in two alerts and is not new, because of `db`. `/y` is in one alert and is new.
     assert_eq!(
-        Value::from_iter(items(&found["artifacts"]).iter().map(describe)),
+        Value::from_iter(items(&response["artifacts"]).iter().map(describe)),
         json!([["/x", 2, false, ["shop/db"]], ["/y", 1, true, []]])
     );
 }
 
 #[tokio::test]
 async fn scoped_user_cannot_access_other_incidents() {
-    // Even the smallest generated day has three critical attacks at the top of the queue, and only
-    // one is in the `shop` namespace. Get their IDs as an admin, then switch to an analyst scoped
-    // to that namespace.
+    // Even the smallest generated day has three critical incidents at the top of the queue, and
+    // only one is in the `shop` namespace. Get their IDs as an admin, then switch to an analyst
+    // scoped to that namespace.
     let alerts_min = 0;
     let (mut day, _) = generated_day(seeds().start, alerts_min);
     let incidents = top_incidents(&day).await;
     day.use_scope("k8s.ns.name = shop");
 
-    // All routes must agree on whether each incident is visible.
+    // All endpoints must agree on whether each incident is visible.
     let mut visible = 0;
     for incident in incidents {
         let id = text(&incident["id"]);

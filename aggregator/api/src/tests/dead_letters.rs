@@ -4,9 +4,9 @@ use tiercel_state::{ArchiveCursor, ArchivedBatch};
 
 use super::*;
 
-/// Starts a server with two dead letters. One is notification 1 for `audit`, which was
-/// dead-lettered by a backup restore. The other is an alert rejected by the `logs` archive, which
-/// is no longer configured.
+/// Starts a server with two dead letters. One is notification 1 for the `audit` receiver,
+/// dead-lettered by a restore from backup. The other is an alert rejected by the `logs` archive,
+/// which is no longer configured.
 fn server() -> TestServer {
     let server = TestServer::with_alerts(1);
     server.cluster.admit(1);
@@ -74,13 +74,16 @@ async fn discard_removes_only_the_selection_and_is_audited() {
     assert_eq!(response, json!({"discarded": 1}));
     assert_eq!(listed_receivers(&server, "").await, ["logs"]);
 
-    let alert = testing::alert_id(1).to_string();
-    post(&server, "discard", json!({"ids": [alert]})).await;
+    let alert_id = testing::alert_id(1).to_string();
+    post(&server, "discard", json!({"ids": [alert_id]})).await;
     assert!(listed_receivers(&server, "").await.is_empty());
 
     let (_, audit) = server.get("/api/v1/audit?author=admin").await;
     assert_eq!(audit["entries"][0]["action"], "discard dead letters");
-    assert!(audit["entries"][0].to_string().contains(&alert), "{audit}");
+    assert!(
+        audit["entries"][0].to_string().contains(&alert_id),
+        "{audit}"
+    );
     assert_eq!(server.get("/api/v1/notifications").await.1["total"], 0);
 }
 

@@ -10,7 +10,7 @@ use super::*;
 pub(super) const READ_RULE: &str = "Sensitive file read";
 
 /// Returns the fields for alice running `cat FILE` after logging in from `address`.
-pub(super) fn login(address: &str, file: &str) -> Value {
+pub(super) fn login_fields(address: &str, file: &str) -> Value {
     json!({
         "origin.kind": "login", "origin.user": "alice", "origin.address": address, "user.name": "root",
         "proc.exepath": "/usr/bin/cat", "proc.cmdline": format!("cat {file}"), "fd.name": file,
@@ -29,7 +29,7 @@ pub(super) fn pod_audit_alert(hostname: &str, priority: &str, user: &str) -> Ale
 }
 
 /// Returns the fields for a scheduled backup job reading `file`.
-pub(super) fn backup(file: &str) -> Value {
+pub(super) fn backup_fields(file: &str) -> Value {
     json!({
         "origin.kind": "job", "origin.user": "root", "origin.name": "tar czf /backup/etc.tgz /etc", "user.name": "root",
         "proc.exepath": "/usr/bin/tar", "proc.cmdline": "tar czf /backup/etc.tgz /etc", "fd.name": file,
@@ -37,10 +37,19 @@ pub(super) fn backup(file: &str) -> Value {
 }
 
 /// Returns the alerts from a nightly backup that reads three files on each host.
-pub(super) fn backups(seconds_ago: u64, hosts: &[&str]) -> Vec<Alert> {
+pub(super) fn backup_alerts(seconds_ago: u64, hosts: &[&str]) -> Vec<Alert> {
     let files = ["/etc/shadow", "/etc/sudoers", "/etc/gshadow"];
-    let on_host =
-        |host| files.map(|file| alert(seconds_ago, host, "Warning", READ_RULE, &backup(file)));
+    let on_host = |host| {
+        files.map(|file| {
+            alert(
+                seconds_ago,
+                host,
+                "Warning",
+                READ_RULE,
+                &backup_fields(file),
+            )
+        })
+    };
     hosts.iter().copied().flat_map(on_host).collect()
 }
 
@@ -65,7 +74,7 @@ async fn login_from_new_address_opens_new_incident() {
             "db-1",
             "Warning",
             READ_RULE,
-            &login(address, "/etc/shadow"),
+            &login_fields(address, "/etc/shadow"),
         )]
     };
 
@@ -99,7 +108,7 @@ async fn origin_fields_support_autocomplete_and_matchers() {
             "db-1",
             "Warning",
             READ_RULE,
-            &login("192.0.2.1", "/etc/shadow"),
+            &login_fields("192.0.2.1", "/etc/shadow"),
         ),
         web_shell(1, "web-1"),
     ]);
@@ -146,7 +155,7 @@ async fn origin_fields_support_autocomplete_and_matchers() {
 async fn priority_outranks_recency_and_finding_count() {
     let mut scenario = Scenario::new();
     scenario.send(&[web_shell(600, "web-1")]);
-    scenario.send(&backups(60, &["db-1", "db-2"]));
+    scenario.send(&backup_alerts(60, &["db-1", "db-2"]));
 
     assert_eq!(
         pluck(&groups(&scenario).await, "/name"),
@@ -166,7 +175,7 @@ async fn queue_sorts_by_tactics_then_time_with_acknowledged_last() {
             "db-1",
             "Warning",
             READ_RULE,
-            &login(address, "/etc/shadow"),
+            &login_fields(address, "/etc/shadow"),
         )
     };
     let with_tactic = Alert {
@@ -178,7 +187,7 @@ async fn queue_sorts_by_tactics_then_time_with_acknowledged_last() {
         "db-1",
         "Notice",
         READ_RULE,
-        &login("192.0.2.4", "/etc/passwd"),
+        &login_fields("192.0.2.4", "/etc/passwd"),
     );
     scenario.send(&[
         with_tactic,
@@ -212,7 +221,7 @@ async fn queue_sorts_by_tactics_then_time_with_acknowledged_last() {
 #[tokio::test]
 async fn backup_on_three_hosts_is_one_group_and_one_thread() {
     let mut scenario = Scenario::new();
-    scenario.send(&backups(600, &["db-1", "db-2", "db-3"]));
+    scenario.send(&backup_alerts(600, &["db-1", "db-2", "db-3"]));
     scenario.run_timers(NOW);
 
     let groups = groups(&scenario).await;
@@ -236,15 +245,15 @@ async fn backup_on_three_hosts_is_one_group_and_one_thread() {
 #[tokio::test]
 async fn group_highlights_incident_with_additional_rules() {
     let mut scenario = Scenario::new();
-    scenario.send(&backups(60, &["db-1", "db-2"]));
+    scenario.send(&backup_alerts(60, &["db-1", "db-2"]));
     scenario.send(&[alert(
         50,
         "db-2",
         "Warning",
         "Login key added",
-        &backup("/root/.ssh/authorized_keys"),
+        &backup_fields("/root/.ssh/authorized_keys"),
     )]);
-    scenario.send(&backups(40, &["db-3"]));
+    scenario.send(&backup_alerts(40, &["db-3"]));
 
     let group = &groups(&scenario).await[0];
     let incidents = items(&group["incidents"]);
@@ -260,11 +269,11 @@ async fn group_highlights_incident_with_additional_rules() {
 }
 
 /// Agent `lab-7` floods the cluster. Half of its alerts have unique job names, so each one creates
-/// a separate group. The other half spoof hostnames and join `web-1`'s group. The last few thousand
-/// alerts exceed the sender's quota.
+/// a separate incident group. The other half spoof hostnames and end up in the same group as the
+/// incident on `web-1`. The last few thousand alerts exceed the agent's quota.
 #[tokio::test]
 async fn flooding_sender_does_not_push_others_off_first_page() {
-    const FLOOD: usize = 40_000;
+    const FLOOD_ALERTS: usize = 40_000;
 
     let mut scenario = Scenario::new();
     let warning = alert(
@@ -272,11 +281,11 @@ async fn flooding_sender_does_not_push_others_off_first_page() {
         "db-1",
         "Warning",
         READ_RULE,
-        &login("192.0.2.1", "/etc/shadow"),
+        &login_fields("192.0.2.1", "/etc/shadow"),
     );
     scenario.send(&[warning, web_shell(800, "web-1")]);
 
-    let flood = (0..FLOOD / 2).flat_map(|number| {
+    let flood = (0..FLOOD_ALERTS / 2).flat_map(|number| {
         let job = json!({"origin.kind": "job", "origin.name": format!("job-{number}")});
         [
             alert(60, "lab-7", "Critical", "Miner", &job),
@@ -365,7 +374,7 @@ async fn resolution_appears_in_details_export_and_audit_log() {
 async fn filters_and_sorts_incident_list() {
     let mut scenario = Scenario::new();
     scenario.send(&[web_shell(7_200, "web-1"), web_shell(60, "web-2")]);
-    scenario.send(&backups(30, &["db-1"]));
+    scenario.send(&backup_alerts(30, &["db-1"]));
 
     let attack = scenario.incident("hostname = web-1").await;
     let group = text(&attack["group"]).to_owned();
@@ -397,14 +406,14 @@ async fn filters_and_sorts_incident_list() {
 #[tokio::test]
 async fn decision_does_not_cover_unseen_findings() {
     let mut scenario = Scenario::new();
-    scenario.send(&backups(60, &["db-1", "db-2"]));
+    scenario.send(&backup_alerts(60, &["db-1", "db-2"]));
     let seen = items(&groups(&scenario).await[0]["incidents"]).to_vec();
     scenario.send(&[alert(
         0,
         "db-2",
         "Warning",
         "Login key added",
-        &backup("/root/.ssh/authorized_keys"),
+        &backup_fields("/root/.ssh/authorized_keys"),
     )]);
 
     // The entire resolution fails, and the error names the changed incident.
@@ -425,7 +434,7 @@ async fn decision_does_not_cover_unseen_findings() {
     assert_eq!(pluck(&open, "/origin/host"), json!(["db-2"]));
 
     // A decision without a revision applies to the incident's current state. The response lists the
-    // resolved rules, including the new one.
+    // resolved incident's rules, including the rule of the unseen finding.
     let resolved = scenario
         .decide(&[json!({"id": open[0]["id"]})], resolve)
         .await;
@@ -623,7 +632,7 @@ async fn lateral_movement_links_incidents_both_ways() {
             host,
             "Warning",
             READ_RULE,
-            &login(address, "/etc/shadow"),
+            &login_fields(address, "/etc/shadow"),
         )
     };
     scenario.send(&[
@@ -631,7 +640,8 @@ async fn lateral_movement_links_incidents_both_ways() {
         web_shell(100, "web-1"),
         read(90, "db-1", "192.0.2.10"),
         read(80, "db-2", "::ffff:192.0.2.10"),
-        // Each node has this address on its own bridge, so this login did not come from `web-1`.
+        // Both `web-1` and `db-3` have this address on a local bridge, so this login didn't come
+        // from `web-1`.
         read(70, "db-3", "172.17.0.1"),
     ]);
     report_addresses(
@@ -680,8 +690,8 @@ async fn lateral_movement_links_incidents_both_ways() {
 #[tokio::test]
 async fn concurrent_activity_on_another_host_is_related() {
     let mut scenario = Scenario::new();
-    scenario.send(&backups(3 * 3_600, &["db-1"]));
-    scenario.send(&backups(60, &["db-2", "db-3"]));
+    scenario.send(&backup_alerts(3 * 3_600, &["db-1"]));
+    scenario.send(&backup_alerts(60, &["db-2", "db-3"]));
 
     assert_eq!(
         related(&scenario, "hostname = db-2").await,
@@ -709,8 +719,14 @@ async fn container_entry_point_is_nearest_non_shell_ancestor() {
 #[tokio::test]
 async fn incidents_show_advice_and_rules_show_classifications() {
     let mut scenario = Scenario::new();
-    scenario.send(&backups(60, &["db-1", "db-2", "db-3"]));
-    scenario.send(&[alert(50, "db-1", "Critical", "Miner", &backup("/tmp/x"))]);
+    scenario.send(&backup_alerts(60, &["db-1", "db-2", "db-3"]));
+    scenario.send(&[alert(
+        50,
+        "db-1",
+        "Critical",
+        "Miner",
+        &backup_fields("/tmp/x"),
+    )]);
 
     let cluster = &scenario.server.cluster;
     let rules = UserAction::StoreRules(rule_set("one", &[(READ_RULE, 1, "a"), ("Miner", 2, "b")]));

@@ -6,7 +6,7 @@ use tiercel_notify::{ActionLink, LinkAction};
 use tiercel_proto::AlertId;
 use tiercel_state::{NotificationId, UnixMillis};
 
-use super::incidents::{READ_RULE, backup, backups, login, pod_audit_alert};
+use super::incidents::{READ_RULE, backup_alerts, backup_fields, login_fields, pod_audit_alert};
 use super::scenario::{LINK_KEY, Scenario, alert, pluck, text};
 use super::*;
 
@@ -49,7 +49,7 @@ fn id(incident: &Value) -> AlertId {
     text(&incident["id"]).parse().unwrap()
 }
 
-/// Returns the sorted hosts of all incidents with the given status.
+/// Returns the hostnames of all incidents with the given status, sorted.
 async fn hosts_with_status(scenario: &Scenario, status: &str) -> Value {
     let mut incidents = scenario.incidents(&[("status", status)]).await;
     incidents.sort_by_key(|incident| incident["name"].to_string());
@@ -72,7 +72,7 @@ async fn link_requires_confirmation_but_not_login() {
         "db-1",
         "Warning",
         "<b>{content}",
-        &login("192.0.2.1", "/etc/shadow"),
+        &login_fields("192.0.2.1", "/etc/shadow"),
     )]);
     let incident = scenario.incident("hostname = db-1").await;
     let url = link(
@@ -116,8 +116,8 @@ async fn link_requires_confirmation_but_not_login() {
 #[tokio::test]
 async fn group_link_acknowledges_only_displayed_incidents() {
     let mut scenario = Scenario::new();
-    scenario.send(&backups(60, &["db-1", "db-2"]));
-    scenario.send(&backups(30, &["after-message"]));
+    scenario.send(&backup_alerts(60, &["db-1", "db-2"]));
+    scenario.send(&backup_alerts(30, &["after-message"]));
 
     let late = scenario.incident("hostname = after-message").await;
     let action = LinkAction::AcknowledgeIncidentGroup {
@@ -137,7 +137,7 @@ async fn group_link_acknowledges_only_displayed_incidents() {
         "db-2",
         "Warning",
         "Login key added",
-        &backup("/root/.ssh/authorized_keys"),
+        &backup_fields("/root/.ssh/authorized_keys"),
     )]);
     let page = page.replace(
         "name=\"seen\" value=\"",
@@ -154,7 +154,7 @@ async fn group_link_acknowledges_only_displayed_incidents() {
 #[tokio::test]
 async fn link_silences_one_rule_for_incident_origin() {
     let mut scenario = Scenario::new();
-    let fields = login("192.0.2.1", "/etc/shadow");
+    let fields = login_fields("192.0.2.1", "/etc/shadow");
     scenario.send(&[
         alert(60, "db-1", "Warning", READ_RULE, &fields),
         alert(50, "db-1", "Critical", "Miner", &fields),
@@ -334,7 +334,7 @@ async fn pagerduty_webhook_requires_one_valid_signature() {
 #[tokio::test]
 async fn pagerduty_triage_keeps_existing_classification() {
     let mut scenario = Scenario::new();
-    scenario.send(&backups(600, &["db-1", "db-2"]));
+    scenario.send(&backup_alerts(600, &["db-1", "db-2"]));
     scenario.run_timers(NOW);
 
     send_webhook(&scenario, "acknowledged").await;
@@ -359,7 +359,15 @@ async fn pagerduty_triage_keeps_existing_classification() {
 #[tokio::test]
 async fn pagerduty_cannot_resolve_incident_with_unsent_finding() {
     let mut scenario = Scenario::new();
-    let read = |file| alert(0, "db-1", "Warning", READ_RULE, &login("192.0.2.1", file));
+    let read = |file| {
+        alert(
+            0,
+            "db-1",
+            "Warning",
+            READ_RULE,
+            &login_fields("192.0.2.1", file),
+        )
+    };
     scenario.send(&[read("/etc/shadow"), read("/etc/sudoers")]);
     assert_eq!(
         scenario.page_count(),

@@ -88,17 +88,16 @@ fn issue_client_certificate(authority: &Ca, dir: &Path, client_role: ClientRole)
 }
 
 impl TestServer {
-    fn with_alerts(alerts: u64) -> Self {
-        Self::start(alerts, None)
+    fn with_alerts(alert_count: u64) -> Self {
+        Self::start(alert_count, None)
     }
 
-    fn with_alerts_and_viewer_token(alerts: u64, token: &str) -> Self {
-        Self::start(alerts, Some(token))
+    fn with_alerts_and_viewer_token(alert_count: u64, token: &str) -> Self {
+        Self::start(alert_count, Some(token))
     }
 
-    /// Starts a server with a fake cluster and the given number of alerts in its history. If set,
-    /// `token` is configured as an API token with the `viewer` role.
-    fn start(alerts: u64, token: Option<&str>) -> Self {
+    /// Starts a server with a fake cluster and `alert_count` alerts in its history.
+    fn start(alert_count: u64, viewer_token: Option<&str>) -> Self {
         // Issue certificates for the server, an agent and one client per role.
         let dir = tempfile::tempdir().unwrap();
         let authority = Ca::create("tiercel", Validity::days(SystemTime::now(), 1)).unwrap();
@@ -119,10 +118,10 @@ impl TestServer {
         };
         let agent_ca = AgentCa::new(&agent_ca, dir.path().join("ca.pem"), "tiercel");
 
-        // The `audit` receiver writes all alerts to a file. The `pagerduty` receiver uses the same
-        // secret for both of its keys.
+        // The `audit` receiver writes all alerts to a file. The `pagerduty` receiver uses one file
+        // for both its routing key and its webhook secret.
         let cluster = FakeCluster::new();
-        let (history_dir, history) = testing::history(alerts);
+        let (history_dir, history) = testing::history(alert_count);
         let path = dir.path().join("alerts.jsonl");
         let secret = dir.path().join("secret");
         std::fs::write(&secret, "webhook-secret-of-a-test\n").unwrap();
@@ -132,7 +131,7 @@ impl TestServer {
             path.display(),
             secret = secret.display()
         ));
-        let tokens = token
+        let tokens = viewer_token
             .map(|token| Token::new("ci", ClientRole::Viewer, token))
             .into_iter();
         let api = Api {
@@ -148,7 +147,7 @@ impl TestServer {
                 external_url: Some("http://proxy.example/tiercel/".to_owned()),
                 ..Route::root("audit".into(), Vec::new()).into()
             }),
-            spool: cluster.clone(),
+            alert_store: cluster.clone(),
             inputs: Arc::default(),
             auth: Arc::new(Authenticator::new(tokens.collect(), ApiProxy::default())),
             agent_ca: Some(Arc::new(agent_ca)),
@@ -189,7 +188,7 @@ impl TestServer {
         self.client(ClientRole::Admin)
     }
 
-    /// Returns a client whose certificate has the given role and is named after it.
+    /// Returns a client whose certificate has the given role. The client is named after the role.
     fn client(&self, role: ClientRole) -> Client {
         let files = self.tls_files(&format!("client-{role}"));
         self.client_with_tls(&ClientTls::new(
@@ -205,8 +204,8 @@ impl TestServer {
         })
     }
 
-    /// Creates a user named after the role, replacing any existing one, and returns a session
-    /// secret and a token secret.
+    /// Creates or replaces a user named after `access.role`, and returns a session secret and a
+    /// token secret.
     fn add_user_with_access(&self, access: Access) -> [(&'static str, String); 2] {
         let user = Text::from(access.role.name());
         let [(session, session_hash), (token, hash)] = [(); 2].map(|()| new_secret(&user));
@@ -231,7 +230,7 @@ impl TestServer {
             AccountChange::LogIn {
                 user: user.clone(),
                 credential: login,
-                session: session_hash,
+                session_hash,
             },
             AccountChange::AddToken {
                 user,
@@ -659,7 +658,7 @@ async fn reports_status_and_counters() {
     );
     assert_eq!(status["history"]["alerts"], 2);
 
-    // Each accepted alert is either notified or suppressed.
+    // Each accepted alert is counted as either notified or suppressed.
     let (_, counters) = server.get("/api/v1/counters").await;
     let suppressed: u64 = counters["suppressed"]
         .as_object()
@@ -930,8 +929,8 @@ async fn silences_api_is_alertmanager_compatible() {
         list[0]
     );
 
-    // Changing the end time keeps the silence's ID. Changing the matchers expires it and creates a
-    // new silence.
+    // Changing the end time keeps the silence's ID. Changing the matchers expires the silence and
+    // creates a new one.
     let mut changed = list[0].clone();
     changed["endsAt"] = json!("2026-11-23T13:00:00.000Z");
     let (status, updated) = fetch_json(server.admin().post(&url).json(&changed)).await;
@@ -1235,8 +1234,8 @@ async fn tests_receiver_and_retries_its_notifications() {
         "{sent}"
     );
 
-    // Replacing the file with a directory makes the next test fail. An unknown receiver returns
-    // 404.
+    // Replacing the file with a directory makes the next test notification fail. An unknown
+    // receiver returns 404.
     std::fs::remove_file(&path).unwrap();
     std::fs::create_dir(&path).unwrap();
     let (_, test) = post("audit/test").await;
@@ -1246,13 +1245,15 @@ async fn tests_receiver_and_retries_its_notifications() {
     );
     assert_eq!(post("pager/test").await.0, StatusCode::NOT_FOUND);
 
-    // Resending to a receiver also retries its pending notifications. `admit(1)` creates one.
+    // Resending a receiver's dead letters also retries its pending notifications. `admit(1)`
+    // creates one pending notification.
     let retry = || dead_letters::post(&server, "resend", json!({"receiver": "audit"}));
     assert_eq!(retry().await.1, json!({"resent": 0, "retried": 0}));
     server.cluster.admit(1);
     assert_eq!(retry().await.1, json!({"resent": 0, "retried": 1}));
 
-    // The audit log lists the retry and both tests, newest first, and can be filtered by author.
+    // The audit log lists the retry and both receiver tests, newest first, and can be filtered by
+    // author.
     let (_, audit) = server.get("/api/v1/audit?author=admin&since=1h").await;
     let actions = audit["entries"]
         .as_array()
@@ -1398,7 +1399,7 @@ async fn lists_agents_needing_attention_first() {
     let mut command = heartbeats(&[("a", "one"), ("b", "one"), ("c", "two"), ("d", "one")]);
     if let Command::UpdateAgents(AgentUpdates { updates, .. }) = &mut command {
         let change = AgentChange::Missed {
-            was: AgentState::Connected,
+            previous_state: AgentState::Connected,
         };
         updates.push(AgentUpdate {
             agent: "d".into(),
@@ -1847,7 +1848,7 @@ async fn quarantined_member_serves_only_health_endpoints() {
 }
 
 /// Calls every route anonymously, then with a certificate, a session and a token for each role.
-/// Most of the requests are invalid, so only 401 and 403 are checked.
+/// Most of the requests are invalid, so the test checks only whether the status is 401 or 403.
 #[tokio::test]
 async fn every_route_requires_its_permission() {
     let server = TestServer::with_alerts(0);
@@ -1930,7 +1931,7 @@ async fn join_token_is_single_use() {
         std::fs::read_to_string(server.dir.path().join("ca.pem")).ok()
     );
 
-    // The host generates a key and sends a signing request along with its token.
+    // The node generates a key and sends a signing request along with its token.
     let request = SigningRequest::create().unwrap();
     let join = async |name: &str, token: &str| {
         let agent = json!({"name": name, "token": token, "signing_request": request.request_pem});
@@ -1944,7 +1945,7 @@ async fn join_token_is_single_use() {
     );
     assert_eq!(join("../x", secret).await.0, StatusCode::BAD_REQUEST);
 
-    // The host gets a valid agent certificate for its name.
+    // The node gets a valid agent certificate for its name.
     let (status, joined) = join("web-9", secret).await;
     assert_eq!(status, StatusCode::OK, "{joined}");
 
@@ -1962,7 +1963,7 @@ async fn join_token_is_single_use() {
     assert_eq!(credentials.identity().name(), "web-9");
     credentials.verify(None).unwrap();
 
-    // A second host cannot use the token.
+    // A second node cannot use the token.
     let (status, error) = join("web-10", secret).await;
     assert_eq!(
         (status, &error["error"]["message"]),
@@ -2582,7 +2583,7 @@ async fn scoped_user_sees_only_alerts_in_scope() {
     }
     assert!(routes_with_alerts >= 3, "{routes_with_alerts}");
 
-    // Route tests accept only alerts within the scope.
+    // `/routes/test` accepts only alerts within the scope.
     for (number, expected) in [(1, StatusCode::BAD_REQUEST), (2, StatusCode::OK)] {
         let alert: Value =
             serde_json::from_str(&testing::falco_json(number, &format!("web-{number}"))).unwrap();

@@ -3,7 +3,7 @@
 use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
 use tiercel_detection::search::matcher::Matcher;
 
-use super::incidents::{READ_RULE, backup, backups, login, pod_audit_alert};
+use super::incidents::{READ_RULE, backup_alerts, backup_fields, login_fields, pod_audit_alert};
 use super::scenario::{Scenario, alert, items, pluck, text};
 use super::*;
 
@@ -46,14 +46,15 @@ fn proposal_matches(proposal: &Value, alert: &Alert) -> bool {
     matchers.all(|matcher| Matcher::parse(text(matcher)).unwrap().matches(alert))
 }
 
-fn with_overrides(fields: &Value, overrides: &Value) -> Value {
+fn with_changes(fields: &Value, changes: &Value) -> Value {
     let mut fields = fields.as_object().unwrap().clone();
-    fields.extend(overrides.as_object().unwrap().clone());
+    fields.extend(changes.as_object().unwrap().clone());
     fields.into()
 }
 
-/// Proposes a silence for an alert, then modifies the alert's fields. The silence must still match
-/// with each set of changes in `matching`, and must not match with any in `non_matching`.
+/// Requests a silence proposal for an alert with `fields`, then tests the proposal against modified
+/// copies of the alert. Each entry in `matching` and `non_matching` lists the field changes for one
+/// copy.
 async fn check_proposal(source: &str, fields: &Value, matching: &[Value], non_matching: &[Value]) {
     let alert_with = |changes: &Value| Alert {
         source: source.into(),
@@ -62,7 +63,7 @@ async fn check_proposal(source: &str, fields: &Value, matching: &[Value], non_ma
             "node-1",
             "Warning",
             READ_RULE,
-            &with_overrides(fields, changes),
+            &with_changes(fields, changes),
         )
     };
     let original = alert_with(&json!({}));
@@ -102,7 +103,7 @@ async fn check_proposal(source: &str, fields: &Value, matching: &[Value], non_ma
 async fn silenced_backup_command_still_pages_from_login() {
     let mut scenario = Scenario::new();
     let hosts = ["db-1", "db-2", "web.1"];
-    scenario.send(&backups(600, &hosts));
+    scenario.send(&backup_alerts(600, &hosts));
     scenario.run_timers(NOW);
 
     let proposal = mark_expected(&scenario, json!({})).await;
@@ -127,7 +128,7 @@ async fn silenced_backup_command_still_pages_from_login() {
 
     // The next backup neither pages nor enters the queue.
     let pages = scenario.page_count();
-    scenario.send(&backups(0, &hosts));
+    scenario.send(&backup_alerts(0, &hosts));
     assert_eq!(scenario.page_count(), pages);
     assert_eq!(scenario.get("/queue", &[]).await["groups"], json!([]));
 
@@ -137,7 +138,7 @@ async fn silenced_backup_command_still_pages_from_login() {
         "db-1",
         "Warning",
         READ_RULE,
-        &with_overrides(&backup("/etc/shadow"), &origin),
+        &with_changes(&backup_fields("/etc/shadow"), &origin),
     )]);
     assert_eq!(scenario.page_count(), pages + 1);
     let queue = scenario.get("/queue", &[]).await;
@@ -150,9 +151,9 @@ async fn silenced_backup_command_still_pages_from_login() {
 #[tokio::test]
 async fn silence_covers_other_hosts_only_on_request() {
     let mut scenario = Scenario::new();
-    scenario.send(&backups(60, &["db-1"]));
+    scenario.send(&backup_alerts(60, &["db-1"]));
     let incidents = scenario.incidents(&[]).await;
-    let on_new_host = &backups(0, &["db-9"])[0];
+    let on_new_host = &backup_alerts(0, &["db-9"])[0];
 
     assert!(!proposal_matches(
         &propose(&scenario, &incidents, json!({})).await,
@@ -167,8 +168,16 @@ async fn silence_covers_other_hosts_only_on_request() {
 #[tokio::test]
 async fn rule_seen_on_only_one_host_is_not_silenced() {
     let mut scenario = Scenario::new();
-    let upload = |host| alert(50, host, "Warning", "Upload", &backup("/backup/etc.tgz"));
-    scenario.send(&backups(60, &["db-1", "db-2"]));
+    let upload = |host| {
+        alert(
+            50,
+            host,
+            "Warning",
+            "Upload",
+            &backup_fields("/backup/etc.tgz"),
+        )
+    };
+    scenario.send(&backup_alerts(60, &["db-1", "db-2"]));
     scenario.send(&[upload("db-2")]);
 
     let proposal = propose(&scenario, &scenario.incidents(&[]).await, json!({})).await;
@@ -185,7 +194,7 @@ async fn rule_seen_on_only_one_host_is_not_silenced() {
 #[tokio::test]
 async fn silence_uses_alert_hostname_not_agent_name() {
     let mut scenario = Scenario::new();
-    let alerts = backups(60, &["localhost"]);
+    let alerts = backup_alerts(60, &["localhost"]);
     scenario.admit(&testing::agent("db-1"), &alerts);
     scenario.flush();
 
@@ -208,7 +217,7 @@ async fn login_silence_matches_user_and_address_but_not_tmux() {
     let matching = [json!({"fd.name": "/etc/sudoers"})];
     check_proposal(
         "syscall",
-        &login("192.0.2.1", "/etc/shadow"),
+        &login_fields("192.0.2.1", "/etc/shadow"),
         &matching,
         &non_matching,
     )
@@ -219,7 +228,7 @@ async fn login_silence_matches_user_and_address_but_not_tmux() {
 async fn job_silence_matches_full_command() {
     let command =
         |end| json!({"origin.name": format!("sh -c \"a\\|.*{}\n{end}\"", "x".repeat(300))});
-    let fields = with_overrides(&backup("/etc/shadow"), &command("a"));
+    let fields = with_changes(&backup_fields("/etc/shadow"), &command("a"));
     check_proposal("syscall", &fields, &[], &[command("b")]).await;
 }
 
@@ -289,7 +298,7 @@ async fn audit_silence_matches_kubernetes_user() {
     let secret = json!({
         "ka.user.name": "kim", "ka.target.resource": "secrets", "ka.target.namespace": "shop", "ka.target.name": "cart-0",
     });
-    let pod = with_overrides(
+    let pod = with_changes(
         &secret,
         &json!({"ka.target.resource": "pods", "ka.target.subresource": "exec"}),
     );
@@ -356,7 +365,7 @@ async fn proposal_with_an_oversized_matcher_is_rejected() {
 #[tokio::test]
 async fn rejects_options_that_do_not_apply_to_origin() {
     let mut scenario = Scenario::new();
-    scenario.send(&backups(60, &["db-1"]));
+    scenario.send(&backup_alerts(60, &["db-1"]));
     assert_rejected(&scenario, json!({"administration": true}), "not a login").await;
     assert_rejected(&scenario, json!({"addresses": ["*"]}), "not an SSH login").await;
     assert_rejected(&scenario, json!({"hosts": []}), "empty").await;
@@ -397,7 +406,7 @@ async fn one_silence_covers_host_specific_job_commands() {
             host,
             "Warning",
             READ_RULE,
-            &with_overrides(&backup("/etc/shadow"), &name),
+            &with_changes(&backup_fields("/etc/shadow"), &name),
         )
     };
     let mut scenario = Scenario::new();
@@ -411,7 +420,8 @@ async fn one_silence_covers_host_specific_job_commands() {
 
 const AS_ALICE: [(&str, &str); 2] = [("origin.user", "alice"), ("origin.address", "192.0.2.10")];
 
-/// Returns a lab scenario's recorded alerts, with the current timestamp and some fields replaced.
+/// Returns the alerts in the recording `name`, with their timestamps set to [`NOW`] and `changes`
+/// applied to their fields.
 fn recorded_alerts(name: &str, changes: &[(&str, &str)]) -> Vec<Alert> {
     let mut alerts = Vec::from_iter(tiercel_loadtest::recorded::scenario(name).cloned());
     assert!(!alerts.is_empty(), "no recording named {name}");
@@ -433,8 +443,9 @@ fn recorded_alerts(name: &str, changes: &[(&str, &str)]) -> Vec<Alert> {
     alerts
 }
 
-/// Marks the backup as expected, then marks Alice's work on web-1 as expected on all hosts.
-async fn lab_with_silences() -> Scenario {
+/// Replays the `backup` recording and marks it as expected. Then replays Alice's work on `web-1`
+/// from the `administration` recording and marks it as expected on all hosts.
+async fn scenario_with_silences() -> Scenario {
     let mut scenario = Scenario::new();
     scenario.send(&recorded_alerts("backup", &[]));
     assert_eq!(
@@ -456,7 +467,7 @@ async fn lab_with_silences() -> Scenario {
 
 #[tokio::test]
 async fn one_decision_silences_each_routine_scenario() {
-    let mut scenario = lab_with_silences().await;
+    let mut scenario = scenario_with_silences().await;
     scenario.send(&recorded_alerts("deployment", &[]));
     mark_expected(&scenario, json!({})).await;
     let pages = scenario.page_count();
@@ -474,7 +485,7 @@ async fn recorded_intrusions_still_page() {
     let from_same_subnet = [("origin.user", "alice"), ("origin.address", "192.0.2.20")];
     for name in ["stolen-key", "quiet-intruder", "long-intrusion"] {
         for changes in [&[][..], &from_same_subnet, &AS_ALICE] {
-            let mut scenario = lab_with_silences().await;
+            let mut scenario = scenario_with_silences().await;
             let pages = scenario.page_count();
 
             scenario.send(&recorded_alerts(name, changes));
@@ -499,16 +510,17 @@ async fn administration_silence_excludes_strong_attack_evidence() {
     let mut scenario = Scenario::new();
     scenario.send(&recorded_alerts("web-shell", &[]));
     let incidents = [scenario.incident("origin.kind = login").await];
-    let download = "Downloaded file executed";
+    let download_rule = "Downloaded file executed";
 
     let routine = propose(&scenario, &incidents, json!({})).await;
-    assert!(!items(&routine["rules"]).contains(&json!(download)));
-    assert!(routine["warnings"].to_string().contains(download));
+    assert!(!items(&routine["rules"]).contains(&json!(download_rule)));
+    assert!(routine["warnings"].to_string().contains(download_rule));
     assert!(routine["rule_file"].is_string());
 
-    // The download rule is a correlation, which the rule file can't change.
+    // The download rule is a correlation, which a generated rule file can't change, so the proposal
+    // has no rule file.
     let explicit = propose(&scenario, &incidents, json!({"administration": false})).await;
-    assert!(items(&explicit["rules"]).contains(&json!(download)));
+    assert!(items(&explicit["rules"]).contains(&json!(download_rule)));
     assert!(explicit["rule_file"].is_null());
 }
 
@@ -530,7 +542,7 @@ async fn login_silence_covers_requested_addresses() {
 
 #[tokio::test]
 async fn timeline_includes_silenced_alerts_from_same_origin() {
-    let mut scenario = lab_with_silences().await;
+    let mut scenario = scenario_with_silences().await;
     scenario.send(&recorded_alerts("backup", &[]));
     scenario.admit(
         &testing::agent("impostor"),
@@ -560,7 +572,7 @@ async fn amtool_updates_and_expires_indefinite_silence() {
     if !tiercel_skip::has_program("amtool") {
         return;
     }
-    let scenario = lab_with_silences().await;
+    let scenario = scenario_with_silences().await;
     let server = &scenario.server;
 
     let [_, (_, token)] = server.add_user_with_access(Access {

@@ -11,7 +11,7 @@ use super::*;
 /// The receiver for all alerts. It gets one message thread per incident group.
 pub(super) const PAGER: &str = "pagerduty";
 
-/// The cluster's link signing key.
+/// The cluster's key for signing action links.
 pub(super) const LINK_KEY: LinkKey = LinkKey([7; 32]);
 
 pub(super) struct Scenario {
@@ -56,7 +56,7 @@ impl Scenario {
             });
 
         let config = SharedConfig::from(Route {
-            incidents: true,
+            is_for_people: true,
             ..Route::root(PAGER.into(), Vec::new())
         });
         Self {
@@ -92,9 +92,9 @@ impl Scenario {
         self.flush();
     }
 
-    /// Applies the alerts as a single log entry at the first alert's timestamp. If an earlier API
-    /// request changed the state, the state's clock has already advanced to [`NOW`] and doesn't go
-    /// back.
+    /// Applies the alerts as a single Raft log entry at the first alert's timestamp. If an earlier
+    /// API request changed the state, the state's clock has already advanced to [`NOW`] and stays
+    /// there.
     pub(super) fn admit(&mut self, sender: &Sender, alerts: &[Alert]) {
         let at = UnixMillis(alerts[0].time.0 / 1_000_000);
         self.run_timers(at);
@@ -283,7 +283,7 @@ fn deliver(state: &mut State, notifications: &mut Vec<Notification>) {
     let owner = Owner {
         term: 1,
         member_id: 1,
-        run: 1,
+        run_id: 1,
     };
 
     let count_max = 1;
@@ -291,12 +291,13 @@ fn deliver(state: &mut State, notifications: &mut Vec<Notification>) {
         state.apply(Command::Claim {
             at,
             owner,
-            valid_ms: 1,
+            timeout_ms: 1,
             ids: vec![id],
         });
         notifications.push(state.notification(id).unwrap().unwrap());
 
-        // Any reference, even an empty one, makes the message updatable.
+        // A reference is the receiver's ID for the message. Any reference, even an empty one,
+        // allows the message to be updated later.
         let result = AttemptResult::Delivered {
             reference: Some("".into()),
         };

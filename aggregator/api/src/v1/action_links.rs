@@ -38,18 +38,18 @@ use crate::server::extract::{Path, RawBody};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// How long a link silences a rule.
+/// The duration of a silence created from a link.
 const SILENCE_DURATION: Duration = Duration::from_secs(2 * 3_600);
 
 /// Maximum number of incidents listed on the page. The rest are summarized as a count.
-const LISTED_MAX: usize = 20;
+const LISTED_INCIDENTS_MAX: usize = 20;
 
-const PAGE: &str = include_str!("action.html");
+const PAGE_TEMPLATE: &str = include_str!("action.html");
 
 /// The page's content security policy, which allows only its inline stylesheet and same-origin form
 /// submission.
-static POLICY: LazyLock<String> = LazyLock::new(|| {
-    let style = PAGE
+static PAGE_CSP: LazyLock<String> = LazyLock::new(|| {
+    let style = PAGE_TEMPLATE
         .split("<style>")
         .nth(1)
         .and_then(|rest| rest.split("</style>").next())
@@ -70,8 +70,8 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
 struct Confirmation {
     #[serde(default)]
     note: String,
-    /// Identifies what the page displayed; see [`Target::seen`]. If a script omits it, the action
-    /// applies to the current state.
+    /// The [`Target::version`] that the user saw on the page. If a client omits this field, the
+    /// action applies to the current state.
     seen: Option<String>,
 }
 
@@ -95,7 +95,7 @@ async fn show(State(api): State<Arc<Api>>, Path(token): Path<String>) -> Respons
     };
 
     match Target::resolve(&api, &link.action).await {
-        Ok(target) => render_page(StatusCode::OK, target.explanation(), &target.form()),
+        Ok(target) => render_page(StatusCode::OK, target.explanation(), &target.render_form()),
         Err(error) => render_page(
             error.status_code(),
             &format!("This action isn't available: {error}."),
@@ -123,7 +123,7 @@ async fn apply(
     };
 
     match commit(&api, &link, confirmation).await {
-        Ok(result) => render_page(StatusCode::OK, result, ""),
+        Ok(message) => render_page(StatusCode::OK, message, ""),
         Err(error) => {
             let status = error.status_code();
             render_page(status, &format!("No changes were made: {error}."), "")
@@ -151,19 +151,19 @@ async fn commit(
 
     api.operations.catch_up().await?;
     let target = Target::resolve(api, &link.action).await?;
-    let current = target.seen();
-    let seen = confirmation.seen.unwrap_or_else(|| current.clone());
+    let current_version = target.version();
+    let seen_version = confirmation.seen.unwrap_or_else(|| current_version.clone());
 
-    let mut result = "Done. You can close this page.";
+    let mut message = "Done. You can close this page.";
     match &target {
         Target::Incidents(incidents) => {
-            acknowledge(api, &author, incidents, &seen, note).await?;
-            if seen != current {
-                result = "Done, but there have been changes since you opened this page. Anything new \
+            acknowledge(api, &author, incidents, &seen_version, note).await?;
+            if seen_version != current_version {
+                message = "Done, but there have been changes since you opened this page. Anything new \
                      is still open. Open the link again to review it.";
             }
         }
-        Target::Silences(_) if seen != current => {
+        Target::Silences(_) if seen_version != current_version => {
             return Err(rejected("the incident has changed; open the link again"));
         }
         Target::Silences(silences) => {
@@ -174,7 +174,7 @@ async fn commit(
     }
 
     tracing::info!(%author, action = target.button_label(), "notification link used");
-    Ok(result)
+    Ok(message)
 }
 
 /// Acknowledges the incidents that the page displayed, at the displayed revisions. The form can't
@@ -183,10 +183,10 @@ async fn acknowledge(
     api: &Api,
     author: &Author,
     allowed: &[Arc<Incident>],
-    seen: &str,
+    seen_version: &str,
     note: Text,
 ) -> Result<(), ApiError> {
-    let revisions: HashMap<AlertId, u64> = seen
+    let revisions: HashMap<AlertId, u64> = seen_version
         .split(',')
         .filter_map(|text| {
             let (id, revision) = text.split_once('@')?;
@@ -289,7 +289,7 @@ impl Target {
     }
 
     /// Renders the list of changes and the confirmation form as HTML.
-    fn form(&self) -> String {
+    fn render_form(&self) -> String {
         let lines = match self {
             Self::Incidents(incidents) => describe_incidents(incidents),
             Self::Silences(silences) => silences.iter().map(ToString::to_string).collect(),
@@ -304,14 +304,14 @@ impl Target {
              <input type=\"hidden\" name=\"seen\" value=\"{}\">\
              <label>Your name or a comment <input name=\"note\" maxlength=\"200\"></label>\
              <button>{}</button></form>",
-            self.seen(),
+            self.version(),
             self.button_label()
         )
     }
 
-    /// Returns an HTML-safe string that identifies the page's contents: either `ID@REVISION` for
-    /// each incident, or a hash of the matchers.
-    fn seen(&self) -> String {
+    /// Returns an HTML-safe string that changes when the target does: either `ID@REVISION` for each
+    /// incident, or a hash of the matchers.
+    fn version(&self) -> String {
         match self {
             Self::Incidents(incidents) => {
                 let entries = incidents
@@ -332,17 +332,16 @@ impl Target {
 
 /// Returns one matcher set per silence needed for `rule` on `hostname`, or on all hosts if
 /// `hostname` is empty. If `incident` is set, the silences are also limited to its origin.
-/// `priority` is the notification's priority.
 async fn silence_matchers(
     api: &Api,
     rule: &str,
     hostname: &str,
-    priority: Priority,
+    notification_priority: Priority,
     incident: Option<AlertId>,
 ) -> Result<Vec<Matchers>, ApiError> {
     let equals = |field, value| {
         Matcher::from_parts(field, "=", value)
-            .map_err(|error| ApiError::parameter(field, error, "use a valid matcher"))
+            .map_err(|error| ApiError::invalid_parameter(field, error, "use a valid matcher"))
     };
     let host_matcher = if hostname.is_empty() {
         None
@@ -357,7 +356,7 @@ async fn silence_matchers(
             // same workload could widen the silence, for example to an additional Kubernetes user.
             let mut selection = vec![
                 equals("rule", rule)?,
-                origin_silences::visible_priority_matcher(priority),
+                origin_silences::visible_priority_matcher(notification_priority),
             ];
             selection.extend(host_matcher.clone());
             origin_matchers(api, id, &selection).await?
@@ -369,7 +368,8 @@ async fn silence_matchers(
     Ok(silences.into_iter().map(Matchers::new).collect())
 }
 
-/// Returns the matcher sets that silence an incident's selected alerts on any host.
+/// Returns the matcher sets needed to silence the incident's alerts that match `selection`. The
+/// sets don't restrict the host.
 async fn origin_matchers(
     api: &Api,
     id: AlertId,
@@ -384,16 +384,20 @@ async fn origin_matchers(
     origin_silences::covering_matchers(api, &incident, filter).await
 }
 
-/// Returns a line with the origin and rules of each incident, up to [`LISTED_MAX`].
+/// Returns one line per incident with its origin and rules. Incidents beyond
+/// [`LISTED_INCIDENTS_MAX`] are summarized in a final line.
 fn describe_incidents(incidents: &[Arc<Incident>]) -> Vec<String> {
     let mut lines = Vec::new();
-    for incident in incidents.iter().take(LISTED_MAX) {
+    for incident in incidents.iter().take(LISTED_INCIDENTS_MAX) {
         let rules: Vec<&str> = incident.rules.iter().map(|rule| &*rule.name).collect();
         lines.push(format!("{}: {}", incident.origin, rules.join(", ")));
     }
 
-    if incidents.len() > LISTED_MAX {
-        lines.push(format!("and {} more", incidents.len() - LISTED_MAX));
+    if incidents.len() > LISTED_INCIDENTS_MAX {
+        lines.push(format!(
+            "and {} more",
+            incidents.len() - LISTED_INCIDENTS_MAX
+        ));
     }
     lines
 }
@@ -409,7 +413,7 @@ fn render_page(status: StatusCode, text: &str, form: &str) -> Response {
     // Use a single replacement, because `text` and `form` include alert data that could itself
     // contain a placeholder such as `{content}`.
     let content = format!("<p>{}</p>\n{form}", escape_html(text));
-    let body = PAGE.replace("{content}", &content);
-    let policy = [(CONTENT_SECURITY_POLICY, POLICY.as_str())];
+    let body = PAGE_TEMPLATE.replace("{content}", &content);
+    let policy = [(CONTENT_SECURITY_POLICY, PAGE_CSP.as_str())];
     (status, policy, Html(body)).into_response()
 }

@@ -23,10 +23,10 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The allowed length of the search string. A string below the minimum would match almost every
 /// entry.
-const TEXT_BYTES: std::ops::RangeInclusive<usize> = 3..=512;
+const TEXT_BYTES_RANGE: std::ops::RangeInclusive<usize> = 3..=512;
 
-/// Maximum number of matches per host and in total. Every host with matches gets at least one
-/// listed, even if that exceeds the total.
+/// Maximum number of matches per host and in total. At least one match is listed for every host
+/// that has any, even if that exceeds the total limit.
 const MATCHES_PER_HOST_MAX: usize = 100;
 const MATCHES_MAX: usize = 2_000;
 
@@ -39,10 +39,14 @@ pub(crate) async fn search(
     Json(body): Json<rest::NewActivitySearch>,
 ) -> Result<Json<rest::ActivitySearch>, ApiError> {
     let text = body.text.trim();
-    if !TEXT_BYTES.contains(&text.len()) {
-        let length_hint = format!("use {} to {} bytes", TEXT_BYTES.start(), TEXT_BYTES.end());
+    if !TEXT_BYTES_RANGE.contains(&text.len()) {
+        let length_hint = format!(
+            "use {} to {} bytes",
+            TEXT_BYTES_RANGE.start(),
+            TEXT_BYTES_RANGE.end()
+        );
         let reason = format!("invalid length ({} bytes)", text.len());
-        return Err(ApiError::parameter("text", reason, length_hint));
+        return Err(ApiError::invalid_parameter("text", reason, length_hint));
     }
     let scope = principal.scope()?;
     if let Some(reason) = scope_error(scope.as_ref()) {
@@ -62,7 +66,7 @@ pub(crate) async fn search(
         "",
         "",
     );
-    apply_user_action(&api, &principal, UserAction::Record(change)).await?;
+    apply_user_action(&api, &principal, UserAction::Audit(change)).await?;
 
     let mut search = Search::new(&api, scope);
     let agents = search.agents();
@@ -70,7 +74,7 @@ pub(crate) async fn search(
     let mut responses = api.agents.query(agents.clone(), request, TIMEOUT).await;
     for agent in agents {
         let response = responses.remove(&agent);
-        search.add(agent, response);
+        search.add_response(agent, response);
     }
     Ok(Json(search.finish()))
 }
@@ -80,8 +84,8 @@ struct Search<'a> {
     api: &'a Api,
     now: UnixMillis,
     scope: Option<SearchCondition>,
-    /// False if the scope selects namespaces or origins. The user then sees only the hosts that
-    /// have a match within the scope.
+    /// False if the scope uses any field other than `hostname`. The user then sees only the hosts
+    /// that have a match within the scope.
     can_list_hosts: bool,
     /// How far back each listed host was searched.
     searched_since: Vec<UnixMillis>,
@@ -126,7 +130,7 @@ impl<'a> Search<'a> {
         agents
     }
 
-    fn add(&mut self, agent: String, response: Option<agent_response::Kind>) {
+    fn add_response(&mut self, agent: String, response: Option<agent_response::Kind>) {
         let Some(agent_response::Kind::JournalMatches(found)) = response else {
             self.result.complete = false;
             if self.can_list_hosts {
@@ -142,7 +146,7 @@ impl<'a> Search<'a> {
             found
                 .origins
                 .iter()
-                .filter_map(|origin| self.describe(&agent, origin)),
+                .filter_map(|origin| self.to_rest_match(&agent, origin)),
         );
         let remaining = MATCHES_MAX.saturating_sub(self.result.matches.len());
         let limit = remaining.clamp(1, MATCHES_PER_HOST_MAX);
@@ -182,16 +186,20 @@ impl<'a> Search<'a> {
 
     /// Converts an agent's matches for one origin to their REST form. Returns `None` if the origin
     /// is outside the user's scope, or if the agent omitted the origin or its latest entry.
-    fn describe(&self, agent: &str, matches: &v1::OriginMatches) -> Option<rest::ActivityMatch> {
+    fn to_rest_match(
+        &self,
+        agent: &str,
+        matches: &v1::OriginMatches,
+    ) -> Option<rest::ActivityMatch> {
         let origin = matches
             .origin
             .as_ref()
             .filter(|origin| self.is_visible(agent, origin))?;
         let latest = matches.latest.as_ref()?;
 
-        // Append the entry's target, script or executable path, unless it is already in the command
-        // line. A user searching for a hash needs the executable path, which the command line
-        // usually omits.
+        // Show the command line, followed by the journal entry's target, script or executable path
+        // if the command line doesn't already contain it. A user searching for a hash needs the
+        // executable path, which the command line usually omits.
         let details = [&latest.target, &latest.script, &latest.exe_path];
         let detail = details.into_iter().find(|detail| !detail.is_empty());
         let activity = match detail.filter(|detail| !latest.command_line.contains(*detail)) {

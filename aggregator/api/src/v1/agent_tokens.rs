@@ -38,7 +38,7 @@ pub(crate) async fn list(
             .filter(|(_, token)| token.is_valid(now));
         tokens.extend(valid.map(|(id, token)| rest::AgentToken {
             id: id.to_string(),
-            uses: token.uses,
+            uses: token.remaining_uses,
             expires_at: token.expires_at.map(rfc3339),
         }));
     });
@@ -67,7 +67,7 @@ pub(crate) async fn create(
     // certificate.
     let id = format!("{:08x}", rand::random::<u32>());
     let (rest::Secret(secret), hash) = new_secret(&id);
-    let token = ca.token(&secret).map_err(|error| {
+    let token = ca.join_token(&secret).map_err(|error| {
         tracing::error!(%error, "failed to create agent token");
         ApiError::Internal {
             message: "failed to read the CA certificate",
@@ -80,7 +80,7 @@ pub(crate) async fn create(
         token: AgentToken {
             hash,
             expires_at: Some(expires_at),
-            uses: Some(uses),
+            remaining_uses: Some(uses),
         },
     };
     apply_user_action(&api, &principal, UserAction::ChangeAgentToken(change)).await?;
@@ -120,7 +120,7 @@ pub(crate) async fn join(
         credential,
         author,
         action,
-    } = check_token(&api, ca, &token, &name).await?;
+    } = verify_token(&api, ca, &token, &name).await?;
     let times = IssueTimes {
         invalidated_at: check_name(&api, &name, &credential)?,
         cluster: api.view.now(),
@@ -160,15 +160,15 @@ pub(crate) async fn join(
     }))
 }
 
-/// The author recorded in the audit log when an agent enrolls with its pod's token.
+/// The author recorded in the audit log when an agent enrolls with its pod's service account token.
 const KUBERNETES_AUTHOR: &str = "agent_ca.kubernetes";
 
 /// The credential that a host presented to enroll.
 enum Credential {
     /// A join token with this hash.
-    Token(SecretHash),
-    /// A token from a pod on a Kubernetes node that was created at this time.
-    Node { created_at: UnixMillis },
+    JoinToken(SecretHash),
+    /// The service account token of an agent pod on a Kubernetes node.
+    PodToken { node_created_at: UnixMillis },
 }
 
 impl Credential {
@@ -177,8 +177,8 @@ impl Credential {
     /// pod tokens, so the node itself must be newer.
     fn is_newer_than(&self, revocation: &Revocation) -> bool {
         match self {
-            Self::Token(hash) => revocation.allows_token(hash),
-            Self::Node { created_at } => *created_at > revocation.at,
+            Self::JoinToken(hash) => revocation.allows_token(hash),
+            Self::PodToken { node_created_at } => *node_created_at > revocation.at,
         }
     }
 }
@@ -222,11 +222,13 @@ fn check_name(
 
     if let Some(revoked) = revoked {
         let (kind, hint) = match credential {
-            Credential::Token(_) => (
+            Credential::JoinToken(_) => (
                 "token",
                 "run `tiercelctl agents token create` to get a new token",
             ),
-            Credential::Node { .. } => ("node", "delete the node from Kubernetes and reinstall it"),
+            Credential::PodToken { .. } => {
+                ("node", "delete the node from Kubernetes and reinstall it")
+            }
         };
         return Err(ApiError::Forbidden {
             message: format!(
@@ -248,8 +250,9 @@ fn check_name(
     Ok(invalidated_at)
 }
 
-/// Verifies a token. On success, this member is also up to date with all revocations.
-async fn check_token(
+/// Verifies a join token or pod token. Also catches up with the leader, so that later checks see
+/// all revocations.
+async fn verify_token(
     api: &Api,
     ca: &AgentCa,
     token: &str,
@@ -259,17 +262,17 @@ async fn check_token(
     // Kubernetes concurrently.
     let _permit = api.auth.lookups.acquire().await.ok();
     if let Some(kubernetes) = ca.kubernetes().filter(|_| is_service_account_token(token)) {
-        let credential = check_node(kubernetes, token, agent).await?;
+        let credential = verify_pod_token(kubernetes, token, agent).await?;
         api.operations.catch_up().await?;
         return Ok(Enrollment {
             credential,
             author: Author::new(AuthorKind::Token, KUBERNETES_AUTHOR),
-            action: UserAction::Record(Change::new(Change::JOIN_AGENT, agent, "", "")),
+            action: UserAction::Audit(Change::new(Change::JOIN_AGENT, agent, "", "")),
         });
     }
 
     let hash = sha256(token);
-    if api.auth.agent_token == Some(hash) {
+    if api.auth.agent_token_hash == Some(hash) {
         ensure_preloaded(api).await?;
     }
 
@@ -289,7 +292,7 @@ async fn check_token(
     })?;
 
     Ok(Enrollment {
-        credential: Credential::Token(hash),
+        credential: Credential::JoinToken(hash),
         author: Author::new(AuthorKind::Token, id),
         action: UserAction::ChangeAgentToken(AgentTokenChange::Use {
             hash,
@@ -299,10 +302,10 @@ async fn check_token(
 }
 
 /// Verifies that a service account token belongs to an agent pod on the named node.
-async fn check_node(
+async fn verify_pod_token(
     kubernetes: &Kubernetes,
     token: &str,
-    name: &str,
+    node_name: &str,
 ) -> Result<Credential, ApiError> {
     let unavailable = |error: anyhow::Error| {
         tracing::error!(
@@ -315,7 +318,7 @@ async fn check_node(
         }
     };
     let rejected = || ApiError::Forbidden {
-        message: format!("the token does not belong to an agent pod on node {name}"),
+        message: format!("the token does not belong to an agent pod on node {node_name}"),
         hint: "the agent name must match the node name".to_owned(),
     };
 
@@ -323,16 +326,16 @@ async fn check_node(
         .node_for_token(token)
         .await
         .map_err(unavailable)?;
-    if node.as_deref() != Some(name) {
+    if node.as_deref() != Some(node_name) {
         return Err(rejected());
     }
 
     let created_at = kubernetes
-        .node_created_at(name)
+        .node_created_at(node_name)
         .await
         .map_err(unavailable)?;
-    Ok(Credential::Node {
-        created_at: created_at.ok_or_else(rejected)?,
+    Ok(Credential::PodToken {
+        node_created_at: created_at.ok_or_else(rejected)?,
     })
 }
 

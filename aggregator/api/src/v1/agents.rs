@@ -40,17 +40,16 @@ struct SortKey<'a> {
     name: &'a str,
 }
 
-/// An agent in the list.
-struct Row<'a> {
+struct ListedAgent<'a> {
     sort_key: SortKey<'a>,
     agent: &'a Agent,
     differences: Vec<&'static str>,
 }
 
-impl<'a> Row<'a> {
+impl<'a> ListedAgent<'a> {
     fn new(name: &'a str, agent: &'a Agent, differences: Vec<&'static str>) -> Self {
         let is_healthy = differences.is_empty()
-            && agent.report.missing.is_empty()
+            && agent.report.missing_hooks.is_empty()
             && agent.report.components.is_empty();
         Self {
             sort_key: SortKey {
@@ -80,7 +79,7 @@ fn parse_cursor(text: &str) -> Result<SortKey<'_>, ApiError> {
         })
     };
     parse().ok_or_else(|| {
-        ApiError::parameter(
+        ApiError::invalid_parameter(
             "cursor",
             format!("invalid cursor `{text}`"),
             "use the `next_cursor` field from the previous page",
@@ -96,34 +95,41 @@ pub(crate) async fn list(
 ) -> Result<Json<rest::Agents>, ApiError> {
     let state = query.state.as_deref().map(parse_state).transpose()?;
     let after = query.cursor.as_deref().map(parse_cursor).transpose()?;
-    let text = query.q.as_deref().unwrap_or_default().to_lowercase();
+    let substring = query.q.as_deref().unwrap_or_default().to_lowercase();
     let limit = query.limit.unwrap_or(usize::MAX);
 
     let mut response = rest::Agents::default();
     api.view.read(&mut |cluster| {
-        let majority = Majority::new(cluster);
-        let mut rows: Vec<_> = cluster
+        let detector = DriftDetector::new(cluster);
+        let mut listed: Vec<_> = cluster
             .agents()
             .iter()
             .filter(|(_, agent)| state.is_none_or(|state| agent.state == state))
-            .filter(|(name, _)| name.to_lowercase().contains(&text))
-            .map(|(name, agent)| Row::new(name, agent, majority.differences(name, agent)))
+            .filter(|(name, _)| name.to_lowercase().contains(&substring))
+            .map(|(name, agent)| ListedAgent::new(name, agent, detector.differences(name, agent)))
             .collect();
-        response.total = rows.len();
+        response.total = listed.len();
 
-        rows.retain(|row| after.is_none_or(|after| row.sort_key > after));
-        rows.sort_by_key(|row| row.sort_key);
-        if rows.len() > limit {
-            rows.truncate(limit);
-            response.next_cursor = rows.last().map(|row| format_cursor(row.sort_key));
+        listed.retain(|entry| after.is_none_or(|after| entry.sort_key > after));
+        listed.sort_by_key(|entry| entry.sort_key);
+        if listed.len() > limit {
+            listed.truncate(limit);
+            response.next_cursor = listed.last().map(|entry| format_cursor(entry.sort_key));
         }
 
-        response.agents = rows
+        response.agents = listed
             .iter()
-            .map(|row| describe(cluster, row.sort_key.name, row.agent, &row.differences))
+            .map(|entry| {
+                to_rest_agent(
+                    cluster,
+                    entry.sort_key.name,
+                    entry.agent,
+                    &entry.differences,
+                )
+            })
             .collect();
         response.counts = AgentState::ALL
-            .map(|state| (state.name().to_owned(), count(cluster, state)))
+            .map(|state| (state.name().to_owned(), count_in_state(cluster, state)))
             .into();
         response.dropped = cluster
             .agents()
@@ -134,7 +140,7 @@ pub(crate) async fn list(
     Ok(Json(response))
 }
 
-fn count(cluster: &tiercel_state::State, state: AgentState) -> usize {
+fn count_in_state(cluster: &tiercel_state::State, state: AgentState) -> usize {
     let agents = cluster.agents().iter();
     agents.filter(|(_, agent)| agent.state == state).count()
 }
@@ -146,8 +152,8 @@ pub(crate) async fn show(
     let mut found = None;
     api.view.read(&mut |cluster| {
         if let Some(agent) = cluster.agents().get(&name) {
-            let differences = Majority::new(cluster).differences(&name, agent);
-            found = Some(describe(cluster, &name, agent, &differences));
+            let differences = DriftDetector::new(cluster).differences(&name, agent);
+            found = Some(to_rest_agent(cluster, &name, agent, &differences));
         }
     });
 
@@ -178,7 +184,7 @@ fn parse_state(text: &str) -> Result<AgentState, ApiError> {
         .into_iter()
         .find(|state| state.name() == text)
         .ok_or_else(|| {
-            ApiError::parameter(
+            ApiError::invalid_parameter(
                 "state",
                 format!("unknown state `{text}`"),
                 format!("expected one of {}", known.join(", ")),
@@ -186,8 +192,7 @@ fn parse_state(text: &str) -> Result<AgentState, ApiError> {
         })
 }
 
-/// Converts an agent to its REST representation.
-fn describe(
+fn to_rest_agent(
     cluster: &tiercel_state::State,
     name: &str,
     agent: &Agent,
@@ -211,7 +216,11 @@ fn describe(
         rule_bundle: Some(cluster.rule_bundles().agent_report(name).active)
             .filter(|version| *version > 0),
         bpf_programs_sha256: report.bpf_programs_sha256.to_string(),
-        missing_hooks: report.missing.iter().map(ToString::to_string).collect(),
+        missing_hooks: report
+            .missing_hooks
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
         not_monitored: report
             .not_monitored
             .iter()
@@ -236,42 +245,42 @@ fn describe(
 
 /// Tallies the checksums of connected agents to find outliers: agents whose rules or BPF programs
 /// differ from their peers'.
-struct Majority<'a> {
+struct DriftDetector<'a> {
     cluster: &'a tiercel_state::State,
     /// Rule checksums, grouped by assigned bundle version.
-    rules: Votes<u64, &'a Text>,
+    rules: Tally<u64, &'a Text>,
     /// BPF program checksums, grouped by agent version, kernel and rules, which together determine
     /// the programs that an agent loads.
-    programs: Votes<[&'a Text; 3], &'a Text>,
+    programs: Tally<[&'a Text; 3], &'a Text>,
 }
 
-impl<'a> Majority<'a> {
+impl<'a> DriftDetector<'a> {
     fn new(cluster: &'a tiercel_state::State) -> Self {
-        let mut majority = Self {
+        let mut detector = Self {
             cluster,
-            rules: Votes::default(),
-            programs: Votes::default(),
+            rules: Tally::default(),
+            programs: Tally::default(),
         };
         for (name, agent) in cluster
             .agents()
             .iter()
-            .filter(|(_, agent)| agent.state == AgentState::Connected && has_rules(agent))
+            .filter(|(_, agent)| agent.state == AgentState::Connected && has_reported_rules(agent))
         {
-            majority.rules.add(
+            detector.rules.add(
                 cluster.rule_bundles().agent_report(name).assigned,
                 &agent.report.rules_sha256,
             );
-            majority
+            detector
                 .programs
                 .add(program_group(agent), &agent.report.bpf_programs_sha256);
         }
-        majority
+        detector
     }
 
     /// Returns the ways in which the agent differs from most of its peers: `rules`, `programs`,
     /// both or neither.
     fn differences(&self, name: &str, agent: &Agent) -> Vec<&'static str> {
-        if !has_rules(agent) {
+        if !has_reported_rules(agent) {
             return Vec::new();
         }
 
@@ -289,8 +298,9 @@ impl<'a> Majority<'a> {
     }
 }
 
-/// Returns whether the agent has reported its rules, which may be missing from its first heartbeat.
-fn has_rules(agent: &Agent) -> bool {
+/// Returns whether the agent has reported its rule checksum. An agent's first heartbeat may not
+/// include one.
+fn has_reported_rules(agent: &Agent) -> bool {
     !agent.report.rules_sha256.is_empty()
 }
 
@@ -303,15 +313,15 @@ fn program_group(agent: &Agent) -> [&Text; 3] {
 }
 
 /// How often each value occurs in each group. The values within a group are expected to be equal.
-struct Votes<G, V>(BTreeMap<G, BTreeMap<V, usize>>);
+struct Tally<G, V>(BTreeMap<G, BTreeMap<V, usize>>);
 
-impl<G, V> Default for Votes<G, V> {
+impl<G, V> Default for Tally<G, V> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<G: Ord, V: Ord> Votes<G, V> {
+impl<G: Ord, V: Ord> Tally<G, V> {
     fn add(&mut self, group: G, value: V) {
         *self.0.entry(group).or_default().entry(value).or_default() += 1;
     }

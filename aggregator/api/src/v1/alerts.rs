@@ -20,7 +20,8 @@ use crate::{Api, ApiError};
 /// Output options for the alert list.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct ListQuery {
-    /// Comma-separated keys and output fields to return. Default: all.
+    /// Comma-separated list of the top-level keys and output fields to return for each alert.
+    /// Default: all.
     columns: Option<String>,
     /// Whether to return the oldest alerts first. Default: false.
     #[serde(default)]
@@ -44,7 +45,7 @@ pub(crate) async fn list(
     if parameters.oldest_first {
         // In ascending order, the cursor is a lower bound.
         query.is_oldest_first = true;
-        query.after = query.after.max(query.cursor.take());
+        query.after = query.after.max(query.before.take());
     }
 
     let columns = parameters.columns.and_then(|text| parse_columns(&text));

@@ -46,12 +46,12 @@ pub(crate) async fn list(
     let mut log = rest::AuditLog::default();
     api.view.read(&mut |state| {
         let entries = state.audit_log().filter(|entry| matches_filter(entry));
-        log.entries.extend(entries.map(describe));
+        log.entries.extend(entries.map(to_rest_entry));
     });
     Ok(Json(log))
 }
 
-fn describe(entry: &AuditEntry) -> rest::AuditEntry {
+fn to_rest_entry(entry: &AuditEntry) -> rest::AuditEntry {
     let AuditEntry { at, author, change } = entry;
     rest::AuditEntry {
         at: rfc3339(*at),

@@ -30,7 +30,7 @@ pub(crate) async fn add(
         needs_keys,
     } = member;
     if Identity::new("any", tiercel_tls::Role::Aggregator, &name).is_err() {
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "name",
             format!("invalid name `{name}`"),
             "use the name from the member's certificate",
@@ -43,7 +43,7 @@ pub(crate) async fn add(
         run_operation(&principal, &api, Operation::Add { name, raft, ingest }).await?;
     if let (Some(keys), Some(token)) = (keys, &mut response.token) {
         *token = keys
-            .complete_token(token)
+            .append_ca_to_token(token)
             .map_err(|error| key_read_error(&error))?;
     }
     Ok(Json(response))
@@ -68,7 +68,7 @@ pub(crate) async fn keys(
     api.view.read(&mut |state| {
         joining_member = state
             .membership()
-            .verify_token(token.member_id, token.digest(), now)
+            .verify_token(token.member_id, token.secret_hash(), now)
             .cloned();
     });
     let member = joining_member.ok_or_else(rejected)?;
@@ -81,7 +81,7 @@ pub(crate) async fn keys(
     let author = Author::new(AuthorKind::Member, &*member.name);
     let change = Change::new("fetch cluster keys", token.member_id, "", "");
     api.view
-        .apply_user_action(author, UserAction::Record(change))
+        .apply_user_action(author, UserAction::Audit(change))
         .await??;
     Ok(Json(keys))
 }
@@ -112,7 +112,7 @@ fn key_read_error(error: &anyhow::Error) -> ApiError {
 fn check_addresses(raft: &str, ingest: &str) -> Result<(), ApiError> {
     for (key, address) in [("raft", raft), ("ingest", ingest)] {
         tiercel_raft::check_address(address).map_err(|error| {
-            ApiError::parameter(
+            ApiError::invalid_parameter(
                 key,
                 error.to_string(),
                 "use an address that other hosts can reach",
@@ -125,46 +125,30 @@ fn check_addresses(raft: &str, ingest: &str) -> Result<(), ApiError> {
 pub(crate) async fn remove(
     principal: Principal,
     State(api): State<Arc<Api>>,
-    Path(member): Path<MemberId>,
+    Path(member_id): Path<MemberId>,
     UrlQuery(query): UrlQuery<MembershipOptions>,
 ) -> Result<Json<ClusterChange>, ApiError> {
     let force = query.force;
-    run_operation(
-        &principal,
-        &api,
-        Operation::Remove {
-            member_id: member,
-            force,
-        },
-    )
-    .await
+    run_operation(&principal, &api, Operation::Remove { member_id, force }).await
 }
 
 pub(crate) async fn promote(
     principal: Principal,
     State(api): State<Arc<Api>>,
-    Path(member): Path<MemberId>,
+    Path(member_id): Path<MemberId>,
     Json(MembershipOptions { force }): Json<MembershipOptions>,
 ) -> Result<Json<ClusterChange>, ApiError> {
-    run_operation(
-        &principal,
-        &api,
-        Operation::Promote {
-            member_id: member,
-            force,
-        },
-    )
-    .await
+    run_operation(&principal, &api, Operation::Promote { member_id, force }).await
 }
 
 pub(crate) async fn replace(
     principal: Principal,
     State(api): State<Arc<Api>>,
-    Path(member): Path<MemberId>,
+    Path(member_id): Path<MemberId>,
     Json(body): Json<Replacement>,
 ) -> Result<Json<ClusterChange>, ApiError> {
     let operation = Operation::Replace {
-        old: member,
+        old: member_id,
         new: body.with,
         force: body.force,
     };
@@ -174,12 +158,12 @@ pub(crate) async fn replace(
 pub(crate) async fn change_address(
     principal: Principal,
     State(api): State<Arc<Api>>,
-    Path(member): Path<MemberId>,
+    Path(member_id): Path<MemberId>,
     Json(body): Json<MemberAddresses>,
 ) -> Result<Json<ClusterChange>, ApiError> {
     check_addresses(&body.raft, &body.ingest)?;
     let operation = Operation::ChangeAddresses {
-        member_id: member,
+        member_id,
         raft: body.raft,
         ingest: body.ingest,
         force: body.force,
@@ -192,7 +176,12 @@ pub(crate) async fn transfer(
     State(api): State<Arc<Api>>,
     Json(body): Json<TransferTarget>,
 ) -> Result<Json<ClusterChange>, ApiError> {
-    run_operation(&principal, &api, Operation::Transfer { to: body.to }).await
+    run_operation(
+        &principal,
+        &api,
+        Operation::TransferLeadership { to: body.to },
+    )
+    .await
 }
 
 pub(crate) async fn finalize_upgrade(
@@ -212,38 +201,47 @@ pub(crate) async fn confirm_time(
     const SKEW_MS_MAX: u64 = 60_000;
 
     let client_time = body.time.parse::<jiff::Timestamp>().map_err(|error| {
-        ApiError::parameter(
+        ApiError::invalid_parameter(
             "time",
             error.to_string(),
             "expected a timestamp such as 2026-11-23T10:33:20Z",
         )
     })?;
-    let time = api.operations.measure_wall_time().await;
-    if client_time.as_millisecond().abs_diff(time.0.cast_signed()) > SKEW_MS_MAX {
+    let wall_time = api.operations.measure_wall_time().await;
+    if client_time
+        .as_millisecond()
+        .abs_diff(wall_time.0.cast_signed())
+        > SKEW_MS_MAX
+    {
         return Err(ApiError::Rejected {
             message: format!(
                 "the members' clocks read {}, but yours reads {client_time}",
-                rfc3339(time)
+                rfc3339(wall_time)
             ),
             hint: "fix whichever clocks are wrong".to_owned(),
         });
     }
 
-    // If the clocks were set back, cluster time is ahead of them, and confirming it would make
-    // retention use the wrong time.
-    let now = api.view.now();
-    if now.since_ms(time) > SKEW_MS_MAX {
+    // If the members' clocks were set back, cluster time is ahead of them. Confirming now would
+    // make retention use the wrong time.
+    let cluster_time = api.view.now();
+    if cluster_time.since_ms(wall_time) > SKEW_MS_MAX {
         return Err(ApiError::Rejected {
             message: format!(
                 "cluster time ({}) is ahead of the members' clocks",
-                rfc3339(now)
+                rfc3339(cluster_time)
             ),
             hint: "wait for the clocks to catch up, or recover the cluster with `--set-clock-back`"
                 .to_owned(),
         });
     }
 
-    audit::apply_user_action(&api, &principal, UserAction::ConfirmTime { time }).await?;
+    audit::apply_user_action(
+        &api,
+        &principal,
+        UserAction::ConfirmTime { time: wall_time },
+    )
+    .await?;
     Ok(Json(ConfirmedTime {
         time: rfc3339(api.view.now()),
     }))
@@ -273,9 +271,9 @@ pub(crate) async fn snapshot(
 pub(crate) async fn backup(
     principal: Principal,
     State(api): State<Arc<Api>>,
-    UrlQuery(query): UrlQuery<Consistency>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Bytes, ApiError> {
-    query.wait(&api).await?;
+    consistency.wait(&api).await?;
     let file = api.operations.backup().await?;
 
     let change = Change::new(
@@ -284,7 +282,7 @@ pub(crate) async fn backup(
         "",
         format_args!("{} bytes", file.len()),
     );
-    audit::record_once(&api, &principal.author, change).await;
+    audit::record_unless_recent(&api, &principal.author, change).await;
     Ok(file.into())
 }
 

@@ -21,7 +21,7 @@ pub(crate) async fn fields(request: Parts) -> Result<Cacheable<rest::Fields>, Ap
         } else {
             rest::FieldType::Text
         },
-        list: property.list,
+        list: property.is_list,
         argument: rest::FieldArgument::None,
         description: property.description.to_owned(),
     });
@@ -85,13 +85,13 @@ pub(crate) async fn check(
         .filter(|_| !text.trim().is_empty());
     let errors = error
         .into_iter()
-        .map(|error| describe(text, error))
+        .map(|error| to_rest_error(text, error))
         .collect();
     Ok(Json(rest::ConditionCheck { errors }))
 }
 
 /// Converts a condition error to its REST representation, including the span to highlight.
-fn describe(text: &str, error: SearchError) -> rest::ConditionError {
+fn to_rest_error(text: &str, error: SearchError) -> rest::ConditionError {
     let (before, after) = text.split_at(error.offset);
 
     // Highlight a single token: a word or a quoted string, including its quotes.

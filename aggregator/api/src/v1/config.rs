@@ -18,14 +18,14 @@ use crate::{Api, ApiError};
 /// Lists configuration versions without their contents, which may include secrets.
 pub(crate) async fn versions(
     State(api): State<Arc<Api>>,
-    UrlQuery(query): UrlQuery<Consistency>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Json<rest::ConfigVersions>, ApiError> {
-    query.wait(&api).await?;
+    consistency.wait(&api).await?;
     let mut response = rest::ConfigVersions::default();
     api.view.read(&mut |state| {
         response
             .versions
-            .extend(state.config().iter().map(describe))
+            .extend(state.config().iter().map(to_rest_version))
     });
     Ok(Json(response))
 }
@@ -96,18 +96,20 @@ pub(crate) async fn apply(
         });
     };
 
-    let current_keys = current.map(|config| config.source.keys).unwrap_or_default();
-    let changes = current_keys.changed(&config.source.keys);
+    let current_keys = current
+        .map(|config| config.source.key_hashes)
+        .unwrap_or_default();
+    let changes = current_keys.changed(&config.source.key_hashes);
     let text = config.source.text.clone();
 
     if !dry_run {
         let digest = config.digest();
-        let changes = changes.join(", ").into();
+        let changed_keys = changes.join(", ").into();
         let new_config = NewConfig {
             text: text.as_str().into(),
             digest,
-            changes,
-            // The version comes from a user, not from a member's file.
+            changed_keys,
+            // This version comes from a user, not from a member's configuration file.
             source_member: None,
             base_version,
         };
@@ -133,7 +135,7 @@ pub(crate) async fn store_secret(
     Json(rest::NewSecret { secret }): Json<rest::NewSecret>,
 ) -> Result<Json<rest::StoredSecret>, ApiError> {
     if secret.0.trim().is_empty() {
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "secret",
             "must not be empty",
             "provide a URL, key or password",
@@ -155,12 +157,12 @@ pub(crate) async fn store_secret(
     Ok(Json(rest::StoredSecret { file }))
 }
 
-fn describe(version: &ConfigVersion) -> rest::ConfigVersion {
+fn to_rest_version(version: &ConfigVersion) -> rest::ConfigVersion {
     rest::ConfigVersion {
         version: version.number,
         at: rfc3339(version.at),
         author: version.author.to_string(),
-        changes: version.changes.to_string(),
+        changes: version.changed_keys.to_string(),
         digest: format!("{:032x}", version.digest),
         stored: version.text.is_some(),
     }

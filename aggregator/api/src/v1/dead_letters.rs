@@ -1,8 +1,9 @@
 //! `/api/v1/dead-letters`: lists, resends and discards undeliverable notifications and alerts.
 //!
-//! A dead-lettered notification is stored in full, so resending puts it back in the outbox. An
-//! archive has a cursor instead of an outbox, so its dead letters are alert IDs. The member that
-//! handles the request reads those alerts from its history and sends them itself.
+//! A dead-lettered notification is stored in full, so resending puts it back in the receiver's
+//! outbox. An archive has no outbox, only a cursor that tracks which alerts it has received, so its
+//! dead letters are stored as alert IDs. To resend them, the member that handles the request reads
+//! the alerts from its own history and sends them directly to the archive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -104,7 +105,7 @@ pub(crate) async fn resend(
     api.operations.catch_up().await?;
     let mut selected = select(&api, &selection)?;
     add_requested_alerts(&api, &selection, &mut selected);
-    require_ids(&selection, &selected)?;
+    ensure_ids_found(&selection, &selected)?;
 
     let mut response = rest::ResendResult::default();
     if selection.ids.is_empty() && selection.reason.is_none() {
@@ -114,7 +115,7 @@ pub(crate) async fn resend(
     let ids = Vec::from_iter(selected.values().flat_map(DeadLetters::notification_ids));
     if !ids.is_empty() {
         response.resent = ids.len();
-        apply_user_action(&api, &principal, UserAction::Resend { ids }).await?;
+        apply_user_action(&api, &principal, UserAction::ResendDeadLetters { ids }).await?;
     }
 
     let deadline = Instant::now() + RESEND_TIMEOUT;
@@ -157,11 +158,11 @@ pub(crate) async fn discard(
 ) -> Result<Json<rest::DiscardResult>, ApiError> {
     api.operations.catch_up().await?;
     let selected = select(&api, &selection)?;
-    require_ids(&selection, &selected)?;
+    ensure_ids_found(&selection, &selected)?;
 
     let discarded = selected.values().map(DeadLetters::len).sum();
     for (receiver, dead_letters) in selected {
-        let action = UserAction::Discard {
+        let action = UserAction::DiscardDeadLetters {
             receiver,
             notifications: dead_letters.notification_ids(),
             alerts: dead_letters.alerts,
@@ -186,7 +187,7 @@ fn validate(selection: &DeadLetterSelection) -> Result<(), ApiError> {
     } = selection;
     if ids.is_empty() && receiver.is_none() && reason.is_none() && !all {
         let hint = "set ids, receiver, reason, or all: true";
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "body",
             "no dead letters selected",
             hint,
@@ -194,11 +195,11 @@ fn validate(selection: &DeadLetterSelection) -> Result<(), ApiError> {
     }
     if ids.len() > BATCH_SIZE_MAX {
         let hint = format!("pass at most {BATCH_SIZE_MAX} IDs");
-        return Err(ApiError::parameter("ids", "too many", hint));
+        return Err(ApiError::invalid_parameter("ids", "too many", hint));
     }
     if let Some(FailureReason::Unknown(_)) = reason {
         let hint = format!("expected one of {}", FailureReason::NAMES.join(", "));
-        return Err(ApiError::parameter("reason", "unknown value", hint));
+        return Err(ApiError::invalid_parameter("reason", "unknown value", hint));
     }
     Ok(())
 }
@@ -235,7 +236,8 @@ fn select(api: &Api, selection: &DeadLetterSelection) -> Result<DeadLettersByRec
         }
     });
 
-    // Report a misspelled name, but accept a removed receiver that still has dead letters.
+    // Reject an unknown receiver name, which is probably a typo, but accept a removed receiver that
+    // still has dead letters.
     if let Some(name) = &selection.receiver
         && selected.is_empty()
         && !is_configured(api, name)
@@ -250,12 +252,13 @@ fn select(api: &Api, selection: &DeadLetterSelection) -> Result<DeadLettersByRec
 
 fn is_configured(api: &Api, name: &str) -> bool {
     let receivers = &api.config.get().receivers;
-    receivers.get(name).is_some()
+    receivers.notifier(name).is_some()
         || receivers.archive(name).is_some()
         || receivers.is_unavailable(name)
 }
 
-/// Adds archive alerts that were requested by ID, even if their dead letters were evicted.
+/// If the request names an archive, selects every alert ID in the request. This lets users resend
+/// alerts whose dead letters were evicted.
 fn add_requested_alerts(
     api: &Api,
     selection: &DeadLetterSelection,
@@ -271,8 +274,8 @@ fn add_requested_alerts(
     }
 }
 
-/// Fails if a requested ID wasn't found, so that a typo changes nothing.
-fn require_ids(
+/// Fails if a requested ID wasn't found, so that a request with a typo has no effect.
+fn ensure_ids_found(
     selection: &DeadLetterSelection,
     selected: &DeadLettersByReceiver,
 ) -> Result<(), ApiError> {

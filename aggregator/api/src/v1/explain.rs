@@ -37,9 +37,10 @@ pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Route
         limit: PAGE_SIZE,
         ..Query::default()
     };
-    let routes = search::run_in(&api, api.history.backend(), query, move |history, query| {
-        count_route_matches(&config, history, query.clone())
-    });
+    let routes =
+        search::run_with_backend(&api, api.history.backend(), query, move |history, query| {
+            count_route_matches(&config, history, query.clone())
+        });
     Ok(Json(routes.await?))
 }
 
@@ -74,12 +75,12 @@ fn count_route_matches(
         }
 
         result.complete = page.next_cursor.is_none();
-        query.cursor = page.next_cursor;
+        query.before = page.next_cursor;
     }
 
     // The counts are also incomplete if the history has a gap anywhere in the time range.
-    query.cursor = None;
-    result.complete &= history.missing(&query).is_none();
+    query.before = None;
+    result.complete &= history.describe_missing(&query).is_none();
 
     for ((path, route), alerts) in routes.into_iter().zip(counts) {
         let group_by = route.group_by.as_ref();
@@ -108,7 +109,7 @@ pub(crate) async fn test_stored_alert(
     UrlQuery(query): UrlQuery<AlertQuery>,
 ) -> Result<Json<rest::RouteTest>, ApiError> {
     let id: AlertId = query.alert.parse().map_err(|error| {
-        ApiError::parameter(
+        ApiError::invalid_parameter(
             "alert",
             error,
             "run `tiercelctl alerts list --ids` to see alert IDs",
@@ -126,13 +127,13 @@ pub(crate) async fn test_posted_alert(
     principal: Principal,
     Json(body): Json<Map<String, Value>>,
 ) -> Result<Json<rest::RouteTest>, ApiError> {
-    let text = Value::Object(body).to_string();
+    let alert_json = Value::Object(body).to_string();
 
     // Enforce the user's scope because the response reveals who acknowledged the alert's incident.
     if let Some(scope) = principal.scope()?
-        && !Alert::from_falco_json(&text).is_ok_and(|alert| scope.matches_alert(&alert))
+        && !Alert::from_falco_json(&alert_json).is_ok_and(|alert| scope.matches_alert(&alert))
     {
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "body",
             "alert is outside your scope",
             format!("use an alert that matches {}", principal.access.scope),
@@ -143,15 +144,15 @@ pub(crate) async fn test_posted_alert(
         kind: SenderKind::HttpInput,
         name: "".into(),
     };
-    explain(&api, &text, sender)
+    explain(&api, &alert_json, sender)
 }
 
 /// Predicts an alert's outcome by processing it against a copy of the current state.
-fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest>, ApiError> {
+fn explain(api: &Api, alert_json: &str, sender: Sender) -> Result<Json<rest::RouteTest>, ApiError> {
     let invalid_alert = |error: &dyn std::fmt::Display| {
-        ApiError::parameter("body", error, "expected an alert in Falco's JSON format")
+        ApiError::invalid_parameter("body", error, "expected an alert in Falco's JSON format")
     };
-    let alert = Alert::from_falco_json(text).map_err(|error| invalid_alert(&error))?;
+    let alert = Alert::from_falco_json(alert_json).map_err(|error| invalid_alert(&error))?;
     let stored = api
         .config
         .get()

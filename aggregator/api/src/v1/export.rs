@@ -36,7 +36,7 @@ const DEFAULT_CSV_COLUMNS: &str = "received_at,time,priority,rule,hostname,sourc
 pub(crate) struct ExportParameters {
     /// Output format: newline-delimited JSON (default) or RFC 4180 CSV.
     format: Option<Format>,
-    /// Comma-separated keys and output fields to export.
+    /// Comma-separated list of the top-level keys and output fields to export for each alert.
     columns: Option<String>,
 }
 
@@ -49,7 +49,8 @@ enum Format {
     Csv,
 }
 
-/// Export is the only handler that returns a raw `Response`.
+/// This impl can hardcode the export content types because no other documented handler returns a
+/// raw `Response`.
 impl Describe for Result<Response, ApiError> {
     fn describe(operation: &mut Operation<'_>) {
         operation.returns::<String>("text/csv");
@@ -85,16 +86,17 @@ pub(crate) async fn export(
 
     let format = parameters.format.unwrap_or_default();
     let is_compressed = accepts_gzip(&request);
-    let writer = Writer {
+    let encoder = PageEncoder {
         format,
         columns: parameters.columns.as_deref().and_then(parse_columns),
         gzip: is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast())),
-        wrote_header: false,
+        wrote_csv_header: false,
     };
 
-    // Check for gaps up front because they are reported in the headers.
+    // Check for gaps in the history up front, because they must be reported in the response
+    // headers.
     let missing = search::run(&api, query.clone(), |history, query| {
-        Ok(history.missing(query))
+        Ok(history.describe_missing(query))
     })
     .await?;
     let is_partial = missing.is_some();
@@ -103,7 +105,7 @@ pub(crate) async fn export(
         principal,
         query: Some(query),
         is_partial,
-        writer,
+        encoder,
         _permit: permit,
     };
 
@@ -125,7 +127,7 @@ pub(crate) async fn export(
     let encoding = is_compressed.then_some([(CONTENT_ENCODING, "gzip")]);
 
     // An error aborts the response so that the client can tell the file is incomplete.
-    let body = Body::from_stream(futures::stream::try_unfold(export, Export::next));
+    let body = Body::from_stream(futures::stream::try_unfold(export, Export::next_page));
     Ok((headers, missing, encoding, body).into_response())
 }
 
@@ -136,15 +138,15 @@ struct Export {
     principal: Principal,
     /// The query for the next page, or `None` after the last page.
     query: Option<Query>,
-    /// Whether the headers reported missing alerts.
+    /// Whether the response headers reported missing alerts.
     is_partial: bool,
-    writer: Writer,
+    encoder: PageEncoder,
     _permit: StreamPermit,
 }
 
 impl Export {
     /// Returns the next encoded page and the updated state, or `None` when the export is finished.
-    async fn next(mut self) -> Result<Option<(Bytes, Self)>, ApiError> {
+    async fn next_page(mut self) -> Result<Option<(Bytes, Self)>, ApiError> {
         let Some(query) = self.query.take() else {
             return Ok(None);
         };
@@ -156,7 +158,7 @@ impl Export {
             });
         }
 
-        let mut writer = self.writer;
+        let mut encoder = self.encoder;
         let is_partial = self.is_partial;
         let page = search::run(&self.api, query.clone(), move |history, query| {
             let page = history.query(query)?;
@@ -165,14 +167,14 @@ impl Export {
             if let Some(reason) = page.missing.filter(|_| !is_partial) {
                 return Err(HistoryError::Unavailable { reason });
             }
-            let bytes = writer.write(&page.alerts, page.next_cursor.is_none());
-            Ok((bytes, page.next_cursor, writer))
+            let bytes = encoder.encode(&page.alerts, page.next_cursor.is_none());
+            Ok((bytes, page.next_cursor, encoder))
         });
-        let (bytes, cursor, writer) = page.await?;
+        let (bytes, cursor, encoder) = page.await?;
 
-        self.writer = writer;
+        self.encoder = encoder;
         self.query = cursor.map(|cursor| Query {
-            cursor: Some(cursor),
+            before: Some(cursor),
             ..query
         });
         Ok(Some((bytes.into(), self)))
@@ -180,16 +182,16 @@ impl Export {
 }
 
 /// Encodes pages in the export format.
-struct Writer {
+struct PageEncoder {
     format: Format,
     columns: Option<Vec<String>>,
     gzip: Option<GzEncoder<Vec<u8>>>,
-    wrote_header: bool,
+    wrote_csv_header: bool,
 }
 
-impl Writer {
+impl PageEncoder {
     /// Encodes one page of alerts. The last page also finishes the gzip stream, if any.
-    fn write(&mut self, alerts: &[HistoryAlert], is_last: bool) -> Vec<u8> {
+    fn encode(&mut self, alerts: &[HistoryAlert], is_last: bool) -> Vec<u8> {
         let mut text = String::new();
         match self.format {
             Format::Ndjson => {
@@ -202,8 +204,8 @@ impl Writer {
                 let columns = self
                     .columns
                     .get_or_insert_with(|| parse_columns(DEFAULT_CSV_COLUMNS).unwrap_or_default());
-                if !self.wrote_header {
-                    self.wrote_header = true;
+                if !self.wrote_csv_header {
+                    self.wrote_csv_header = true;
                     text.push_str(&csv_row(columns.iter().cloned()));
                 }
                 for alert in alerts {

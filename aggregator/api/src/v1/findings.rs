@@ -39,7 +39,7 @@ pub(crate) struct ListQuery {
 
 /// The field to sort by, in descending order.
 #[derive(Debug, Clone, Copy)]
-enum Order {
+enum SortField {
     Priority,
     LastSeen,
     FirstSeen,
@@ -72,7 +72,7 @@ pub(crate) async fn list(
     consistency.wait(&api).await?;
 
     let statuses = incidents::parse_statuses(parameters.status.as_deref())?;
-    let order = parse_order(parameters.sort.as_deref().unwrap_or_default())?;
+    let sort_field = parse_sort_field(parameters.sort.as_deref().unwrap_or_default())?;
     let offset = query::parse_offset(parameters.cursor.as_deref())?;
     let now = api.view.now();
     let mut query = query::parse_page(
@@ -87,15 +87,15 @@ pub(crate) async fn list(
         .extend(statuses.as_deref().map(status_condition));
     let end = offset.saturating_add(query.limit);
 
-    // Clients resume the stream from `head`. Read it before the findings so that no change is
-    // missed.
+    // Clients pass `head` to `/api/v1/stream` to follow later changes. Read it before the findings
+    // so that they don't miss any.
     let head = Position::current(&api);
     let page = search::run(&api, query, move |history, query| {
-        Page::read(history, query, order, offset, now)
+        Page::read(history, query, sort_field, offset, now)
     })
     .await?;
 
-    let undelivered = incidents::undelivered(&api);
+    let undelivered = incidents::undelivered_receivers(&api);
     let items: Vec<String> = page
         .findings
         .iter()
@@ -126,7 +126,7 @@ impl Page {
     fn read(
         history: &dyn Backend,
         query: &Query,
-        order: Order,
+        sort_field: SortField,
         offset: usize,
         now: UnixMillis,
     ) -> Result<Self, HistoryError> {
@@ -134,7 +134,7 @@ impl Page {
         let total = summaries.len();
 
         let mut summaries = Vec::from_iter(summaries);
-        sort(&mut summaries, order);
+        sort(&mut summaries, sort_field);
         let summaries: Vec<_> = summaries
             .into_iter()
             .skip(offset)
@@ -165,15 +165,15 @@ impl Page {
     }
 }
 
-fn sort(findings: &mut [(Fingerprint, FindingCounts)], order: Order) {
+fn sort(findings: &mut [(Fingerprint, FindingCounts)], sort_field: SortField) {
     findings.sort_unstable_by_key(|(_, counts)| Reverse(counts.newest));
 
     // These sorts are stable, so ties remain ordered newest first.
-    match order {
-        Order::LastSeen => {}
-        Order::Priority => findings.sort_by_key(|(_, counts)| counts.priority),
-        Order::FirstSeen => findings.sort_by_key(|(_, counts)| Reverse(counts.oldest)),
-        Order::Alerts => findings.sort_by_key(|(_, counts)| Reverse(counts.alerts)),
+    match sort_field {
+        SortField::LastSeen => {}
+        SortField::Priority => findings.sort_by_key(|(_, counts)| counts.priority),
+        SortField::FirstSeen => findings.sort_by_key(|(_, counts)| Reverse(counts.oldest)),
+        SortField::Alerts => findings.sort_by_key(|(_, counts)| Reverse(counts.alerts)),
     }
 }
 
@@ -235,8 +235,8 @@ fn describe_incident(
     }
 }
 
-/// Serializes `document` with `key` set to the raw JSON in `value`.
-fn splice(document: &impl serde::Serialize, key: &str, value: &str) -> String {
+/// Serializes `document` with `key` set to `raw_json`.
+fn splice(document: &impl serde::Serialize, key: &str, raw_json: &str) -> String {
     let mut document = serde_json::to_value(document).expect("document keys should be strings");
     document
         .as_object_mut()
@@ -247,18 +247,18 @@ fn splice(document: &impl serde::Serialize, key: &str, value: &str) -> String {
     let prefix = text
         .strip_suffix('}')
         .expect("document should be a JSON object");
-    format!("{prefix},\"{key}\":{value}}}")
+    format!("{prefix},\"{key}\":{raw_json}}}")
 }
 
-fn parse_order(text: &str) -> Result<Order, ApiError> {
+fn parse_sort_field(text: &str) -> Result<SortField, ApiError> {
     Ok(match text {
-        "" | "priority" => Order::Priority,
-        "last_seen" => Order::LastSeen,
-        "first_seen" => Order::FirstSeen,
-        "alerts" => Order::Alerts,
+        "" | "priority" => SortField::Priority,
+        "last_seen" => SortField::LastSeen,
+        "first_seen" => SortField::FirstSeen,
+        "alerts" => SortField::Alerts,
         _ => {
             let hint = "expected priority, last_seen, first_seen or alerts";
-            return Err(ApiError::parameter(
+            return Err(ApiError::invalid_parameter(
                 "sort",
                 format!("unknown value `{text}`"),
                 hint,

@@ -59,7 +59,8 @@ pub(crate) async fn for_alert(
 ) -> Result<Json<AlertNotifications>, ApiError> {
     let alert = alerts::by_id(&api, &principal, &id).await?;
 
-    // Duplicates don't trigger notifications, so show the original alert's instead.
+    // A duplicate doesn't trigger notifications, so show the notifications for the original alert
+    // instead.
     let mut since = alert.cursor;
     let unused_hint = "";
     if let AlertOutcome::Duplicate { of } = alert.outcome

@@ -15,8 +15,8 @@ use crate::resources::{alerts, incidents, process_tree, search};
 use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
-/// How far before and after the alert to search for related alerts. The rest of a longer attack
-/// appears in the trees for its later alerts.
+/// How far before and after the alert to search for related alerts. If an attack lasts longer, its
+/// later steps appear in the process trees of later alerts.
 const WINDOW_MS: u64 = 3_600_000;
 
 /// Maximum number of related alerts. A larger tree would be unreadable.
@@ -36,8 +36,8 @@ pub(crate) async fn tree(
         }));
     }
 
-    // Related alerts have the same sender and share a process with this alert. Ignore init and the
-    // service it started, which unrelated alerts also share.
+    // Related alerts have the same sender and share a process with this alert. Ignore the topmost
+    // ancestors (init and the service that it started), because unrelated alerts share them too.
     let query = Query {
         filter: Filter {
             processes: Some(ProcessFilter {
@@ -57,8 +57,9 @@ pub(crate) async fn tree(
     let mut complete = is_complete(&page);
 
     if let Some(id) = alert.incident {
-        // An alert lists only its nearest ancestors, so deeply nested processes may have none in
-        // common. Also include the incident's alerts with the same tree ID.
+        // An alert lists only its process's nearest ancestors, so two alerts from a deep tree may
+        // list no process in common. To cover that case, also include the incident's alerts with
+        // the same tree ID.
         let query = Query {
             filter: incidents::with_ids(principal.filter()?, [id]),
             ..query

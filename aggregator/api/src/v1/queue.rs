@@ -28,13 +28,13 @@ use crate::{Api, ApiError};
 
 /// Default number of groups per status.
 const GROUPS_DEFAULT: usize = 50;
-/// Maximum number of incidents listed across all groups. This fits one 500-node group plus 100
-/// other groups, while keeping the response small after an alert flood.
+/// Maximum number of incidents listed across all groups. This is enough for a group that spans 500
+/// nodes plus 100 single-incident groups, but keeps the response small after an alert flood.
 const INCIDENTS_MAX: usize = 600;
 /// Every group can list at least this many incidents, even if the total exceeds [`INCIDENTS_MAX`].
 const GROUP_INCIDENTS_MIN: usize = 5;
 
-/// Limits on a group's summary lists. The incident page shows the rest.
+/// Limits on the rules and assignees listed for a group. The incident page shows the rest.
 const RULES_MAX: usize = 12;
 const ADDITIONAL_RULES_MAX: usize = 3;
 const ASSIGNEES_MAX: usize = 5;
@@ -52,7 +52,7 @@ pub(crate) struct QueueQuery {
     limit: Option<String>,
 }
 
-/// Incidents with the same group key and status. A group is never empty.
+/// An incident group: the incidents with the same group key and status. A group is never empty.
 struct Group<'a> {
     incidents: Vec<&'a Incident>,
     priority: Priority,
@@ -64,7 +64,7 @@ struct Group<'a> {
 struct GroupRule<'a> {
     name: &'a str,
     priority: Priority,
-    incidents: usize,
+    incident_count: usize,
 }
 
 /// Returns the queue. Search parameters restrict it to incidents with a matching alert.
@@ -118,14 +118,14 @@ fn describe_queue(
     }
 
     let activities = read_activities(api, &shown, scope_filter);
-    let undelivered = incidents::undelivered(api);
+    let undelivered = incidents::undelivered_receivers(api);
     let incidents_max = incidents_per_group(&shown);
     let groups = shown.iter().map(|group| rest::IncidentGroup {
         activity: activities
-            .get(&group.example())
+            .get(&group.example_alert_id())
             .cloned()
             .unwrap_or_default(),
-        undelivered: group.undelivered(&undelivered),
+        undelivered: group.undelivered_receivers(&undelivered),
         ..group.describe(incidents_max)
     });
 
@@ -166,8 +166,8 @@ fn count(groups: &[Group<'_>]) -> rest::QueueCounts {
     }
 }
 
-/// Returns the senders with the most groups. Each group is attributed to its first incident's
-/// sender.
+/// Counts the groups per sender and returns the top [`OMITTED_SENDERS_MAX`] senders. A group is
+/// attributed to the sender of its first incident.
 fn count_by_sender(groups: &[&Group<'_>]) -> Vec<rest::OmittedGroups> {
     let mut counts: BTreeMap<&Sender, usize> = BTreeMap::new();
     for group in groups {
@@ -207,7 +207,10 @@ fn read_activities(
     groups: &[&Group<'_>],
     scope_filter: &Filter,
 ) -> HashMap<AlertId, String> {
-    let ids: Vec<AlertId> = groups.iter().map(|group| group.example()).collect();
+    let ids: Vec<AlertId> = groups
+        .iter()
+        .map(|group| group.example_alert_id())
+        .collect();
     let mut examples = Vec::new();
     if let Err(error) = api.find_alerts(&ids, scope_filter, &mut examples) {
         tracing::warn!(error = %Chain(&error), "failed to read example alerts for the queue");
@@ -261,9 +264,10 @@ impl<'a> Group<'a> {
             .flat_map(|incident| &incident.contributors)
     }
 
-    /// Returns the group's representative alert: the first alert from the first rule that needs
-    /// triage.
-    fn example(&self) -> AlertId {
+    /// Picks the alert that represents the group. In the group's first incident, this is the first
+    /// alert from the first rule with priority Warning or higher, or else the alert that opened the
+    /// incident.
+    fn example_alert_id(&self) -> AlertId {
         let incident = self.first();
         let rule = incident
             .rules
@@ -272,7 +276,10 @@ impl<'a> Group<'a> {
         rule.map_or(incident.id, |rule| rule.first_alert)
     }
 
-    fn undelivered(&self, by_incident: &HashMap<AlertId, BTreeSet<String>>) -> Vec<String> {
+    fn undelivered_receivers(
+        &self,
+        by_incident: &HashMap<AlertId, BTreeSet<String>>,
+    ) -> Vec<String> {
         let receivers: BTreeSet<&String> = self
             .incidents
             .iter()
@@ -293,7 +300,7 @@ impl<'a> Group<'a> {
         let rules = self.rules();
         let incidents_by_rule: FxHashMap<&str, usize> = rules
             .iter()
-            .map(|rule| (rule.name, rule.incidents))
+            .map(|rule| (rule.name, rule.incident_count))
             .collect();
         let listed = truncate(all().collect(), incidents_max, |incident| {
             &incident.contributors
@@ -360,13 +367,13 @@ impl<'a> Group<'a> {
                 rules.push(GroupRule {
                     name: &rule.name,
                     priority: rule.priority,
-                    incidents: 0,
+                    incident_count: 0,
                 });
             }
 
             let entry = &mut rules[index];
             entry.priority = entry.priority.most_severe(rule.priority);
-            entry.incidents += 1;
+            entry.incident_count += 1;
         }
         rules
     }
@@ -412,7 +419,7 @@ fn describe_most_severe(rules: &[GroupRule<'_>]) -> Vec<rest::QueueRule> {
         .map(|rule| rest::QueueRule {
             name: truncate_text(rule.name),
             priority: to_rest::priority(rule.priority),
-            incidents: rule.incidents,
+            incidents: rule.incident_count,
         })
         .collect()
 }

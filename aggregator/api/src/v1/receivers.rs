@@ -72,7 +72,7 @@ pub(crate) async fn test(
     let config = api.config.get();
     let notifier = config
         .receivers
-        .get(&name)
+        .notifier(&name)
         .ok_or_else(|| ApiError::NotFound {
             message: format!("no notification receiver named `{name}`"),
             hint: "run `tiercelctl receiver list` to see receiver names; archives cannot be tested",
@@ -88,7 +88,7 @@ pub(crate) async fn test(
     let change = Change::new("test receiver", &name, "", "");
     audit::record(&api, &principal.author, change).await;
 
-    // The receiver's own timeout still applies.
+    // Don't add a deadline here. The receiver's configured timeout still applies.
     let started = Instant::now();
     let response = notifier.deliver_within(Duration::MAX, &notification).await;
     Ok(Json(rest::ReceiverTest {
@@ -139,7 +139,7 @@ fn test_notification(
 /// Converts the receivers to their REST representation: notification receivers first, then
 /// archives, then unavailable receivers.
 fn describe(receivers: &Receivers, totals: &ReplicatedCounters) -> Vec<rest::Receiver> {
-    let notifiers = receivers.iter().map(|(name, notifier)| {
+    let notifiers = receivers.notifiers().map(|(name, notifier)| {
         let stats = notifier.stats();
         let backlog = totals
             .backlogs

@@ -36,9 +36,9 @@ pub(crate) async fn list(
     Ok(Json(rest::Revocations { revocations }))
 }
 
-/// Fails if `name` belongs to a current member, because revoking it would leave an unreachable
-/// voter. With the Helm chart, all members share one certificate name, so revoking it would cut
-/// them all off.
+/// Fails if a current member uses the certificate name, because revoking the certificate would
+/// leave an unreachable voter. With the Helm chart, all members share one certificate name, so a
+/// revocation would cut off every member.
 async fn check_not_current_member(api: &Api, name: &str) -> Result<(), ApiError> {
     api.operations.catch_up().await?;
     let members = api.view.status().members;
@@ -55,7 +55,8 @@ async fn check_not_current_member(api: &Api, name: &str) -> Result<(), ApiError>
     Ok(())
 }
 
-/// Revokes the certificates with this role and name. An unknown name requires `force`.
+/// Revokes the certificates with the given role and name. Requires `force` if the cluster has never
+/// seen the name.
 pub(crate) async fn revoke(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -68,7 +69,7 @@ pub(crate) async fn revoke(
         rest::CertificateRole::Client => Role::Client,
         rest::CertificateRole::Unknown(_) => {
             let hint = "expected agent, aggregator or client";
-            return Err(ApiError::parameter("role", "unknown value", hint));
+            return Err(ApiError::invalid_parameter("role", "unknown value", hint));
         }
     };
     if role == Role::Aggregator {
@@ -77,7 +78,7 @@ pub(crate) async fn revoke(
 
     // The identity is only constructed to validate the name.
     let invalid = |error| {
-        ApiError::parameter(
+        ApiError::invalid_parameter(
             "name",
             format!("{error}"),
             "use the name from the certificate",
@@ -85,7 +86,7 @@ pub(crate) async fn revoke(
     };
     Identity::new("any", role, name).map_err(invalid)?;
     if body.reason.len() > REASON_BYTES_MAX {
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "reason",
             "too long",
             format!("use at most {REASON_BYTES_MAX} bytes"),
@@ -122,7 +123,8 @@ pub(crate) async fn revoke(
         });
     }
 
-    // The revocation records all current agent tokens, because they may have been stolen too.
+    // The revocation records all current agent tokens, because they may have been stolen too. Make
+    // sure that they include the token from this member's configuration.
     ensure_preloaded(&api).await?;
     let revocation = NewRevocation {
         role,

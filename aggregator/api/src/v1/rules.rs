@@ -10,7 +10,7 @@ use tiercel_rest as rest;
 use tiercel_state::{Classification, Incident, UnixMillis, rfc3339};
 use tokio::task::spawn_blocking;
 
-use crate::resources::fleet_rules::{ActiveRuleSet, Fleet, MacroDescription, RuleDescription};
+use crate::resources::fleet_rules::{ActiveRuleSet, FleetRules, MacroDescription, RuleDescription};
 use crate::resources::incidents;
 use crate::resources::search::SHUTTING_DOWN;
 use crate::server::extract::{Json, Path};
@@ -24,13 +24,13 @@ const VERDICT_WINDOW_MS: u64 = 30 * 24 * 3_600_000;
 
 pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Rules>, ApiError> {
     let list = move || {
-        let Fleet { sets, complete } = Fleet::read(&api);
+        let FleetRules { sets, complete } = FleetRules::read(&api);
         let alerts = count_alerts(&api.history);
 
         let mut rules: BTreeMap<&str, rest::Rule> = BTreeMap::new();
         for name in sets.iter().flat_map(|set| set.rules.keys()) {
             if !rules.contains_key(name.as_str()) {
-                rules.insert(name, summary(name, &definitions(&sets, name), &alerts));
+                rules.insert(name, summarize(name, &definitions(&sets, name), &alerts));
             }
         }
 
@@ -54,7 +54,7 @@ pub(crate) async fn show(
 ) -> Result<Json<rest::RuleDetails>, ApiError> {
     let rule_name = name.clone();
     let show = move || {
-        let definitions = definitions(&Fleet::read(&api).sets, &rule_name);
+        let definitions = definitions(&FleetRules::read(&api).sets, &rule_name);
         let (alerts, last_alert_at) = alert_stats(&count_alerts(&api.history), &rule_name);
         rest::RuleDetails {
             name: rule_name,
@@ -158,7 +158,7 @@ fn resolve_macros(all: &BTreeMap<String, MacroDescription>, names: &[String]) ->
     found.into_values().map(convert).collect()
 }
 
-fn summary(name: &str, definitions: &[rest::RuleDefinition], alerts: &AlertCounts) -> rest::Rule {
+fn summarize(name: &str, definitions: &[rest::RuleDefinition], alerts: &AlertCounts) -> rest::Rule {
     let (alerts, last_alert_at) = alert_stats(alerts, name);
     let most_common = definitions.first().cloned().unwrap_or_default();
     rest::Rule {

@@ -14,16 +14,16 @@ use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// Default number of histogram buckets: one per eight pixels on a wide page.
-const STEPS_DEFAULT: u64 = 180;
+/// Gives one bucket per eight pixels on a wide page.
+const BUCKETS_DEFAULT: u64 = 180;
 
 /// Maximum number of histogram buckets.
-const STEPS_MAX: u64 = 1_000;
+const BUCKETS_MAX: u64 = 1_000;
 
-/// Default number of values per facet.
+/// Default for the `top` parameter, the number of values per facet.
 const TOP_DEFAULT: usize = 5;
 
-/// Maximum number of values per facet.
+/// Maximum for the `top` parameter.
 const TOP_MAX: usize = 1_000;
 
 /// Maximum number of facet fields per request.
@@ -49,7 +49,7 @@ pub(crate) async fn histogram(
     let now = api.view.now();
     let query = query::parse(pairs, &["steps", "baseline"], now, principal.scope()?)?;
     let HistogramParameters { steps, baseline } = parameters;
-    let steps = steps.unwrap_or(STEPS_DEFAULT).clamp(1, STEPS_MAX);
+    let steps = steps.unwrap_or(BUCKETS_DEFAULT).clamp(1, BUCKETS_MAX);
     let until = end_time(&api, &query, now);
 
     let histogram = run(&api, query, move |history, query| {
@@ -133,7 +133,7 @@ fn parse_facets(parameters: FacetParameters) -> Result<FacetQuery, ApiError> {
 
     if !(1..=FIELDS_MAX).contains(&fields.len()) {
         let hint = format!("specify 1 to {FIELDS_MAX} fields, such as field=rule&field=hostname");
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "field",
             format!("specified {} times", fields.len()),
             hint,
@@ -155,7 +155,7 @@ fn parse_facets(parameters: FacetParameters) -> Result<FacetQuery, ApiError> {
     };
     let top = top.filter(|top| (1..=TOP_MAX).contains(top));
     let top = top.ok_or_else(|| {
-        ApiError::parameter(
+        ApiError::invalid_parameter(
             "top",
             "invalid number",
             format!("expected a number from 1 to {TOP_MAX}"),

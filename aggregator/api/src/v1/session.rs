@@ -34,8 +34,8 @@ pub(crate) async fn log_in(
         return replace_password(&api, &request, &name, verified_login, new_password).await;
     }
 
-    let method = verify_login(&api, &request, &name, password).await?;
-    start_session(&api, &name, method).await
+    let verified_login = verify_login(&api, &request, &name, password).await?;
+    start_session(&api, &name, verified_login).await
 }
 
 /// Sets a password using a one-time link and starts a session.
@@ -56,12 +56,12 @@ pub(crate) async fn log_in_with_link(
 /// Verifies a one-time link and returns its user's name and login method.
 fn verify_link(api: &Api, link: &str) -> Option<(Text, LoginMethod)> {
     let now = api.view.now();
-    let (name, secret) = parse_secret(link)?;
+    let (name, secret_hash) = parse_secret(link)?;
     let login = read_user(api, &name, |user| Some(user.login.clone()))?;
 
     let is_valid = matches!(
         &login,
-        LoginMethod::Link { hash, expires_at } if *hash == secret && now < *expires_at
+        LoginMethod::Link { hash, expires_at } if *hash == secret_hash && now < *expires_at
     );
     is_valid.then_some((name, login))
 }
@@ -101,8 +101,8 @@ pub(crate) async fn log_out(
     UrlQuery(parameters): UrlQuery<LogoutQuery>,
 ) -> Result<WithCookie<rest::Empty>, ApiError> {
     let user = principal.user()?.clone();
-    let session = principal.secret.filter(|_| !parameters.everywhere);
-    let action = UserAction::ChangeAccount(AccountChange::LogOut { user, session });
+    let session_hash = principal.secret_hash.filter(|_| !parameters.everywhere);
+    let action = UserAction::ChangeAccount(AccountChange::LogOut { user, session_hash });
     apply_user_action(&api, &principal, action).await?;
     Ok(WithCookie(rest::Empty {}, set_session_cookie(None)))
 }
@@ -140,11 +140,11 @@ async fn start_session(
     verified_login: LoginMethod,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
     // The secret goes in the cookie. The cluster stores only its hash.
-    let (secret, session) = new_secret(name);
+    let (secret, session_hash) = new_secret(name);
     let change = AccountChange::LogIn {
         user: name.into(),
         credential: verified_login,
-        session,
+        session_hash,
     };
     let author = Author::new(AuthorKind::User, name);
     api.view
@@ -159,7 +159,7 @@ async fn start_session(
     let principal = Principal {
         author,
         access,
-        secret: Some(session),
+        secret_hash: Some(session_hash),
         certificate: None,
     };
     Ok(WithCookie(

@@ -120,15 +120,15 @@ async fn log_in(
     });
     let user = existing.unwrap_or_else(|| new_oidc_name(&identity.name));
 
-    // The secret goes in the cookie. The cluster stores only its hash and creates the user on first
-    // login.
-    let (secret, session) = new_secret(&user);
+    // The secret goes in the cookie, and the cluster stores only its hash. On a first login, this
+    // change also creates the user.
+    let (secret, session_hash) = new_secret(&user);
     let author = Author::new(AuthorKind::User, user.clone());
     let change = AccountChange::LogInWithOidc {
         user: user.clone(),
         identity,
         access,
-        session,
+        session_hash,
     };
     let result = api
         .view
@@ -159,7 +159,8 @@ fn clear_login_cookie() -> String {
     format!("{LOGIN_COOKIE}=; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age=0")
 }
 
-/// Returns the provider and `external_url` with a trailing slash.
+/// Returns the OpenID Connect provider and the base URL, which is `external_url` with a trailing
+/// slash.
 fn provider(api: &Api) -> Result<(&Oidc, Url), ApiError> {
     let url = api
         .config
@@ -168,9 +169,9 @@ fn provider(api: &Api) -> Result<(&Oidc, Url), ApiError> {
         .as_ref()
         .and_then(|url| format!("{}/", url.trim_end_matches('/')).parse().ok());
     let message = "no OpenID Connect provider is configured".to_owned();
-    let missing = ApiError::NotFound {
+    let not_configured = ApiError::NotFound {
         message,
         hint: "set `api.oidc` and `external_url`",
     };
-    api.auth.oidc.as_ref().zip(url).ok_or(missing)
+    api.auth.oidc.as_ref().zip(url).ok_or(not_configured)
 }

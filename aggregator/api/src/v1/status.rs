@@ -94,19 +94,19 @@ pub(crate) async fn status(
         ready,
         not_ready,
         history: History {
-            alerts: history.totals.records,
+            alerts: history.totals.alerts,
             bytes: history.totals.bytes,
             newest_at: history.totals.head.map(|head| rfc3339(head.received_at)),
             missing: history.totals.missing,
-            queued: history.queued_records as u64,
-            dropped: history.dropped_records,
-            evicted: history.evicted_records,
+            queued: history.queued_alerts as u64,
+            dropped: history.dropped_alerts,
+            evicted: history.evicted_alerts,
             top_sender: history.top_sender.as_ref().map(sender),
         },
         counters: describe_counters(&api.view.replicated_counters(), status.applied_index),
         rejected_alerts: api
             .inputs
-            .latest_rejections()
+            .recent_rejections()
             .into_iter()
             .map(describe_rejection)
             .collect(),
@@ -184,9 +184,12 @@ fn describe_counters(totals: &ReplicatedCounters, applied_index: Option<u64>) ->
         ),
         rejected_batches: by_name(counters.rejected_batches()),
         routed: by_name(
-            [("total", counters.routed), ("waiting", totals.waiting)]
-                .into_iter()
-                .chain(counters.routed_by_outcome()),
+            [
+                ("total", counters.routed),
+                ("waiting", totals.waiting_alerts),
+            ]
+            .into_iter()
+            .chain(counters.routed_by_outcome()),
         ),
         notifications: NotificationCounters {
             total: counters.notifications,

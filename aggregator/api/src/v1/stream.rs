@@ -41,7 +41,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 /// connections, often after 30 seconds.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Maximum stream lifetime. The browser then reconnects, which rechecks its permissions.
+/// Maximum stream lifetime. When the browser reconnects, the user's permissions are checked again.
 const STREAM_LIFETIME_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// Maximum number of alerts read per poll. A client that falls further behind must reload.
@@ -107,9 +107,9 @@ pub(crate) async fn stream(
         principal,
         query,
         position,
-        status: None,
-        status_at: now,
-        sent_at: now,
+        last_status: None,
+        status_checked_at: now,
+        last_sent_at: now,
         started_at: now,
         _permit: permit,
     };
@@ -123,9 +123,9 @@ struct Reader {
     principal: Principal,
     query: Query,
     position: Position,
-    status: Option<rest::StreamStatus>,
-    status_at: Instant,
-    sent_at: Instant,
+    last_status: Option<rest::StreamStatus>,
+    status_checked_at: Instant,
+    last_sent_at: Instant,
     started_at: Instant,
     _permit: StreamPermit,
 }
@@ -174,13 +174,13 @@ impl Reader {
             let batch = self.read().await.ok()?;
             let text = if !batch.0.is_empty() {
                 batch.render(self.position)
-            } else if self.sent_at.elapsed() > KEEP_ALIVE_INTERVAL {
+            } else if self.last_sent_at.elapsed() > KEEP_ALIVE_INTERVAL {
                 ":\n\n".to_owned()
             } else {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             };
-            self.sent_at = Instant::now();
+            self.last_sent_at = Instant::now();
             return Some((Ok(text.into()), self));
         }
     }
@@ -189,7 +189,7 @@ impl Reader {
     /// events, either because there were too many or because the history has a gap.
     async fn read(&mut self) -> Result<Batch, ApiError> {
         let mut batch = Batch::default();
-        if self.api.history.head() > self.position.alerts {
+        if self.api.history.head() > self.position.alert_cursor {
             let Some(page) = self.new_alerts().await? else {
                 return Ok(self.skip_to_latest());
             };
@@ -197,24 +197,25 @@ impl Reader {
                 batch.add("reload", &rest::Empty {});
             }
             add_alerts(page.alerts, &mut batch);
-            self.position.alerts = page.head.max(self.position.alerts);
+            self.position.alert_cursor = page.head.max(self.position.alert_cursor);
         }
 
-        // Incidents and status reflect all alerts, so scoped users don't receive them.
+        // Incident and status events are derived from all alerts, so scoped users don't receive
+        // them.
         if !self.principal.access.scope.is_empty() {
             return Ok(batch);
         }
-        let has_all_changes = self.add_changes(&mut batch);
+        let has_all_changes = self.add_changed_incidents(&mut batch);
         if !has_all_changes {
             return Ok(self.skip_to_latest());
         }
 
-        if self.status.is_none() || self.status_at.elapsed() > STATUS_INTERVAL {
+        if self.last_status.is_none() || self.status_checked_at.elapsed() > STATUS_INTERVAL {
             let status = Some(status(&self.api));
-            self.status_at = Instant::now();
-            if self.status != status {
+            self.status_checked_at = Instant::now();
+            if self.last_status != status {
                 batch.add("status", &status);
-                self.status = status;
+                self.last_status = status;
             }
         }
         Ok(batch)
@@ -225,13 +226,13 @@ impl Reader {
     async fn new_alerts(&self) -> Result<Option<Page>, ApiError> {
         let mut found = Page::default();
         while found.alerts.len() < ALERTS_MAX {
-            let after = self.position.alerts;
+            let after = self.position.alert_cursor;
             let query = Query {
                 after,
-                cursor: found.next_cursor,
+                before: found.next_cursor,
                 ..self.query.clone()
             };
-            let page = search::run_in(
+            let page = search::run_with_backend(
                 &self.api,
                 self.api.history.backend(),
                 query,
@@ -240,8 +241,9 @@ impl Reader {
             .await?;
 
             found.alerts.extend(page.alerts);
-            // Keep the first page's head. Later pages go back in time, so a newer head would skip
-            // alerts that arrived in the meantime.
+            // Keep the history head (its newest alert) from the first page. Later pages only go
+            // further back in time, so using their head would skip alerts that arrived in the
+            // meantime.
             found.head = found.head.or(page.head);
             found.next_cursor = page.next_cursor;
             found.missing = found.missing.or(page.missing);
@@ -261,8 +263,8 @@ impl Reader {
         batch
     }
 
-    /// Adds changed incidents. Returns false if there were too many changes.
-    fn add_changes(&mut self, batch: &mut Batch) -> bool {
+    /// Returns false if the stream is so far behind that some changes are no longer available.
+    fn add_changed_incidents(&mut self, batch: &mut Batch) -> bool {
         // Becomes `None` if some changes since the position have been evicted.
         let mut changed = Some(Vec::new());
         let position = &mut self.position;

@@ -163,8 +163,8 @@ pub(crate) async fn tokens(
     Ok(Json(rest::Tokens { tokens }))
 }
 
-/// Creates a token, which never has more permissions than its user. Only an unscoped admin can
-/// create a token for another user.
+/// Creates a token, which never has more permissions than its user. Only an admin with unrestricted
+/// scope can create a token for another user.
 pub(crate) async fn add_token(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -275,7 +275,7 @@ fn check_name(name: &str) -> Result<(), ApiError> {
     if is_valid_name(name) {
         Ok(())
     } else {
-        Err(ApiError::parameter(
+        Err(ApiError::invalid_parameter(
             "name",
             format!("invalid name `{name}`"),
             hint,
@@ -317,7 +317,7 @@ fn unknown_user(name: &str) -> ApiError {
 
 fn parse_role(role: &rest::Role) -> Result<ClientRole, ApiError> {
     role.as_str().parse().map_err(|error| {
-        ApiError::parameter(
+        ApiError::invalid_parameter(
             "role",
             error,
             "expected viewer, analyst, responder or admin",
@@ -329,7 +329,7 @@ fn check_scope(text: String) -> Result<Text, ApiError> {
     let text = bounded_text("scope", text)?;
     parse_scope(&text).map_err(|error| {
         let hint = "use a condition such as k8s.ns.name = shop";
-        ApiError::parameter("scope", error.message, hint)
+        ApiError::invalid_parameter("scope", error.message, hint)
     })?;
     Ok(text.into())
 }

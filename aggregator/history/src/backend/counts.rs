@@ -1,4 +1,4 @@
-//! Counts alerts over time and by value.
+//! Counts alerts over time (histograms) and by field value (facets).
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,8 @@ const SECOND_MS: u64 = 1_000;
 pub(crate) const HOUR_MS: u64 = 3_600 * SECOND_MS;
 pub(super) const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// Candidate bucket widths for histograms. If none is wide enough, a whole number of days is used.
+/// Candidate histogram steps (bucket widths). If none is wide enough, a whole number of days is
+/// used.
 const STEPS_MS: [u64; 17] = [
     SECOND_MS,
     2 * SECOND_MS,
@@ -52,36 +53,37 @@ pub struct FacetQuery {
     pub fields: Vec<String>,
     /// A second field to break down each value by.
     pub by: Option<String>,
-    /// Only values with this prefix (case-insensitive).
+    /// Only values with this prefix are counted. The comparison is case-insensitive.
     pub prefix: String,
     /// Maximum number of values per field.
     pub top: usize,
 }
 
 /// Parses a value from the fingerprint column.
-pub(super) fn fingerprint(value: &Option<Value<'_>>) -> Option<Fingerprint> {
+pub(super) fn parse_fingerprint(value: &Option<Value<'_>>) -> Option<Fingerprint> {
     let Some(Value::Text(text)) = value else {
         return None;
     };
     text.parse().ok()
 }
 
-/// Counts matching alerts by priority in at most `steps_max` buckets ending at `until`. The
-/// baseline is each bucket's typical count, based on the median for the same hour on previous days.
+/// Counts matching alerts by priority in at most `buckets_max` buckets ending at `until`. With
+/// `with_baseline`, also computes each bucket's typical count from the median for the same hour on
+/// previous days.
 pub(super) fn histogram(
     backend: &(impl Backend + ?Sized),
     query: &Query,
     until: UnixMillis,
-    steps_max: u64,
+    buckets_max: u64,
     with_baseline: bool,
 ) -> Result<rest::Histogram, HistoryError> {
     let oldest = backend.oldest_at()?.map_or(until.0, |oldest| oldest.0);
     let since = query.since.map_or(oldest, |since| since.0).min(until.0);
-    let step_ms = step_ms(until.0 - since, steps_max);
+    let step_ms = step_ms(until.0 - since, buckets_max);
 
     // Align buckets to a multiple of their width.
     let from = since - since % step_ms;
-    let steps = usize::try_from((until.0 - from).div_ceil(step_ms)).unwrap_or(usize::MAX);
+    let buckets = usize::try_from((until.0 - from).div_ceil(step_ms)).unwrap_or(usize::MAX);
 
     let query = Query {
         until: Some(until),
@@ -97,11 +99,11 @@ pub(super) fn histogram(
         let priorities = priorities(&part.column("priority"));
         for row in rows {
             let priority = usize::from(priorities[row as usize]);
-            let counts = by_priority[priority].get_or_insert_with(|| vec![0; steps]);
+            let counts = by_priority[priority].get_or_insert_with(|| vec![0; buckets]);
             let (received_at, ..) = part.keys[row as usize];
             if let Some(elapsed_ms) = received_at.checked_sub(from)
-                && let Ok(step) = usize::try_from(elapsed_ms / step_ms)
-                && let Some(count) = counts.get_mut(step)
+                && let Ok(bucket) = usize::try_from(elapsed_ms / step_ms)
+                && let Some(count) = counts.get_mut(bucket)
             {
                 *count += part.alerts(row);
             }
@@ -123,8 +125,8 @@ pub(super) fn histogram(
         reason = reason.or(stop_reason);
 
         // Scale the hourly median to the bucket width.
-        let typical = (0..steps as u64).map(|step| {
-            let hour = (from + step * step_ms) / HOUR_MS;
+        let typical = (0..buckets as u64).map(|bucket| {
+            let hour = (from + bucket * step_ms) / HOUR_MS;
             median_of_earlier_days(&hours, hour, first_hour) as f64 * step_ms as f64
                 / HOUR_MS as f64
         });
@@ -183,7 +185,8 @@ pub(crate) fn facets(
     query: &Query,
     facet_query: &FacetQuery,
 ) -> Result<rest::Facets, HistoryError> {
-    // Also read the priority because each value is reported with its most severe priority.
+    // Also read the priority, because each value is reported with the most severe priority among
+    // its alerts.
     let fields = facet_query.fields.iter().map(String::as_str);
     let columns: Vec<&str> = fields
         .chain(facet_query.by.as_deref())
@@ -243,8 +246,8 @@ impl FacetCounter<'_> {
         for (field, counts) in self.facet_query.fields.iter().zip(&mut self.by_field) {
             let column = part.field_values(field, incidents);
 
-            // Count by value index first so that each distinct pair is only converted to strings
-            // once.
+            // Count by value index first so that each distinct pair of values is only converted to
+            // strings once.
             let pairs = count_pairs(part, &column, by_column.as_ref(), &priorities, rows);
 
             // For list values such as tags, an alert counts toward every item.
@@ -268,10 +271,10 @@ impl FacetCounter<'_> {
     }
 }
 
-/// Picks a bucket width that divides the range into at most `steps_max` buckets.
-fn step_ms(range_ms: u64, steps_max: u64) -> u64 {
+/// Picks a bucket width that divides the range into at most `buckets_max` buckets.
+fn step_ms(range_ms: u64, buckets_max: u64) -> u64 {
     // Reserve one bucket because the first can start before the range.
-    let step_ms_min = range_ms.div_ceil(steps_max.saturating_sub(1).max(1));
+    let step_ms_min = range_ms.div_ceil(buckets_max.saturating_sub(1).max(1));
     STEPS_MS
         .into_iter()
         .find(|step| *step >= step_ms_min)
@@ -303,14 +306,15 @@ impl ValueCounts {
     }
 }
 
-/// Returns a value's counter. A new value is inserted only if the `remaining` budget allows it.
+/// Returns a value's counter, inserting it and decrementing `values_left` if the value is new.
+/// Returns `None` if there is no room for a new value.
 fn entry_if_room<'m, T: Default>(
     counts: &'m mut FxHashMap<String, T>,
     text: String,
-    remaining: &mut usize,
+    values_left: &mut usize,
 ) -> Option<&'m mut T> {
     if !counts.contains_key(&text) {
-        *remaining = remaining.checked_sub(1)?;
+        *values_left = values_left.checked_sub(1)?;
     }
     Some(counts.entry(text).or_default())
 }

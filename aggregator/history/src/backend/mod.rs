@@ -16,7 +16,8 @@ use self::tallies::{FindingCounts, IncidentCounts, Occurrences, Variant};
 use super::block::columns::Part;
 use super::{Cursor, FacetQuery, Filter, HistoryAlert, HistoryError, Page, Query};
 
-/// A callback that receives a [`Part`] and the indexes of its matching rows.
+/// A callback that receives a [`Part`] (a batch of alerts stored by column) and the indexes of its
+/// matching rows.
 pub(super) type Visit<'a> = dyn FnMut(&Part, Vec<u32>) + 'a;
 
 /// The timestamp precision that an aggregation needs.
@@ -33,14 +34,15 @@ pub trait Backend: Debug + Send + Sync {
     /// Returns the semaphore that limits concurrent searches.
     fn permits(&self) -> &'static Semaphore;
 
-    /// Returns whether matching values are sent over the network, in which case aggregations should
+    /// Returns whether results are transferred over the network, in which case aggregations should
     /// use a narrow filter.
     fn is_remote(&self) -> bool {
         false
     }
 
-    /// Briefly waits until the alerts that this member has applied are searchable, so that a search
-    /// right after an ack finds the alert. Does nothing for a remote database.
+    /// Briefly waits until the alerts that this member has applied from the Raft log are
+    /// searchable, so that a search finds an alert right after it's acked. Does nothing for a
+    /// remote database.
     fn catch_up(&self) {}
 
     /// Returns one page of the alerts that match the query.
@@ -59,13 +61,14 @@ pub trait Backend: Debug + Send + Sync {
     /// Returns when the oldest alert was received.
     fn oldest_at(&self) -> Result<Option<UnixMillis>, HistoryError>;
 
-    /// Describes any alerts in the query's time range that are currently unavailable.
-    fn missing(&self, _: &Query) -> Option<String> {
+    /// Describes any alerts that are currently missing from the query's time range.
+    fn describe_missing(&self, _: &Query) -> Option<String> {
         None
     }
 
-    /// Calls `visit` with the columns of all matching alerts. `resolution` is `None` if timestamps
-    /// aren't needed. If the scan is incomplete, returns the reason.
+    /// Scans the matching alerts and passes their `columns` to `visit`, which counts them.
+    /// `resolution` is `None` if timestamps aren't needed. If the scan is incomplete, returns the
+    /// reason.
     fn count(
         &self,
         query: &Query,
@@ -114,16 +117,16 @@ pub trait Backend: Debug + Send + Sync {
         tallies::occurrences(self, query, fields, find_artifact)
     }
 
-    /// Counts alerts in at most `steps_max` buckets ending at `until`, optionally with a baseline
+    /// Counts alerts in at most `buckets_max` buckets ending at `until`, optionally with a baseline
     /// from previous days.
     fn histogram(
         &self,
         query: &Query,
         until: UnixMillis,
-        steps_max: u64,
+        buckets_max: u64,
         with_baseline: bool,
     ) -> Result<rest::Histogram, HistoryError> {
-        counts::histogram(self, query, until, steps_max, with_baseline)
+        counts::histogram(self, query, until, buckets_max, with_baseline)
     }
 
     /// Counts alerts by field value.

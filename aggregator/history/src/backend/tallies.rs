@@ -1,4 +1,5 @@
-//! Aggregates alerts by finding, incident, field values or artifact.
+//! Aggregates alerts by finding, incident, variant (a combination of field values) or artifact
+//! (such as a file or address).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -8,7 +9,7 @@ use tiercel_detection::field::Value;
 use tiercel_proto::AlertId;
 use tiercel_state::UnixMillis;
 
-use super::counts::{DAY_MS, HOUR_MS, fingerprint, priorities, to_strings};
+use super::counts::{DAY_MS, HOUR_MS, parse_fingerprint, priorities, to_strings};
 use super::{Backend, Resolution};
 use crate::block::columns::{Column, FINGERPRINT, INCIDENT, Part, TACTIC, column_for};
 use crate::{Cursor, HistoryError, Query};
@@ -44,7 +45,7 @@ pub struct FindingCounts {
     pub priority: Priority,
     pub oldest: Cursor,
     pub newest: Cursor,
-    /// The first eight hosts in alphabetical order.
+    /// The first eight hostnames in alphabetical order.
     pub hostnames: BTreeSet<String>,
     /// The number of alerts in each of the last 24 hours, ending with the current hour.
     pub trend: [u32; TREND_HOURS],
@@ -123,8 +124,8 @@ impl Variant {
         self.values.get(field).map_or("", String::as_str)
     }
 
-    /// Builds a stub alert from this variant's values so that the usual logic can derive its
-    /// workload or resource.
+    /// Builds a stub alert from this variant's values so that the methods of [`Alert`] can derive
+    /// its workload or resource.
     pub fn to_alert(&self) -> Alert {
         let fields = self.values.iter().map(|(name, value)| {
             (
@@ -152,7 +153,7 @@ impl Variant {
 pub struct Occurrences {
     pub alerts: u64,
     /// When the oldest and newest alerts were received.
-    pub times: Option<[UnixMillis; 2]>,
+    pub time_range: Option<[UnixMillis; 2]>,
     pub hostnames: BTreeSet<String>,
     /// Workloads such as `shop/checkout`. Not collected for incidents.
     pub workloads: BTreeSet<String>,
@@ -162,8 +163,8 @@ impl Occurrences {
     fn add(&mut self, alerts: u64, bounds: [Cursor; 2], hostname: &str) {
         let [oldest, newest] = bounds.map(|bound| bound.received_at);
         self.alerts += alerts;
-        let [first, last] = self.times.unwrap_or([oldest, newest]);
-        self.times = Some([first.min(oldest), last.max(newest)]);
+        let [first, last] = self.time_range.unwrap_or([oldest, newest]);
+        self.time_range = Some([first.min(oldest), last.max(newest)]);
         if self.hostnames.len() < LOCATIONS_MAX && !self.hostnames.contains(hostname) {
             self.hostnames.insert(hostname.to_owned());
         }
@@ -210,7 +211,7 @@ pub(super) fn findings(
     let names = [FINGERPRINT, "hostname", "priority"];
     let stop_reason = backend.count(query, &names, resolution, &mut |part, rows| {
         let [fingerprints, hosts] = [FINGERPRINT, "hostname"].map(|name| part.column(name));
-        let fingerprint_at = row_lookup(&fingerprints, &rows, fingerprint);
+        let fingerprint_at = row_lookup(&fingerprints, &rows, parse_fingerprint);
         let host_at = row_lookup(&hosts, &rows, text);
         let priorities = priorities(&part.column("priority"));
 
@@ -280,7 +281,7 @@ pub(super) fn incidents(
         let tactics_at = row_lookup(&tactics, &rows, |names| {
             Tactics::from_names(to_strings(TACTIC, names).iter().map(String::as_str))
         });
-        let fingerprint_at = row_lookup(&fingerprints, &rows, fingerprint);
+        let fingerprint_at = row_lookup(&fingerprints, &rows, parse_fingerprint);
 
         for row in rows {
             let Some(id) = incident_at(row) else {

@@ -7,7 +7,7 @@ use tiercel_proto::AlertId;
 use tiercel_proto::view::{AlertView, ValueView, visit_processes};
 use tiercel_state::{AlertOutcome, ArchiveCursor, Sender};
 
-use super::columns::{ColumnsBuilder, INCIDENT, Property, is_hidden};
+use super::columns::{ColumnsBuilder, INCIDENT, Property, is_internal_field};
 use super::values::{self, LIST, LIST_END, TEXT, UNSIGNED};
 use super::{Block, Details, Summary, id_hash};
 use crate::record::{Row, Span, StoredOutcome};
@@ -17,7 +17,7 @@ use crate::record::{Row, Span, StoredOutcome};
 pub(crate) const ROWS_MAX: usize = 4_096;
 
 /// Maximum uncompressed size of a block's alerts. A block must fit in a single message between
-/// members, even when tags are stored in two columns.
+/// members, even though MITRE tags are stored twice (as tags and as tactics).
 pub(crate) const BYTES_MAX: usize = 3 << 20;
 
 /// Maximum number of cells (rows times columns) per block. Senders control field names, so the
@@ -68,7 +68,7 @@ impl BlockWriter {
         self.open.span
     }
 
-    /// Returns the positions of the alerts in the open block.
+    /// Returns the cursors of the alerts in the open block.
     pub(crate) fn cursors(&self) -> &[ArchiveCursor] {
         &self.open.cursors
     }
@@ -87,8 +87,8 @@ impl BlockWriter {
     /// leaving a gap.
     pub(crate) fn push<'a>(&mut self, row: &'a Row) -> Option<AlertView<'a>> {
         let Some(alert) = AlertView::decode(&row.body) else {
-            // The alert was parsed before it was proposed, so this is a bug. It must not block
-            // later alerts.
+            // The alert was parsed before it was added to the Raft log, so a failure here is a bug.
+            // Skip the alert so that later alerts are still stored.
             tracing::error!(alert = %row.alert_id, "skipping alert that failed to decode");
             self.jump_to(row.cursor);
             return None;
@@ -112,7 +112,7 @@ impl BlockWriter {
         self.open.encoded = None;
     }
 
-    /// Starts a new block after this position, leaving a gap for any skipped alerts.
+    /// Starts a new block for the alerts that follow `after`, leaving a gap for any skipped alerts.
     pub(crate) fn jump_to(&mut self, after: ArchiveCursor) {
         self.finish_block();
         self.open = OpenBlock::after(after);
@@ -129,9 +129,9 @@ impl BlockWriter {
 }
 
 impl OpenBlock {
-    fn after(position: ArchiveCursor) -> Self {
+    fn after(cursor: ArchiveCursor) -> Self {
         Self {
-            span: Span::at(position),
+            span: Span::at(cursor),
             ..Self::default()
         }
     }
@@ -221,7 +221,11 @@ impl OpenBlock {
         }
 
         // Each output field gets a column, unless its name is reserved for internal columns.
-        for (name, value) in alert.fields.iter().filter(|(name, _)| !is_hidden(name)) {
+        for (name, value) in alert
+            .fields
+            .iter()
+            .filter(|(name, _)| !is_internal_field(name))
+        {
             columns.set_field(name, |bytes| match value {
                 ValueView::Text(text) => values::put_text(bytes, text),
                 ValueView::Other(value) => values::put(bytes, value),

@@ -1,9 +1,12 @@
-//! Dictionary-encoded columns. Each distinct value is stored once, so a condition only has to test
-//! it once.
+//! Dictionary-encoded columns. Each distinct value is stored once, so a search condition only has
+//! to test it once.
 //!
 //! A *row* is one alert. An encoded column starts with a 16-bit value ID per row (all the low
 //! bytes, then all the high bytes), followed by the distinct [values](super::values). IDs start at
 //! 1; 0 means that the alert doesn't have the field.
+//!
+//! An alert's message usually repeats the values of its output fields. The stored message replaces
+//! these values with *field references*, which point to the fields' columns.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher as _;
@@ -19,7 +22,8 @@ use tiercel_detection::search::{self, SearchField, WORD_SEPARATORS};
 use super::values::{self, END, FIELD, LIST, LIST_END, TEXT, UNSIGNED};
 use crate::record::{Cursor, Key};
 
-/// The agent name, followed by the PID and start time of the process and each of its ancestors.
+/// The sender's name, followed by the PID and start time of the alert's process and each of its
+/// ancestors.
 pub(crate) const PROCESSES: &str = "\0processes";
 
 // These column names start with a NUL byte so that they can't collide with output fields sent by
@@ -39,14 +43,14 @@ pub(crate) const INCIDENT: &str = "\0incident";
 pub(crate) const ANCESTORS: &str = "\0ancestors";
 
 /// Returns whether `name` is an internal column that is listed among the output fields.
-pub(super) fn is_hidden(name: &str) -> bool {
+pub(super) fn is_internal_field(name: &str) -> bool {
     name == INCIDENT || name == ANCESTORS
 }
 
 /// A pseudo-column for all searchable text except the message and hostname.
 pub(crate) const OTHER_TEXT: &str = "\0text";
 
-/// The fixed columns at the start of every part, ahead of the output fields.
+/// The fixed columns at the start of every [`Part`], ahead of the output fields.
 pub(super) const PROPERTIES: [&str; 11] = [
     "priority",
     "source",
@@ -80,8 +84,8 @@ pub(super) enum Property {
 /// Field references in a message use a 12-bit column index.
 const REFERENCED_COLUMNS_MAX: usize = 1 << 12;
 
-/// The maximum number of fields, and of `=` signs in the message, to check for references. The cost
-/// is quadratic because every field is compared at every `=`.
+/// Limits how many fields and how many of a message's `=` signs are checked for field references.
+/// The cost is quadratic because every field is compared at every `=`.
 const REFERENCES_MAX: usize = 128;
 
 /// Builds the columns for up to 65,535 alerts.
@@ -102,7 +106,8 @@ struct FieldText {
     column: usize,
     /// A nonempty range in the column's `values`.
     range: Range<usize>,
-    /// Cached so that most fields can be ruled out without touching their columns.
+    /// The first byte of the text, cached so that most fields can be ruled out without reading
+    /// their columns.
     first_byte: u8,
 }
 
@@ -166,7 +171,7 @@ impl ColumnsBuilder {
         // Record where the text is (skipping the type byte) so that the message can reference it.
         let is_text = value.len() > 1 && self.columns[index].values[value.start] != LIST;
         let has_room = index < REFERENCED_COLUMNS_MAX && self.current_fields.len() < REFERENCES_MAX;
-        if is_text && !is_hidden(name) && has_room {
+        if is_text && !is_internal_field(name) && has_room {
             self.current_fields.push(FieldText {
                 column: index,
                 range: value.start + 1..value.end,
@@ -312,7 +317,7 @@ pub(crate) fn column_for(name: &str) -> &str {
         "outcome" => OUTCOME,
         "notified" => NOTIFIED,
         "incident" | "status" | "assignee" => INCIDENT,
-        search::ANCESTORS => ANCESTORS,
+        search::ANCESTOR_NAME_FIELD => ANCESTORS,
         "fingerprint" => FINGERPRINT,
         _ => name,
     }
@@ -320,7 +325,7 @@ pub(crate) fn column_for(name: &str) -> &str {
 
 /// Returns the names of the columns that [`Part::search_column`] uses.
 pub(crate) fn required_columns(field: &SearchField) -> Vec<&str> {
-    if field.text().is_some() {
+    if field.free_text_pattern().is_some() {
         return vec![OUTPUT, "hostname", OTHER_TEXT];
     }
     if field.is_label() {
@@ -335,7 +340,8 @@ pub(crate) fn required_columns(field: &SearchField) -> Vec<&str> {
 pub struct Part {
     /// Alert positions, indexed by row.
     pub(crate) keys: Vec<Key>,
-    /// The number of alerts in each row. Empty if each row is a single alert.
+    /// The number of alerts in each row, since a database can group alerts into one row. Empty if
+    /// each row is a single alert.
     pub(crate) alerts: Vec<u64>,
     /// The position of each row's oldest alert (`keys` holds the newest). Empty if each row is a
     /// single alert.
@@ -521,15 +527,15 @@ impl Part {
         }
     }
 
-    /// Returns the values that a condition tests.
+    /// Returns the values of `field` for evaluating a search condition.
     pub(crate) fn search_column<'a>(
         &'a self,
         field: &SearchField,
         incidents: &'a IncidentStates,
     ) -> Column<'a> {
         // Treat a full-text search as a field that exists only in matching rows.
-        if let Some(text) = field.text() {
-            let row_matches = self.find_text(text, field.words());
+        if let Some(text) = field.free_text_pattern() {
+            let row_matches = self.find_text(text, field.word_patterns());
             return Column {
                 values: vec![None, Some(Value::Bool(true))],
                 value_ids: row_matches.into_iter().map(u32::from).collect(),
@@ -588,7 +594,7 @@ impl Part {
         let mut rows = vec![false; self.keys.len()];
         let searchable = self.columns[Property::Output as usize..]
             .iter()
-            .filter(|(name, _)| !is_hidden(name));
+            .filter(|(name, _)| !is_internal_field(name));
         for (_, bytes) in searchable {
             let values = bytes.get(2 * rows.len()..).unwrap_or_default();
             let Some(has_text) = values_with_text(values, text) else {

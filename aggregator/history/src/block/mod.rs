@@ -26,7 +26,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use self::builder::{BYTES_MAX, BlockWriter, ROWS_MAX};
 use self::columns::{
-    ANCESTORS, Cells, ColumnsBuilder, INCIDENT, OUTPUT, PROPERTIES, Part, Property, is_hidden,
+    ANCESTORS, Cells, ColumnsBuilder, INCIDENT, OUTPUT, PROPERTIES, Part, Property,
+    is_internal_field,
 };
 use crate::HistoryError;
 use crate::record::{Cursor, Span, StoredOutcome};
@@ -37,14 +38,15 @@ pub(crate) const MAGIC: [u8; 8] = *b"\xf5TIERCEL";
 /// The block format version. Bump it whenever a block's contents change.
 pub(crate) const FORMAT: u32 = 6;
 
-/// Higher zstd levels gain little because the column encoding already removes most redundancy.
+/// The zstd level. Higher levels gain little because the column encoding already removes most
+/// redundancy.
 const COMPRESSION_LEVEL: i32 = 1;
 
 /// Sections up to this size are stored uncompressed.
 const UNCOMPRESSED_BYTES_MAX: usize = 64;
 
 // Indexes into `Header::lists`. Each list has one item per alert.
-/// Alert positions.
+/// Each alert's cursor, which is its position in the history.
 const CURSORS: usize = 0;
 /// Each alert's sender, priority and size.
 const USAGE: usize = 1;
@@ -56,10 +58,11 @@ const DETAILS: usize = 3;
 /// The block metadata that is kept in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Summary {
-    /// The block contains every alert in this span that retention hasn't removed.
+    /// The range of the history that the block covers. The block contains every alert in this range
+    /// that retention hasn't removed.
     pub(crate) span: Span,
     pub(crate) rows: u64,
-    /// The positions of the oldest and newest alerts.
+    /// The cursors of the oldest and newest alerts.
     pub(crate) bounds: Option<(ArchiveCursor, ArchiveCursor)>,
 }
 
@@ -227,8 +230,8 @@ impl Block {
         self.is_corrupt.load(Ordering::Relaxed)
     }
 
-    /// Opens the block and calls `read`. Returns `None` if the block is corrupt, after which its
-    /// span is treated as a gap.
+    /// Opens the block and calls `read`. Returns `None` if the block is corrupt. From then on, its
+    /// span is treated as a gap in the history.
     pub(crate) fn read<T>(
         &self,
         read: impl FnOnce(&mut Reader) -> io::Result<T>,
@@ -318,7 +321,7 @@ pub(crate) fn id_hash(id: &AlertId) -> u32 {
     u32::try_from(hash >> 32).unwrap_or_default()
 }
 
-/// Delta-encodes the positions so that they compress better.
+/// Delta-encodes the cursors so that they compress better.
 fn encode_cursors(cursors: &[ArchiveCursor]) -> Vec<u8> {
     let mut last = [0; 4];
     let deltas = cursors.iter().map(|cursor| {
@@ -361,7 +364,7 @@ pub(crate) struct Reader {
     source: Source,
     header: Header,
     /// The offset of the first byte after the header.
-    start: usize,
+    sections_offset: usize,
     decompressor: zstd::bulk::Decompressor<'static>,
 }
 
@@ -403,12 +406,12 @@ impl Reader {
             return Err(io::Error::other(message));
         }
 
-        let start = prefix.len() + header.len();
+        let sections_offset = prefix.len() + header.len();
         let header = postcard::from_bytes(&header).map_err(invalid)?;
         Ok(Self {
             source,
             header,
-            start,
+            sections_offset,
             decompressor: zstd::bulk::Decompressor::new()?,
         })
     }
@@ -421,7 +424,7 @@ impl Reader {
     }
 
     fn length(&self) -> u64 {
-        (self.start + self.sections().map(|section| section.length).sum::<usize>()) as u64
+        (self.sections_offset + self.sections().map(|section| section.length).sum::<usize>()) as u64
     }
 
     /// Verifies every section's checksum and returns the block's raw bytes.
@@ -432,7 +435,7 @@ impl Reader {
         let copy = Source::Memory(bytes.clone());
         for section in self.sections() {
             verify_checksum(
-                copy.read(self.start + section.offset, section.length)?,
+                copy.read(self.sections_offset + section.offset, section.length)?,
                 section.checksum,
             )?;
         }
@@ -443,7 +446,7 @@ impl Reader {
     fn section(&mut self, section: Section) -> io::Result<Vec<u8>> {
         let bytes = verify_checksum(
             self.source
-                .read(self.start + section.offset, section.length)?,
+                .read(self.sections_offset + section.offset, section.length)?,
             section.checksum,
         )?;
         if section.length == section.raw_length {
@@ -458,14 +461,14 @@ impl Reader {
         self.map_cursors(|cursor| cursor)
     }
 
-    /// Decodes every alert position and maps it with `convert`. This runs on every search, so it
+    /// Decodes every alert's cursor and maps it with `convert`. This runs on every search, so it
     /// avoids an intermediate `Vec`.
     fn map_cursors<T>(&mut self, convert: impl Fn(ArchiveCursor) -> T) -> io::Result<Vec<T>> {
         let bytes = self.section(self.header.lists[CURSORS])?;
         let (rows, mut rest) = postcard::take_from_bytes::<usize>(&bytes).map_err(invalid)?;
 
-        // A position is stored as four deltas: arrival time, log index, offset within the log
-        // entry, and alert number.
+        // A cursor is stored as four deltas: arrival time, log index, offset within the log entry,
+        // and alert number.
         let mut last = [0_u64; 4];
         let mut converted = Vec::with_capacity(rows.min(ROWS_MAX));
         for _ in 0..rows {
@@ -490,7 +493,7 @@ impl Reader {
         Ok(converted)
     }
 
-    /// Returns each alert's position, sender, priority and size.
+    /// Returns each alert's cursor, sender, priority and size.
     pub(crate) fn metadata(&mut self) -> io::Result<Vec<AlertMetadata>> {
         let bytes = self.section(self.header.lists[USAGE])?;
         let (senders, usage): (Vec<Sender>, Vec<(usize, Priority, u64)>) =
@@ -521,7 +524,7 @@ impl Reader {
     /// Reads the named columns and any columns that they depend on.
     pub(crate) fn part(&mut self, names: &[&str]) -> io::Result<Part> {
         let keys = self.map_cursors(|cursor| Cursor::from(cursor).key())?;
-        let unread = self
+        let unloaded = self
             .header
             .columns
             .iter()
@@ -530,13 +533,13 @@ impl Reader {
             keys,
             alerts: Vec::new(),
             oldest: Vec::new(),
-            columns: unread.collect(),
+            columns: unloaded.collect(),
         };
         self.add_columns(part, names)
     }
 
-    /// Computes the [`ANCESTORS`] column from each alert's process chain and output fields such as
-    /// `proc.pname`.
+    /// Computes the [`ANCESTORS`] column from each alert's process chain and from output fields
+    /// such as `proc.pname`.
     fn add_ancestors(&mut self, part: Part) -> io::Result<Part> {
         let fields: Vec<String> = part
             .columns
@@ -548,7 +551,7 @@ impl Reader {
             self.add_columns(part, &Vec::from_iter(fields.iter().map(String::as_str)))?;
         let columns: Vec<_> = fields.iter().map(|name| part.column(name)).collect();
 
-        // The process chains are in the details, which are stored back to back.
+        // The process chains are in the alerts' `Details`, which are stored back to back.
         let details = self.section(self.header.lists[DETAILS])?;
 
         let mut rest = &*details;
@@ -583,8 +586,8 @@ impl Reader {
 
     /// Loads the named columns into `part`, skipping any that are already loaded.
     pub(crate) fn add_columns(&mut self, mut part: Part, names: &[&str]) -> io::Result<Part> {
-        // A part lists all of its block's columns, starting with the standard properties. A column
-        // is empty until it is loaded.
+        // A part lists all of its block's columns, starting with the standard columns in
+        // `PROPERTIES`. A column is empty until it is loaded.
         if part.columns.len() < PROPERTIES.len() {
             return Err(invalid("missing column"));
         }
@@ -682,7 +685,7 @@ impl<'a> AlertColumns<'a> {
             .clone()
             .enumerate()
             .skip(PROPERTIES.len())
-            .filter(|(_, name)| !is_hidden(name))
+            .filter(|(_, name)| !is_internal_field(name))
             .map(|(index, name)| (name.into(), index))
             .collect();
         fields.sort_unstable();

@@ -28,14 +28,14 @@ pub(crate) fn put_text(bytes: &mut Vec<u8>, text: &str) {
     bytes.extend_from_slice(text.as_bytes());
 }
 
-pub(crate) fn put_display(bytes: &mut Vec<u8>, kind: u8, value: impl std::fmt::Display) {
-    bytes.push(kind);
+pub(crate) fn put_display(bytes: &mut Vec<u8>, type_byte: u8, value: impl std::fmt::Display) {
+    bytes.push(type_byte);
     write!(bytes, "{value}").expect("writing to a `Vec` cannot fail");
 }
 
 /// A faster [`put_display`] for integers.
-pub(crate) fn put_integer(bytes: &mut Vec<u8>, kind: u8, value: impl itoa::Integer) {
-    bytes.push(kind);
+pub(crate) fn put_integer(bytes: &mut Vec<u8>, type_byte: u8, value: impl itoa::Integer) {
+    bytes.push(type_byte);
     bytes.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn field_value(bytes: &[u8]) -> FieldValue {
     decode(bytes, &scalar, FieldValue::List)
 }
 
-/// Decodes a value for use in a condition. An empty list counts as missing.
+/// Decodes a value for use in a search condition. An empty list counts as missing.
 pub(crate) fn search_value(bytes: &[u8]) -> Option<Value<'_>> {
     decode(bytes, &scalar, |items| {
         let items: Vec<_> = items.into_iter().flatten().collect();
@@ -100,15 +100,16 @@ fn decode<'a, T>(bytes: &'a [u8], scalar: &impl Fn(&'a [u8]) -> T, list: fn(Vec<
         return scalar(bytes);
     }
 
-    // Split at the type bytes. `TEXT` is the lowest, and is greater than any UTF-8 byte.
+    // Split at the type bytes. The lowest type byte is `TEXT`, which is greater than any UTF-8
+    // byte.
     let mut items = bytes.chunk_by(|_, byte| *byte < TEXT).peekable();
     next(&mut items, scalar, list)
 }
 
 fn scalar(bytes: &[u8]) -> Option<Value<'_>> {
-    let (kind, text) = bytes.split_first()?;
+    let (type_byte, text) = bytes.split_first()?;
     let text = std::str::from_utf8(text).ok()?;
-    match *kind {
+    match *type_byte {
         TEXT => Some(Value::text(text)),
         UNSIGNED => text.parse().ok().map(Value::Unsigned),
         SIGNED => text.parse().ok().map(Value::Signed),

@@ -219,7 +219,7 @@ impl ClickHouse {
             if query.is_oldest_first {
                 query.after = last;
             } else {
-                query.cursor = last;
+                query.before = last;
             }
         }
     }
@@ -244,7 +244,7 @@ impl ClickHouse {
     }
 
     /// Returns the position of the first alert in the given sort order.
-    fn first(&self, order: &str) -> Result<Option<Cursor>, HistoryError> {
+    fn first_position(&self, order: &str) -> Result<Option<Cursor>, HistoryError> {
         let result = self.select(
             &format!("{RECEIVED_AT_MS}, log_index, log_offset"),
             &Sql::default(),
@@ -271,7 +271,7 @@ impl Backend for ClickHouse {
 
     /// Returns one page of matching alerts.
     fn query(&self, query: &Query) -> Result<Page, HistoryError> {
-        let head = self.first(NEWEST_FIRST)?;
+        let head = self.first_position(NEWEST_FIRST)?;
 
         // Exclude alerts newer than `head`; the client gets them on its next poll. Cursors are
         // exclusive, so `end` is just past `head`.
@@ -280,14 +280,14 @@ impl Backend for ClickHouse {
             end
         });
         let bounded = Query {
-            cursor: query.cursor.or(end),
+            before: query.before.or(end),
             ..query.clone()
         };
 
         let any_id: &[AlertId] = &[];
         let (positions, next_cursor) = self.positions(&bounded, any_id)?;
 
-        // `alerts` always returns the newest first.
+        // `Self::alerts` always returns the newest alert first.
         let mut alerts = self.alerts(&positions)?;
         if query.is_oldest_first {
             alerts.reverse();
@@ -321,7 +321,7 @@ impl Backend for ClickHouse {
 
     fn oldest_at(&self) -> Result<Option<UnixMillis>, HistoryError> {
         Ok(self
-            .first("ORDER BY received_at")?
+            .first_position("ORDER BY received_at")?
             .map(|oldest| oldest.received_at))
     }
 
@@ -430,7 +430,9 @@ fn hint(error: &RequestError) -> &'static str {
         Some("159" | "160" | "241") => {
             "select a shorter time range, or increase `history.clickhouse.timeout`"
         }
-        Some("164") => "set `readonly = 2` in the user's profile to allow changing query settings",
+        Some("164") => {
+            "set `readonly = 2` in the ClickHouse user's profile to allow changing query settings"
+        }
         Some("192" | "193" | "194" | "497" | "516") => {
             "check `history.clickhouse.basic_auth` and the user's privileges"
         }

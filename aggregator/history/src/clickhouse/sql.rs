@@ -92,7 +92,7 @@ impl Column {
     }
 }
 
-fn time(milliseconds: u64) -> String {
+fn time_sql(milliseconds: u64) -> String {
     /// The latest time that `received_at` can represent (in the year 2299).
     const TIME_MAX: u64 = 10_413_791_999_999;
     format!(
@@ -101,8 +101,8 @@ fn time(milliseconds: u64) -> String {
     )
 }
 
-fn position((at, log_index, log_offset): Key) -> String {
-    format!("({}, {log_index}, {log_offset})", time(at))
+fn position_sql((at, log_index, log_offset): Key) -> String {
+    format!("({}, {log_index}, {log_offset})", time_sql(at))
 }
 
 impl Sql {
@@ -111,24 +111,24 @@ impl Sql {
         let mut sql = Self::default();
         let conditions = &mut sql.conditions;
         if let Some(since) = query.since {
-            conditions.push(format!("received_at >= {}", time(since.0)));
+            conditions.push(format!("received_at >= {}", time_sql(since.0)));
         }
         if let Some(until) = query.until {
-            conditions.push(format!("received_at < {}", time(until.0)));
+            conditions.push(format!("received_at < {}", time_sql(until.0)));
         }
 
-        for (cursor, comparison) in [(query.after, '>'), (query.cursor, '<')] {
+        for (cursor, comparison) in [(query.after, '>'), (query.before, '<')] {
             let Some(cursor) = cursor else {
                 continue;
             };
             // A separate condition on the timestamp enables partition pruning.
             conditions.push(format!(
                 "received_at {comparison}= {}",
-                time(cursor.received_at.0)
+                time_sql(cursor.received_at.0)
             ));
             conditions.push(format!(
                 "(received_at, log_index, log_offset) {comparison} {}",
-                position(cursor.key())
+                position_sql(cursor.key())
             ));
         }
         sql
@@ -162,8 +162,8 @@ impl Sql {
     /// Restricts the query to the given positions.
     pub(super) fn add_positions(&mut self, positions: &[Key]) {
         let [newest, oldest] = [positions.iter().max(), positions.iter().min()]
-            .map(|key| time(key.map_or(0, |key| key.0)));
-        let positions: Vec<String> = positions.iter().map(|key| position(*key)).collect();
+            .map(|key| time_sql(key.map_or(0, |key| key.0)));
+        let positions: Vec<String> = positions.iter().map(|key| position_sql(*key)).collect();
         self.conditions
             .push(format!("received_at BETWEEN {oldest} AND {newest}"));
         self.conditions.push(format!(
@@ -196,8 +196,8 @@ impl Sql {
         }
 
         if let Some(processes) = &filter.processes {
-            let agent = self.parameter(&processes.sender.name);
-            self.conditions.push(format!("sender = {agent}"));
+            let sender = self.parameter(&processes.sender.name);
+            self.conditions.push(format!("sender = {sender}"));
         }
         residual
     }
@@ -344,8 +344,8 @@ impl Sql {
         let field = condition.field(name)?;
 
         // A full-text search is represented as a pseudo-field that holds the search text.
-        if let Some(text) = field.text() {
-            return Some(self.contains(text.as_str()));
+        if let Some(text) = field.free_text_pattern() {
+            return Some(self.full_text_search(text.as_str()));
         }
 
         // Label matchers aren't translated because they can match alerts that don't have the label.
@@ -376,8 +376,8 @@ impl Sql {
             });
         };
 
-        // Multiple literals are joined with OR, which is only correct for `anyof`. `!= anyof` is
-        // also excluded because it can mean "equals none of these."
+        // Multiple literals are joined with OR, so `anyof` is the only modifier that can be
+        // translated. The exception is `!= anyof`, which can mean "equals none of these."
         let is_translatable = match modifier {
             None => true,
             Some(Modifier::AnyOf) => *operator != Operator::NotEqual,
@@ -404,8 +404,7 @@ impl Sql {
         Some(predicate.unwrap_or(exists))
     }
 
-    /// Translates a full-text search.
-    fn contains(&mut self, pattern: &str) -> Predicate {
+    fn full_text_search(&mut self, pattern: &str) -> Predicate {
         let pattern = self.parameter(pattern);
         let mut sql =
             format!("(arrayExists(x -> match(x, {pattern}), arrayConcat(tags, {VALUES}))");
@@ -497,8 +496,8 @@ impl Sql {
     }
 }
 
-/// Translates a numeric comparison. ClickHouse rounds large numbers and parses non-numeric text as
-/// zero, so only priority comparisons are exact.
+/// Translates a numeric comparison. The generated SQL rounds large numbers and parses non-numeric
+/// text as zero, so the result is only exact for the `priority` field.
 fn compare_numbers(
     field: &SearchField,
     column: &Column,
@@ -543,7 +542,8 @@ fn compare_numbers(
 }
 
 /// Translates an IPv4 address comparison to a string comparison. The result is inexact: an IPv4
-/// address can also be written in IPv6 form, so any value that contains a colon passes.
+/// address can also be written in IPv6 form, so the SQL also matches any value that contains a
+/// colon.
 fn compare_addresses(
     column: &Column,
     operator: Operator,

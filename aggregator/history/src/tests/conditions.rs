@@ -31,7 +31,7 @@ use crate::{
 
 const ALERTS: u64 = 80;
 
-/// Fields that take an argument. The rest come from the field catalog.
+/// Fields that take an argument. The other fields under test come from the field catalog.
 const FIELDS_WITH_ARGUMENT: [&str; 5] = [
     "proc.aname[2]",
     "evt.arg.flags",
@@ -191,7 +191,7 @@ struct Server {
 }
 
 impl Server {
-    /// Starts the server, or skips the test and returns `None` if it isn't installed.
+    /// Starts the server. If chDB isn't installed, skips the test and returns `None`.
     fn start() -> Option<Self> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
         let has_chdb = |python: &String| {
@@ -229,7 +229,8 @@ impl Server {
         })
     }
 
-    /// Creates the documented table and populates it the same way the receiver does.
+    /// Creates the table from the manual and populates it the same way the `clickhouse` receiver
+    /// does.
     fn database(&self, store: &Store) -> ClickHouse {
         let options = |table: &str| ClickHouseOptions {
             http: self.http.clone(),
@@ -265,7 +266,7 @@ impl Server {
                 .map(|(_, alert)| serde_json::from_str(&alert.to_json()).unwrap());
 
             let rows: String = documents
-                .map(|document| row(&document).to_string() + "\n")
+                .map(|document| table_row(&document).to_string() + "\n")
                 .collect();
             // Insert each batch twice to simulate a retry. Searches must not return duplicates.
             for _ in 0..2 {
@@ -288,7 +289,7 @@ impl Drop for Server {
 }
 
 /// Converts an archived alert's JSON to a table row.
-fn row(alert: &Value) -> Value {
+fn table_row(alert: &Value) -> Value {
     // Everything that the cluster adds to Falco's format is under the `tiercel` key.
     let envelope = &alert["tiercel"];
     let parsed = Alert::from_falco_value(alert).unwrap();
@@ -325,8 +326,8 @@ fn row(alert: &Value) -> Value {
     row
 }
 
-/// Checks that [`row`] produces the same JSON as the `clickhouse` receiver. This crate can't call
-/// the receiver, so this test uses the receiver's test snapshot.
+/// Checks that [`table_row`] produces the same JSON as the `clickhouse` receiver. This crate can't
+/// call the receiver, so this test uses the receiver's test snapshot.
 #[test]
 fn row_matches_receiver_output() {
     let (_, requests) = include_str!("../../../notify/tests/presets.txt")
@@ -335,7 +336,7 @@ fn row_matches_receiver_output() {
     let sent: Value =
         serde_json::from_str(requests.lines().find(|line| line.starts_with('{')).unwrap()).unwrap();
     assert_eq!(
-        row(&serde_json::from_str(sent["alert"].as_str().unwrap()).unwrap()),
+        table_row(&serde_json::from_str(sent["alert"].as_str().unwrap()).unwrap()),
         sent
     );
 }
@@ -355,7 +356,7 @@ fn search(condition: &str) -> Query {
 }
 
 /// Returns the matching alerts' numbers, which the fixture stores as fingerprints.
-fn find(backend: &dyn Backend, query: &Query) -> Vec<u128> {
+fn matching_numbers(backend: &dyn Backend, query: &Query) -> Vec<u128> {
     let (found, is_complete) = backend.findings(query, UnixMillis(0)).unwrap();
     assert!(is_complete);
     let mut found: Vec<u128> = found
@@ -375,7 +376,7 @@ fn read_pages(backend: &dyn Backend, query: &Query) -> Vec<HistoryAlert> {
         *if query.is_oldest_first {
             &mut query.after
         } else {
-            &mut query.cursor
+            &mut query.before
         } = page.next_cursor;
         if page.next_cursor.is_none() {
             return alerts;
@@ -390,24 +391,24 @@ fn check_incidents_and_ancestors(backend: &dyn Backend) {
     let numbers =
         |predicate: fn(u128) -> bool| Vec::from_iter((1..=ALERTS.into()).filter(|n| predicate(*n)));
     assert_eq!(
-        find(backend, &search(&format!("incident = {}", alert_id(1, 0)))),
+        matching_numbers(backend, &search(&format!("incident = {}", alert_id(1, 0)))),
         numbers(|n| n % 3 == 1)
     );
     assert_eq!(
-        find(backend, &search("not incident exists")),
+        matching_numbers(backend, &search("not incident exists")),
         numbers(|n| n % 3 == 0)
     );
     assert_eq!(
-        find(backend, &search("proc.aname = nginx")),
+        matching_numbers(backend, &search("proc.aname = nginx")),
         numbers(|n| n % 2 == 0)
     );
     assert_eq!(
-        find(backend, &search("proc.aname = cron")),
+        matching_numbers(backend, &search("proc.aname = cron")),
         numbers(|n| n % 5 == 0)
     );
     // A process isn't its own ancestor, and full-text search doesn't cover incident IDs.
     assert_eq!(
-        find(
+        matching_numbers(
             backend,
             &search(&format!("proc.aname = cat or \"{}\"", alert_id(1, 0)))
         ),
@@ -415,7 +416,8 @@ fn check_incidents_and_ancestors(backend: &dyn Backend) {
     );
 }
 
-/// Returns the counts behind the finding and incident pages, in a comparable form.
+/// Returns the counts that the web UI shows for findings and incidents, as sorted lines for
+/// comparison.
 fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
     // The arrival time of the last alert.
     let now = UnixMillis(ALERTS * HOUR_MS);
@@ -433,7 +435,7 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
         .unwrap();
     assert!(!findings.is_empty() && !incidents.is_empty() && !by_length.is_empty());
 
-    // Each finding's oldest position must also resolve to the same alert.
+    // Both backends must also return the same oldest alert for each finding.
     let oldest_alerts = backend
         .alerts_at(&Vec::from_iter(
             findings.values().map(|finding| finding.oldest),
@@ -456,7 +458,11 @@ fn compare(store: &Store, database: &ClickHouse) {
 
     for condition in SEARCH_ONLY_CONDITIONS {
         let query = search(condition);
-        assert_eq!(find(database, &query), find(store, &query), "{condition}");
+        assert_eq!(
+            matching_numbers(database, &query),
+            matching_numbers(store, &query),
+            "{condition}"
+        );
     }
 
     // Compare histograms, facets, tallies, and pagination in both directions.
@@ -475,11 +481,11 @@ fn compare(store: &Store, database: &ClickHouse) {
     ] {
         let query = search(condition);
         let until = UnixMillis((ALERTS + 1) * HOUR_MS);
-        let steps_max = 10;
+        let buckets_max = 10;
         let with_baseline = true;
         let histogram = |backend: &dyn Backend| {
             backend
-                .histogram(&query, until, steps_max, with_baseline)
+                .histogram(&query, until, buckets_max, with_baseline)
                 .unwrap()
         };
         assert_eq!(histogram(database), histogram(store), "{condition}");
@@ -616,9 +622,9 @@ fn check_conditions(server: Option<&Server>) {
                 "rule": rule, "priority": priority.name(), "hostname": host, "source": "syscall", "output_fields": fields,
                 "tags": tags[pick(3)], "output": format!("12:00:00.000000000: {} {rule}", priority.name()),
             });
-            let mut record = new_row(n, 0, n * HOUR_MS, rule, priority, &host);
-            record.fingerprint = Fingerprint(n.into());
-            record.body = v1::Alert::from(Alert::from_falco_value(&alert).unwrap()).encode_to_vec().into();
+            let mut row = new_row(n, 0, n * HOUR_MS, rule, priority, &host);
+            row.fingerprint = Fingerprint(n.into());
+            row.body = v1::Alert::from(Alert::from_falco_value(&alert).unwrap()).encode_to_vec().into();
 
             // `cat` is the alert's own process. Only even-numbered alerts have nginx as an
             // ancestor.
@@ -627,9 +633,9 @@ fn check_conditions(server: Option<&Server>) {
             let commands = ["cat x", "sh -c cat x", "nginx -g daemon"];
             let depth = if n % 2 == 0 { 3 } else { 2 };
             let processes = commands[..depth].iter().copied().map(named).collect();
-            record.processes = v1::AlertProcesses { processes }.encode_to_vec().into();
-            record.incident = (n % 3 > 0).then(|| alert_id(n % 3, 0));
-            record
+            row.processes = v1::AlertProcesses { processes }.encode_to_vec().into();
+            row.incident = (n % 3 > 0).then(|| alert_id(n % 3, 0));
+            row
         })
         .collect();
 
@@ -668,9 +674,13 @@ fn check_conditions(server: Option<&Server>) {
             .map(|(n, _)| n)
             .collect();
         let query = search(&text);
-        assert_eq!(find(&store, &query), expected, "{text}");
+        assert_eq!(matching_numbers(&store, &query), expected, "{text}");
         database.iter().for_each(|database| {
-            assert_eq!(find(database, &query), expected, "ClickHouse: {text}")
+            assert_eq!(
+                matching_numbers(database, &query),
+                expected,
+                "ClickHouse: {text}"
+            )
         });
         matches += expected.len();
     }

@@ -85,7 +85,7 @@ fn truncated_and_deleted_files_become_gaps() {
     type Corruption = fn(&Path);
 
     // Each case is a way to corrupt the file and the number of alerts that survive. Truncating the
-    // file by half preserves its first block.
+    // file to half its size preserves its first block.
     let cases: [(Corruption, usize); 4] = [
         (|path| fs::remove_file(path).unwrap(), 0),
         (|path| fs::write(path, []).unwrap(), 0),
@@ -117,7 +117,7 @@ fn truncated_and_deleted_files_become_gaps() {
         let store =
             opened_before.unwrap_or_else(|| Store::open(directory.path(), KEEP_ALL).unwrap());
 
-        // Advance to alert 3,300 so that the search can report how many are missing.
+        // Advance to alert 3,300 so that the search can report how many alerts are missing.
         store.skip_to(shell_alert(3_300).cursor);
         let page = store
             .query(&Query {
@@ -239,8 +239,9 @@ fn backup_is_incremental_across_members() {
         summary.alerts
     };
 
-    // The second member is missing the oldest alerts. Its backup adds the newest 500 and leaves
-    // existing files alone, except for the last one, which may be merged with the new alerts.
+    // The second member is missing the oldest alerts. Its backup adds the newest 500 alerts and
+    // leaves existing files alone, except for the last file, which may be merged with the new
+    // alerts.
     assert_eq!(back_up(first.path(), 1..=9_000), 9_000);
     let before = segment_files_in(backups.path());
     assert_eq!(back_up(second.path(), 8_000..=9_500), 9_500);
@@ -349,8 +350,8 @@ fn unpack_fixture(format: u32) -> tempfile::TempDir {
     directory
 }
 
-/// Each fixture contains `data_dir/history*` from an aggregator that wrote that format, along with
-/// an export of all its alerts.
+/// There is one fixture per format. It contains `data_dir/history*` from an aggregator that used
+/// the format, along with an export of all the alerts.
 #[test]
 fn reads_every_released_format() {
     let first_released_format = 6;

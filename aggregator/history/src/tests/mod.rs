@@ -34,8 +34,8 @@ const KEEP_NONE: Retention = Retention {
     bytes_max: 0,
 };
 
-/// Creates a row that was received `at` milliseconds after the Unix epoch. The alert's number, PID,
-/// outcome and fingerprint are derived from `log_index`.
+/// Creates a row for an alert that was received `at` milliseconds after the Unix epoch. The alert's
+/// number, PID, outcome and fingerprint are derived from `log_index`.
 fn new_row(
     log_index: u64,
     offset: u32,
@@ -299,8 +299,8 @@ fn text_search_matches_values_but_not_keys() {
     check(text("no such thing"), &[]);
 }
 
-/// Stored messages contain field references. The sender controls both the message and the fields,
-/// so the encoding must handle any combination.
+/// A stored message replaces field values with references to the fields. The sender controls both
+/// the message and the fields, so the encoding must handle any combination.
 #[test]
 fn random_alerts_round_trip_and_are_searchable() {
     let mut rng = StdRng::seed_from_u64(1);
@@ -475,8 +475,8 @@ fn pages_have_no_gaps_or_duplicates() {
     for _ in 0..10 {
         let page = store.query(&query).unwrap();
         seen.extend(log_indexes(&page));
-        query.cursor = page.next_cursor;
-        if query.cursor.is_none() {
+        query.before = page.next_cursor;
+        if query.before.is_none() {
             break;
         }
     }
@@ -500,8 +500,8 @@ fn timed_out_search_resumes_from_cursor() {
             log_indexes(&page),
             page.next_cursor.map(|cursor| cursor.position.log_index),
         ));
-        query.cursor = page.next_cursor;
-        if query.cursor.is_none() {
+        query.before = page.next_cursor;
+        if query.before.is_none() {
             break;
         }
     }
@@ -524,7 +524,7 @@ fn timed_out_search_never_revisits_newer_alerts() {
     let (_directory, store) = store_with(&ten_alerts(), 6);
     let query = Query {
         limit: 5,
-        cursor: Some(Cursor::from(ten_alerts()[2].cursor)),
+        before: Some(Cursor::from(ten_alerts()[2].cursor)),
         ..Query::default()
     };
     let page = store.page(&query, Duration::ZERO).unwrap();
@@ -589,7 +589,7 @@ fn expired_alerts_are_removed() {
         assert_eq!(log_indexes(&remaining), [10, 9, 8, 7]);
         assert!(get(&store, alert_id(6, 0)).is_none());
         assert!(get(&store, alert_id(7, 0)).is_some());
-        assert_eq!(store.stats.lock().totals.records, 4);
+        assert_eq!(store.stats.lock().totals.alerts, 4);
 
         // Zero retention removes the remaining four alerts, plus a new one.
         store.append(&[shell_alert(11)]);
@@ -602,7 +602,7 @@ fn expired_alerts_are_removed() {
         // Expired alerts don't become a gap, even if retention is later extended.
         store.segments.retention = KEEP_ALL;
         assert_eq!(
-            (store.stats.lock().totals.records, store.gaps()),
+            (store.stats.lock().totals.alerts, store.gaps()),
             (0, vec![])
         );
     }
@@ -628,7 +628,7 @@ fn flood(
         let mut next = || {
             log_index += 1;
             let (sender, priority) = sender_for(log_index);
-            let record = new_row(
+            let row = new_row(
                 log_index,
                 0,
                 log_index,
@@ -650,8 +650,8 @@ fn flood(
             .encode_to_vec();
             Row {
                 sender,
-                body: [&*record.body, &replacement].concat().into(),
-                ..record
+                body: [&*row.body, &replacement].concat().into(),
+                ..row
             }
         };
 
@@ -686,15 +686,15 @@ fn all_alerts(store: &Store) -> Vec<HistoryAlert> {
     loop {
         let page = store.query(&query).unwrap();
         alerts.extend(page.alerts);
-        query.cursor = page.next_cursor;
-        if query.cursor.is_none() {
+        query.before = page.next_cursor;
+        if query.before.is_none() {
             return alerts;
         }
     }
 }
 
 /// Floods a history with weighted traffic from `senders`. Asserts that each sender keeps either all
-/// of its alerts, or at least half as many as it would if the history were divided evenly.
+/// of its alerts, or at least half of an even share of the remaining alerts.
 #[track_caller]
 fn check_quotas(bytes_max: u64, senders: &[(u64, Sender)]) {
     let total: u64 = senders.iter().map(|(weight, _)| weight).sum();
@@ -797,7 +797,7 @@ fn finds_remaining_alerts_after_eviction() {
 
     // The surviving alerts are listed newest first and can be looked up by ID.
     let alerts = all_alerts(&store);
-    assert_eq!(alerts.len() as u64, store.stats.lock().totals.records);
+    assert_eq!(alerts.len() as u64, store.stats.lock().totals.alerts);
     assert!(
         alerts
             .windows(2)
@@ -996,7 +996,7 @@ fn series_persist_after_restart_and_retention() {
         .map(|(labels, count)| (labels.hostname, count.alerts))
         .collect();
     assert_eq!(
-        (counts, history.stats().totals.records),
+        (counts, history.stats().totals.alerts),
         (vec![("db-1".into(), 5), ("web-1".into(), 5)], 0)
     );
 }
@@ -1037,8 +1037,8 @@ fn deduplicates_replayed_alerts_and_reports_gaps() {
     let stats = history.stats();
     assert_eq!(
         (
-            stats.totals.records,
-            stats.dropped_records,
+            stats.totals.alerts,
+            stats.dropped_alerts,
             stats.totals.missing
         ),
         (12, 8, 8),
@@ -1068,11 +1068,11 @@ fn deduplicates_replayed_alerts_and_reports_gaps() {
 
     // A histogram reports the gap too.
     let until = UnixMillis(99);
-    let steps_max = 5;
+    let buckets_max = 5;
     let with_baseline = false;
     let histogram = history
         .backend()
-        .histogram(&search("rule exists"), until, steps_max, with_baseline)
+        .histogram(&search("rule exists"), until, buckets_max, with_baseline)
         .unwrap();
     assert_eq!(
         (histogram.complete, histogram.reason.as_deref()),
@@ -1357,7 +1357,7 @@ fn histogram_counts_alerts_over_time() {
     let (_directory, store) = store_with(&rows, 3);
 
     // Run the checks both before and after flushing the newest alert.
-    let steps_max = 5;
+    let buckets_max = 5;
     let range = |since| Query {
         since: Some(UnixMillis(since)),
         ..search("rule exists")
@@ -1369,7 +1369,7 @@ fn histogram_counts_alerts_over_time() {
         let until = UnixMillis(since + HOUR_MS);
         let with_baseline = true;
         let histogram = store
-            .histogram(&range(since), until, steps_max, with_baseline)
+            .histogram(&range(since), until, buckets_max, with_baseline)
             .unwrap();
         assert_eq!((histogram.step_ms, histogram.complete), (HOUR_MS / 4, true));
         assert_eq!(histogram.from, "1970-04-14T10:00:00.000Z");
@@ -1388,7 +1388,7 @@ fn histogram_counts_alerts_over_time() {
         // Without `since`, the histogram starts at the oldest alert and uses one-day buckets.
         let with_baseline = false;
         let all = store
-            .histogram(&search("rule = Shell"), until, steps_max, with_baseline)
+            .histogram(&search("rule = Shell"), until, buckets_max, with_baseline)
             .unwrap();
         assert_eq!(
             (all.step_ms, &all.alerts["Notice"]),

@@ -103,7 +103,8 @@ fn repair(replica: &Replica<MockMembers>) -> RepairOutcome {
         .expect("every copy should make progress")
 }
 
-/// Returns the alert numbers that an archive would receive, and the error that stopped it, if any.
+/// Returns the numbers of the alerts that an archive would receive, and the error that stopped the
+/// archive, if any.
 fn archive(replica: &Replica<MockMembers>, alerts_max: usize) -> (Vec<u64>, Option<String>) {
     let (mut after, mut numbers) = (ArchiveCursor::default(), Vec::new());
     loop {
@@ -138,7 +139,7 @@ fn backfills_from_incomplete_members() {
         let owners: Vec<u8> = (0..=30).map(|_| rng.random_range(1..8)).collect();
         let has = |bit: u8, number: u64| owners[usize::try_from(number / 100).unwrap()] & bit != 0;
         let members = [(1, 170), (2, 1_100), (4, 3_000)]
-            .map(|(bit, rows)| member((1..=3_000).filter(|n| has(bit, *n)), rows));
+            .map(|(bit, per_block)| member((1..=3_000).filter(|n| has(bit, *n)), per_block));
         let replica = replica(&members[0], &[Some(&members[1]), Some(&members[2])]);
         assert_eq!(
             archive(&replica, 77),
@@ -297,10 +298,10 @@ fn backfill_respects_size_limit_and_counts_evictions() {
     );
     let stats = new.1.stats.lock().clone();
     assert!(
-        stats.evicted_records > 0 && stats.totals.bytes <= 20_000,
+        stats.evicted_alerts > 0 && stats.totals.bytes <= 20_000,
         "{stats:?}"
     );
-    assert_eq!(stats.totals.records + stats.evicted_records, 3_000);
+    assert_eq!(stats.totals.alerts + stats.evicted_alerts, 3_000);
 }
 
 #[test]
@@ -327,8 +328,8 @@ fn check_detects_single_mismatched_alert() {
 
 #[test]
 fn backfills_alerts_from_before_and_after_restore() {
-    // The history has 1,000 alerts, but the cluster is restored from a backup with only 800. It
-    // then reuses numbers starting at 801, with later timestamps.
+    // The history has 1,000 alerts, but the cluster is restored from a backup with only 800. The
+    // cluster then reuses alert numbers starting at 801, with later timestamps.
     let post_restore = |number| Row {
         cursor: ArchiveCursor {
             received_at: UnixMillis(5_000),

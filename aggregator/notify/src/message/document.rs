@@ -115,7 +115,7 @@ pub(crate) fn key(notification: &Notification) -> String {
     match &notification.content {
         Content::Finding(_) | Content::Group(_) => notification.message.to_string(),
         // Include the hour. Summaries are never resolved, so with a constant key the service would
-        // fold all of a rule's future summaries into the first incident.
+        // treat all of a rule's later summaries as repeats of the first one.
         Content::RateLimitSummary(summary) => format!(
             "rate limit {} {}",
             &rfc3339(summary.since)[..13],
@@ -183,7 +183,7 @@ fn finding_content(finding: &Finding) -> ContentParts<'_> {
     ContentParts {
         kind: "alert",
         first_seen: finding.received_at,
-        last_seen: finding.last_at,
+        last_seen: finding.last_alert_at,
         alerts: 1 + finding.duplicates,
         content,
     }
@@ -256,7 +256,8 @@ fn example(finding: &Finding) -> Example {
     }
 }
 
-/// Returns the authenticated sender. Everything else in an alert is self-reported.
+/// Describes the sender, which is authenticated. The alert's own contents, including its hostname,
+/// are self-reported.
 fn sender_json(sender: &Sender) -> Value {
     json!({"kind": sender.kind.name(), "name": &*sender.name})
 }
@@ -380,7 +381,8 @@ fn group_hostname(group: &FindingGroup) -> Text {
     if is_one_host { first } else { "".into() }
 }
 
-/// The maximum number of resources to list in text. The JSON document includes all of them.
+/// The maximum number of resources to list in human-readable text. The `tiercel` object includes
+/// all of them.
 const LISTED_RESOURCES_MAX: usize = 30;
 
 /// Joins names with commas, truncating long lists with a suffix such as `and 12 more`.
@@ -451,7 +453,7 @@ const LISTED_HOSTS_MAX: usize = 10;
 /// spoofing hostnames.
 pub(super) fn top_hosts(summary: &RateLimitSummary) -> String {
     // Prioritize hosts that haven't had their own notification, then sort by alert count.
-    let order = |host: &HostAlerts| (host.is_notified, Reverse(host.alerts));
+    let order = |host: &HostAlerts| (host.has_recent_notification, Reverse(host.alerts));
 
     // Rank each sender's hosts separately.
     let mut hosts: Vec<_> = summary.hosts.iter().collect();
@@ -598,8 +600,8 @@ mod tests {
         );
     }
 
-    /// The example lists two findings and omits seven. The first has four duplicates, for a total
-    /// of 13 alerts.
+    /// The example lists two findings and omits seven. The first finding has four duplicates, for a
+    /// total of 13 alerts.
     #[test]
     fn renders_group_as_falco_alert_with_findings() {
         check(
@@ -684,12 +686,12 @@ mod tests {
         let Content::RateLimitSummary(mut summary) = examples::summary().content else {
             unreachable!()
         };
-        let host = |sender: &str, name: String, alerts, is_notified| {
+        let host = |sender: &str, name: String, alerts, has_recent_notification| {
             (
                 (examples::agent(sender), name.into()),
                 HostAlerts {
                     alerts,
-                    is_notified,
+                    has_recent_notification,
                 },
             )
         };

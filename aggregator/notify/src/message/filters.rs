@@ -47,9 +47,11 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     environment.add_filter("color_number", |color: String| {
         u32::from_str_radix(color.trim_start_matches('#'), 16).ok()
     });
-    environment.add_filter("unix", |time: String, unit: String| unix(&time, &unit));
+    environment.add_filter("unix", |time: String, unit: String| {
+        to_unix_time(&time, &unit)
+    });
     environment.add_filter("after", |time: String, duration: String| {
-        after(&time, &duration)
+        add_duration(&time, &duration)
     });
     environment.add_filter("severity", |priority: String| severity(&priority));
 
@@ -85,8 +87,9 @@ fn intersection(left: Fields, right: Fields) -> Fields {
         .collect()
 }
 
-/// `alert | label("k8s.ns.name")`: returns an alert's top-level key, output field or `severity` as
-/// a string. Given a list of alerts, returns their common value, or an empty string if they differ.
+/// `alert | label("k8s.ns.name")`: returns the value of one of an alert's top-level keys or output
+/// fields, or its `severity`, as a string. Given a list of alerts, returns their common value, or
+/// an empty string if their values differ.
 fn label(alerts: &serde_json::Value, name: &str) -> String {
     if let Some(alerts) = alerts.as_array() {
         let labels = alerts.iter().map(|alert| label(alert, name));
@@ -193,7 +196,7 @@ pub(crate) fn slugify(text: &str) -> String {
 }
 
 /// `unix("ms")`: converts a timestamp to Unix time in `s`, `ms` or `ns`.
-fn unix(time: &str, unit: &str) -> Result<i64, Error> {
+fn to_unix_time(time: &str, unit: &str) -> Result<i64, Error> {
     let time = parse_timestamp(time)?;
     match unit {
         "s" => Ok(time.as_second()),
@@ -216,7 +219,7 @@ fn to_string_lists(fields: &Fields) -> Value {
 }
 
 /// `time | after("1h")`: adds a duration to a timestamp.
-fn after(time: &str, duration: &str) -> Result<String, Error> {
+fn add_duration(time: &str, duration: &str) -> Result<String, Error> {
     let tiercel_config::TimeSpan(duration) =
         tiercel_config::TimeSpan::try_from(duration.to_owned())
             .map_err(|error| invalid_operation(error.to_string()))?;
@@ -270,16 +273,19 @@ mod tests {
     #[test]
     fn converts_timestamps() {
         let time = "2001-01-01T01:10:00.123456789Z";
-        let converted = ["s", "ms", "ns"].map(|unit| unix(time, unit).unwrap());
+        let converted = ["s", "ms", "ns"].map(|unit| to_unix_time(time, unit).unwrap());
         assert_eq!(
             converted,
             [978_311_400, 978_311_400_123, 978_311_400_123_456_789]
         );
-        assert_eq!(after(time, "90m").unwrap(), "2001-01-01T02:40:00.123Z");
+        assert_eq!(
+            add_duration(time, "90m").unwrap(),
+            "2001-01-01T02:40:00.123Z"
+        );
         assert!(
-            unix("yesterday", "s").is_err()
-                && unix(time, "h").is_err()
-                && after(time, "soon").is_err()
+            to_unix_time("yesterday", "s").is_err()
+                && to_unix_time(time, "h").is_err()
+                && add_duration(time, "soon").is_err()
         );
     }
 

@@ -1,5 +1,5 @@
-//! Notification links to the web UI and the rule's runbook, plus signed links for acknowledging or
-//! silencing an incident without logging in.
+//! Builds the links in a notification: links to the web UI and the rule's runbook, and signed links
+//! for acknowledging an incident or silencing a rule without logging in.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -15,20 +15,20 @@ use super::percent_encode;
 /// How long a signed link is valid. A week ensures that it still works after a long weekend.
 const LINK_TTL_MS: u64 = 7 * 24 * 3_600_000;
 
-/// Longer links are omitted because services would reject the entire message. An attacker could
-/// trigger this with a long hostname.
+/// Longer URLs are omitted. Otherwise, an attacker could use a long hostname to make services
+/// reject the entire message.
 const URL_CHARS_MAX: usize = 600;
 
 /// The output field that holds the runbook URL, named after the Prometheus annotation.
 const RUNBOOK_FIELD: &str = "runbook_url";
 
-/// A thread's Acknowledge link also covers incidents that join the group during this window after
-/// the message is created. Those incidents appear in the thread's replies and on the link's landing
-/// page.
+/// A thread's Acknowledge link also covers incidents that join the incident group up to this long
+/// after the message is created. Those incidents appear in the thread's replies and on the link's
+/// landing page.
 const INCIDENT_GROUP_WINDOW_MS: u64 = 3_600_000;
 
 /// The length of an HMAC-SHA256 signature.
-const TAG_BYTES: usize = 32;
+const SIGNATURE_BYTES: usize = 32;
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Link {
@@ -74,7 +74,7 @@ pub enum LinkAction {
 /// An error verifying a signed link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
-    /// The signature does not match.
+    /// The token is malformed, or its signature doesn't match.
     #[error("This link is not valid for this cluster.")]
     Invalid,
     /// The link is too old.
@@ -87,8 +87,8 @@ impl ActionLink {
     pub fn sign(&self, key: &LinkKey) -> String {
         let mut token =
             postcard::to_stdvec(self).expect("serializing integers and strings cannot fail");
-        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key.0), &token);
-        token.extend(tag.as_ref());
+        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key.0), &token);
+        token.extend(signature.as_ref());
         URL_SAFE_NO_PAD.encode(token)
     }
 
@@ -97,11 +97,11 @@ impl ActionLink {
         let token = URL_SAFE_NO_PAD
             .decode(token)
             .map_err(|_| LinkError::Invalid)?;
-        let (payload, tag) = token
-            .split_last_chunk::<TAG_BYTES>()
+        let (payload, signature) = token
+            .split_last_chunk::<SIGNATURE_BYTES>()
             .ok_or(LinkError::Invalid)?;
         let key = hmac::Key::new(hmac::HMAC_SHA256, &key.0);
-        hmac::verify(&key, payload, tag).map_err(|_| LinkError::Invalid)?;
+        hmac::verify(&key, payload, signature).map_err(|_| LinkError::Invalid)?;
 
         let link: Self = postcard::from_bytes(payload).map_err(|_| LinkError::Invalid)?;
         if now < link.expires_at {
@@ -117,7 +117,8 @@ pub(super) fn web_ui_url(external_url: &str, notification: &Notification, alert:
     let external_url = external_url.trim_end_matches('/');
 
     // Prefer the incident page, which also links to the rest of the incident group. Don't use it
-    // for notice-only incidents, because they disappear an hour or two after their last alert.
+    // for incidents that don't need triage, because they disappear an hour or two after their last
+    // alert.
     if let Some(thread) = &notification.incident
         && thread.incident.needs_decision()
     {

@@ -37,7 +37,7 @@ impl Markup {
     }
 }
 
-/// Escapes HTML special characters, which also neutralizes Slack links and mentions.
+/// Escapes `&`, `<` and `>` for HTML. This also neutralizes Slack links and mentions.
 pub fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
@@ -58,7 +58,8 @@ pub fn escape_markdown(text: &str) -> String {
             }
             // At the start of a line, these characters create lists, horizontal rules and headings.
             '-' | '+' | '=' => line_so_far.is_empty(),
-            // A colon starts a definition at the start of a line, and a link in `https://`.
+            // A leading colon creates a definition list, and the colon in `https://` creates a
+            // link.
             ':' => line_so_far.is_empty() || text[index..].starts_with("://"),
             // `1.` or `1)` at the start of a line creates a numbered list.
             '.' | ')' if !line_so_far.is_empty() && has_only_digits => true,

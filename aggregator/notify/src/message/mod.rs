@@ -26,10 +26,10 @@ pub(crate) use template::{
     Globals, MessageTemplates, Template, UNUSED_OPTION_ERROR, referenced_output_fields,
 };
 
-/// Values longer than this get their own row.
-const SHORT_CHARS_MAX: usize = 40;
+/// A field whose value is longer than this gets its own row in the message's field table.
+const SHORT_FIELD_CHARS_MAX: usize = 40;
 
-/// The maximum length of agent-supplied advice.
+/// The maximum length of the `What to do` advice, which is supplied by the agent.
 const ADVICE_CHARS_MAX: usize = 300;
 
 /// A human-readable notification. Its fields are available as template variables, along with the
@@ -90,11 +90,11 @@ impl Message {
     /// Renders a notification without templates.
     pub(crate) fn new(notification: &Notification, external_url: Option<&str>) -> Self {
         let alert = document::as_alert(notification);
-        let document = parse(&document::render(notification));
+        let document = parse_document(&document::render(notification));
         let subject = wording::title(notification, &alert);
 
-        // A reply in an incident thread can cover multiple findings. The headline finding supplies
-        // the title, text and fields.
+        // A reply in an incident thread can cover multiple findings. One of them, the headline,
+        // supplies the title, text and fields.
         let headline = match (&notification.content, &notification.incident) {
             (Content::Group(group), Some(_)) => {
                 wording::headline(group).and_then(|spread| spread.example.as_ref())
@@ -120,8 +120,8 @@ impl Message {
             links: links::all(notification, &alert, external_url),
             event: event_name(&notification.event),
             status: status(&notification.event),
-            reference: response_values(notification.reference.as_ref()),
-            thread: response_values(notification.thread.as_ref()),
+            reference: parse_reference(notification.reference.as_ref()),
+            thread: parse_reference(notification.thread.as_ref()),
             external_url: external_url.map(str::to_owned),
             alert: document.clone(),
             alerts: alerts(&document),
@@ -158,7 +158,7 @@ impl Message {
     }
 }
 
-pub(crate) fn parse(document: &str) -> serde_json::Value {
+pub(crate) fn parse_document(document: &str) -> serde_json::Value {
     serde_json::from_str(document).expect("the document is valid JSON")
 }
 
@@ -192,8 +192,8 @@ fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
 
 /// Synthesizes a document for a grouped finding whose alert isn't in the notification.
 ///
-/// Findings that differ only by resource (a `FindingSpread`) share one example alert. For the other
-/// resources, only the rule and the group labels are available.
+/// Findings that differ only by resource (a `FindingSpread`) share one example alert, which comes
+/// from one of those resources. For the rest, only the rule and the group labels are available.
 fn synthesize_alert(
     envelope: &serde_json::Value,
     spread: &serde_json::Value,
@@ -201,7 +201,8 @@ fn synthesize_alert(
 ) -> serde_json::Value {
     let example = &spread["alert"];
 
-    // Custom fields (names without a dot) are the same for all of these findings.
+    // Custom fields (names without a dot) are the same throughout a spread, so copy them from the
+    // example.
     let example_fields = example["output_fields"].as_object().into_iter().flatten();
     let custom_fields = example_fields.filter(|(name, _)| !name.contains('.'));
     let labels = envelope["group"].as_object().into_iter().flatten();
@@ -260,7 +261,7 @@ fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
         format!("{kind} {name}").trim().to_owned()
     };
 
-    let alert_keys = [
+    let properties = [
         ("rule", alert.rule.to_string()),
         ("priority", alert.priority.name().to_owned()),
         ("source", alert.source.to_string()),
@@ -274,14 +275,14 @@ fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
         .map(|(name, value)| (&**name, value.to_string()))
         .filter(|(name, _)| *name != "evt.time");
 
-    alert_keys
+    properties
         .into_iter()
         .chain(output_fields)
         .filter(|(_, value)| !value.is_empty() && value != "<NA>")
         .map(|(name, value)| Field {
             name: name.to_owned(),
             key: name.to_owned(),
-            short: value.chars().count() <= SHORT_CHARS_MAX,
+            short: value.chars().count() <= SHORT_FIELD_CHARS_MAX,
             value,
         })
         .collect()
@@ -310,9 +311,9 @@ pub(crate) fn event_name(event: &NotificationEvent) -> &'static str {
     }
 }
 
-/// Parses the service's JSON reference to an earlier message, such as its ID. Returns null if there
-/// isn't one.
-fn response_values(reference: Option<&Text>) -> serde_json::Value {
+/// Parses the service's JSON reference to an earlier message, such as the message ID. Returns null
+/// if there is no valid reference.
+fn parse_reference(reference: Option<&Text>) -> serde_json::Value {
     reference
         .and_then(|reference| serde_json::from_str(reference).ok())
         .unwrap_or_default()
@@ -348,7 +349,10 @@ pub(crate) struct BatchContext {
 impl BatchContext {
     pub(crate) fn new(alerts: &[ArchiveAlert]) -> Self {
         Self {
-            alerts: alerts.iter().map(|alert| parse(&alert.to_json())).collect(),
+            alerts: alerts
+                .iter()
+                .map(|alert| parse_document(&alert.to_json()))
+                .collect(),
         }
     }
 }

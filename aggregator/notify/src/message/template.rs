@@ -24,12 +24,12 @@ use crate::examples;
 /// The instruction budget for a single render. A body with 1,000 fields uses about 10,000.
 const FUEL: u64 = 1_000_000;
 
-// A template's name determines how its values are escaped (see `print_value`). Names with a file
-// extension use minijinja's auto-escaping.
-const TEXT: &str = "text.txt";
-const JSON: &str = "body.json";
+// Template names. A template's name determines how its values are escaped (see `print_value`).
+// Names with a file extension use minijinja's auto-escaping.
+const PLAIN_TEXT: &str = "text.txt";
+const JSON_BODY: &str = "body.json";
 #[cfg(feature = "smtp")]
-const HTML: &str = "body.html";
+const HTML_BODY: &str = "body.html";
 const SUBJECT: &str = "subject";
 const MARKDOWN_TEXT: &str = "markdown";
 const HTML_TEXT: &str = "markup";
@@ -94,21 +94,21 @@ impl Warning {
 pub(crate) struct Globals {
     /// The `options` variable.
     pub(crate) options: BTreeMap<String, String>,
-    /// Filters such as `alert | labels`. Each renders a set of templates for an alert and omits
-    /// empty results.
+    /// Named sets of templates, such as `labels`. Each set becomes a filter (`alert | labels`) that
+    /// renders its templates for an alert and omits empty results.
     pub(crate) mappings: BTreeMap<&'static str, Arc<BTreeMap<String, Template>>>,
 }
 
 impl Template {
     /// Compiles a template for plain text.
     pub(crate) fn text(source: &str) -> Result<Self, TemplateError> {
-        Self::compile(TEXT, source, &Globals::default(), &example_messages())
+        Self::compile(PLAIN_TEXT, source, &Globals::default(), &example_messages())
     }
 
     /// Compiles a markup template. Interpolated values are escaped unless marked `safe`.
     pub(crate) fn markup(source: &str, markup: Markup) -> Result<Self, TemplateError> {
         let name = match markup {
-            Markup::Plain => TEXT,
+            Markup::Plain => PLAIN_TEXT,
             Markup::Markdown => MARKDOWN_TEXT,
             Markup::Html => HTML_TEXT,
         };
@@ -117,36 +117,36 @@ impl Template {
 
     /// Compiles a plain text template whose only variable is `options`.
     pub(crate) fn options(source: &str, globals: &Globals) -> Result<Self, TemplateError> {
-        Self::compile::<()>(TEXT, source, globals, &[])
+        Self::compile::<()>(PLAIN_TEXT, source, globals, &[])
     }
 
     /// Compiles a template for an HTML document.
     #[cfg(feature = "smtp")]
     pub(crate) fn html(source: &str) -> Result<Self, TemplateError> {
-        Self::compile(HTML, source, &Globals::default(), &example_messages())
+        Self::compile(HTML_BODY, source, &Globals::default(), &example_messages())
     }
 
     /// Compiles a template for the JSON body of a notification.
     pub(crate) fn json(source: &str, globals: &Globals) -> Result<Self, TemplateError> {
-        Self::compile(JSON, source, globals, &example_messages())
+        Self::compile(JSON_BODY, source, globals, &example_messages())
     }
 
     /// Compiles a template for a batch of alerts. The output is either plain text or a sequence of
     /// JSON values.
-    pub(crate) fn archive(
+    pub(crate) fn archive_batch(
         source: &str,
         globals: &Globals,
         is_text: bool,
     ) -> Result<Self, TemplateError> {
         let alerts = BatchContext::new(&[examples::archived(1), examples::archived(2)]);
-        let name = if is_text { TEXT } else { JSON };
+        let name = if is_text { PLAIN_TEXT } else { JSON_BODY };
         Self::compile(name, source, globals, &[alerts])
     }
 
     /// Compiles a JSON template for a single archived alert. The alert's keys are the variables.
-    pub(crate) fn archive_one(source: &str, globals: &Globals) -> Result<Self, TemplateError> {
+    pub(crate) fn alert_json(source: &str, globals: &Globals) -> Result<Self, TemplateError> {
         Self::compile(
-            JSON,
+            JSON_BODY,
             source,
             globals,
             &BatchContext::new(&[examples::archived(1)]).alerts,
@@ -164,10 +164,10 @@ impl Template {
         Ok(template)
     }
 
-    /// Compiles a plain text template for an archived alert.
-    pub(crate) fn alert(source: &str) -> Result<Self, TemplateError> {
+    /// Compiles a plain text template for a single archived alert.
+    pub(crate) fn alert_text(source: &str) -> Result<Self, TemplateError> {
         Self::compile(
-            TEXT,
+            PLAIN_TEXT,
             source,
             &Globals::default(),
             &BatchContext::new(&[examples::archived(1)]).alerts,
@@ -211,7 +211,7 @@ impl Template {
         for (name, templates) in globals.mappings.clone() {
             let warning = warning.clone();
             environment.add_filter(name, move |Serde(alert)| {
-                render_each(&templates, &alert, &warning)
+                render_mapping(&templates, &alert, &warning)
             });
         }
 
@@ -283,7 +283,7 @@ impl Template {
             .render(Serde(variables))
             .map_err(TemplateError::Jinja)?;
 
-        if self.name == JSON {
+        if self.name == JSON_BODY {
             let mut values = serde_json::Deserializer::from_str(&text).into_iter::<IgnoredAny>();
             values
                 .try_for_each(|value| value.map(drop))
@@ -298,7 +298,8 @@ impl Template {
         self.warning.ok_or_warn(name, self.render(variables))
     }
 
-    /// Takes the latest error from this template or its labels.
+    /// Takes the latest rendering error from this template or from one of its
+    /// [`Globals::mappings`].
     pub(crate) fn take_warning(&self) -> Option<String> {
         self.warning.take()
     }
@@ -326,8 +327,8 @@ fn print_value(
     Ok(output.write_str(&text)?)
 }
 
-/// Renders an alert's labels or annotations, omitting any that fail or are empty.
-fn render_each(
+/// Renders a mapping's templates for an alert, omitting any that fail or render as empty.
+fn render_mapping(
     templates: &BTreeMap<String, Template>,
     alert: &serde_json::Value,
     warning: &Warning,
@@ -346,7 +347,7 @@ pub struct AlertTemplate(Template);
 impl AlertTemplate {
     pub fn compile(source: &str) -> Result<Self, TemplateError> {
         Template::compile(
-            TEXT,
+            PLAIN_TEXT,
             source,
             &Globals::default(),
             &[to_document(&examples::archived(1).alert)],
@@ -369,7 +370,7 @@ impl AlertTemplate {
 }
 
 fn to_document(alert: &Alert) -> serde_json::Value {
-    super::parse(&alert.to_falco_json())
+    super::parse_document(&alert.to_falco_json())
 }
 
 /// Returns the field names that a template references as `output_fields['name']` or
@@ -443,7 +444,8 @@ impl MessageTemplates {
         })
     }
 
-    /// Compiles the template for the `key` variable. Fails if the body doesn't use it.
+    /// Compiles the `title` or `text` template, as named by `key`. Fails if the template is set but
+    /// the body doesn't use that variable.
     fn compile_part(
         key: &'static str,
         source: Option<&str>,

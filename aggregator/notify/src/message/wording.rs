@@ -22,13 +22,13 @@ const VALUE_CHARS_MAX: usize = 80;
 const LONG_TEXT_CHARS_MAX: usize = 2 * COMMAND_CHARS_MAX;
 
 /// The maximum number of findings to list in a group summary.
-const LINES_MAX: usize = 8;
+const LISTED_FINDINGS_MAX: usize = 8;
 
 /// If an alert was delayed by at least this long, show its date as well as its time.
-const DATE_AFTER_MS: u64 = 3_600_000;
+const SHOW_DATE_AFTER_MS: u64 = 3_600_000;
 
-/// Returns a title that describes what happened and where. `alert` represents the entire
-/// notification.
+/// Returns a title that describes what happened and where. `alert` is the finding's alert, or the
+/// synthetic alert for a group or rate-limit summary.
 pub(super) fn title(notification: &Notification, alert: &Alert) -> String {
     let priority = alert.priority.name();
     let rule = &alert.rule;
@@ -59,23 +59,23 @@ pub(super) fn title(notification: &Notification, alert: &Alert) -> String {
         _ => format!("{priority}: {rule}{}", on_host(&alert.hostname)),
     };
 
-    one_line(&title)
+    sanitize(&title)
 }
 
 /// Returns a phrase such as `incident in web-3, service nginx`.
 fn describe_incidents(thread: &IncidentThread) -> String {
     let origin = &thread.incident.origin;
-    match thread.incidents.saturating_sub(1) {
+    match thread.incident_count.saturating_sub(1) {
         0 => format!("incident in {origin}"),
         others => format!("incident in {origin} (+{others} similar)"),
     }
 }
 
-/// Returns a reply's subject. It must match the first message's, or Gmail starts a new
-/// conversation.
+/// Returns a reply's email subject. It must match the subject of the thread's first message, or
+/// Gmail starts a new conversation.
 pub(super) fn reply_subject(notification: &Notification) -> Option<String> {
-    let first = notification.incident.as_ref()?.first.as_ref()?;
-    Some(one_line(&format!(
+    let first = notification.incident.as_ref()?.first_finding.as_ref()?;
+    Some(sanitize(&format!(
         "Re: {}: {}{}",
         first.alert.priority.name(),
         first.alert.rule,
@@ -99,8 +99,8 @@ fn on_host(hostname: &str) -> String {
     }
 }
 
-/// Picks the finding for a reply's title: the most recent of the most severe. Earlier findings
-/// often just repeat the rule that started the thread.
+/// Picks the finding for a reply's title: the most severe one. Ties go to the most recent, because
+/// earlier findings often just repeat the rule that started the thread.
 pub(super) fn headline(group: &FindingGroup) -> Option<&FindingSpread> {
     group
         .spreads
@@ -117,8 +117,10 @@ pub(super) fn summary(notification: &Notification) -> String {
             describe_finding(finding, thread) + &describe_affected_locations(thread, ' ')
         }
         Content::Group(group) => {
-            list_findings(group, thread.is_some_and(|thread| thread.incidents == 1))
-                + &describe_affected_locations(thread, '\n')
+            list_findings(
+                group,
+                thread.is_some_and(|thread| thread.incident_count == 1),
+            ) + &describe_affected_locations(thread, '\n')
         }
         Content::RateLimitSummary(summary) => describe_rate_limit(summary),
     }
@@ -129,13 +131,13 @@ fn describe_finding(finding: &Finding, thread: Option<&IncidentThread>) -> Strin
     let mut sentences = vec![describe_action(&finding.alert), describe_location(finding)];
 
     if let Some(IncidentThread { incident, .. }) = thread {
-        // For other origin kinds, this would just repeat `describe_location`.
+        // For the origin kinds that aren't listed here, the origin would just repeat the location.
         let kind = incident.origin.kind;
         if matches!(
             kind,
             OriginKind::Login | OriginKind::Job | OriginKind::Overflow
         ) {
-            let origin = shorten(&one_line(&incident.origin.describe()), COMMAND_CHARS_MAX);
+            let origin = shorten(&sanitize(&incident.origin.describe()), COMMAND_CHARS_MAX);
             sentences.push(format!("Origin: {origin}."));
         }
         if incident.finding_count() > 1 {
@@ -150,8 +152,9 @@ fn describe_finding(finding: &Finding, thread: Option<&IncidentThread>) -> Strin
     sentences.join(" ")
 }
 
-/// If the incident spans multiple pods or hosts, returns `separator` and a sentence with the count.
-/// This isn't otherwise visible, because a message only includes each finding's latest alert.
+/// If the incident spans multiple pods or hosts, returns `separator` and a sentence that says how
+/// many. The rest of the message doesn't show this, because it only includes each finding's latest
+/// alert.
 fn describe_affected_locations(thread: Option<&IncidentThread>, separator: char) -> String {
     let locations = thread.map_or(0, |thread| thread.incident.locations.len());
     if locations > 1 {
@@ -198,7 +201,7 @@ fn describe_location(finding: &Finding) -> String {
 
     // An alert that sat in the agent's spool may be from a different day.
     let happened_at = UnixMillis(alert.time.0 / 1_000_000);
-    let format = if finding.received_at.0.abs_diff(happened_at.0) < DATE_AFTER_MS {
+    let format = if finding.received_at.0.abs_diff(happened_at.0) < SHOW_DATE_AFTER_MS {
         "%H:%M UTC"
     } else {
         "%b %-d %H:%M UTC"
@@ -213,7 +216,7 @@ fn describe_location(finding: &Finding) -> String {
 
 /// Lists a group's first findings, one per line, followed by a count of the rest.
 fn list_findings(group: &FindingGroup, is_one_incident: bool) -> String {
-    let mut shown = Vec::from_iter(group.spreads.iter().take(LINES_MAX));
+    let mut shown = Vec::from_iter(group.spreads.iter().take(LISTED_FINDINGS_MAX));
     if is_one_incident {
         // List an incident's findings chronologically.
         shown.sort_by_key(|spread| {
@@ -245,7 +248,7 @@ fn finding_line(spread: &FindingSpread, is_one_incident: bool) -> String {
 
     let location = if !is_one_incident {
         let resources = join_names(spread.resources.keys().map(|resource| &**resource));
-        format!(" ({})", shorten(&one_line(&resources), COMMAND_CHARS_MAX))
+        format!(" ({})", shorten(&sanitize(&resources), COMMAND_CHARS_MAX))
     } else if let Some(alert) = alert
         && let Some((_, pod)) = alert.pod()
     {
@@ -263,7 +266,7 @@ fn finding_line(spread: &FindingSpread, is_one_incident: bool) -> String {
 
 /// Returns a line that counts the unlisted findings, if there are any.
 fn remainder_line(group: &FindingGroup) -> Option<String> {
-    let rest = group.spreads.get(LINES_MAX..).unwrap_or_default();
+    let rest = group.spreads.get(LISTED_FINDINGS_MAX..).unwrap_or_default();
     let findings_in_rest: u64 = rest
         .iter()
         .flat_map(|spread| spread.resources.values())
@@ -301,22 +304,22 @@ fn describe_rate_limit(summary: &RateLimitSummary) -> String {
 }
 
 fn code_span(command: &str) -> String {
-    format!("`{}`", shorten(&one_line(command), COMMAND_CHARS_MAX))
+    format!("`{}`", shorten(&sanitize(command), COMMAND_CHARS_MAX))
 }
 
 fn short_text(text: &str) -> String {
-    shorten(&one_line(text), VALUE_CHARS_MAX)
+    shorten(&sanitize(text), VALUE_CHARS_MAX)
 }
 
 fn long_text(text: &str) -> String {
-    shorten(&one_line(text), LONG_TEXT_CHARS_MAX)
+    shorten(&sanitize(text), LONG_TEXT_CHARS_MAX)
 }
 
 /// Replaces line breaks and backticks in untrusted alert text.
 ///
 /// An attacker could use a line break to spoof a line of the notification, or a backtick to make
 /// part of a command appear outside its code span.
-fn one_line(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     text.replace(|c: char| c.is_control() || c.is_whitespace(), " ")
         .replace('`', "ˋ")
 }
@@ -406,9 +409,9 @@ mod tests {
         let incident = Some(IncidentThread {
             incident_group: tiercel_alert::IncidentGroupKey(0),
             incident: serde_json::from_value(incident).unwrap(),
-            incidents: 1,
+            incident_count: 1,
             is_reply: true,
-            first: Some(finding),
+            first_finding: Some(finding),
         });
         Notification {
             incident,
@@ -482,7 +485,7 @@ mod tests {
     #[test]
     fn multi_host_reply_lists_hosts() {
         let mut reply = into_reply(examples::group(), ["Host", "", ""], 1);
-        reply.incident.as_mut().unwrap().incidents = 3;
+        reply.incident.as_mut().unwrap().incident_count = 3;
 
         let title = title(&reply, &super::super::document::as_alert(&reply));
         assert!(

@@ -143,7 +143,7 @@ enum PresetMode {
     /// An archive that sends a batch of alerts per request.
     Archive,
     /// Sends notifications or, with `mode: archive`, one request per alert. To work in both modes,
-    /// the body may only use keys from the JSON document.
+    /// the body template may only use the keys of the alert's JSON document.
     Both,
 }
 
@@ -187,7 +187,7 @@ impl Preset {
 
     /// Returns the path of the preset's URL, if the service has a fixed URL.
     #[cfg(test)]
-    pub(crate) fn service_path(&self) -> Option<String> {
+    pub(crate) fn fixed_url_path(&self) -> Option<String> {
         let options = self
             .file
             .options
@@ -206,7 +206,7 @@ impl Preset {
     }
 
     /// Returns the preset-specific configuration keys and their descriptions.
-    fn keys(&self) -> Vec<(String, &str)> {
+    fn config_keys(&self) -> Vec<(String, &str)> {
         let used = Template::variables(&self.file.body);
         let templates = TEMPLATE_OPTIONS
             .into_iter()
@@ -216,7 +216,7 @@ impl Preset {
             .file
             .options
             .iter()
-            .map(|(name, option)| (option.key(name), option.about.as_str()));
+            .map(|(name, option)| (option.config_key(name), option.about.as_str()));
         let mappings = self
             .mappings()
             .map(|(name, _)| (name.to_owned(), MAPPING_DESCRIPTION));
@@ -227,7 +227,8 @@ impl Preset {
             .collect()
     }
 
-    /// Returns `labels` and `annotations` with their default templates, if the preset has any.
+    /// Returns the preset's mappings (`labels` and `annotations`, which map names to templates)
+    /// with their default entries. Omits any mapping that the preset doesn't define.
     fn mappings(&self) -> impl Iterator<Item = (&'static str, &BTreeMap<String, String>)> {
         let all = [
             ("labels", &self.file.labels),
@@ -246,7 +247,7 @@ impl Preset {
     ) -> Option<BTreeMap<String, String>> {
         let mut values = BTreeMap::new();
         for (name, option) in &self.file.options {
-            let key = option.key(name);
+            let key = option.config_key(name);
             let value = match (configured.get(&key), &option.default) {
                 (Some(path), _) if option.secret => {
                     read_secret(Path::new(path)).map_err(|error| error.to_string())
@@ -282,7 +283,7 @@ impl Preset {
         globals: &Globals,
     ) -> Result<HttpClient, OptionError> {
         if http.url.is_none() && http.url_file.is_none() {
-            http.url = self.default_url(globals)?;
+            http.url = self.fixed_url(globals)?;
         }
         if let Some(mut url) = http.url.as_deref().and_then(|url| Url::parse(url).ok()) {
             if let Some(path) = self.file.path.as_deref().filter(|_| url.path() == "/") {
@@ -307,7 +308,7 @@ impl Preset {
     }
 
     /// Returns the service's fixed URL, if it has one. Interpolated options are percent-encoded.
-    fn default_url(&self, globals: &Globals) -> Result<Option<String>, OptionError> {
+    fn fixed_url(&self, globals: &Globals) -> Result<Option<String>, OptionError> {
         let Some(template) = &self.file.url else {
             return Ok(None);
         };
@@ -336,7 +337,7 @@ impl Preset {
             client: self.build_client(http, globals)?,
             content_type: self.file.content_type.clone(),
             id_tokens: None,
-            error: Some(
+            error_template: Some(
                 Template::response(&self.file.error)
                     .expect("built-in presets are validated by tests"),
             ),
@@ -347,8 +348,8 @@ impl Preset {
         match (self.file.mode, context.mode) {
             // An archive-only preset's body renders an entire batch.
             (PresetMode::Archive, _) => {
-                let body =
-                    Template::archive(source, globals, self.has_text_body()).map_err(body_error)?;
+                let body = Template::archive_batch(source, globals, self.has_text_body())
+                    .map_err(body_error)?;
                 Ok(BuiltReceiver::Archive(Arc::new(Webhook {
                     destination,
                     body,
@@ -356,7 +357,7 @@ impl Preset {
             }
             // A dual-mode preset's body renders a single alert, so send one request per alert.
             (PresetMode::Both, Mode::Archive) => {
-                let body = Some(Template::archive_one(source, globals).map_err(body_error)?);
+                let body = Some(Template::alert_json(source, globals).map_err(body_error)?);
                 Ok(BatchReceiver::build(
                     AlertWebhook {
                         destination,
@@ -395,7 +396,7 @@ impl Preset {
         let mut globals = globals.clone();
         globals.mappings.remove(name);
         Template::json(body, &globals).is_ok()
-            || Template::archive(body, &globals, self.has_text_body()).is_ok()
+            || Template::archive_batch(body, &globals, self.has_text_body()).is_ok()
     }
 
     /// Combines the templates with two optional features: updates to earlier messages
@@ -448,7 +449,7 @@ fn compile_mapping(
     document: &mut Document,
 ) -> BTreeMap<String, Template> {
     let compile =
-        |source| Template::alert(source).expect("built-in presets are validated by tests");
+        |source| Template::alert_text(source).expect("built-in presets are validated by tests");
     let mut templates: BTreeMap<_, _> = defaults
         .iter()
         .map(|(name, source)| (name.clone(), compile(source)))
@@ -471,7 +472,7 @@ fn compile_mapping(
             );
         }
 
-        match Template::alert(&source.value) {
+        match Template::alert_text(&source.value) {
             Ok(template) => drop(templates.insert(name, template)),
             Err(error) => document.error(&source, error.to_string()),
         }
@@ -481,7 +482,7 @@ fn compile_mapping(
 }
 
 impl PresetOption {
-    fn key(&self, name: &str) -> String {
+    fn config_key(&self, name: &str) -> String {
         if self.secret {
             format!("{name}_file")
         } else {
@@ -514,7 +515,7 @@ impl Kind for Preset {
         context: &Context<'_>,
     ) -> Option<BuiltReceiver> {
         // Separate the common HTTP options from the preset's own keys.
-        let keys = self.keys();
+        let keys = self.config_keys();
         let names: Vec<&str> = keys.iter().map(|(name, _)| name.as_str()).collect();
         let (http, mut configured) =
             document.read_with_extra_keys::<HttpOptions>(section, &names)?;
@@ -585,7 +586,7 @@ impl Kind for Preset {
         properties(&mut schema).extend(references);
 
         // Add the preset's own keys. Mappings such as `labels` are objects.
-        let options = self.keys().into_iter().map(|(name, about)| {
+        let options = self.config_keys().into_iter().map(|(name, about)| {
             let is_mapping = self.mappings().any(|(mapping, _)| mapping == name);
             let types = if is_mapping {
                 json!("object")

@@ -50,7 +50,7 @@ fn start_recording_server() -> (String, RecordedRequests) {
 async fn send(preset: &Preset, notification: &Notification) -> (String, String) {
     let (url, requests) = start_recording_server();
     let (_secrets, receivers) = from_example(preset, &url, &[]);
-    match receivers.get("test") {
+    match receivers.notifier("test") {
         Some(notifier) => drop(
             crate::Notifier::deliver(notifier, notification)
                 .await
@@ -84,7 +84,7 @@ fn lifecycle_events() -> [NotificationEvent; 4] {
 async fn preset_requests_match_snapshot() {
     let mut text = String::new();
     for preset in all() {
-        // Any signing key will enable action links.
+        // Action links are only included if there is a signing key.
         let notification = Notification {
             link_key: Some(LinkKey([7; 32])),
             ..examples::finding()
@@ -175,9 +175,9 @@ fn parse_markdown(text: &str) -> (String, Vec<String>) {
     (visible, markup)
 }
 
-/// Sends an alert full of markup through each notifier preset. The snapshot lists the JSON keys
-/// where it appears unescaped (`*` is an array item), so a reviewer must confirm that the service
-/// treats those keys as plain text.
+/// Sends an alert full of markup through each notifier preset. The snapshot lists the JSON keys in
+/// which the markup appears unescaped (`*` is an array item). Before adding a key to the snapshot,
+/// confirm that the service treats it as plain text.
 #[tokio::test]
 async fn alert_values_are_escaped_except_in_plain_text_keys() {
     let Content::Finding(finding) = examples::finding().content else {
@@ -215,7 +215,7 @@ async fn alert_values_are_escaped_except_in_plain_text_keys() {
         .iter()
         .filter(|preset| preset.modes() == [Mode::Notify])
     {
-        let has_text = preset.keys().iter().any(|(key, _)| key == "text");
+        let has_text = preset.config_keys().iter().any(|(key, _)| key == "text");
         let mut pointers = std::collections::BTreeSet::new();
 
         // Each preset runs with its default text, and with a custom `text` if it has that option.
@@ -223,7 +223,7 @@ async fn alert_values_are_escaped_except_in_plain_text_keys() {
         for options in [&[][..], &["text: '{{ output }}'"]].into_iter().take(runs) {
             let (url, requests) = start_recording_server();
             let (_secrets, receivers) = from_example(preset, &url, options);
-            crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
+            crate::Notifier::deliver(receivers.notifier("test").unwrap(), &notification)
                 .await
                 .unwrap();
 
@@ -381,8 +381,8 @@ fn mock_service(
             return Ok(json!({"ok": true, "channel": "C1", "ts": id, "message": {}}));
         }
 
-        // Telegram: an edit must refer to an existing message. The status is the line containing
-        // "by ada", the test user.
+        // Telegram: an edit must refer to an existing message. The status is the line that names
+        // the test user ("by ada").
         "/botmy-token/sendMessage" | "/botmy-token/editMessageText" => {
             let is_edit = path.ends_with("Text");
             let id = if is_edit {
@@ -454,8 +454,9 @@ fn mock_service(
     Ok(json!({}))
 }
 
-/// Runs a finding's full lifecycle against each mock service. Every event through resolution must
-/// update the same entry. Only Slack creates additional entries, as thread replies.
+/// Runs a finding's full lifecycle against each mock service. Every event, up to and including
+/// resolution, must update the same message, incident or alert. Only Slack creates additional
+/// messages, as thread replies.
 #[tokio::test]
 async fn finding_lifecycle_updates_a_single_message() {
     let mut text = String::new();
@@ -477,7 +478,7 @@ async fn finding_lifecycle_updates_a_single_message() {
         });
         let preset = all().iter().find(|preset| preset.name == name).unwrap();
         let (_secrets, receivers) = from_example(preset, &url, &[]);
-        let notifier = receivers.get("test").unwrap();
+        let notifier = receivers.notifier("test").unwrap();
 
         // Send two alerts, followed by the open, acknowledged and resolved events.
         let mut reference = None;
@@ -545,8 +546,8 @@ async fn finding_lifecycle_updates_a_single_message() {
     }
 
     // Each line shows an event and the service's state afterward. Slack and Telegram messages
-    // appear as `first line [status]`, separated by commas. `again` is the entry count after the
-    // finding recurs.
+    // appear as `first line [status]`, separated by commas. `again` is the number of stored
+    // messages, incidents or alerts after the finding recurs.
     expect_test::expect![[r#"
         slack
           alert: Warning: Read sensitive file on web-1 (5 alerts) []
@@ -634,7 +635,7 @@ async fn alertmanager_has_one_alert_per_open_finding_with_server() {
         };
         references.insert(
             number,
-            crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
+            crate::Notifier::deliver(receivers.notifier("test").unwrap(), &notification)
                 .await
                 .unwrap(),
         );
@@ -665,7 +666,7 @@ async fn ntfy_publishes_the_message_with_server() {
         link_key: Some(LinkKey([1; 32])),
         ..examples::finding()
     };
-    crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
+    crate::Notifier::deliver(receivers.notifier("test").unwrap(), &notification)
         .await
         .unwrap();
     let message = testing::get(format!("http://{address}/security/json?poll=1"))
@@ -839,7 +840,7 @@ async fn influxdb_stores_each_alert_once_with_server() {
         &format!("url: 'http://127.0.0.1:{port}/write?db=falco'"),
     );
 
-    // The second alert contains line protocol special characters.
+    // The second alert contains characters that are special in InfluxDB's line protocol.
     let alert = examples::archived(1);
     let hostile = Alert {
         rule: "a, b=\"c\\".into(),
@@ -944,7 +945,7 @@ async fn payloads_match_falcosidekick() {
             .unwrap();
         let (url, requests) = start_recording_server();
         let (_secrets, receivers) = from_example(kind, &url, &[]);
-        if let Some(notifier) = receivers.get("test") {
+        if let Some(notifier) = receivers.notifier("test") {
             crate::Notifier::deliver(notifier, &notification(Content::Finding(finding.clone())))
                 .await
                 .unwrap();
@@ -1003,7 +1004,7 @@ fn preset(name: &str) -> &'static Preset {
 async fn deliver_with_response(preset: &Preset, response: &'static str) -> Result<(), String> {
     let url = testing::serve(0, move |_, _| response.into_response());
     let (_secrets, receivers) = from_example(preset, &url, &[]);
-    let result = match receivers.get("test") {
+    let result = match receivers.notifier("test") {
         Some(notifier) => crate::Notifier::deliver(notifier, &examples::finding())
             .await
             .map(drop),
@@ -1135,8 +1136,9 @@ async fn group_uses_only_shared_labels() {
         unreachable!("the example is a group")
     };
 
-    // The group spans two resources but only includes an alert for one. The custom `cluster` field
-    // is shared by all findings. The pod name isn't, so it must not become a group label.
+    // The group spans two resources but includes an alert for only one of them. The custom
+    // `cluster` field is shared by all findings. The pod name isn't, so it must not become a group
+    // label.
     let fields = &mut Arc::make_mut(&mut group.spreads[0].example.as_mut().unwrap().alert).fields;
     *fields = ["cluster", "k8s.pod.name"]
         .map(|name| (name.into(), tiercel_alert::FieldValue::Text("a".into())))
@@ -1147,7 +1149,7 @@ async fn group_uses_only_shared_labels() {
         &url,
         &["labels: {cluster: '{{ output_fields.cluster }}'}"],
     );
-    crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
+    crate::Notifier::deliver(receivers.notifier("test").unwrap(), &notification)
         .await
         .unwrap();
 
@@ -1216,7 +1218,7 @@ async fn custom_body_escapes_values() {
     let alert = Arc::make_mut(&mut finding.alert);
     (alert.output, alert.hostname) = ("[a](b)".into(), "*c*".into());
     alert.fields = vec![("a".into(), tiercel_alert::FieldValue::Text("<d>".into()))];
-    crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
+    crate::Notifier::deliver(receivers.notifier("test").unwrap(), &notification)
         .await
         .unwrap();
     let body: Value = serde_json::from_str(&requests.lock().unwrap()[0].1).unwrap();
@@ -1257,7 +1259,7 @@ async fn labels_and_bodies_can_be_overridden() {
         &url,
         &["body: '[{{ options.routing_key }}, {{ rule }}]'"],
     );
-    crate::Notifier::deliver(receivers.get("test").unwrap(), &examples::finding())
+    crate::Notifier::deliver(receivers.notifier("test").unwrap(), &examples::finding())
         .await
         .unwrap();
     assert_eq!(pop_body(), json!(["pagerduty-key", "Read sensitive file"]));
@@ -1274,7 +1276,7 @@ async fn labels_and_bodies_can_be_overridden() {
     .unwrap();
     assert_eq!(pop_body(), json!(["web-1", "web-1"]));
 
-    // `cloudevents` sends one request per alert. They are popped in reverse order.
+    // `cloudevents` sends one request per alert. The requests are popped in reverse order.
     testing::store_examples(&*archive("cloudevents", &format!("url: '{url}'")), [1, 2])
         .await
         .unwrap();
@@ -1364,7 +1366,7 @@ async fn webhook_body_matches_alertmanager_with_server() {
         (&json!({"hostname": "web-1"}), &json!(7))
     );
 
-    // The second finding has no example alert, so its description is synthesized.
+    // The group doesn't include the second finding's alert, so that description is synthesized.
     assert_eq!(
         group["alerts"][1]["annotations"]["description"],
         "Read sensitive file on web-2"

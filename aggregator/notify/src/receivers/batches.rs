@@ -1,4 +1,5 @@
-//! Splits alerts and notifications into requests that fit a service's limits.
+//! Splits a batch of alerts into requests that fit a service's limits. A notification is sent as a
+//! batch of one.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -44,7 +45,7 @@ pub(crate) struct Item {
     pub(crate) at: UnixMillis,
     pub(crate) json: String,
     pub(crate) alert: Arc<Alert>,
-    /// Shared by all alerts in a finding.
+    /// The finding's fingerprint for an alert, or [`document::key`] for a notification.
     pub(crate) key: String,
     /// Whether the item comes from [`Archive::store_out_of_order`].
     is_out_of_order: bool,
@@ -82,15 +83,16 @@ impl Item {
         )
     }
 
-    /// Returns the name of the object that starts with this item. A retried batch starts with the
-    /// same item even if its size differs, so it overwrites the earlier object.
+    /// Returns the name under which an object store saves a batch that starts with this item. A
+    /// retried batch may differ in size, but it starts with the same item, so it overwrites the
+    /// earlier object.
     pub(crate) fn object_name(&self) -> String {
         let suffix = if self.is_out_of_order { "-single" } else { "" };
         format!("{}{suffix}", self.id)
     }
 }
 
-/// Derives a UUID from item IDs, so it is stable across attempts and members.
+/// Derives a UUID from item IDs, so that every retry and every cluster member uses the same UUID.
 pub(crate) fn stable_uuid(ids: &str) -> Uuid {
     Uuid::new_v5(&Uuid::nil(), ids.as_bytes())
 }
@@ -113,12 +115,13 @@ pub(crate) struct ItemError {
     pub(crate) retryable: bool,
 }
 
-/// A service that accepts multiple items per request. The constants are its per-request limits.
+/// A service that accepts multiple items per request. The `_MAX` constants are its per-request
+/// limits.
 pub(crate) trait Service: fmt::Debug + Send + Sync + 'static {
     const ITEMS_MAX: usize = usize::MAX;
     /// Maximum combined size of the items' JSON.
     const BYTES_MAX: usize;
-    /// Maximum time between the first and last item.
+    /// Maximum difference between the timestamps of the first and last item.
     const SPAN_MS_MAX: u64 = u64::MAX;
     /// The value of [`Archive::wants_backfill`].
     const WANTS_BACKFILL: bool = true;
@@ -218,7 +221,7 @@ impl<S: Service> BatchReceiver<S> {
 
         match retry_reason {
             Some(reason) => {
-                // The service explicitly reported these items as failed.
+                // The service explicitly reported the failure, so the failed items didn't arrive.
                 let may_have_arrived = false;
                 let error = anyhow::Error::msg(reason);
                 Err(DeliveryError::retryable(may_have_arrived, error))

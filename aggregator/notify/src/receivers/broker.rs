@@ -14,13 +14,13 @@ use tiercel_http_client::{OptionError, TlsOptions, read_secret};
 use tokio_rustls::rustls::ClientConfig;
 
 use super::endpoint::Endpoint;
-use crate::message::{Template, TemplateError, parse};
+use crate::message::{Template, TemplateError, parse_document};
 use crate::options::BuiltReceiver;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 use tiercel_state::{ArchiveAlert, UnixMillis};
 
-/// Timeout for a batch, including connection setup.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// Includes connection setup.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Shorter than the batch timeout, so that a batch whose connection attempt hangs is reported as
 /// definitely not delivered.
@@ -30,8 +30,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// them.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// The AMQP routing key limit. Longer subjects are truncated so that a rule name can't block an
-/// archive.
+/// The maximum length of an AMQP routing key. Longer subjects are truncated so that a long rule
+/// name can't make publishing fail and stall the archive.
 const SUBJECT_BYTES_MAX: usize = 255;
 
 /// Options shared by all message brokers.
@@ -53,7 +53,7 @@ pub(crate) struct BrokerOptions {
     key_file: Option<PathBuf>,
 }
 
-/// A cluster's broker addresses, TLS configuration and credentials.
+/// The addresses, TLS configuration and credentials for connecting to a broker cluster.
 pub(super) struct Brokers {
     pub(super) addresses: Vec<Endpoint>,
     pub(super) tls: Option<Arc<ClientConfig>>,
@@ -164,7 +164,7 @@ impl Message {
     fn new(alert: &ArchiveAlert, subject: &Template) -> Result<Self, TemplateError> {
         let document = alert.to_json();
 
-        let mut subject = subject.render(&parse(&document))?;
+        let mut subject = subject.render(&parse_document(&document))?;
         let end = subject.floor_char_boundary(SUBJECT_BYTES_MAX);
         // Truncation can leave a trailing dot, which NATS rejects.
         subject.truncate(subject[..end].trim_end_matches('.').len());
@@ -283,7 +283,7 @@ impl<B: Broker> Receiver for BrokerArchive<B> {
     }
 
     fn timeout(&self) -> Duration {
-        TIMEOUT
+        BATCH_TIMEOUT
     }
 }
 

@@ -19,8 +19,8 @@ use crate::DeliveryError;
 /// as definitely not delivered.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The sender pauses after this many bytes of datagrams. A typical server's receive buffer holds
-/// 208 KiB and drops any overflow.
+/// Sending pauses after this many bytes of datagrams. A typical server has a 208 KiB receive buffer
+/// and drops datagrams that don't fit.
 const BURST_BYTES_MAX: usize = 32 * 1024;
 const BURST_PAUSE: Duration = Duration::from_millis(2);
 

@@ -1,4 +1,5 @@
-//! The configured receivers and their delivery statistics.
+//! The receiver types that are written in Rust, and [`Receivers`], which holds the configured
+//! receivers and their delivery statistics.
 
 #[cfg(feature = "cloud")]
 pub(crate) mod aws;
@@ -67,13 +68,13 @@ impl Receivers {
     }
 
     /// Adds a notifier with the default delivery guarantee.
-    pub fn insert(&mut self, name: String, notifier: Box<dyn Notifier>) {
-        self.insert_with(name, notifier, DeliveryGuarantee::AtLeastOnce, true);
+    pub fn insert_notifier(&mut self, name: String, notifier: Box<dyn Notifier>) {
+        self.insert_notifier_with(name, notifier, DeliveryGuarantee::AtLeastOnce, true);
     }
 
     /// Adds a notifier. If `action_links` is `false`, its messages don't include acknowledge or
     /// silence links.
-    pub fn insert_with(
+    pub fn insert_notifier_with(
         &mut self,
         name: String,
         notifier: Box<dyn Notifier>,
@@ -126,14 +127,15 @@ impl Receivers {
     pub fn inherit_stats(&mut self, previous: &Self) {
         for (name, notifier) in &mut self.notifiers {
             let is_same_kind = self.kinds.get(name) == previous.kinds.get(name);
-            if let Some(previous) = previous.get(name).filter(|_| is_same_kind) {
+            if let Some(previous) = previous.notifier(name).filter(|_| is_same_kind) {
                 notifier.stats = previous.stats.clone();
             }
         }
     }
 
-    /// Registers the per-type delivery metrics, which start at zero for new types. Call this only
-    /// once the receivers are active, so that validating a configuration doesn't create series.
+    /// Registers the delivery metrics for each receiver type, which start at zero for a type that
+    /// wasn't in use before. Don't call this until the receivers are active, so that validating a
+    /// configuration doesn't create series.
     pub fn register_metrics(&self) {
         for (name, notifier) in &self.notifiers {
             notifier
@@ -143,7 +145,7 @@ impl Receivers {
     }
 
     /// Looks up a notifier by name.
-    pub fn get(&self, name: &str) -> Option<&InstrumentedNotifier> {
+    pub fn notifier(&self, name: &str) -> Option<&InstrumentedNotifier> {
         self.notifiers.get(name)
     }
 
@@ -159,7 +161,7 @@ impl Receivers {
     }
 
     /// Iterates over the notifiers in name order.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &InstrumentedNotifier)> {
+    pub fn notifiers(&self) -> impl Iterator<Item = (&str, &InstrumentedNotifier)> {
         self.notifiers
             .iter()
             .map(|(name, notifier)| (name.as_str(), notifier))
@@ -172,7 +174,8 @@ pub struct InstrumentedNotifier {
     inner: Box<dyn Notifier>,
     delivery: DeliveryGuarantee,
     action_links: bool,
-    /// Shared with the receiver that this one replaced, which may still have attempts in flight.
+    /// Shared with the notifier from the previous configuration, which may still have attempts in
+    /// flight.
     stats: Arc<Mutex<AttemptStats>>,
     /// Set by [`Receivers::register_metrics`].
     kind_metrics: OnceLock<KindMetrics>,
@@ -274,8 +277,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut receivers = Receivers::default();
         let file = LineFile::new(directory.path().join("alerts.jsonl"));
-        receivers.insert("audit".to_owned(), Box::new(file));
-        let audit = receivers.get("audit").unwrap();
+        receivers.insert_notifier("audit".to_owned(), Box::new(file));
+        let audit = receivers.notifier("audit").unwrap();
         audit.deliver(&examples::finding()).await.unwrap();
         drop(directory);
         audit.deliver(&examples::finding()).await.unwrap_err();
@@ -285,6 +288,6 @@ mod tests {
             (1, 1, 0)
         );
         assert_eq!(stats.latency_seconds.buckets().last(), Some(&(60.0, 2)));
-        assert!(receivers.get("pager").is_none());
+        assert!(receivers.notifier("pager").is_none());
     }
 }

@@ -47,8 +47,8 @@ pub(super) struct OAuthTokenSource {
 }
 
 impl OAuthOptions {
-    /// Validates the options and creates the token source. Fails if a file is unreadable. The files
-    /// are reread for each token.
+    /// Validates the options and creates the token source. Fails if a configured file is
+    /// unreadable. The files are reread for each token request.
     pub(super) fn source(self) -> Result<OAuthTokenSource, OptionError> {
         let http = HttpOptions {
             url: Some(self.token_url.clone()),

@@ -20,7 +20,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(300);
 pub struct ClusterConfig {
     pub member_id: MemberId,
     /// Directory for the log and snapshots.
-    pub data: PathBuf,
+    pub data_dir: PathBuf,
     /// Initial members of a new cluster, including this one. An existing cluster stores its
     /// membership in the log.
     pub members: BTreeMap<MemberId, Member>,
@@ -29,15 +29,15 @@ pub struct ClusterConfig {
     /// Leader heartbeat interval.
     pub heartbeat: Duration,
     /// Minimum time without leader contact before a member starts an election. Each member picks a
-    /// random timeout between the minimum and maximum. If the leader doesn't respond to probes
-    /// either, the election starts earlier, when the leader lease expires.
+    /// random timeout between the minimum and maximum. If the leader also fails to respond to
+    /// probes, the election starts earlier, as soon as the leader lease expires.
     pub election_timeout_min: Duration,
     /// Maximum time without leader contact before a member starts an election.
     pub election_timeout_max: Duration,
     /// Conditions that trigger a snapshot.
     pub snapshot: SnapshotTriggers,
-    /// Interval between state checksums, in log time. Members with different intervals have fewer
-    /// checksums in common.
+    /// Interval between state checksums, measured by the timestamps in the log. Members with
+    /// different intervals have fewer checksums that they can compare.
     pub checksum_interval: Duration,
 }
 
@@ -70,14 +70,15 @@ impl Default for SnapshotTriggers {
 pub struct ClusterConfigError(String);
 
 impl ClusterConfig {
-    /// Returns the duration of the leader lease. An openraft follower waits for the lease, then for
-    /// a random timeout of at most the same length, so the longest wait is twice the lease.
+    /// Returns the duration of the leader lease, which is half the maximum election timeout. Before
+    /// starting an election, an openraft follower waits for the lease to expire and then for a
+    /// random timeout that can be as long as the lease.
     pub(crate) fn lease(&self) -> Duration {
         self.election_timeout_max / 2
     }
 
-    /// Returns the minimum random timeout after the lease. It is longer than the heartbeat
-    /// interval, because a heartbeat may be delayed.
+    /// Returns the lower bound of the random timeout that follows the lease. The bound is longer
+    /// than the heartbeat interval, because a heartbeat may be delayed.
     fn follower_timeout_min(&self) -> Duration {
         self.election_timeout_min
             .saturating_sub(self.lease())
@@ -124,7 +125,7 @@ mod tests {
     fn effective_election_timeout_matches_config() {
         let mut config = ClusterConfig {
             member_id: 1,
-            data: PathBuf::new(),
+            data_dir: PathBuf::new(),
             members: BTreeMap::from([(1, Member::default())]),
             bootstrap: true,
             heartbeat: Duration::from_millis(250),

@@ -3,6 +3,9 @@
 //!
 //! The responses distinguish a failed leader from one that is busy or can't reach this member. They
 //! affect only election timing, so a wrong conclusion can't lose data.
+//!
+//! The timing is based on the *lease*: the period after a leader's message during which a follower
+//! rejects candidates.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,8 +19,9 @@ use crate::protocol::types::{MemberId, RaftMetrics, Vote};
 use crate::quorum::majority;
 use crate::transport::probe::probe_peers_with;
 
-/// The leader's last message reaches each follower at a slightly different time. The margin that
-/// allows for this difference is the lease divided by this value (50ms by default).
+/// Each follower's lease expires at a slightly different time, depending on when the leader's last
+/// message arrived. To allow for this, elections use a margin of `lease / LEASE_MARGIN_DIVISOR`,
+/// which is 50ms with the default lease.
 const LEASE_MARGIN_DIVISOR: u32 = 30;
 
 /// When to start an election after losing contact with the leader.
@@ -38,29 +42,30 @@ struct Survey {
     last_log_index: Option<u64>,
     /// The leader that this member follows.
     leader: Option<MemberId>,
-    voters: usize,
+    voter_count: usize,
     /// Responses from voters that aren't quarantined.
     responses: BTreeMap<MemberId, PeerInfo>,
 }
 
 impl Cluster {
-    /// Records a message from a leader, unless its vote is stale.
+    /// Records that a message arrived from a leader, unless the message's `vote` shows that the
+    /// leader has been superseded.
     pub(crate) fn record_leader_contact(&self, vote: &Vote) {
         if *vote >= self.inner.raft.metrics().borrow().vote {
-            *self.inner.leader_contact.lock() = Some(Instant::now());
+            *self.inner.last_leader_contact.lock() = Some(Instant::now());
         }
     }
 
     /// Returns the time since the last message from a leader, or `None` if this process hasn't
     /// received one.
     pub(super) fn since_leader_contact(&self) -> Option<Duration> {
-        self.inner.leader_contact.lock().map(|at| at.elapsed())
+        self.inner.last_leader_contact.lock().map(|at| at.elapsed())
     }
 
     /// Probes the other voters whenever this member goes half a lease without leader contact. Never
     /// returns.
     pub(crate) async fn schedule_elections(self) {
-        let half_lease = self.inner.quorum_contact_max / 2;
+        let half_lease = self.inner.lease / 2;
         loop {
             let metrics = self.inner.raft.metrics().borrow().clone();
             let remaining = self
@@ -83,11 +88,10 @@ impl Cluster {
     /// anyway. Depending on their responses, postpones the election, starts it as soon as the lease
     /// expires, or leaves it to openraft's timer.
     ///
-    /// The lease is the period after a leader's message during which a follower rejects candidates.
-    /// `initial_metrics` is a snapshot taken at least halfway through the lease.
+    /// `initial_metrics` must have been read at least halfway through the lease.
     async fn schedule_election(&self, initial_metrics: &RaftMetrics) {
         let raft = &self.inner.raft;
-        let lease = self.inner.quorum_contact_max;
+        let lease = self.inner.lease;
 
         // Half the lease has passed, so wait for the other half plus a margin.
         let margin = lease / LEASE_MARGIN_DIVISOR;
@@ -142,15 +146,15 @@ impl Cluster {
             member_id: metrics.id,
             last_log_index: metrics.last_log_index,
             leader: metrics.current_leader,
-            voters: membership.voter_ids().count(),
+            voter_count: membership.voter_ids().count(),
             responses,
         }
     }
 }
 
 impl Survey {
-    /// Decides when this member should start an election. A voter counts as still following if it
-    /// had leader contact within `contact_max`.
+    /// Decides when this member should start an election. A voter counts as still following the
+    /// leader if their last contact was less than `contact_max` ago.
     fn election_timing(&self, contact_max: Duration) -> ElectionTiming {
         let still_following = self
             .responses
@@ -159,7 +163,7 @@ impl Survey {
             .filter(|elapsed| *elapsed < contact_max)
             .count();
         // A leader or candidate counts toward its own quorum.
-        let is_quorum = |others: usize| others + 1 >= majority(self.voters);
+        let is_quorum = |others: usize| others + 1 >= majority(self.voter_count);
         let has_leader_failed = self
             .leader
             .is_some_and(|leader| !self.responses.contains_key(&leader));
@@ -194,7 +198,11 @@ mod tests {
     /// Asserts the decision of member 3, which has 10 log entries and follows member 1. Each
     /// response is a voter's ID, log length and seconds since leader contact.
     #[track_caller]
-    fn check(voters: usize, responses: &[(MemberId, u64, Option<u64>)], expected: ElectionTiming) {
+    fn check(
+        voter_count: usize,
+        responses: &[(MemberId, u64, Option<u64>)],
+        expected: ElectionTiming,
+    ) {
         let responses = responses.iter().map(|&(id, entries, seconds)| {
             let since_leader_contact = seconds.map(Duration::from_secs);
             (
@@ -210,7 +218,7 @@ mod tests {
             member_id: 3,
             last_log_index: Some(10),
             leader: Some(1),
-            voters,
+            voter_count,
             responses: responses.collect(),
         };
         assert_eq!(survey.election_timing(Duration::from_secs(1)), expected);

@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay between attempts to complete an interrupted membership change.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Delay between purges, so that openraft can process other requests.
+/// Delay between log purges, so that openraft can process other requests.
 const PURGE_DELAY: Duration = Duration::from_millis(20);
 
 /// Watches openraft's metrics.
@@ -37,7 +37,7 @@ pub(crate) struct LeadershipWatcher {
     pub(crate) failure: Arc<watch::Sender<Option<Failure>>>,
     pub(crate) leader_changes: Counter,
     /// Publishes the log index of the last membership change.
-    pub(crate) membership: watch::Sender<Option<u64>>,
+    pub(crate) membership_index: watch::Sender<Option<u64>>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -53,7 +53,7 @@ impl LeadershipWatcher {
             raft: self.raft.clone(),
             log,
             triggers,
-            appended_at_request: 0,
+            bytes_at_request: 0,
             requested_index: None,
         };
         tokio::spawn(scheduler.run(self.stop.clone()));
@@ -91,17 +91,17 @@ impl LeadershipWatcher {
             fail(&self.failure, &Failure::Broken(root_cause(fatal)));
         }
 
-        let changed_at = metrics.membership_config.log_id().map(|id| id.index);
-        self.membership
-            .send_if_modified(|previous| std::mem::replace(previous, changed_at) != changed_at);
+        let log_index = metrics.membership_config.log_id().map(|id| id.index);
+        self.membership_index
+            .send_if_modified(|previous| std::mem::replace(previous, log_index) != log_index);
 
         let current = match self.state.divergence.quarantine_reason() {
             Some(_) => Leadership::Unknown,
             None => Leadership::new(metrics),
         };
-        let changed = leadership.send_if_modified(|before| {
-            let changed = *before != current;
-            *before = current.clone();
+        let changed = leadership.send_if_modified(|previous| {
+            let changed = *previous != current;
+            *previous = current.clone();
             changed
         });
         if changed {
@@ -206,7 +206,7 @@ struct SnapshotScheduler {
     log: LogStore,
     triggers: SnapshotTriggers,
     /// Total bytes appended as of the last snapshot request.
-    appended_at_request: u64,
+    bytes_at_request: u64,
     /// The applied index as of the last snapshot request. `None` once that snapshot completes.
     requested_index: Option<u64>,
 }
@@ -248,13 +248,13 @@ impl SnapshotScheduler {
             }
         }
 
-        let appended = self.log.appended_bytes();
-        let due = applied.saturating_sub(snapshot_index) >= self.triggers.entries
-            || appended - self.appended_at_request >= self.triggers.bytes;
+        let appended_bytes = self.log.appended_bytes();
+        let is_due = applied.saturating_sub(snapshot_index) >= self.triggers.entries
+            || appended_bytes - self.bytes_at_request >= self.triggers.bytes;
         // Two requests at the same log index would build the same snapshot twice.
-        if due && self.requested_index.is_none() && applied > snapshot_index {
+        if is_due && self.requested_index.is_none() && applied > snapshot_index {
             self.requested_index = Some(applied);
-            self.appended_at_request = appended;
+            self.bytes_at_request = appended_bytes;
             self.raft.trigger().snapshot().await?;
         }
         Ok(())

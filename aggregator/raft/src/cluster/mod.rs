@@ -46,7 +46,7 @@ use crate::transport::probe::{PeerStatus, PeerStatuses};
 /// Proposal timeout. After a timeout the result is unknown, because the entry may still commit.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a user action waits for this member to apply the change before responding.
+/// How long to wait for this member to apply a user action before responding to the user.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// This member's handle to the cluster. Clones share the same state.
@@ -68,32 +68,33 @@ pub(crate) struct Inner {
     pub(crate) disk_trend: Arc<DiskTrend>,
     proposals_failed: Counter,
     connected_agents: AtomicU64,
-    /// Members from `cluster.members`.
+    /// The members listed in the `cluster.members` setting.
     pub(crate) initial_members: BTreeMap<MemberId, Member>,
     /// Whether this member may bootstrap a cluster.
     pub(crate) may_bootstrap: bool,
     pub(crate) peer_statuses: PeerStatuses,
-    /// Whether this member has verified its membership with its peers. Until then, it rejects Raft
-    /// messages.
+    /// Whether this member has verified its membership with its peers. It rejects Raft messages
+    /// until it has.
     pub(crate) membership_verified: watch::Receiver<bool>,
     leadership: watch::Receiver<Leadership>,
-    membership: watch::Receiver<Option<u64>>,
+    membership_index: watch::Receiver<Option<u64>>,
     failure: watch::Receiver<Option<Failure>>,
-    /// The leader rejects proposals after this long without quorum contact.
-    pub(crate) quorum_contact_max: Duration,
+    /// The duration of the leader lease. The leader rejects proposals after this long without
+    /// quorum contact.
+    pub(crate) lease: Duration,
     /// The heartbeat interval, which is also the append timeout.
     pub(crate) heartbeat: Duration,
     /// The applied index and the time when it last changed. `None` if no entries are waiting to be
     /// applied.
-    pub(crate) waiting_since: Mutex<Option<(Option<u64>, Instant)>>,
+    pub(crate) apply_progress: Mutex<Option<(Option<u64>, Instant)>>,
     /// The highest applied index that this process has observed for each peer.
     pub(crate) applied_by_peers: Mutex<BTreeMap<MemberId, u64>>,
     /// When the last message from a leader arrived.
-    leader_contact: Mutex<Option<Instant>>,
-    /// This member's scheduled backup status. `None` if no schedule is configured.
-    pub(crate) backups: Mutex<Option<BackupRecord>>,
+    last_leader_contact: Mutex<Option<Instant>>,
+    /// The results of this member's scheduled backups. `None` if no schedule is configured.
+    pub(crate) backup_record: Mutex<Option<BackupRecord>>,
     components: Components,
-    pub(crate) exporter: Mutex<Option<ExporterClaim>>,
+    pub(crate) exporter_claim: Mutex<Option<ExporterClaim>>,
     /// Serializes membership changes.
     pub(crate) membership_lock: tokio::sync::Mutex<()>,
     /// Whether a leadership transfer is in progress, during which the leader rejects proposals.
@@ -115,7 +116,7 @@ impl Cluster {
         let stop = CancellationToken::new();
         let (failure, failure_rx) = watch::channel(None);
         let failure = Arc::new(failure);
-        let (membership, membership_rx) = watch::channel(None);
+        let (membership_index, membership_rx) = watch::channel(None);
         let state = peers.local_member.state.clone();
 
         let watcher = LeadershipWatcher {
@@ -126,7 +127,7 @@ impl Cluster {
                 description: "Leader changes seen by this member.",
                 "tiercel_aggregator_raft_leader_changes_total",
             ),
-            membership,
+            membership_index,
             stop: stop.clone(),
         };
         let leadership = watcher.start(log.clone(), config.snapshot);
@@ -140,7 +141,7 @@ impl Cluster {
             clock: Mutex::new(Clock::new(Instant::now())),
             peers,
             credentials: credentials.clone(),
-            data_dir: config.data.clone(),
+            data_dir: config.data_dir.clone(),
             disk_trend: Arc::default(),
             proposals_failed: counter!(
                 description: "Proposals that failed while this member was the leader.",
@@ -152,16 +153,16 @@ impl Cluster {
             peer_statuses: PeerStatuses::default(),
             membership_verified,
             leadership,
-            membership: membership_rx,
+            membership_index: membership_rx,
             failure: failure_rx,
-            quorum_contact_max: config.lease(),
+            lease: config.lease(),
             heartbeat: config.heartbeat,
-            waiting_since: Mutex::default(),
+            apply_progress: Mutex::default(),
             applied_by_peers: Mutex::default(),
-            leader_contact: Mutex::default(),
-            backups: Mutex::default(),
+            last_leader_contact: Mutex::default(),
+            backup_record: Mutex::default(),
             components: Components::default(),
-            exporter: Mutex::default(),
+            exporter_claim: Mutex::default(),
             membership_lock: tokio::sync::Mutex::new(()),
             transferring_leadership: AtomicBool::new(false),
             stop,
@@ -187,13 +188,14 @@ impl Cluster {
         let mut status = self.read(|state| ClusterStatus::new(&metrics, state));
 
         // openraft keeps reporting a leader after losing contact, even across restarts. After the
-        // maximum election timeout there may be a new leader, so report it as unknown.
+        // maximum election timeout, another member may have been elected, so report the leader as
+        // unknown.
         let since_contact = if status.leader == Some(status.member_id) {
             status.last_quorum_contact_ms.map(Duration::from_millis)
         } else {
             self.since_leader_contact()
         };
-        if since_contact.is_none_or(|elapsed| elapsed > 2 * self.inner.quorum_contact_max) {
+        if since_contact.is_none_or(|elapsed| elapsed > 2 * self.inner.lease) {
             status.leader = None;
         }
 
@@ -222,7 +224,7 @@ impl Cluster {
         PeerInfo {
             member_id: self.inner.member_id,
             name: self.inner.name.clone(),
-            disk: self.inner.log.disk(),
+            disk: self.inner.log.disk_id(),
             cluster,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             format: FORMAT,
@@ -292,7 +294,7 @@ impl Cluster {
                     MembershipStatus::Superseded
                 }
                 (_, Some(theirs), Some(ours)) if theirs != ours => MembershipStatus::OtherCluster,
-                (Some(member), _, _) if member.disk == request.disk => MembershipStatus::Member,
+                (Some(member), _, _) if member.disk_id == request.disk => MembershipStatus::Member,
                 (Some(_), _, _) => MembershipStatus::DiskMismatch,
                 (None, _, _) if membership.was_removed(request.member_id) => {
                     MembershipStatus::Removed
@@ -308,7 +310,7 @@ impl Cluster {
         self.read(|state| state.counters().clone())
     }
 
-    /// Reads the state. This blocks entries from being applied, so `read_state` must be quick.
+    /// Reads the state. No entries can be applied in the meantime, so `read_state` must be quick.
     pub fn read<T>(&self, read_state: impl FnOnce(&State) -> T) -> T {
         read_state(&self.inner.state.read().state)
     }
@@ -320,7 +322,7 @@ impl Cluster {
 
     /// Returns a watch channel for the log index of the last membership change.
     pub fn membership(&self) -> watch::Receiver<Option<u64>> {
-        self.inner.membership.clone()
+        self.inner.membership_index.clone()
     }
 
     /// Returns a watch channel that fires whenever new notifications may be pending.
@@ -371,15 +373,15 @@ impl Cluster {
             {
                 Err(ProposeError::NotLeader { leader: None })
             }
-            // A cluster without an ID has not applied `InitCluster` yet. That command sets the
-            // format of the log, so it must come first: a newer release would apply earlier
-            // commands differently.
+            // A cluster without an ID hasn't applied `InitCluster` yet. That command sets the log
+            // format, so it must come first. Otherwise, a newer release would apply the commands
+            // that precede it differently.
             Leadership::Local { .. } if self.read(|state| state.cluster_id().is_none()) => {
                 Err(ProposeError::NotLeader { leader: None })
             }
             Leadership::Local { term } => match metrics.millis_since_quorum_ack {
                 Some(last_contact_ms)
-                    if u128::from(last_contact_ms) <= self.inner.quorum_contact_max.as_millis() =>
+                    if u128::from(last_contact_ms) <= self.inner.lease.as_millis() =>
                 {
                     Ok(term)
                 }
@@ -522,22 +524,23 @@ impl Cluster {
         }
     }
 
-    /// Returns this member's components. Peers get their status through probes.
+    /// Returns this member's health components. Their status is included in probe responses.
     pub fn components(&self) -> &Components {
         &self.inner.components
     }
 
-    /// Updates this member's scheduled backup status. Peers get it through probes.
+    /// Updates the record of this member's scheduled backups, which is included in probe responses.
     pub fn set_backup_record(&self, record: BackupRecord) {
-        *self.inner.backups.lock() = Some(record);
+        *self.inner.backup_record.lock() = Some(record);
     }
 
-    /// Returns this member's scheduled backup status, or `None` if no schedule is configured.
+    /// Returns the record of this member's scheduled backups, or `None` if no schedule is
+    /// configured.
     pub(crate) fn local_backup_record(&self) -> Option<BackupRecord> {
-        self.inner.backups.lock().clone()
+        self.inner.backup_record.lock().clone()
     }
 
-    /// Returns the backup status of every reachable member that has a backup schedule.
+    /// Returns the backup record of every reachable member that has a backup schedule.
     pub fn backup_records(&self) -> BTreeMap<MemberId, BackupRecord> {
         let peer_records = self
             .peer_statuses()

@@ -141,8 +141,9 @@ impl From<&JoiningMember> for Member {
 }
 
 impl Leadership {
-    /// Derives the leader from openraft's metrics. A restarted leader assumes it is still the
-    /// leader until it sees a newer term, so it isn't reported until a quorum has responded.
+    /// Derives the leader from openraft's metrics. After a restart, a former leader assumes that it
+    /// still leads until it sees a newer term. This member is therefore reported as the leader only
+    /// after a quorum has responded to it.
     pub(crate) fn new(metrics: &RaftMetrics) -> Self {
         let is_confirmed =
             metrics.state == ServerState::Leader && metrics.millis_since_quorum_ack.is_some();

@@ -15,8 +15,8 @@ impl Cluster {
     /// Returns the current cluster time, for stamping commands and comparing with timestamps in the
     /// state. Locks the state, so it must not be called inside [`Self::read`].
     pub fn now(&self) -> UnixMillis {
-        let log = self.read(State::now);
-        self.clock().now(wall_clock(), log, Instant::now())
+        let log_time = self.read(State::now);
+        self.clock().now(wall_clock(), log_time, Instant::now())
     }
 
     /// Returns the time that retention uses to decide what has expired. See [`State::expiry_time`].
@@ -30,19 +30,23 @@ impl Cluster {
         self.read(|state| state.expiry_time(now))
     }
 
-    /// Returns whether the leader may confirm a cluster time jump. The jump must have been held for
-    /// a day, and the majority's clocks must be no more than `STEP_MS_MAX` behind cluster time. If
-    /// they were set back in the meantime, the jump was spurious.
+    /// Returns whether the leader may confirm a jump in cluster time. Retention ignores a jump
+    /// until it is confirmed.
+    ///
+    /// The jump must have lasted for a day, and the majority's clocks must be no more than
+    /// `STEP_MS_MAX` behind cluster time. Clocks that are further behind were set back in the
+    /// meantime, which means that the jump was spurious.
     pub fn may_confirm_jump(&self) -> bool {
         let now = self.now();
         let jump = self.read(|state| state.time_jump(now));
-        jump.is_some_and(|jump| jump.held_until <= now)
+        jump.is_some_and(|jump| jump.confirm_at <= now)
             && self.has_agreed_time()
             && now.since_ms(self.wall_time()) <= STEP_MS_MAX
     }
 
-    /// Returns the majority's wall clock time, which differs from [`Self::now`] for a few minutes
-    /// after a jump. Use it for certificates, since peers validate them against their wall clocks.
+    /// Returns the wall clock time according to a majority of the voters. It differs from
+    /// [`Self::now`] for a few minutes after their clocks jump. Use this time for certificates,
+    /// which peers validate against their own wall clocks.
     pub fn wall_time(&self) -> UnixMillis {
         let majority_time = self.clock().wall_time(Instant::now());
         majority_time.unwrap_or_else(wall_clock)

@@ -18,8 +18,9 @@ const LAG_ENTRIES_MAX: u64 = 10_000;
 /// How long entries may wait with no commit progress. This is longer than an election takes.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The disk is reported as failed when free space is below both thresholds, because log writes will
-/// soon fail. The percentage alone would stop a member with 200 GB free out of 10 TB.
+/// The disk is reported as failed when free space is below both of these thresholds, because log
+/// writes will soon fail. With only the percentage, a 10 TB disk would fail with almost 200 GB
+/// still free.
 const DISK_FAILED_PERCENT: u64 = 2;
 const DISK_FAILED_BYTES: u64 = 1 << 30;
 /// The corresponding warning thresholds.
@@ -32,8 +33,8 @@ const DAY_MS: u64 = 24 * 3_600_000;
 /// because load balancers would otherwise remove every member before the certificates expire.
 const CERTIFICATE_WARNING_MS: u64 = 30 * DAY_MS;
 
-/// Maximum skew from the majority's clocks before a warning. The slowest round trip is added,
-/// because it limits measurement accuracy.
+/// Warn when this member's clock differs from the majority's by more than this. The slowest probe's
+/// round-trip time is added to the limit, because it bounds the measurement's accuracy.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 
 /// A component's state and the reason for it.
@@ -74,9 +75,12 @@ impl Cluster {
         self.set_component("clock", check_clock(wall_clock(), wall_time, tolerance));
 
         let now = self.now();
-        let pending = self.clock().pending_jump(Instant::now());
-        let held = self.read(|state| state.time_jump(now));
-        self.set_component("time", check_cluster_time(now, wall_time, pending, held));
+        let pending_jump = self.clock().pending_jump(Instant::now());
+        let unconfirmed_jump = self.read(|state| state.time_jump(now));
+        self.set_component(
+            "time",
+            check_cluster_time(now, wall_time, pending_jump, unconfirmed_jump),
+        );
 
         let warnings = self.cluster_warnings(probes, &self.status());
         let state = if warnings.is_empty() {
@@ -84,23 +88,23 @@ impl Cluster {
         } else {
             State::Degraded
         };
-        self.set_component(super::MEMBERS, (state, warnings.join("; ")));
+        self.set_component(super::MEMBERS_COMPONENT, (state, warnings.join("; ")));
     }
 
     fn set_component(&self, name: &str, (state, reason): Verdict) {
         self.components().set(name, state, &reason);
     }
 
-    /// Returns how long entries have been waiting with none being applied.
+    /// Returns how long the applied index has been stuck while entries were waiting to be applied.
     fn time_without_commit(&self, status: &ClusterStatus) -> Duration {
-        let mut waiting = self.inner.waiting_since.lock();
+        let mut progress = self.inner.apply_progress.lock();
 
-        *waiting = match *waiting {
+        *progress = match *progress {
             _ if status.last_log_index <= status.applied_index => None,
             Some((applied, since)) if applied == status.applied_index => Some((applied, since)),
             Some(_) | None => Some((status.applied_index, Instant::now())),
         };
-        waiting.map_or(Duration::ZERO, |(_, since)| since.elapsed())
+        progress.map_or(Duration::ZERO, |(_, since)| since.elapsed())
     }
 
     /// Returns the reason, if any, that peers would reject this member's certificate.
@@ -148,7 +152,7 @@ fn check_membership(status: &ClusterStatus, is_verified: bool) -> Verdict {
 
 fn check_commits(status: &ClusterStatus, time_without_commit: Duration) -> Verdict {
     let last = status.last_log_index.unwrap_or_default();
-    let waiting = last.saturating_sub(status.applied_index.unwrap_or_default());
+    let backlog = last.saturating_sub(status.applied_index.unwrap_or_default());
 
     let reason = match (status.leader, status.last_quorum_contact_ms) {
         _ if status.role == Role::Stopping => "this member is shutting down".to_owned(),
@@ -158,8 +162,8 @@ fn check_commits(status: &ClusterStatus, time_without_commit: Duration) -> Verdi
             "no commits for {}s, so alerts are not being stored",
             time_without_commit.as_secs()
         ),
-        (Some(_), _) if waiting > LAG_ENTRIES_MAX => {
-            format!("{waiting} log entries are waiting to be applied")
+        (Some(_), _) if backlog > LAG_ENTRIES_MAX => {
+            format!("{backlog} log entries are waiting to be applied")
         }
         (Some(leader), _) => return (State::Ok, format!("member {leader} is the leader")),
     };
@@ -214,19 +218,21 @@ fn check_clock(local_time: UnixMillis, majority_time: UnixMillis, tolerance: Dur
     (State::Degraded, reason)
 }
 
-/// Reports cluster time (`now`) as degraded if it has yet to follow a clock jump (`pending`), if it
-/// is well ahead of the majority's `wall_time`, or if retention is ignoring a jump of more than a
-/// day (`held`).
+/// Reports cluster time (`now`) as degraded if any of these is true:
+///
+/// - The majority's clocks jumped, and cluster time hasn't followed them yet.
+/// - Cluster time is well ahead of the majority's `wall_time`.
+/// - Cluster time jumped by more than a day, and the jump hasn't been confirmed.
 fn check_cluster_time(
     now: UnixMillis,
     wall_time: UnixMillis,
-    pending: Option<PendingJump>,
-    held: Option<TimeJump>,
+    pending_jump: Option<PendingJump>,
+    unconfirmed_jump: Option<TimeJump>,
 ) -> Verdict {
     const CONFIRM: &str = "`tiercelctl cluster confirm-time`";
 
     let ahead_ms = now.since_ms(wall_time);
-    let reason = if let Some(PendingJump { to, applies_in }) = pending {
+    let reason = if let Some(PendingJump { to, applies_in }) = pending_jump {
         format!(
             "member clocks jumped to {} ({} cluster time), and cluster time will follow in {}s; \
              fix the clocks, or run {CONFIRM} if they are correct",
@@ -242,13 +248,13 @@ fn check_cluster_time(
             describe_offset(wall_time, now),
             format_rounded_duration(ahead_ms.saturating_mul(SLEW_DIVISOR.into()))
         )
-    } else if let Some(jump) = held.filter(|jump| jump.length_ms > DAY_MS) {
+    } else if let Some(jump) = unconfirmed_jump.filter(|jump| jump.length_ms > DAY_MS) {
         format!(
             "cluster time jumped forward by {} because of an outage, a restore or a wrong clock, \
              so retention ignores the jump until {}; if the time is correct, run {CONFIRM} to \
              clear this warning",
             format_rounded_duration(jump.length_ms),
-            rfc3339(jump.held_until)
+            rfc3339(jump.confirm_at)
         )
     } else {
         return (State::Ok, String::new());
@@ -269,7 +275,7 @@ fn describe_offset(reference: UnixMillis, time: UnixMillis) -> String {
     )
 }
 
-/// Formats a duration, rounded to seconds, or to days if it is long.
+/// Formats a duration, rounded to seconds. Durations of two days or more are rounded to days.
 fn format_rounded_duration(milliseconds: u64) -> String {
     if milliseconds >= 2 * DAY_MS {
         return format!("{} days", milliseconds.saturating_add(DAY_MS / 2) / DAY_MS);

@@ -4,7 +4,7 @@ use crate::cluster::Cluster;
 use crate::cluster::status::{ClusterStatus, MemberStatus};
 use crate::disk::disk_space;
 use crate::health::state_difference::find_difference;
-use crate::health::{MEMBERS, describe_component, merge_components};
+use crate::health::{MEMBERS_COMPONENT, describe_component, merge_components};
 use crate::membership::bootstrap::{Decision, decide};
 use crate::protocol::peer_info::PeerInfo;
 use crate::protocol::types::MemberId;
@@ -93,7 +93,7 @@ impl Cluster {
     }
 
     /// Returns warnings for every member, including this one, given a round of peer probes. The
-    /// [`MEMBERS`] component reports them as its reason.
+    /// [`MEMBERS_COMPONENT`] reports these warnings as the reason for being degraded.
     pub(super) fn cluster_warnings(
         &self,
         mut probes: BTreeMap<MemberId, PeerStatus>,
@@ -106,12 +106,12 @@ impl Cluster {
 
         let timeouts = Timeouts {
             heartbeat: self.inner.heartbeat,
-            lease: self.inner.quorum_contact_max,
+            lease: self.inner.lease,
         };
         let mut warnings = probe_warnings(&probes, status, timeouts);
 
-        // A member quarantines itself if a quorum agrees on a different state. If no quorum agrees,
-        // an operator has to decide.
+        // A diverged member quarantines itself if a quorum agrees on a different state. If no state
+        // has a quorum, an operator has to decide which member diverged.
         if let Some(difference) = difference {
             warnings.push(format!(
                 "{difference}; run `tiercelctl cluster doctor` again in a minute, then replace \
@@ -253,8 +253,8 @@ fn version_warning(probes: &BTreeMap<MemberId, PeerStatus>) -> Option<String> {
     ))
 }
 
-/// Returns a warning for each unhealthy component. Skips [`MEMBERS`], which only repeats the
-/// warnings from an earlier probe round.
+/// Returns a warning for each unhealthy component. Skips the [`MEMBERS_COMPONENT`], which only
+/// repeats the warnings from an earlier probe round.
 fn component_warnings(
     probes: &BTreeMap<MemberId, PeerStatus>,
     status: &ClusterStatus,
@@ -262,7 +262,8 @@ fn component_warnings(
     let members = probes
         .iter()
         .filter_map(|(id, peer)| Some((*id, &peer.response.as_ref().ok()?.components)));
-    // Only the leader sends notifications, so use its receiver states if it responded.
+    // Only the leader sends notifications, so take the health of the receivers from the leader if
+    // it responded.
     let leader = members
         .clone()
         .map(|(id, _)| id)
@@ -270,7 +271,9 @@ fn component_warnings(
 
     merge_components(members, leader.unwrap_or(status.member_id))
         .into_iter()
-        .filter(|(_, component)| component.state != State::Ok && component.name != MEMBERS)
+        .filter(|(_, component)| {
+            component.state != State::Ok && component.name != MEMBERS_COMPONENT
+        })
         .map(|(id, component)| describe_component(id, component))
         .collect()
 }
@@ -288,23 +291,23 @@ fn latency_warnings(
     // interval.
     if peer_status.round_trip > timeouts.heartbeat * 3 / 5 {
         let round_trip_ms = peer_status.round_trip.as_millis();
-        let heartbeat_ms = (2 * round_trip_ms).next_multiple_of(100);
+        let suggested_heartbeat_ms = (2 * round_trip_ms).next_multiple_of(100);
         warnings.push(format!(
             "round-trip time to member {member_id} is {round_trip_ms}ms, and replication fails above \
-             {}ms: on all members, set `cluster.heartbeat_interval: {heartbeat_ms}ms` and \
+             {}ms: on all members, set `cluster.heartbeat_interval: {suggested_heartbeat_ms}ms` and \
              `cluster.election_timeout: {{min: {}ms, max: {}ms}}`",
             timeouts.heartbeat.as_millis(),
-            8 * heartbeat_ms,
-            12 * heartbeat_ms
+            8 * suggested_heartbeat_ms,
+            12 * suggested_heartbeat_ms
         ));
     }
 
     // Ten consecutive slow writes must fit within the lease, or they trigger an election.
     let p99 = Duration::from_micros(peer_info.fsync.p99_us);
     if p99 > timeouts.lease / 10 {
-        let reason = "this delays acks and can trigger spurious elections";
+        let impact = "this delays acks and can trigger spurious elections";
         warnings.push(format!(
-            "p99 log fsync latency on member {member_id} is {}ms: {reason}",
+            "p99 log fsync latency on member {member_id} is {}ms: {impact}",
             p99.as_millis()
         ));
     }

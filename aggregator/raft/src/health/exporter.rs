@@ -19,13 +19,13 @@ use crate::transport::probe::{PeerStatus, other_members, probe_peers};
 /// period.
 const CLAIM_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// A member with no leader stops exporting unless it led a quorum within this period, which is much
-/// longer than an election.
+/// A member that knows of no leader counts as isolated and stops exporting. The exception is a
+/// leader that had quorum contact within this period, which is much longer than an election takes.
 const ISOLATION_MAX_MS: u64 = 30_000;
 
 impl Cluster {
-    /// Decides whether to include the cluster-wide counters in the current scrape. The member with
-    /// the oldest claim exports them, unless it is partitioned from the cluster.
+    /// Decides whether to include the cluster-wide alert counters in the current scrape. The member
+    /// with the oldest claim exports them, unless it is isolated from the cluster.
     ///
     /// `target` is the address that Prometheus scraped. Members that share a target are behind one
     /// load balancer, so they may all export.
@@ -37,7 +37,7 @@ impl Cluster {
         // Make or renew the claim first, so that peers see it in their probes. It is withdrawn
         // below if this member shouldn't export.
         let since = previous_claim.as_ref().map_or(now, |claim| claim.since);
-        *self.inner.exporter.lock() = Some(ExporterClaim {
+        *self.inner.exporter_claim.lock() = Some(ExporterClaim {
             target: target.to_owned(),
             since,
             renewed_at: now,
@@ -59,14 +59,14 @@ impl Cluster {
                 .last_quorum_contact_ms
                 .is_none_or(|ms| ms > ISOLATION_MAX_MS);
         if !has_oldest_claim || is_isolated {
-            *self.inner.exporter.lock() = None;
+            *self.inner.exporter_claim.lock() = None;
         }
         has_oldest_claim && !is_isolated
     }
 
     pub(crate) fn exporter_claim(&self) -> Option<ExporterClaim> {
         self.inner
-            .exporter
+            .exporter_claim
             .lock()
             .clone()
             .filter(|claim| claim.renewed_at.plus(CLAIM_TIMEOUT) > wall_clock())

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use tiercel_health::Component;
 use tiercel_state::{UnixMillis, rfc3339};
 
-/// The cluster-wide component that reports which members need attention.
-pub const MEMBERS: &str = "members";
+/// The name of the cluster-wide component that reports which members need attention.
+pub const MEMBERS_COMPONENT: &str = "members";
 
 /// This member's health and its view of its peers.
 #[derive(Debug, Clone, PartialEq)]

@@ -16,7 +16,8 @@ use tracing::warn;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The probe interval until a quorum has reported the time. Shorter than an election.
+/// The probe interval until this member has compared clocks with a quorum. The interval is shorter
+/// than an election takes.
 const STARTUP_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a stored entry can take to appear in the Raft metrics.
@@ -69,25 +70,22 @@ impl PeerMonitor {
     }
 
     /// Records each peer's highest applied index, for [`PeerInfo::requester_stored_index`].
-    fn record_applied(&self, responses: &BTreeMap<MemberId, PeerStatus>) {
+    fn record_applied(&self, probes: &BTreeMap<MemberId, PeerStatus>) {
         let mut applied = self.cluster.inner.applied_by_peers.lock();
 
-        applied.retain(|id, _| responses.contains_key(id));
-        for peer in self.confirmed_peers(responses) {
+        applied.retain(|id, _| probes.contains_key(id));
+        for peer in self.confirmed_peers(probes) {
             let highest = applied.entry(peer.member_id).or_default();
             *highest = peer.applied_index.unwrap_or(0).max(*highest);
         }
     }
 
-    /// Returns a reason to stop if entries that this member once stored are missing, which means
-    /// its disk or machine was reverted to a snapshot. Having lost votes and entries that a quorum
-    /// relies on, it could help elect a leader that is missing acked alerts.
-    async fn find_lost_entries(
-        &self,
-        responses: &BTreeMap<MemberId, PeerStatus>,
-    ) -> Option<String> {
+    /// Returns a reason to stop if this member is missing entries that it once stored, which means
+    /// that it was reverted to a disk or VM snapshot. Such a member has lost votes and entries that
+    /// a quorum relies on, so it could help elect a leader that is missing acked alerts.
+    async fn find_lost_entries(&self, probes: &BTreeMap<MemberId, PeerStatus>) -> Option<String> {
         let expected_index = self
-            .confirmed_peers(responses)
+            .confirmed_peers(probes)
             .filter_map(|peer| peer.requester_stored_index)
             .max()?;
 
@@ -115,9 +113,9 @@ impl PeerMonitor {
     /// Returns the responses from peers that recognize this member as part of their cluster.
     fn confirmed_peers<'a>(
         &self,
-        responses: &'a BTreeMap<MemberId, PeerStatus>,
+        probes: &'a BTreeMap<MemberId, PeerStatus>,
     ) -> impl Iterator<Item = &'a PeerInfo> {
-        responses.iter().filter_map(|(id, status)| {
+        probes.iter().filter_map(|(id, status)| {
             let peer = status.response.as_ref().ok()?;
             (peer.member_id == *id && peer.membership_status == MembershipStatus::Member)
                 .then_some(peer)
@@ -125,16 +123,16 @@ impl PeerMonitor {
     }
 
     /// Quarantines this member if a quorum agrees on a different state.
-    fn compare_states(&self, responses: &BTreeMap<MemberId, PeerStatus>) {
+    fn compare_states(&self, probes: &BTreeMap<MemberId, PeerStatus>) {
         let local_member = &self.cluster.inner.peers.local_member;
         let local_info = PeerInfo {
             member_id: local_member.member_id,
-            cluster: local_member.cluster(),
+            cluster: local_member.cluster_id(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             checksums: local_member.state.divergence.checksums(),
             ..PeerInfo::default()
         };
-        let Some(difference) = find_difference(&local_info, responses) else {
+        let Some(difference) = find_difference(&local_info, probes) else {
             return;
         };
 

@@ -68,11 +68,11 @@ pub(crate) fn find_difference(
     local_info: &PeerInfo,
     probes: &BTreeMap<MemberId, PeerStatus>,
 ) -> Option<Difference> {
-    let comparable = |peer_info: &&PeerInfo| {
+    let is_comparable = |peer_info: &&PeerInfo| {
         peer_info.quarantine.is_none() && peer_info.cluster == local_info.cluster
     };
 
-    // Ignore responses from the wrong member.
+    // Ignore a response if it came from a different member than the one that was probed.
     let others = probes.iter().filter_map(|(id, peer_status)| {
         peer_status
             .response
@@ -83,7 +83,7 @@ pub(crate) fn find_difference(
 
     // Group members by log index, then by checksum.
     let mut states: BTreeMap<u64, BTreeMap<&str, BTreeSet<MemberId>>> = BTreeMap::new();
-    for peer_info in others.chain([local_info]).filter(comparable) {
+    for peer_info in others.chain([local_info]).filter(is_comparable) {
         for StateChecksum { log_index, sha256 } in &peer_info.checksums {
             states
                 .entry(*log_index)
@@ -141,7 +141,7 @@ mod tests {
         find_difference(&local_info, &probes.into())
     }
 
-    fn is_quarantined(detected: Option<&Difference>, member_id: MemberId) -> bool {
+    fn should_quarantine(detected: Option<&Difference>, member_id: MemberId) -> bool {
         detected.is_some_and(|difference| {
             difference
                 .quarantine_reason(member_id, &[1, 2, 3].into())
@@ -155,7 +155,9 @@ mod tests {
         assert_eq!(detect(same.clone()), None);
         let [_, two, three] = same.clone();
         let difference = detect([peer_info(1, &[(10, "a"), (20, "x")]), two.clone(), three]);
-        assert!(is_quarantined(difference.as_ref(), 1) && !is_quarantined(difference.as_ref(), 2));
+        assert!(
+            should_quarantine(difference.as_ref(), 1) && !should_quarantine(difference.as_ref(), 2)
+        );
         let reason = difference
             .unwrap()
             .quarantine_reason(1, &[1, 2, 3].into())
@@ -173,8 +175,8 @@ mod tests {
         let difference = detect([peer_info(1, &[(20, "x")]), two.clone(), behind]);
         assert!(
             difference.is_some()
-                && !is_quarantined(difference.as_ref(), 1)
-                && !is_quarantined(difference.as_ref(), 2)
+                && !should_quarantine(difference.as_ref(), 1)
+                && !should_quarantine(difference.as_ref(), 2)
         );
     }
 
@@ -186,7 +188,7 @@ mod tests {
             quarantine: Some("why".to_owned()),
             ..peer_info(3, &[(20, "b")])
         };
-        assert!(!is_quarantined(
+        assert!(!should_quarantine(
             detect([one.clone(), two.clone(), quarantined]).as_ref(),
             1
         ));
@@ -195,7 +197,7 @@ mod tests {
             ..peer_info(3, &[(20, "b")])
         };
         assert!(
-            is_quarantined(detect([one, two, newer]).as_ref(), 1),
+            should_quarantine(detect([one, two, newer]).as_ref(), 1),
             "a member running a different release should still count"
         );
     }

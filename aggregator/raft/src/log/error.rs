@@ -21,11 +21,11 @@ pub enum LogError {
         #[source]
         source: DiskError,
     },
-    /// The file is missing or empty, although other files show that there was a log.
+    /// The log file is missing or empty, although other files show that there was a log.
     #[error("log {} is missing or empty, but {} exists; {NEXT_STEP}", path.display(), evidence.display())]
     Lost {
         path: PathBuf,
-        /// A file that is only ever created after the log.
+        /// A file that proves that the log once existed.
         evidence: PathBuf,
     },
     #[error("log {} is corrupt: {reason}; {NEXT_STEP}", path.display())]
@@ -86,8 +86,8 @@ pub enum LogError {
         #[source]
         source: DiskError,
     },
-    /// A log write failed. Holds the formatted message, because every pending job gets the same
-    /// error.
+    /// A log write failed. Holds the formatted message, because the same error is returned for
+    /// every write in the batch.
     #[error("{0}")]
     Failed(String),
     /// The log could not be read.
@@ -137,8 +137,8 @@ impl LogError {
         }
     }
 
-    /// Returns a function that adds the path to errors from opening the log. While the log is being
-    /// opened, any read failure means that it is corrupt.
+    /// Returns a function that adds the path to errors from opening the log. Any read failure at
+    /// this stage is reported as corruption.
     pub(super) fn while_opening(path: &Path) -> impl Fn(Self) -> Self {
         let path = path.to_owned();
         move |error| {

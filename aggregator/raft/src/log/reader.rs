@@ -13,9 +13,9 @@ use super::tail::Tail;
 use crate::blocking::blocking;
 use crate::protocol::types::{Entry, LogId, StorageError, TypeConfig};
 
-/// Maximum size of one append to a peer. An append is resent unless the peer receives, writes and
-/// acknowledges it within one heartbeat interval. The limit is also well below the maximum message
-/// size.
+/// Maximum size of the entries sent to a peer in one append request. Requests must be small,
+/// because they are resent unless the peer receives, writes and acknowledges them within one
+/// heartbeat interval. This limit is also well below the maximum message size.
 const APPEND_BYTES_MAX: usize = 1 << 20;
 
 /// Reads the log while the writer appends to it. Clones share the same log.
@@ -26,8 +26,8 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// Returns the log ID of the entry at `index`. Returns `None` if the entry isn't in the log,
-    /// unless it is the most recently purged entry.
+    /// Returns the log ID of the entry at `index` if that entry is in the log or was the last one
+    /// to be purged.
     pub(super) async fn log_id_at(&self, index: u64) -> Result<Option<LogId>, StorageError> {
         let purged = self.tail.lock().purged();
         if purged.is_some_and(|purged| purged.index == index) {
@@ -68,7 +68,8 @@ impl LogReader {
                 (None, Part::InMemory { .. }) => break,
             };
 
-            // The limit applies per part, so a limited read must stop after the first.
+            // `bytes_max` applies to each part separately, so a size-limited read must stop after
+            // the first part that has entries.
             if bytes_max != usize::MAX && !entries.is_empty() {
                 break;
             }
@@ -137,8 +138,8 @@ impl RaftLogReader<TypeConfig> for LogReader {
     /// Returns consecutive entries from `start`, or nothing if `start` was purged.
     ///
     /// In openraft 0.9, a former leader can briefly keep replicating while its log is being purged,
-    /// and neither side checks that the first entry is `start`. Without this check, the follower
-    /// would skip the purged entries.
+    /// and neither it nor the follower verifies that the first entry is `start`. If this method
+    /// returned the remaining entries, the follower would skip the purged ones.
     async fn limited_get_log_entries(
         &mut self,
         start: u64,

@@ -32,8 +32,8 @@ pub struct LogStore {
     jobs: SyncSender<Job>,
     /// The writer thread, which exits after [`Job::Close`] or when the last clone is dropped.
     writer: Arc<Mutex<Option<JoinHandle<()>>>>,
-    disk: Uuid,
-    writes: Arc<WriteRecorder>,
+    disk_id: Uuid,
+    write_recorder: Arc<WriteRecorder>,
     vote: Option<Vote>,
     committed: Option<LogId>,
     last_at_start: Option<LogId>,
@@ -53,7 +53,7 @@ pub(crate) fn assign_log(path: &Path, member_id: MemberId) -> Result<(), LogErro
 pub(crate) fn reset_log(
     path: &Path,
     member_id: MemberId,
-    disk: Uuid,
+    disk_id: Uuid,
     vote: &Vote,
 ) -> Result<(), LogError> {
     let replace_error = |source: io::Error| LogError::Replace {
@@ -63,7 +63,7 @@ pub(crate) fn reset_log(
 
     let new_path = path.with_extension("new");
     remove_if_exists(&new_path).map_err(replace_error)?;
-    Tables::create_new(&new_path, member_id, disk, vote)?;
+    Tables::create_new(&new_path, member_id, disk_id, vote)?;
     // Remove the old write marker, which would make the new log look reverted.
     remove_if_exists(&marker_path(path)).map_err(replace_error)?;
 
@@ -111,15 +111,21 @@ impl LogStore {
         let tail = Arc::new(Mutex::new(tail));
 
         let (sender, jobs) = sync_channel(QUEUED_JOBS_MAX);
-        let writes = Arc::new(WriteRecorder::register());
-        let writer = Writer::new(path, tables.clone(), tail.clone(), jobs, writes.clone());
+        let write_recorder = Arc::new(WriteRecorder::register());
+        let writer = Writer::new(
+            path,
+            tables.clone(),
+            tail.clone(),
+            jobs,
+            write_recorder.clone(),
+        );
 
         let store = Self {
             reader: LogReader { tables, tail },
             jobs: sender,
             writer: Arc::default(),
-            disk: owner.disk,
-            writes,
+            disk_id: owner.disk_id,
+            write_recorder,
             vote: contents.vote,
             committed: contents.committed,
             last_at_start,
@@ -138,12 +144,12 @@ impl LogStore {
 
     /// Returns log write statistics.
     pub(crate) fn write_stats(&self) -> WriteStats {
-        self.writes.stats()
+        self.write_recorder.stats()
     }
 
     /// Returns the disk ID, which identifies this log to peers.
-    pub fn disk(&self) -> Uuid {
-        self.disk
+    pub fn disk_id(&self) -> Uuid {
+        self.disk_id
     }
 
     /// Returns the log ID of the last purged entry.
@@ -156,7 +162,7 @@ impl LogStore {
         self.reader.log_id_at(index).await
     }
 
-    /// Returns the ID of the entry that was last when the log was opened.
+    /// Returns the ID of the last entry at the time the log was opened.
     pub(crate) fn last_at_start(&self) -> Option<LogId> {
         self.last_at_start
     }
@@ -171,10 +177,10 @@ impl LogStore {
         self.tail().appended_bytes()
     }
 
-    /// Splits a purge into small steps and returns the last index of each. The purge stops at
-    /// `through_max`, or once at most `bytes_kept_max` bytes remain.
-    pub(crate) fn purge_points(&self, bytes_kept_max: u64, through_max: u64) -> Vec<u64> {
-        self.tail().purge_points(bytes_kept_max, through_max)
+    /// Splits a purge into small steps and returns the last index of each step. The purge stops at
+    /// `index_max`, or once at most `bytes_kept_max` bytes remain.
+    pub(crate) fn purge_points(&self, bytes_kept_max: u64, index_max: u64) -> Vec<u64> {
+        self.tail().purge_points(bytes_kept_max, index_max)
     }
 
     /// Writes all pending jobs and waits for the writer thread to exit.
@@ -285,11 +291,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let first = log_id.index;
-        let before = match first.checked_sub(1) {
+        let new_last = match first.checked_sub(1) {
             Some(index) => self.reader.log_id_at(index).await?,
             None => None,
         };
-        self.tail().truncate(first, before);
+        self.tail().truncate(first, new_last);
         let result = self.write(|done| Job::Truncate { first, done }).await;
         Ok(result.map_err(|error| StorageIOError::write_logs(&error))?)
     }

@@ -28,14 +28,14 @@ const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 const MEMBER_ID: &str = "node";
-const DISK: &str = "disk";
+const DISK_ID: &str = "disk";
 const HAS_JOINED: &str = "invited";
 /// Newest entry [format](tiercel_state::codec) ever written to the file.
 const FORMAT: &str = "format";
 /// The release that first wrote an entry in the format stored under [`FORMAT`].
 const RELEASE: &str = "release";
 /// Number of transactions committed to the file.
-const WRITES: &str = "writes";
+const WRITE_COUNT: &str = "writes";
 
 /// Size of the checksum at the end of each entry and value.
 const CHECKSUM_BYTES: usize = 4;
@@ -57,8 +57,9 @@ pub(super) struct Tables {
 pub struct LogOwner {
     /// The member ID, or `None` until one is assigned.
     pub member_id: Option<MemberId>,
-    /// Generated along with the log file, so peers can detect a log that was lost and recreated.
-    pub disk: Uuid,
+    /// A random ID that is generated when the log file is created, so that peers can detect a log
+    /// that was lost and recreated.
+    pub disk_id: Uuid,
     /// Whether the member joined an existing cluster, in which case it must not bootstrap a new
     /// one.
     pub has_joined: bool,
@@ -87,8 +88,8 @@ impl Tables {
 
     fn try_open(path: &Path, member_id: Option<MemberId>) -> Result<(Self, LogOwner), LogError> {
         let mut tables = Self::create(path, |builder| builder.create(path))?;
-        if let Some((disk, writes)) = tables.disk_and_write_count()? {
-            let (_, is_latest) = open_marker(path, disk, writes)?;
+        if let Some((disk_id, write_count)) = tables.disk_and_write_count()? {
+            let (_, is_latest) = open_marker(path, disk_id, write_count)?;
             if !is_latest {
                 return Err(LogError::Reverted {
                     path: path.to_owned(),
@@ -97,7 +98,7 @@ impl Tables {
         }
 
         let owner = tables.claim(path, member_id)?;
-        let (marker, _) = open_marker(path, owner.disk, 0)?;
+        let (marker, _) = open_marker(path, owner.disk_id, 0)?;
         tables.marker = Some(Arc::new(marker));
         Ok((tables, owner))
     }
@@ -140,12 +141,12 @@ impl Tables {
             Err(TableError::TableDoesNotExist(_)) => return Ok(None),
             result => result.map_err(LogError::read)?,
         };
-        let Some(disk) = get_value(&values, DISK)? else {
+        let Some(disk_id) = get_value(&values, DISK_ID)? else {
             return Ok(None);
         };
         Ok(Some((
-            disk,
-            get_value(&values, WRITES)?.unwrap_or_default(),
+            disk_id,
+            get_value(&values, WRITE_COUNT)?.unwrap_or_default(),
         )))
     }
 
@@ -182,19 +183,18 @@ impl Tables {
         Ok(entries)
     }
 
-    /// Creates an empty log with a new disk ID, for starting a new cluster from a snapshot. The
-    /// term in `vote` must be higher than any previous term. The write marker is created when the
-    /// log is opened.
+    /// Creates an empty log, for starting a new cluster from a snapshot. The term in `vote` must be
+    /// higher than any previous term. The write marker isn't created until the log is opened.
     pub(super) fn create_new(
         path: &Path,
         member_id: MemberId,
-        disk: Uuid,
+        disk_id: Uuid,
         vote: &Vote,
     ) -> Result<(), LogError> {
         let tables = Self::create(path, |builder| builder.create(path))?;
         tables.claim(path, Some(member_id))?;
         let transaction = tables.begin()?;
-        transaction.set(DISK, &disk)?;
+        transaction.set(DISK_ID, &disk_id)?;
         transaction.set_vote(vote)?;
         transaction.commit()
     }
@@ -240,10 +240,10 @@ impl Tables {
 
             let owner = LogOwner {
                 member_id: stored_id.or(member_id),
-                disk: get_value::<Uuid>(&values, DISK)?.unwrap_or_else(Uuid::new_v4),
+                disk_id: get_value::<Uuid>(&values, DISK_ID)?.unwrap_or_else(Uuid::new_v4),
                 has_joined: get_value::<bool>(&values, HAS_JOINED)?.unwrap_or_default(),
             };
-            set_value(&mut values, DISK, &owner.disk)?;
+            set_value(&mut values, DISK_ID, &owner.disk_id)?;
             if let Some(member_id) = owner.member_id {
                 set_value(&mut values, MEMBER_ID, &member_id)?;
             }
@@ -279,8 +279,12 @@ impl Tables {
     }
 }
 
-fn open_marker(path: &Path, disk: Uuid, writes: u64) -> Result<(WriteMarker, bool), LogError> {
-    WriteMarker::open(path, disk, writes).map_err(|source| LogError::WriteMarker {
+fn open_marker(
+    path: &Path,
+    disk_id: Uuid,
+    write_count: u64,
+) -> Result<(WriteMarker, bool), LogError> {
+    WriteMarker::open(path, disk_id, write_count).map_err(|source| LogError::WriteMarker {
         path: path.to_owned(),
         source: source.into(),
     })
@@ -361,14 +365,14 @@ impl Transaction {
 
     /// Makes the changes durable, then updates the write marker.
     pub(super) fn commit(self) -> Result<(), LogError> {
-        let writes = {
+        let write_count = {
             let mut values = self.changes.open_table(VALUES).map_err(LogError::write)?;
-            let writes = get_value::<u64>(&values, WRITES)?.unwrap_or_default() + 1;
-            set_value(&mut values, WRITES, &writes)?;
-            writes
+            let write_count = get_value::<u64>(&values, WRITE_COUNT)?.unwrap_or_default() + 1;
+            set_value(&mut values, WRITE_COUNT, &write_count)?;
+            write_count
         };
         self.changes.commit().map_err(LogError::write)?;
-        if let Some(Err(error)) = self.marker.map(|marker| marker.set(writes)) {
+        if let Some(Err(error)) = self.marker.map(|marker| marker.set(write_count)) {
             warn!(%error, "failed to update write marker: a truncated log may not be detected");
         }
         Ok(())
@@ -402,7 +406,8 @@ fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, LogError> {
     decode(&index.to_be_bytes(), bytes, || format!("log entry {index}"))
 }
 
-/// Appends a checksum. It covers the key too, to detect values stored under the wrong key.
+/// Appends a checksum to `bytes`. The checksum also covers `key`, to detect values stored under the
+/// wrong key.
 fn with_checksum(key: &[u8], mut bytes: Vec<u8>) -> Vec<u8> {
     let checksum = checksum(key, &bytes);
     bytes.extend(checksum);

@@ -6,7 +6,8 @@ use super::tables::LogContents;
 use crate::protocol::types::{Entry, LogId};
 
 /// Maximum size of the cache, which serves peers that are nearly caught up. Entries that aren't
-/// durable yet are never evicted; the `ingest` limits bound their size.
+/// durable yet are never evicted, so they can exceed this limit. The `ingest` settings bound their
+/// size instead.
 const CACHED_BYTES_MAX: usize = 16 << 20;
 
 /// Limits for one purge step. Purging blocks openraft and delays acks, and purging everything in
@@ -19,7 +20,7 @@ const PURGE_STEP_BYTES: usize = 2 << 20;
 pub(super) struct Tail {
     cached: BTreeMap<u64, Entry>,
     cached_bytes: usize,
-    /// Size in bytes of each entry, starting at `first_index`.
+    /// Size in bytes of every entry in the log, cached or not, starting at `first_index`.
     sizes: VecDeque<usize>,
     /// The sum of `sizes`.
     total_bytes: u64,
@@ -93,7 +94,7 @@ impl Tail {
     }
 
     /// Removes the entries from `first` onward.
-    pub(super) fn truncate(&mut self, first: u64, last_before: Option<LogId>) {
+    pub(super) fn truncate(&mut self, first: u64, new_last: Option<LogId>) {
         for index in self.cached.split_off(&first).into_keys() {
             self.cached_bytes -= self.size(index);
         }
@@ -102,7 +103,7 @@ impl Tail {
             self.total_bytes -= self.sizes.pop_back().unwrap_or(0) as u64;
         }
         self.durable_through = self.durable_through.min(first.saturating_sub(1));
-        self.last = last_before;
+        self.last = new_last;
     }
 
     /// Removes the entries up to and including `through`.
@@ -150,15 +151,15 @@ impl Tail {
         Some(entries)
     }
 
-    /// Splits a purge into small steps and returns the last index of each. The purge stops at
-    /// `through_max`, or once at most `bytes_kept_max` bytes remain.
-    pub(super) fn purge_points(&self, bytes_kept_max: u64, through_max: u64) -> Vec<u64> {
+    /// Splits a purge into small steps and returns the last index of each step. The purge stops at
+    /// `index_max`, or once at most `bytes_kept_max` bytes remain.
+    pub(super) fn purge_points(&self, bytes_kept_max: u64, index_max: u64) -> Vec<u64> {
         let mut bytes = self.total_bytes;
         let mut points = Vec::new();
         let mut step_end = None;
         let mut step_entries = 0;
         let mut step_bytes = 0;
-        for (index, size) in (self.first_index..=through_max).zip(&self.sizes) {
+        for (index, size) in (self.first_index..=index_max).zip(&self.sizes) {
             if bytes <= bytes_kept_max {
                 break;
             }

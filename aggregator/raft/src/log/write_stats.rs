@@ -1,4 +1,4 @@
-//! Log fsync latency statistics. Every ack waits for an fsync.
+//! Fsync latency statistics for the Raft log. Every ack to an agent waits for an fsync.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,8 +14,8 @@ pub const WRITE_BUCKETS_SECONDS: [f64; 12] = [
     0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024,
 ];
 
-/// Number of recent writes used to compute quantiles.
-const RECENT_MAX: usize = 1024;
+/// Number of recent writes used to compute percentiles.
+const RECENT_WRITES_MAX: usize = 1024;
 
 /// Statistics for all log writes since the process started.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -57,7 +57,7 @@ impl WriteRecorder {
         stats.writes += 1;
         stats.seconds_total += latency.as_secs_f64();
 
-        if recent.len() == RECENT_MAX {
+        if recent.len() == RECENT_WRITES_MAX {
             recent.pop_front();
         }
         recent.push_back(latency);
@@ -99,11 +99,11 @@ mod tests {
 
     #[test]
     fn quantiles_cover_only_recent_writes() {
-        let writes = WriteRecorder::register();
-        assert_eq!(writes.stats().p99, Duration::ZERO);
-        (0..2_000).for_each(|_| writes.record(Duration::from_secs(2)));
-        (1..=1024).for_each(|number| writes.record(Duration::from_micros(number)));
-        let stats = writes.stats();
+        let recorder = WriteRecorder::register();
+        assert_eq!(recorder.stats().p99, Duration::ZERO);
+        (0..2_000).for_each(|_| recorder.record(Duration::from_secs(2)));
+        (1..=1024).for_each(|number| recorder.record(Duration::from_micros(number)));
+        let stats = recorder.stats();
         assert_eq!(
             (stats.p50, stats.p99),
             (Duration::from_micros(513), Duration::from_micros(1014))

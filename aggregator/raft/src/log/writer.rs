@@ -36,8 +36,8 @@ pub(super) enum Job {
     Purge { through: LogId, done: ResultSender },
     /// Store this member's vote.
     Vote { vote: Vote, done: ResultSender },
-    /// Store the log ID of the last committed entry. Losing it is harmless, so it is deferred to
-    /// the next transaction.
+    /// Store the log ID of the last committed entry. Losing this value is harmless, so the write is
+    /// deferred until another job needs a transaction.
     Committed(LogId),
     /// Stop the writer after all earlier jobs.
     Close { done: ResultSender },
@@ -52,7 +52,7 @@ pub struct Writer {
     tables: Arc<Tables>,
     tail: Arc<Mutex<Tail>>,
     jobs: Receiver<Job>,
-    writes: Arc<WriteRecorder>,
+    write_recorder: Arc<WriteRecorder>,
     /// Log ID of the last committed entry, to be written with the next transaction.
     committed: Option<LogId>,
     /// Whether all writes so far have succeeded.
@@ -64,7 +64,7 @@ pub struct Writer {
 struct PendingReplies {
     /// Each append's callback and the index of its last entry.
     appends: Vec<(LogFlushed<TypeConfig>, Option<u64>)>,
-    done: Vec<ResultSender>,
+    result_senders: Vec<ResultSender>,
     /// Whether the jobs include [`Job::Close`].
     should_close: bool,
 }
@@ -75,20 +75,20 @@ impl Writer {
         tables: Arc<Tables>,
         tail: Arc<Mutex<Tail>>,
         jobs: Receiver<Job>,
-        writes: Arc<WriteRecorder>,
+        write_recorder: Arc<WriteRecorder>,
     ) -> Self {
         Self {
             path: path.to_owned(),
             tables,
             tail,
             jobs,
-            writes,
+            write_recorder,
             committed: None,
             is_healthy: true,
         }
     }
 
-    /// Writes jobs until [`Job::Close`] arrives or the store is dropped.
+    /// Processes jobs until [`Job::Close`] arrives or the `LogStore` is dropped.
     pub(super) fn run(mut self) {
         while let Ok(first) = self.jobs.recv() {
             if self.process_batch(first) {
@@ -98,14 +98,15 @@ impl Writer {
         info!("log writer stopped");
     }
 
-    /// Writes all pending jobs without waiting for new ones.
+    /// Processes all pending jobs without waiting for new ones.
     pub fn catch_up(&mut self) {
         while let Ok(first) = self.jobs.try_recv() {
             self.process_batch(first);
         }
     }
 
-    /// Writes `first` and the jobs queued after it. Returns whether one of them was [`Job::Close`].
+    /// Processes `first` and the jobs queued after it. Returns whether one of them was
+    /// [`Job::Close`].
     fn process_batch(&mut self, first: Job) -> bool {
         let jobs =
             std::iter::once(first).chain(self.jobs.try_iter().take(JOBS_PER_TRANSACTION_MAX - 1));
@@ -137,7 +138,7 @@ impl Writer {
             pending.add(job);
         }
         if result.is_ok() {
-            result = commit_transaction(transaction, &mut self.committed, &self.writes);
+            result = commit_transaction(transaction, &mut self.committed, &self.write_recorder);
         }
         (pending, result.map_err(|error| self.report_failure(&error)))
     }
@@ -187,13 +188,13 @@ impl Writer {
                 .map_err(|error| std::io::Error::other(error.to_string()));
             flushed.log_io_completed(result);
         }
-        for done in pending.done {
+        for sender in pending.result_senders {
             let result = result
                 .as_ref()
                 .copied()
                 .map_err(|error| LogError::Failed(error.to_string()));
             // Sending fails only if the caller has stopped waiting.
-            drop(done.send(result));
+            drop(sender.send(result));
         }
     }
 }
@@ -208,10 +209,10 @@ impl PendingReplies {
                     .push((flushed, entries.last().map(|(index, _)| *index)));
             }
             Job::Truncate { done, .. } | Job::Purge { done, .. } | Job::Vote { done, .. } => {
-                self.done.push(done)
+                self.result_senders.push(done)
             }
             Job::Close { done } => {
-                self.done.push(done);
+                self.result_senders.push(done);
                 self.should_close = true;
             }
             Job::Committed(_) => {}
@@ -219,11 +220,12 @@ impl PendingReplies {
     }
 }
 
-/// Commits the transaction along with any deferred commit index, and records the latency.
+/// Commits the transaction, including any deferred [`Job::Committed`] value, and records the
+/// latency.
 fn commit_transaction(
     transaction: Option<Transaction>,
     committed: &mut Option<LogId>,
-    writes: &WriteRecorder,
+    write_recorder: &WriteRecorder,
 ) -> Result<(), LogError> {
     let Some(transaction) = transaction else {
         return Ok(());
@@ -233,6 +235,6 @@ fn commit_transaction(
     }
     let started_at = Instant::now();
     transaction.commit()?;
-    writes.record(started_at.elapsed());
+    write_recorder.record(started_at.elapsed());
     Ok(())
 }

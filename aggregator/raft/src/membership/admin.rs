@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
 use crate::protocol::join_token::JoinToken;
-use crate::protocol::operation::{OperateRequest, Operation, OperationError, Outcome};
+use crate::protocol::operation::{Operation, OperationError, OperationRequest, Outcome};
 use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::proposal::ProposeError;
 use crate::protocol::types::{Member, MemberId};
 use crate::quorum;
-use crate::transport::probe::{RESPONSE_TIMEOUT, other_members, probe_peers, probe_peers_with};
+use crate::transport::probe::{PROBE_TIMEOUT, other_members, probe_peers, probe_peers_with};
 use openraft::ChangeMembers;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use tiercel_state::{
@@ -46,11 +46,11 @@ impl Cluster {
         let started_at = Instant::now();
         loop {
             let result = match self.ensure_leader() {
-                Ok(_) => self.perform(author, operation.clone()).await,
+                Ok(_) => self.operate_as_leader(author, operation.clone()).await,
                 Err(ProposeError::NotLeader {
                     leader: Some(leader),
                 }) => {
-                    let request = OperateRequest {
+                    let request = OperationRequest {
                         author: author.clone(),
                         operation: operation.clone(),
                     };
@@ -74,7 +74,7 @@ impl Cluster {
     }
 
     /// Applies the operation. This member must be the leader.
-    pub(crate) async fn perform(
+    pub(crate) async fn operate_as_leader(
         &self,
         author: &Author,
         operation: Operation,
@@ -92,14 +92,17 @@ impl Cluster {
             }
             Operation::Join {
                 member_id,
-                token,
+                token_hash,
                 name,
-                disk,
-            } => self.admit_member(member_id, token, name, disk).await,
+                disk_id,
+            } => {
+                self.admit_member(member_id, token_hash, name, disk_id)
+                    .await
+            }
             Operation::Promote { member_id, force } => self.promote(author, member_id, force).await,
             Operation::Remove { member_id, force } => self.remove(author, member_id, force).await,
             Operation::Replace { old, new, force } => self.replace(author, old, new, force).await,
-            Operation::Transfer { to } => self.transfer(author, to).await,
+            Operation::TransferLeadership { to } => self.transfer(author, to).await,
             Operation::FinalizeUpgrade => self.finalize_upgrade(author).await,
             Operation::ChangeAddresses {
                 member_id,
@@ -148,7 +151,7 @@ impl Cluster {
             name: name.as_str().into(),
             raft: raft.as_str().into(),
             ingest: ingest.as_str().into(),
-            token: token.digest(),
+            token_hash: token.secret_hash(),
         };
 
         // Committing the change assigns the member ID.
@@ -170,9 +173,9 @@ impl Cluster {
     async fn admit_member(
         &self,
         member_id: MemberId,
-        token: [u8; 32],
+        token_hash: [u8; 32],
         name: String,
-        disk: Uuid,
+        disk_id: Uuid,
     ) -> Result<Outcome, OperationError> {
         let outcome = Outcome::for_member(
             member_id,
@@ -182,26 +185,26 @@ impl Cluster {
         let members = self.status().members;
         if members
             .iter()
-            .any(|peer| peer.member_id == member_id && peer.member.disk == disk)
+            .any(|peer| peer.member_id == member_id && peer.member.disk_id == disk_id)
         {
             return Ok(outcome);
         }
 
         let joining_member =
             self.read(|state| state.membership().joining_member(member_id).cloned());
-        let joining_member = joining_member.ok_or(MembershipError::Unknown)?;
+        let joining_member = joining_member.ok_or(MembershipError::UnknownToken)?;
         let change = MembershipChange::Join {
             member_id,
-            token,
+            token_hash,
             name: name.as_str().into(),
-            disk,
+            disk: disk_id,
         };
         self.commit_membership_change(&Author::new(AuthorKind::Member, name.as_str()), change)
             .await?;
 
         let member = Member {
             name,
-            disk,
+            disk_id,
             ..Member::at(&*joining_member.raft, &*joining_member.ingest)
         };
         let wait_for_catch_up = false;
@@ -270,7 +273,7 @@ impl Cluster {
         after.remove(&old);
         after.insert(new);
 
-        let change = Change::new("replace member", self.label(old), "", "");
+        let change = Change::new("replace member", self.audit_label(old), "", "");
         let fault_tolerance = self
             .change_voters(author, change, &before, after, force)
             .await?;
@@ -288,7 +291,7 @@ impl Cluster {
         let outcome = |message| Outcome::for_member(member_id, message);
 
         if self.read(|state| state.membership().joining_member(member_id).is_some()) {
-            self.commit_membership_change(author, MembershipChange::CancelJoin { node: member_id })
+            self.commit_membership_change(author, MembershipChange::CancelJoin { member_id })
                 .await?;
             return Ok(outcome(format!(
                 "canceled the join token for member {member_id}"
@@ -307,7 +310,7 @@ impl Cluster {
             {
                 return Err(unknown_member(member_id));
             }
-            let change = Change::new("remove member", self.label(member_id), "learner", "");
+            let change = Change::new("remove member", self.audit_label(member_id), "learner", "");
             let removal = ChangeMembers::RemoveNodes([member_id].into());
             operation_result(self.change_members(removal).await)?;
             self.record_change(author, change).await;
@@ -329,7 +332,7 @@ impl Cluster {
         let mut after = before.clone();
         after.remove(&member_id);
 
-        let change = Change::new("remove member", self.label(member_id), "", "");
+        let change = Change::new("remove member", self.audit_label(member_id), "", "");
         let fault_tolerance = self
             .change_voters(author, change, &before, after, force)
             .await?;
@@ -338,8 +341,9 @@ impl Cluster {
         )))
     }
 
-    /// Transfers leadership before this member is removed or becomes unreachable. Always returns an
-    /// error, so that [`operate`](Self::operate) retries the operation on the new leader.
+    /// Transfers leadership before this member is removed or changes its address. Always returns an
+    /// error. After a successful transfer, the error makes [`operate`](Self::operate) retry the
+    /// operation on the new leader.
     pub(crate) async fn step_down_and_retry(
         &self,
         author: &Author,
@@ -412,16 +416,16 @@ impl Cluster {
             with_history: true,
             ..peers.peer_info_request()
         };
-        let statuses = probe_peers_with(peers, members, &request, RESPONSE_TIMEOUT).await;
+        let statuses = probe_peers_with(peers, members, &request, PROBE_TIMEOUT).await;
 
         // Enough of the new voters must be running to form a quorum.
-        let alive = statuses
+        let available = statuses
             .iter()
             .filter(|(_, status)| status.is_available())
             .map(|(id, _)| *id)
             .chain([self.member_id()])
             .collect();
-        let quorum_error = quorum::shortfall(&after, &alive);
+        let quorum_error = quorum::describe_shortfall(&after, &available);
         if !force && let Some(reason) = &quorum_error {
             let hint = "restart the unresponsive voters first; --force skips this check, but the cluster \
                  may lose quorum";
@@ -442,14 +446,14 @@ impl Cluster {
         }
 
         let fault_tolerance = quorum::describe_fault_tolerance(after.len());
-        let forced = if quorum_error.is_some() {
+        let forced_suffix = if quorum_error.is_some() {
             ", forced without a quorum"
         } else {
             ""
         };
         let change = Change {
             before: format!("voters {before:?}").into(),
-            after: format!("voters {after:?}{forced}").into(),
+            after: format!("voters {after:?}{forced_suffix}").into(),
             ..change
         };
         operation_result(
@@ -461,7 +465,7 @@ impl Cluster {
     }
 
     /// Formats a member's ID and name for the audit log, which outlives the member.
-    fn label(&self, member_id: MemberId) -> String {
+    fn audit_label(&self, member_id: MemberId) -> String {
         let member = self
             .status()
             .members
@@ -504,8 +508,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Commits a change to the replicated membership records. Returns the value from the reply,
-    /// such as a new member's ID.
+    /// Commits a change to the membership records in the replicated state. Returns the value from
+    /// the state machine's reply, such as a new member's ID.
     pub(crate) async fn commit_membership_change(
         &self,
         author: &Author,
@@ -529,7 +533,7 @@ impl Cluster {
     pub(crate) async fn record_change(&self, author: &Author, change: Change) {
         info!(%author, action = &*change.action, object = &*change.object, after = &*change.after, "cluster changed");
         if let Err(error) = self
-            .apply_user_action_as_leader(author.clone(), UserAction::Record(change))
+            .apply_user_action_as_leader(author.clone(), UserAction::Audit(change))
             .await
         {
             warn!(%error, "failed to add a change to the audit log");
@@ -538,7 +542,8 @@ impl Cluster {
 }
 
 /// Whether a removed voter may hold alerts that no remaining voter is known to have. `gaps` maps
-/// each running member to the alert numbers it is missing, or to `None` if it doesn't report them.
+/// each running member to the ranges of alerts that are missing from its history, or to `None` if
+/// the member doesn't report its gaps.
 fn would_lose_alerts(
     gaps: &BTreeMap<MemberId, Option<Vec<Range<u64>>>>,
     before: &BTreeSet<MemberId>,
@@ -550,8 +555,8 @@ fn would_lose_alerts(
         Some(Some(missing)) => !missing.iter().any(|gap| gap.contains(&alert)),
     };
 
-    // The set of members that hold an alert changes only at gap boundaries, so checking those is
-    // enough.
+    // The set of members that hold an alert changes only at the start or end of a gap, so it is
+    // enough to check the alerts there.
     let all_gaps = gaps.values().flatten().flatten();
     all_gaps.flat_map(|gap| [gap.start, gap.end]).any(|alert| {
         let is_on_removed = before

@@ -1,5 +1,5 @@
-//! Bootstraps a new cluster. Once every initial member has responded, the one with the lowest ID
-//! initializes the log.
+//! Bootstraps a new cluster. Once every initial member has responded to a probe, the one with the
+//! lowest ID initializes the log.
 //!
 //! Bootstrapping waits for every initial member because a member that lost its disk looks brand
 //! new. Only its peers know that the cluster already exists.
@@ -68,11 +68,11 @@ impl Bootstrap {
                 // `members` holds only the peers, so add this member.
                 Decision::Bootstrap(mut members) => {
                     let name = self.name.clone();
-                    let disk = self.peers.local_member.disk;
+                    let disk_id = self.peers.local_member.disk;
                     if let Some(local_entry) = local_entry {
                         let member = Member {
                             name,
-                            disk,
+                            disk_id,
                             ..local_entry
                         };
                         members.insert(local_id, member);
@@ -142,7 +142,7 @@ pub(crate) fn decide(
         } else if let Some(member) = initial_members.get(peer_id) {
             let member = Member {
                 name: peer_info.name.clone(),
-                disk: peer_info.disk,
+                disk_id: peer_info.disk,
                 ..member.clone()
             };
             members.insert(*peer_id, member);
@@ -151,14 +151,14 @@ pub(crate) fn decide(
 
     // Only the member with the lowest ID initializes the log, so that exactly one cluster is
     // created.
-    let first = initial_members.keys().next().copied().unwrap_or(local_id);
-    if blockers.is_empty() && first == local_id && may_bootstrap {
+    let lowest_id = initial_members.keys().next().copied().unwrap_or(local_id);
+    if blockers.is_empty() && lowest_id == local_id && may_bootstrap {
         return Decision::Bootstrap(members);
     }
     if blockers.is_empty() {
         blockers.push(format!(
-            "member {first} has not bootstrapped it; `cluster.bootstrap` must be true on member \
-             {first}"
+            "member {lowest_id} has not bootstrapped it; `cluster.bootstrap` must be true on member \
+             {lowest_id}"
         ));
     }
     Decision::Wait(blockers)
@@ -182,7 +182,7 @@ fn find_conflict(
         ));
     }
 
-    // A peer that is already in a cluster reports this member's status there.
+    // A peer that is already in a cluster reports whether this member belongs to that cluster.
     if peer_info.has_members {
         return match peer_info.membership_status {
             MembershipStatus::Member => None,
@@ -282,7 +282,7 @@ mod tests {
         else {
             panic!("expected to bootstrap once all members responded")
         };
-        assert_eq!(members[&3].disk, Uuid::from_u128(3));
+        assert_eq!(members[&3].disk_id, Uuid::from_u128(3));
         assert_eq!(members[&3].name, "member-3");
         for (local_id, may_bootstrap) in [(2, true), (1, false)] {
             let Decision::Wait(blockers) = decide(

@@ -1,4 +1,4 @@
-//! Changes a member's addresses. Its ID, disk and vote stay the same.
+//! Changes a member's addresses. The member keeps its ID, data and vote.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,20 +13,21 @@ use openraft::ChangeMembers;
 use tiercel_state::{Author, Change};
 
 /// Timeout for probing the new address.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of probing the new address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AddressProbe {
-    /// The member whose address is being changed.
+    /// The member whose address is being changed responded.
     SameMember,
-    /// A different member, or the same ID with a different disk.
+    /// A different member responded, or one with the same member ID but a different disk ID.
     OtherMember(MemberId),
     NoResponse,
 }
 
 impl Cluster {
-    /// Changes a member's addresses, either before or after it moves.
+    /// Changes a member's addresses. This works both before and after the member has moved to the
+    /// new addresses.
     pub(crate) async fn change_address(
         &self,
         author: &Author,
@@ -63,19 +64,20 @@ impl Cluster {
             .filter(|peer| peer.is_voter)
             .map(|peer| peer.member_id)
             .collect();
-        // If the leader isn't responding at its new address yet, the change would cut it off from
-        // its peers, so hand over leadership first. A lone voter remains the leader.
+        // If the leader is changing its own address and isn't responding there yet, the change
+        // would cut it off from its peers, so transfer leadership first. A sole voter remains the
+        // leader.
         if member_id == self.member_id() && voters.len() > 1 && probe == AddressProbe::NoResponse {
             self.step_down_and_retry(author, Some(member_id)).await?;
         }
 
         // After the change, a member that does not respond at its new address is unreachable.
-        let mut alive = self.available_peers().await;
-        alive.insert(self.member_id());
+        let mut available = self.available_peers().await;
+        available.insert(self.member_id());
         if probe == AddressProbe::NoResponse && member_id != self.member_id() {
-            alive.remove(&member_id);
+            available.remove(&member_id);
         }
-        if let Some(reason) = quorum::shortfall(&voters, &alive).filter(|_| !force) {
+        if let Some(reason) = quorum::describe_shortfall(&voters, &available).filter(|_| !force) {
             return Err(OperationError::rejected(
                 reason,
                 "start the member at its new address, or restart the unresponsive voters; --force \
@@ -122,10 +124,10 @@ impl Cluster {
         match self
             .inner
             .peers
-            .probe(address, &request, RESPONSE_TIMEOUT)
+            .probe(address, &request, PROBE_TIMEOUT)
             .await
         {
-            Ok((peer, _)) if peer.member_id == member_id && peer.disk == member.disk => {
+            Ok((peer, _)) if peer.member_id == member_id && peer.disk == member.disk_id => {
                 AddressProbe::SameMember
             }
             Ok((peer, _)) => AddressProbe::OtherMember(peer.member_id),

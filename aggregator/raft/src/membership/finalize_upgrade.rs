@@ -20,7 +20,7 @@ impl Cluster {
         };
         let current_format = self.read(|state| state.format());
 
-        // Each member's newest supported format, ID and release.
+        // For each member: the newest format that it supports, its ID and its release.
         let mut versions = vec![(FORMAT, self.member_id(), RELEASE.to_owned())];
         let members = other_members(&self.inner.raft, self.member_id()).await;
         for (member_id, peer_status) in probe_peers(&self.inner.peers, members).await {
@@ -35,14 +35,14 @@ impl Cluster {
 
         // The cluster is limited by the member with the oldest format.
         versions.sort();
-        let newest = versions
+        let newest_format = versions
             .last()
             .map_or(current_format, |(format, ..)| *format);
         let (format, member_id, version) = versions.swap_remove(0);
 
-        // Only some of the members support a newer format.
-        let is_held_back = format <= current_format && newest > current_format;
-        if is_held_back {
+        // The upgrade is incomplete if only some of the members support a newer format.
+        let is_incomplete = format <= current_format && newest_format > current_format;
+        if is_incomplete {
             return Err(rejected(format!(
                 "member {member_id} is running an older release: {version}"
             )));

@@ -17,7 +17,7 @@ use crate::protocol::wire::encode;
 use crate::transport::peers::{call, client};
 
 /// How many times to try each address in the join token.
-const ROUNDS_MAX: usize = 30;
+const ATTEMPTS_MAX: usize = 30;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// An error joining a cluster.
@@ -65,7 +65,7 @@ pub async fn join(
 
     // Creating the log generates its disk ID. The member ID is stored only after the join succeeds.
     let LogOwner {
-        member_id, disk, ..
+        member_id, disk_id, ..
     } = log_owner(&path)?;
     if let Some(member_id) = member_id {
         info!(
@@ -77,8 +77,8 @@ pub async fn join(
 
     let request = JoinRequest {
         member_id: token.member_id,
-        token: token.digest(),
-        disk,
+        token_hash: token.secret_hash(),
+        disk_id,
     };
     let outcome = request_join(token, &request, &ClientTls::new(credentials)).await?;
     info!(
@@ -91,15 +91,15 @@ pub async fn join(
     Ok(token.member_id)
 }
 
-/// Sends the join request to each address in the token in turn, retrying until it is accepted or
-/// rejected.
+/// Sends the join request to each of the token's addresses in turn, retrying until a member accepts
+/// or rejects it or the attempts run out.
 async fn request_join(
     token: &JoinToken,
     request: &JoinRequest,
     tls: &ClientTls,
 ) -> Result<Outcome, JoinError> {
     let mut last_error = "the join token contains no addresses".to_owned();
-    for _ in 0..ROUNDS_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         for address in &token.addresses {
             let response = match (client(tls, address), encode(request)) {
                 (Ok(mut client), Ok(body)) => {

@@ -1,10 +1,10 @@
-//! Transfers leadership to another voter.
+//! Transfers leadership to another voter, called the target.
 //!
 //! openraft has no leadership transfer message. Instead, the leader stops accepting proposals,
 //! waits for the target to catch up, and asks it to start an election. With up to three voters, the
-//! leader and the target form a quorum. Other followers won't vote until the leader's lease
-//! expires, so a larger cluster first waits out the lease, which is half the maximum election
-//! timeout.
+//! leader and the target form a quorum. A larger cluster also needs votes from other followers,
+//! which won't vote until the leader's lease expires. In that case, the leader first waits out the
+//! lease, which is half the maximum election timeout.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -42,7 +42,7 @@ impl Cluster {
 
         let author = Author::new(AuthorKind::Member, &*self.inner.name);
         match self
-            .perform(&author, Operation::Transfer { to: None })
+            .operate_as_leader(&author, Operation::TransferLeadership { to: None })
             .await
         {
             Ok(outcome) => info!(outcome = outcome.message, "leadership transferred"),
@@ -98,17 +98,17 @@ impl Cluster {
         Ok(Outcome::for_member(leader, message))
     }
 
-    /// Returns the requested voter or, if none was requested, the reachable voter with the highest
-    /// match index.
+    /// Returns the requested voter or, if none was requested, the reachable voter with the longest
+    /// log.
     async fn choose_target(&self, to: Option<MemberId>) -> Result<MemberId, OperationError> {
-        let alive = self.available_peers().await;
+        let available = self.available_peers().await;
         let status = self.status();
         let voters = status.members.iter().filter(|peer| peer.is_voter);
         let target = match to {
             Some(id) => voters.clone().find(|peer| peer.member_id == id),
             None => voters
                 .clone()
-                .filter(|peer| alive.contains(&peer.member_id))
+                .filter(|peer| available.contains(&peer.member_id))
                 .max_by_key(|peer| peer.match_index),
         };
         target
@@ -131,7 +131,7 @@ impl Cluster {
             .with_raft_state(|state| state.vote_last_modified())
             .await
         {
-            tokio::time::sleep_until(elected_at + self.inner.quorum_contact_max).await;
+            tokio::time::sleep_until(elected_at + self.inner.lease).await;
         }
     }
 
@@ -165,7 +165,7 @@ impl Cluster {
         let members = self.status().members;
         let voters = members.iter().filter(|peer| peer.is_voter).count();
         if majority(voters) > 2 {
-            tokio::time::sleep(self.inner.quorum_contact_max + POLL_INTERVAL).await;
+            tokio::time::sleep(self.inner.lease + POLL_INTERVAL).await;
         }
 
         for _ in 0..ELECTIONS_MAX {

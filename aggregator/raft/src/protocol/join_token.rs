@@ -32,8 +32,8 @@ impl JoinToken {
         }
     }
 
-    /// Returns the SHA-256 of the secret. The cluster stores only this digest.
-    pub fn digest(&self) -> [u8; 32] {
+    /// Returns the SHA-256 hash of the secret. The cluster stores only this hash.
+    pub fn secret_hash(&self) -> [u8; 32] {
         let digest = digest::digest(&digest::SHA256, &self.secret);
         digest
             .as_ref()
@@ -79,8 +79,8 @@ impl FromStr for JoinToken {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
     pub(crate) member_id: MemberId,
-    pub(crate) token: [u8; 32],
-    pub(crate) disk: Uuid,
+    pub(crate) token_hash: [u8; 32],
+    pub(crate) disk_id: Uuid,
 }
 
 #[cfg(test)]

@@ -24,10 +24,10 @@ pub enum Operation {
         /// The ID in the join token.
         member_id: MemberId,
         /// SHA-256 of the secret in the join token.
-        token: [u8; 32],
+        token_hash: [u8; 32],
         name: String,
         /// The new member's disk ID.
-        disk: Uuid,
+        disk_id: Uuid,
     },
     /// Promote a learner to a voter. The learner must have caught up with the log.
     Promote {
@@ -53,8 +53,8 @@ pub enum Operation {
         force: bool,
     },
     /// Transfer leadership to another voter.
-    Transfer {
-        /// The new leader; by default the reachable voter with the highest match index.
+    TransferLeadership {
+        /// The new leader. Defaults to the reachable voter with the longest log.
         to: Option<MemberId>,
     },
     /// Finalize an upgrade: use the newest data format that all members support.
@@ -74,7 +74,7 @@ pub enum Operation {
 
 /// An operation that a member forwards to the leader.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct OperateRequest {
+pub(crate) struct OperationRequest {
     pub(crate) author: Author,
     pub(crate) operation: Operation,
 }

@@ -1,5 +1,5 @@
-//! The status that members report to each other. It is encoded as JSON with field defaults, because
-//! different releases exchange it during an upgrade.
+//! The status that members report to each other. Because members running different releases
+//! exchange it during an upgrade, it is encoded as JSON, with defaults for missing fields.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -30,7 +30,7 @@ pub(crate) struct PeerInfoRequest {
 pub struct PeerInfo {
     pub member_id: MemberId,
     pub name: String,
-    /// The disk ID, generated along with the log.
+    /// The disk ID, which is generated when the member's log is created.
     pub disk: Uuid,
     /// The cluster ID, or `None` until the member has applied the cluster's first entry.
     #[serde(default)]
@@ -62,8 +62,8 @@ pub struct PeerInfo {
     /// Log index of the last entry.
     #[serde(default)]
     pub last_log_index: Option<u64>,
-    /// The highest log index that the requester is known to have stored. If its log is shorter, its
-    /// disk was reverted.
+    /// The highest log index that the requester is known to have stored. If the requester's log
+    /// ends before this index, its disk was reverted to an earlier state.
     #[serde(default)]
     pub requester_stored_index: Option<u64>,
     /// Time since the last message from a leader, or `None` if the member hasn't received one since
@@ -90,8 +90,8 @@ pub struct PeerInfo {
     pub backups: Option<BackupRecord>,
     #[serde(default)]
     pub components: Vec<Component>,
-    /// The accepted alerts that are missing from the member's history, by number. `None` if they
-    /// weren't requested or the member's release doesn't report them.
+    /// The numbers of the alerts that the cluster accepted but that are missing from this member's
+    /// history. `None` if they weren't requested or the member's release doesn't report them.
     #[serde(default)]
     pub missing_alerts: Option<Vec<Range<u64>>>,
     /// Set if the member exports the alert counters.

@@ -6,7 +6,7 @@ use crate::protocol::types::{Member, MemberId};
 use futures::future::BoxFuture;
 use tiercel_state::{Batch, BatchReply, HeartbeatReport};
 
-/// The result of committing and applying batches.
+/// The result of admitting alert batches, which means committing and applying them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmitResult {
     /// Log index of the entry that contains the batches.
@@ -45,7 +45,7 @@ pub enum ProposeError {
 /// Handles proposals forwarded by followers. This member must be the leader, because a proposal is
 /// forwarded only once.
 pub trait ProposalForwarding: Send + Sync + 'static {
-    /// Proposes the batches, and returns after they are committed and applied.
+    /// Proposes the alert batches, and returns after they are committed and applied.
     fn admit(&self, batches: Vec<Batch>) -> BoxFuture<'_, Result<AdmitResult, ProposeError>>;
 
     /// Records heartbeats that agents sent to a follower.

@@ -66,7 +66,7 @@ impl SnapshotFile {
     }
 
     /// Creates a temporary file for an incoming snapshot.
-    pub(crate) fn receive(path: &Path) -> io::Result<Self> {
+    pub(crate) fn create_temporary(path: &Path) -> io::Result<Self> {
         let file = File::options()
             .create_new(true)
             .read(true)

@@ -24,16 +24,17 @@ pub type MemberId = u64;
 /// A member's addresses and identity.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// `host:port` for peers.
+    /// The `host:port` address that peers connect to.
     pub raft: String,
-    /// `host:port` for agents.
+    /// The `host:port` address that agents connect to.
     pub ingest: String,
-    /// The name in the member's certificate. Empty when read from the configuration, because only
-    /// the member itself reports it.
+    /// The name in the member's certificate. Empty for members read from the configuration, because
+    /// the name isn't known until the member reports it.
     pub name: String,
-    /// The disk ID, generated along with the log. A changed ID shows peers that the member lost its
-    /// disk, and therefore its votes. Nil when read from the configuration.
-    pub disk: Uuid,
+    /// A random ID that is generated when the member's log is created. If it changes, peers know
+    /// that the member lost its disk, and therefore its votes. Nil for members read from the
+    /// configuration.
+    pub disk_id: Uuid,
 }
 
 impl Member {

@@ -8,11 +8,12 @@ use tiercel_proto::error::{ErrorCode, WireError};
 use tiercel_state::codec::{CodecError, Encoded};
 use tiercel_state::{Command, MembershipChange};
 
-/// Maximum size of a message between peers. A log entry is never split.
+/// Maximum size of a message between peers. Each log entry must fit in a single message.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 8 << 20;
 
-/// Maximum size of a command. A command that exceeded the message limit would block replication
-/// forever, so it must never enter the log. Half the limit leaves room for the envelope.
+/// Maximum size of a command. A command that doesn't fit in a message would block replication
+/// forever, so it must never enter the log. Using half the message limit leaves room for the rest
+/// of the message.
 const COMMAND_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2;
 
 /// Size of a snapshot chunk.
@@ -27,8 +28,8 @@ pub(crate) struct SnapshotHeader {
 
 /// Encodes a command for the log in the given cluster format.
 pub(crate) fn encode_command(format: u32, command: &Command) -> Result<Encoded, WireError> {
-    // The entry that raises the format is the first one in the new format, so that a downgraded
-    // member cannot apply it.
+    // A `RaiseFormat` command is itself encoded in the new format, so that a member that was
+    // downgraded to an older release cannot apply it.
     let format = if let Command::ChangeMembership {
         change: MembershipChange::RaiseFormat { format },
         ..
@@ -99,7 +100,7 @@ mod tests {
                 owner: Owner {
                     term: 1,
                     member_id: 1,
-                    run: 1,
+                    run_id: 1,
                 },
                 completions,
             }

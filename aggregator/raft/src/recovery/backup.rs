@@ -56,7 +56,7 @@ impl Cluster {
     /// [`catch_up`](Self::catch_up) first.
     pub async fn backup(&self) -> Result<Vec<u8>, OperationError> {
         let state = self.inner.peers.local_member.state.clone();
-        let result = tokio::task::spawn_blocking(move || write(&state.contents())).await;
+        let result = tokio::task::spawn_blocking(move || encode(&state.contents())).await;
         let failed = |reason: String| OperationError::Unavailable {
             reason: format!("failed to create backup: {reason}"),
         };
@@ -72,10 +72,10 @@ pub fn verify_backup(path: &Path) -> Result<Manifest, BackupError> {
         path: path.to_owned(),
         source,
     })?;
-    read(path, &file).map(|(manifest, _)| manifest)
+    decode(path, &file).map(|(manifest, _)| manifest)
 }
 
-fn write(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
+fn encode(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
     let snapshot = snapshot::encode(contents)?;
     let manifest = Manifest {
         kind: KIND.to_owned(),
@@ -97,7 +97,7 @@ fn write(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
 }
 
 /// Validates a backup's manifest and SHA-256, then decodes its snapshot.
-pub(crate) fn read(path: &Path, file: &[u8]) -> Result<(Manifest, Contents), BackupError> {
+pub(crate) fn decode(path: &Path, file: &[u8]) -> Result<(Manifest, Contents), BackupError> {
     let end = file
         .iter()
         .position(|byte| *byte == b'\n')
@@ -140,14 +140,14 @@ mod tests {
             meta: crate::protocol::types::SnapshotMeta::default(),
             state: State::default(),
         };
-        let file = write(&contents).unwrap();
+        let file = encode(&contents).unwrap();
         let path = Path::new("backup");
-        let (manifest, _) = read(path, &file).unwrap();
+        let (manifest, _) = decode(path, &file).unwrap();
         assert_eq!(
             (manifest.kind.as_str(), manifest.cluster),
             ("tiercel-backup", None)
         );
-        let read_error = |file: &[u8]| read(path, file).unwrap_err().to_string();
+        let read_error = |file: &[u8]| decode(path, file).unwrap_err().to_string();
         assert!(read_error(&file[..file.len() - 1]).starts_with("incomplete"));
         let mut flipped = file.clone();
         *flipped.last_mut().unwrap() ^= 1;

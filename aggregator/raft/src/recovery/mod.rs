@@ -24,7 +24,7 @@ use crate::log::{LOG_FILE, LogError, LogStore, reset_log};
 use crate::protocol::peer_info::MembershipStatus;
 use crate::protocol::types::{Member, MemberId, Membership, StorageError, Vote};
 use crate::quorum::majority;
-use crate::state_machine::snapshot::{Contents, SNAPSHOTS, SnapshotDir, SnapshotError};
+use crate::state_machine::snapshot::{Contents, SNAPSHOT_DIR, SnapshotDir, SnapshotError};
 use crate::state_machine::{SharedState, StateMachine};
 use crate::transport::local_member::LocalMember;
 use crate::transport::peers::Peers;
@@ -36,7 +36,7 @@ const APPLY_BATCH_SIZE: u64 = 64;
 /// Options for creating a single-member cluster.
 #[derive(Debug, Clone)]
 pub struct RestoreOptions {
-    pub data: PathBuf,
+    pub data_dir: PathBuf,
     pub member_id: MemberId,
     /// The member's name and addresses.
     pub member: Member,
@@ -50,14 +50,14 @@ pub struct RestoreOptions {
 /// Summary of the new cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreSummary {
-    pub cluster: Uuid,
+    pub cluster_id: Uuid,
     /// Log index of the last entry that was restored.
     pub last_log_index: Option<u64>,
     /// Number of pending notifications.
-    pub pending: usize,
-    /// The position after the last alert. Its timestamp is in cluster time, which can be ahead of
-    /// the local clock.
-    pub latest: ArchiveCursor,
+    pub pending_notifications: usize,
+    /// The archive position just after the last restored alert. Its timestamp is in cluster time,
+    /// which can be ahead of the local clock.
+    pub end_cursor: ArchiveCursor,
 }
 
 /// An error restoring or recovering a cluster.
@@ -141,15 +141,16 @@ pub enum RestoreError {
 }
 
 /// Creates a new single-member cluster from a backup. Notifications that were pending in the backup
-/// are dead-lettered, because most will have been delivered since.
+/// are dead-lettered, because the old cluster probably delivered most of them after the backup was
+/// taken.
 #[expect(
     clippy::result_large_err,
     reason = "returned at most once, just before the process exits"
 )]
 pub fn restore(options: &RestoreOptions, file: &Path) -> Result<RestoreSummary, RestoreError> {
-    if data_directory::is_used(&options.data) {
+    if data_directory::is_used(&options.data_dir) {
         return Err(RestoreError::NotEmpty {
-            path: options.data.clone(),
+            path: options.data_dir.clone(),
         });
     }
 
@@ -157,16 +158,19 @@ pub fn restore(options: &RestoreOptions, file: &Path) -> Result<RestoreSummary, 
         path: file.to_owned(),
         source,
     })?;
-    let backup = backup::read(file, &bytes);
+    let backup = backup::decode(file, &bytes);
     let (_, mut contents) = backup.map_err(|source| RestoreError::Backup {
         path: file.to_owned(),
         source,
     })?;
 
-    let pending = contents.state.move_pending_to_dead_letters();
-    let snapshots = SnapshotDir::open(&options.data.join(SNAPSHOTS))?;
+    let pending_notifications = contents.state.move_pending_to_dead_letters();
+    let snapshots = SnapshotDir::open(&options.data_dir.join(SNAPSHOT_DIR))?;
     let summary = create_cluster(options, &snapshots, contents, "restore")?;
-    Ok(RestoreSummary { pending, ..summary })
+    Ok(RestoreSummary {
+        pending_notifications,
+        ..summary
+    })
 }
 
 fn describe_members(members: &BTreeMap<MemberId, Member>) -> String {
@@ -195,20 +199,20 @@ pub async fn recover(
     sink: Arc<dyn AlertSink>,
 ) -> Result<RestoreSummary, RestoreError> {
     let empty = || RestoreError::Empty {
-        path: options.data.clone(),
+        path: options.data_dir.clone(),
     };
-    if !data_directory::is_used(&options.data) {
+    if !data_directory::is_used(&options.data_dir) {
         return Err(empty());
     }
     if !losses.log {
-        data_directory::check_log_exists(&options.data)?;
+        data_directory::check_log_exists(&options.data_dir)?;
     }
 
-    let snapshots = SnapshotDir::open(&options.data.join(SNAPSHOTS))?;
+    let snapshots = SnapshotDir::open(&options.data_dir.join(SNAPSHOT_DIR))?;
     let mut machine = StateMachine::open(snapshots.clone(), sink.clone())?;
     if let Some(reason) = machine.shared().divergence.quarantine_reason() {
         return Err(RestoreError::Quarantined {
-            path: options.data.clone(),
+            path: options.data_dir.clone(),
             reason: reason.to_owned(),
         });
     }
@@ -232,11 +236,11 @@ pub async fn recover(
     }
 
     // Otherwise, replay the log on top of the snapshot first.
-    let mut log = LogStore::open(&options.data.join(LOG_FILE), options.member_id)?;
+    let mut log = LogStore::open(&options.data_dir.join(LOG_FILE), options.member_id)?;
     data_directory::check_no_gap(&log, applied, &snapshots)?;
     let local_member = LocalMember {
         member_id: options.member_id,
-        disk: log.disk(),
+        disk: log.disk_id(),
         state: machine.shared(),
     };
     let peers = Peers::new(local_member, ClientTls::new(credentials));
@@ -248,7 +252,7 @@ pub async fn recover(
 
     replay_log(&mut log, &mut machine).await?;
 
-    // The history must have the alerts on disk before the log is replaced.
+    // Flush the replayed alerts to the alert history before the log is replaced.
     if !sink.flush() {
         return Err(RestoreError::History);
     }
@@ -275,7 +279,7 @@ fn find_in_snapshot(
     if let Some((member_id, member)) = own_entry {
         return LocalMember {
             member_id: *member_id,
-            disk: member.disk,
+            disk: member.disk_id,
             state,
         };
     }
@@ -322,7 +326,7 @@ async fn check_other_voters_are_lost(
     others.retain(|id, _| *id != member_id && voters.contains(id));
 
     let statuses = probe_peers(peers, others.clone()).await;
-    let is_alive = |id: &MemberId| statuses.get(id).is_some_and(is_in_same_cluster);
+    let is_alive = |id: &MemberId| statuses.get(id).is_some_and(is_available_in_same_cluster);
     let alive = others.keys().filter(|id| is_alive(id)).count();
     // If this member and the responding voters form a quorum, the old cluster still works.
     if alive > 0 && alive + 1 >= majority(voters.len()) {
@@ -339,7 +343,7 @@ async fn check_other_voters_are_lost(
 }
 
 /// Whether a peer is running, isn't quarantined, and recognizes this member as part of its cluster.
-fn is_in_same_cluster(status: &PeerStatus) -> bool {
+fn is_available_in_same_cluster(status: &PeerStatus) -> bool {
     status.is_available()
         && status
             .response
@@ -360,7 +364,7 @@ fn create_cluster(
     action: &'static str,
 ) -> Result<RestoreSummary, RestoreError> {
     let RestoreOptions {
-        data,
+        data_dir,
         member_id,
         member,
         author,
@@ -377,10 +381,10 @@ fn create_cluster(
     };
     contents.state.start_new_cluster(&new_cluster);
 
-    let disk = Uuid::new_v4();
+    let disk_id = Uuid::new_v4();
     let last = contents.meta.last_log_id;
     let member = Member {
-        disk,
+        disk_id,
         ..member.clone()
     };
     let voters = BTreeSet::from([*member_id]);
@@ -391,12 +395,12 @@ fn create_cluster(
 
     // The new log starts in a later term than the snapshot's last entry.
     let vote = Vote::new(last.map_or(0, |last| last.leader_id.term) + 1, *member_id);
-    reset_log(&data.join(LOG_FILE), *member_id, disk, &vote)?;
+    reset_log(&data_dir.join(LOG_FILE), *member_id, disk_id, &vote)?;
     info!(cluster = %new_cluster.cluster, member = member_id, action, "created a new cluster");
     Ok(RestoreSummary {
-        cluster: new_cluster.cluster,
+        cluster_id: new_cluster.cluster,
         last_log_index: last.map(|last| last.index),
-        pending: contents.state.outbox_len(),
-        latest: crate::state_machine::cursor_after(&contents.state, last),
+        pending_notifications: contents.state.outbox_len(),
+        end_cursor: crate::state_machine::cursor_after(&contents.state, last),
     })
 }

@@ -1,5 +1,5 @@
 //! The Raft state machine, which applies committed entries to the in-memory triage state and writes
-//! snapshots.
+//! snapshots. Accepted alerts are passed to an [`AlertSink`], which stores them in the history.
 
 pub(crate) mod snapshot;
 pub(crate) mod state_checksum;
@@ -33,7 +33,7 @@ const FLUSH_RETRY_DELAY: Duration = Duration::from_secs(1);
 pub struct AppliedState {
     /// The triage state.
     pub state: State,
-    pub(crate) last: Option<LogId>,
+    pub(crate) last_log_id: Option<LogId>,
     membership: Membership,
 }
 
@@ -60,9 +60,9 @@ impl SharedState {
     pub(crate) fn contents(&self) -> Contents {
         let applied = self.read();
         let meta = SnapshotMeta {
-            last_log_id: applied.last,
+            last_log_id: applied.last_log_id,
             last_membership: applied.membership.clone(),
-            snapshot_id: snapshot_name(applied.last),
+            snapshot_id: snapshot_name(applied.last_log_id),
         };
         Contents {
             meta,
@@ -113,8 +113,7 @@ struct EntryOutput {
     records: Vec<Record>,
     /// Incident activity, also for the history.
     activity: Vec<Record>,
-    /// Whether the entry queued a notification.
-    has_pending: bool,
+    queued_notification: bool,
 }
 
 impl EntryOutput {
@@ -123,7 +122,7 @@ impl EntryOutput {
             reply,
             records: Vec::new(),
             activity: Vec::new(),
-            has_pending: false,
+            queued_notification: false,
         }
     }
 }
@@ -133,7 +132,7 @@ impl EntryOutput {
 pub struct StateMachine {
     shared: SharedState,
     snapshots: SnapshotDir,
-    current: Arc<RwLock<CurrentSnapshot>>,
+    current_snapshot: Arc<RwLock<CurrentSnapshot>>,
     checksum_interval: Duration,
 }
 
@@ -148,7 +147,7 @@ impl StateMachine {
             None => (
                 AppliedState {
                     state: State::default(),
-                    last: None,
+                    last_log_id: None,
                     membership: Membership::default(),
                 },
                 None,
@@ -165,18 +164,18 @@ impl StateMachine {
             revocations_version: Arc::new(watch::channel(0).0),
             divergence: snapshots.open_divergence_monitor()?,
         };
-        let current = Arc::new(RwLock::new(current));
+        let current_snapshot = Arc::new(RwLock::new(current));
         Ok(Self {
             shared,
             snapshots,
-            current,
-            // No checksums are computed until `with_checksums` sets an interval.
+            current_snapshot,
+            // No checksums are computed until `with_checksum_interval` is called.
             checksum_interval: Duration::MAX,
         })
     }
 
     /// Sets the interval between state checksums, in cluster time.
-    pub(crate) fn with_checksums(mut self, interval: Duration) -> Self {
+    pub(crate) fn with_checksum_interval(mut self, interval: Duration) -> Self {
         self.checksum_interval = interval;
         self
     }
@@ -202,7 +201,7 @@ impl StateMachine {
         };
 
         let mut applied = self.shared.write();
-        applied.last = Some(entry.log_id);
+        applied.last_log_id = Some(entry.log_id);
         if let EntryPayload::Membership(membership) = entry.payload {
             applied.state.set_members(
                 membership
@@ -235,7 +234,7 @@ impl StateMachine {
             match effect {
                 Effect::Record(record) => output.records.push(record),
                 Effect::RecordActivity(record) => output.activity.push(record),
-                Effect::NotificationPending { .. } => output.has_pending = true,
+                Effect::NotificationPending { .. } => output.queued_notification = true,
             }
         }
         Ok(output)
@@ -246,7 +245,7 @@ impl AppliedState {
     fn from_snapshot(meta: &SnapshotMeta, state: State) -> Self {
         Self {
             state,
-            last: meta.last_log_id,
+            last_log_id: meta.last_log_id,
             membership: meta.last_membership.clone(),
         }
     }
@@ -254,7 +253,7 @@ impl AppliedState {
     /// Advances `sink` past the alerts and activity that this state already covers. Their log
     /// entries won't be applied, so the sink will never receive them.
     fn fast_forward_sink(&self, sink: &dyn AlertSink) {
-        let latest = cursor_after(&self.state, self.last);
+        let latest = cursor_after(&self.state, self.last_log_id);
         sink.skip_to(latest);
         sink.skip_activity_to(ArchiveCursor {
             number: self.state.counters().activity,
@@ -281,7 +280,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
         let applied = self.shared.read();
-        Ok((applied.last, applied.membership.clone()))
+        Ok((applied.last_log_id, applied.membership.clone()))
     }
 
     /// Applies committed entries in order, passes their alerts to the history, and returns one
@@ -292,7 +291,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I::IntoIter: OptionalSend,
     {
         let mut replies = Vec::new();
-        let mut has_pending = false;
+        let mut queued_notification = false;
         for entry in entries {
             // Wait for the history to catch up, so that it doesn't lose alerts.
             while self.shared.sink.is_full() {
@@ -307,13 +306,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if !output.activity.is_empty() {
                 self.shared.sink.record_activity(log_index, output.activity);
             }
-            has_pending |= output.has_pending;
+            queued_notification |= output.queued_notification;
             replies.push(output.reply);
         }
 
         // Wake the tasks that watch the configuration, the revocations and pending notifications.
         self.shared.update_versions();
-        if has_pending {
+        if queued_notification {
             self.shared
                 .notifications_pending
                 .send_modify(|changes| *changes += 1);
@@ -325,7 +324,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         SnapshotBuilder {
             contents: Some(self.shared.contents()),
             snapshots: self.snapshots.clone(),
-            current: self.current.clone(),
+            current_snapshot: self.current_snapshot.clone(),
             sink: self.shared.sink.clone(),
         }
     }
@@ -333,7 +332,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
         let file = self
             .snapshots
-            .receive()
+            .create_incoming()
             .map_err(|error| StorageIOError::write_snapshot(None, flatten_error(&error)))?;
         Ok(Box::new(file))
     }
@@ -359,7 +358,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let applied = AppliedState::from_snapshot(meta, contents.state);
         applied.fast_forward_sink(&*self.shared.sink);
         *self.shared.write() = applied;
-        replace_if_newer(&self.current, meta, &file);
+        replace_if_newer(&self.current_snapshot, meta, &file);
 
         // Wake the tasks that watch the configuration, the revocations and pending notifications.
         self.shared.update_versions();
@@ -370,7 +369,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
-        let current = self.current.read();
+        let current = self.current_snapshot.read();
         Ok(current.as_ref().map(|(meta, file)| Snapshot {
             meta: meta.clone(),
             snapshot: Box::new(file.clone()),
@@ -384,7 +383,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 pub struct SnapshotBuilder {
     contents: Option<Contents>,
     snapshots: SnapshotDir,
-    current: Arc<RwLock<CurrentSnapshot>>,
+    current_snapshot: Arc<RwLock<CurrentSnapshot>>,
     sink: Arc<dyn AlertSink>,
 }
 
@@ -407,7 +406,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let file = write.await.map_err(|error| {
             StorageIOError::write_snapshot(Some(meta.signature()), flatten_error(&error))
         })?;
-        replace_if_newer(&self.current, &meta, &file);
+        replace_if_newer(&self.current_snapshot, &meta, &file);
         Ok(Snapshot {
             meta,
             snapshot: Box::new(file),

@@ -16,15 +16,15 @@ use crate::state_machine::state_checksum::DivergenceMonitor;
 /// First bytes of a snapshot file.
 const MAGIC: [u8; 8] = *b"TIERSNAP";
 /// Combined size of the magic bytes and the checksum. The checksum covers the rest of the file: the
-/// 4-byte [format](tiercel_state::codec), the release that wrote the file, the metadata and the
-/// state.
+/// 4-byte [format version](tiercel_state::codec), the release that wrote the file, the metadata and
+/// the state.
 const HEADER_BYTES: usize = 12;
 
 /// File extension for completed snapshots.
 const EXTENSION: &str = "snapshot";
 
 /// Name of the snapshot directory in the data directory.
-pub(crate) const SNAPSHOTS: &str = "snapshots";
+pub(crate) const SNAPSHOT_DIR: &str = "snapshots";
 
 /// How to recover from a missing or unreadable snapshot.
 const NEXT_STEP: &str = "replace this member with `tiercelctl cluster replace`; if it is the only member, restore a \
@@ -158,11 +158,11 @@ impl SnapshotDir {
     }
 
     /// Creates an empty file for an incoming snapshot.
-    pub(crate) fn receive(&self) -> Result<SnapshotFile, SnapshotError> {
+    pub(crate) fn create_incoming(&self) -> Result<SnapshotFile, SnapshotError> {
         let path = self
             .path
             .join(format!("{}.{TEMPORARY_EXTENSION}", uuid::Uuid::new_v4()));
-        SnapshotFile::receive(&path).map_err(io_error("create", &path))
+        SnapshotFile::create_temporary(&path).map_err(io_error("create", &path))
     }
 
     /// Verifies a received snapshot and stores it in this directory.
@@ -175,7 +175,8 @@ impl SnapshotDir {
         Ok((contents, file))
     }
 
-    /// Opens the divergence monitor, which keeps its quarantine file in this directory.
+    /// Opens the [`DivergenceMonitor`], which uses a file in this directory to record that the
+    /// member is quarantined.
     pub(crate) fn open_divergence_monitor(&self) -> Result<DivergenceMonitor, SnapshotError> {
         DivergenceMonitor::open(&self.path)
             .map_err(io_error("read the quarantine file in", &self.path))

@@ -1,9 +1,9 @@
 //! State checksums, used to detect and quarantine a member that has diverged.
 //!
 //! Every member checksums its entire state at the same log entries: the first entry in each
-//! interval of cluster time. Members exchange their latest checksums when they probe each other. If
-//! a quorum agrees on a different state, the outlier is quarantined, whether the cause is a bit
-//! flip in memory, a bug or anything else.
+//! interval of cluster time. Members exchange their latest checksums when they probe each other. A
+//! member is quarantined if its checksum differs from one that a quorum agrees on, whether the
+//! cause is a bit flip in memory, a bug or anything else.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -35,7 +35,7 @@ const QUARANTINE_FILE: &str = "quarantine";
 #[derive(Debug, Clone)]
 pub(crate) struct DivergenceMonitor {
     quarantine_file: PathBuf,
-    reason: Arc<OnceLock<String>>,
+    quarantine_reason: Arc<OnceLock<String>>,
     checksums: Arc<Mutex<VecDeque<StateChecksum>>>,
     /// Whether a checksum is in progress. Only one runs at a time, because each needs its own copy
     /// of any state that changes while it runs.
@@ -53,7 +53,7 @@ impl DivergenceMonitor {
         };
         Ok(Self {
             quarantine_file,
-            reason: Arc::new(reason),
+            quarantine_reason: Arc::new(reason),
             checksums: Arc::default(),
             is_computing: Arc::default(),
         })
@@ -61,12 +61,12 @@ impl DivergenceMonitor {
 
     /// Returns the reason if this member is quarantined.
     pub(crate) fn quarantine_reason(&self) -> Option<&str> {
-        self.reason.get().map(String::as_str)
+        self.quarantine_reason.get().map(String::as_str)
     }
 
     /// Quarantines this member until an operator replaces it.
     pub(crate) fn quarantine(&self, reason: &str) {
-        if self.reason.set(reason.to_owned()).is_err() {
+        if self.quarantine_reason.set(reason.to_owned()).is_err() {
             return;
         }
         error!(

@@ -17,7 +17,7 @@ use super::stores::NullSink;
 use crate::data_directory;
 use crate::log::LogStore;
 use crate::protocol::types::{Member, Membership, SnapshotMeta};
-use crate::state_machine::snapshot::{Contents, SNAPSHOTS, SnapshotDir};
+use crate::state_machine::snapshot::{Contents, SNAPSHOT_DIR, SnapshotDir};
 
 /// A stopped member whose log holds entries 11 to 20 and whose snapshot ends at entry 12. `backup`
 /// is an old copy of its files, with entries 1 to 5 and a snapshot at entry 3.
@@ -35,7 +35,7 @@ async fn stopped_member(term: u64) -> StoppedMember {
     for entries in [1..=5, 6..=20] {
         copy(data, member.backup.path(), "");
         let mut log = LogStore::open(&data.join("log.redb"), 1).unwrap();
-        let is_complete = *entries.end() == 20;
+        let is_last_batch = *entries.end() == 20;
         log.blocking_append(
             entries
                 .map(|index| blank_ent(term, 1, index))
@@ -43,8 +43,8 @@ async fn stopped_member(term: u64) -> StoppedMember {
         )
         .await
         .unwrap();
-        write_snapshot(data, &log, term, if is_complete { 12 } else { 3 });
-        if is_complete {
+        write_snapshot(data, &log, term, if is_last_batch { 12 } else { 3 });
+        if is_last_batch {
             log.purge(log_id(term, 1, 10)).await.unwrap();
         }
         log.close().await.unwrap();
@@ -57,7 +57,7 @@ fn write_snapshot(data: &Path, log: &LogStore, term: u64, index: u64) {
     let members = BTreeMap::from([(
         1,
         Member {
-            disk: log.disk(),
+            disk_id: log.disk_id(),
             ..Member::default()
         },
     )]);
@@ -67,7 +67,7 @@ fn write_snapshot(data: &Path, log: &LogStore, term: u64, index: u64) {
         last_membership: membership,
         ..SnapshotMeta::default()
     };
-    SnapshotDir::open(&data.join(SNAPSHOTS))
+    SnapshotDir::open(&data.join(SNAPSHOT_DIR))
         .unwrap()
         .store(&Contents {
             meta,
@@ -144,7 +144,8 @@ async fn member_starts_only_with_complete_and_consistent_files() {
     type Corruption = fn(data: &Path, backup: &Path, other: &Path);
 
     // Each case ends with a substring of the expected error, or an empty string if startup
-    // succeeds. A missing marker proves nothing, and a member with no files starts fresh.
+    // succeeds. The marker file (`log.mark`) is only used to detect a lost or replaced log, so a
+    // member can start without it. A member with no files at all starts fresh.
     let no_error = "";
     let lost = "log.redb is missing or empty, but ";
     let corrupt = "log.redb is corrupt: ";

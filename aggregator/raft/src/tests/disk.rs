@@ -23,8 +23,7 @@ impl Disk {
         self.lock().operations_left = Some(operations);
     }
 
-    /// Returns whether the power has failed.
-    pub(super) fn is_dead(&self) -> bool {
+    pub(super) fn has_lost_power(&self) -> bool {
         self.lock().operations_left == Some(0)
     }
 

@@ -21,8 +21,8 @@ const RUNS: u64 = 100;
 /// Steps per run. Each step takes one to three transactions.
 const STEPS: usize = 16;
 
-/// Upper bound for the random number of disk operations before the power cut. A run that finishes
-/// earlier must have written everything.
+/// Upper bound for the random number of disk operations before the power cut. If a run finishes
+/// before the cut, all of its writes must survive.
 const OPERATIONS_MAX: u64 = 250;
 
 /// Contents of a log.
@@ -171,7 +171,7 @@ async fn check(seed: u64) -> bool {
             break;
         }
     }
-    let was_cut = disk.is_dead();
+    let lost_power = disk.has_lost_power();
     let disk_after_cut = disk.cut_power(random);
     drop(log);
 
@@ -207,7 +207,7 @@ async fn check(seed: u64) -> bool {
         .await
         .unwrap();
     log.close().await.unwrap();
-    was_cut
+    lost_power
 }
 
 #[tokio::test]
@@ -238,26 +238,26 @@ fn snapshot(index: u64) -> snapshot::Contents {
 fn latest_complete_snapshot_survives_power_loss_at_any_step() {
     let dir = tempfile::tempdir().unwrap();
 
-    // Record every filesystem step while storing three snapshots. `finished` pairs the step at
-    // which each snapshot was complete with its log index.
-    let mut finished = vec![(0, None)];
+    // Record every filesystem step while storing three snapshots. For each snapshot, note the step
+    // at which it was complete, along with its log index.
+    let mut completions = vec![(0, None)];
     let journal = Journal::record(dir.path(), |steps| {
         let snapshots = SnapshotDir::open(dir.path()).unwrap();
         for index in [5, 12, 40] {
             snapshots.store(&snapshot(index)).unwrap();
-            finished.push((steps(), Some(index)));
+            completions.push((steps(), Some(index)));
         }
     });
     assert!(
-        journal.steps() >= 3 * 5,
+        journal.step_count() >= 3 * 5,
         "expected create, write, sync, rename and directory sync for each snapshot; saw {} steps",
-        journal.steps()
+        journal.step_count()
     );
 
     // Cut the power 20 times at each step, randomly dropping unsynced data. The surviving snapshot
     // must be at least as new as the last completed one.
     let random = &mut StdRng::seed_from_u64(1);
-    for steps in (0..=journal.steps()).flat_map(|steps| [steps; 20]) {
+    for steps in (0..=journal.step_count()).flat_map(|steps| [steps; 20]) {
         let recovered = tempfile::tempdir().unwrap();
         journal.replay(steps, recovered.path(), random).unwrap();
         let snapshots = SnapshotDir::open(recovered.path()).unwrap();
@@ -269,7 +269,7 @@ fn latest_complete_snapshot_survives_power_loss_at_any_step() {
             .map(|id| id.index);
 
         // `None` (no snapshot) sorts before any log index.
-        let last_completed = finished
+        let last_completed = completions
             .iter()
             .rfind(|(at, _)| *at <= steps)
             .and_then(|(_, index)| *index);

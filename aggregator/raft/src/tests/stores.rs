@@ -86,7 +86,7 @@ async fn log_survives_restart() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log.redb");
     let mut log = LogStore::open(&path, 1).unwrap();
-    let disk = log.disk();
+    let disk = log.disk_id();
 
     // Leave entries 6 to 15.
     log.blocking_append(blanks(1..=20)).await.unwrap();
@@ -99,7 +99,7 @@ async fn log_survives_restart() {
     drop(log);
 
     let mut log = LogStore::open(&path, 1).unwrap();
-    assert_eq!(log.disk(), disk, "the disk ID must survive a restart");
+    assert_eq!(log.disk_id(), disk, "the disk ID must survive a restart");
     assert_eq!(log.read_vote().await.unwrap(), Some(vote));
     assert_eq!(log.read_committed().await.unwrap(), Some(log_id(2, 1, 12)));
     let state = log.get_log_state().await.unwrap();

@@ -28,9 +28,9 @@ impl AppendLimit {
         }
     }
 
-    /// Starts an append. If `entries` exceeds the limit, returns `Err` with the number of entries
-    /// to send instead.
-    pub(crate) fn begin(&mut self, entries: u64) -> Result<(), u64> {
+    /// Starts an append. If `entry_count` exceeds the limit, returns `Err` with the number of
+    /// entries to send instead.
+    pub(crate) fn begin(&mut self, entry_count: u64) -> Result<(), u64> {
         // If the previous append never completed, it timed out.
         self.consecutive_timeouts += u32::from(self.in_flight > 0);
         if self.consecutive_timeouts >= TIMEOUTS_MAX {
@@ -39,15 +39,15 @@ impl AppendLimit {
         }
 
         self.in_flight = 0;
-        if entries > self.entries_max {
+        if entry_count > self.entries_max {
             return Err(self.entries_max);
         }
-        self.in_flight = entries;
+        self.in_flight = entry_count;
         Ok(())
     }
 
     /// Records a successful append, and doubles the limit if the append had reached it.
-    pub(crate) fn succeed(&mut self) {
+    pub(crate) fn record_success(&mut self) {
         if self.in_flight == self.entries_max {
             self.entries_max = (self.entries_max * 2).min(APPEND_ENTRIES_MAX);
         }
@@ -56,7 +56,7 @@ impl AppendLimit {
     }
 
     /// Records a failure other than a timeout, which leaves the limit unchanged.
-    pub(crate) fn fail(&mut self) {
+    pub(crate) fn record_failure(&mut self) {
         self.in_flight = 0;
     }
 }
@@ -83,10 +83,10 @@ mod tests {
             [Ok(()), Ok(()), Err(16)]
         );
         assert_eq!(append_limit.begin(16), Ok(()));
-        append_limit.succeed();
+        append_limit.record_success();
         assert_eq!(append_limit.begin(64), Err(32));
         assert_eq!(append_limit.begin(32), Ok(()));
-        append_limit.succeed();
+        append_limit.record_success();
         assert_eq!(append_limit.begin(64), Ok(()));
     }
 
@@ -99,7 +99,7 @@ mod tests {
         let mut append_limit = AppendLimit::new();
         for _ in 0..3 {
             assert_eq!(append_limit.begin(64), Ok(()));
-            append_limit.fail();
+            append_limit.record_failure();
         }
     }
 }

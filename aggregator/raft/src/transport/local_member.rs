@@ -1,5 +1,5 @@
-//! Addresses outgoing messages, and rejects incoming ones that are meant for another member, disk
-//! or cluster.
+//! Wraps outgoing messages in an envelope that identifies the recipient, and rejects incoming
+//! messages that are meant for another member, disk or cluster.
 
 use crate::protocol::types::{Member, MemberId};
 use crate::protocol::wire::{decode, encode};
@@ -14,7 +14,7 @@ use tiercel_state::codec::{Encoded, Stored};
 use uuid::Uuid;
 
 /// A message and its intended recipient. Checking the recipient guards against swapped addresses,
-/// members that lost their disk and votes, and traffic from other clusters.
+/// traffic from other clusters, and members that lost their disk and no longer know how they voted.
 #[derive(Debug, Serialize, Deserialize)]
 struct Envelope<T> {
     cluster: Option<Uuid>,
@@ -27,7 +27,7 @@ struct Envelope<T> {
 #[derive(Debug, Clone)]
 pub struct LocalMember {
     pub member_id: MemberId,
-    /// The disk ID, generated along with the log.
+    /// Identifies this member's data directory. Generated when the log is created.
     pub disk: Uuid,
     /// The applied state.
     pub state: SharedState,
@@ -35,7 +35,7 @@ pub struct LocalMember {
 
 impl LocalMember {
     /// Returns the cluster ID, or `None` until this member has applied the cluster's first entry.
-    pub(crate) fn cluster(&self) -> Option<Uuid> {
+    pub(crate) fn cluster_id(&self) -> Option<Uuid> {
         self.state.read().state.cluster_id()
     }
 
@@ -48,9 +48,9 @@ impl LocalMember {
     ) -> Result<Bytes, WireError> {
         self.check_quarantine()?;
         encode(&Envelope {
-            cluster: self.cluster(),
+            cluster: self.cluster_id(),
             to,
-            disk: member.disk,
+            disk: member.disk_id,
             message,
         })
     }
@@ -77,7 +77,7 @@ impl LocalMember {
                 "message is for member {to}'s previous data directory"
             ));
         }
-        match (cluster, self.cluster()) {
+        match (cluster, self.cluster_id()) {
             (Some(theirs), Some(ours)) if theirs != ours => rejected(format!(
                 "message is for cluster {theirs}, but this member belongs to cluster {ours}"
             )),
@@ -85,13 +85,13 @@ impl LocalMember {
         }
     }
 
-    /// Encodes a command in the cluster's format.
+    /// Encodes a command in the cluster's current data format.
     pub(crate) fn encode_command(&self, command: &Command) -> Result<Encoded, WireError> {
         encode_command(self.state.read().state.format(), command)
     }
 
-    /// Like [`seal`](Self::seal), but uses the cluster's format, for types that may change between
-    /// releases.
+    /// Like [`seal`](Self::seal), but uses the cluster's current data format. Use this for
+    /// [`Stored`] types, whose encoding may change between releases.
     pub(crate) fn seal_stored(
         &self,
         to: MemberId,

@@ -51,7 +51,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             member: member.clone(),
             peers: self.peers.clone(),
             append_limit: AppendLimit::new(),
-            confirmed_index: None,
+            acknowledged_index: None,
             is_reachable: true,
             traffic: Traffic::Other,
         }
@@ -65,17 +65,17 @@ pub(crate) struct Connection {
     member: Member,
     peers: Peers,
     is_reachable: bool,
-    /// Selects which shared connection to use. Once this task has sent entries, its heartbeats use
-    /// the same connection as the entries.
+    /// Selects one of the gRPC connections that [`Peers`] keeps to the peer. Once this task has
+    /// sent entries, its heartbeats use the same connection as the entries.
     traffic: Traffic,
     append_limit: AppendLimit,
     /// The highest log index that the peer has acknowledged.
-    confirmed_index: Option<u64>,
+    acknowledged_index: Option<u64>,
 }
 
-/// The gRPC method to call. Both have the same signature.
+/// The gRPC method to call. Both methods have the same signature.
 #[derive(Debug, Clone, Copy)]
-enum Call {
+enum Method {
     AppendEntries,
     Vote,
 }
@@ -84,7 +84,7 @@ impl Connection {
     /// Sends a Raft message and decodes the response, subject to the timeout in `option`.
     async fn call<T: DeserializeOwned>(
         &mut self,
-        call: Call,
+        method: Method,
         message: &impl Serialize,
         option: RPCOption,
     ) -> Result<T, RpcError> {
@@ -94,7 +94,7 @@ impl Connection {
             .seal(self.target, &self.member, message)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
 
-        let response = tokio::time::timeout(option.hard_ttl(), self.send(call, body)).await;
+        let response = tokio::time::timeout(option.hard_ttl(), self.send(method, body)).await;
         match response {
             Ok(Ok(body)) => {
                 // Any response proves that the peer is reachable, even a Raft error.
@@ -107,9 +107,9 @@ impl Connection {
             }
             Ok(Err(error)) => Err(self.record_failed_call(error)),
             Err(_) => Err(RPCError::Timeout(openraft::error::Timeout {
-                action: match call {
-                    Call::AppendEntries => RPCTypes::AppendEntries,
-                    Call::Vote => RPCTypes::Vote,
+                action: match method {
+                    Method::AppendEntries => RPCTypes::AppendEntries,
+                    Method::Vote => RPCTypes::Vote,
                 },
                 id: self.peers.local_member.member_id,
                 target: self.target,
@@ -118,15 +118,15 @@ impl Connection {
         }
     }
 
-    async fn send(&self, call: Call, body: Bytes) -> Result<Bytes, WireError> {
+    async fn send(&self, method: Method, body: Bytes) -> Result<Bytes, WireError> {
         // Treat an invalid address as an unreachable peer instead of a fatal error.
         let client = self.peers.shared_client(&self.member.raft, self.traffic);
         let mut client =
             client.map_err(|error| WireError::new(ErrorCode::Unavailable, error.to_string()))?;
         let request = v1::RaftRequest { body };
-        let response = match call {
-            Call::AppendEntries => client.append_entries(request).await,
-            Call::Vote => client.vote(request).await,
+        let response = match method {
+            Method::AppendEntries => client.append_entries(request).await,
+            Method::Vote => client.vote(request).await,
         };
         response
             .map(|response| response.into_inner().body)
@@ -169,26 +169,27 @@ impl RaftNetwork<TypeConfig> for Connection {
             self.traffic = Traffic::Entries;
         }
 
-        let result = self.call(Call::AppendEntries, &request, option).await;
+        let result = self.call(Method::AppendEntries, &request, option).await;
         match &result {
-            Ok(_) => self.append_limit.succeed(),
+            Ok(_) => self.append_limit.record_success(),
             // Nothing is recorded here: the next `AppendLimit::begin` sees the unfinished append
             // and counts a timeout.
             Err(RPCError::Timeout(_)) => {}
-            Err(_) => self.append_limit.fail(),
+            Err(_) => self.append_limit.record_failure(),
         }
 
         let previous_index = request.prev_log_id.map(|id| id.index);
         match result? {
             AppendEntriesResponse::Success => {
                 let last_index = request.entries.last().map(|entry| entry.log_id.index);
-                self.confirmed_index = self.confirmed_index.max(last_index.or(previous_index));
+                self.acknowledged_index =
+                    self.acknowledged_index.max(last_index.or(previous_index));
                 Ok(AppendEntriesResponse::Success)
             }
             // A conflict at an acknowledged index means that the peer was reverted to a VM snapshot
             // that included its memory. openraft can't handle that, so treat the peer as
             // unreachable. The peer detects the lost entries on its next probe and stops.
-            AppendEntriesResponse::Conflict if previous_index <= self.confirmed_index => {
+            AppendEntriesResponse::Conflict if previous_index <= self.acknowledged_index => {
                 let message = "peer lost entries that it had acknowledged";
                 Err(self.record_failed_call(WireError::new(ErrorCode::Unavailable, message)))
             }
@@ -203,7 +204,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         request: VoteRequest<MemberId>,
         option: RPCOption,
     ) -> Result<VoteResponse<MemberId>, RpcError> {
-        self.call(Call::Vote, &request, option).await
+        self.call(Method::Vote, &request, option).await
     }
 
     async fn full_snapshot(
@@ -255,7 +256,7 @@ impl Connection {
             .map_err(unreachable)?;
 
         // Snapshots use a separate connection, so that they do not delay heartbeats.
-        let mut client = self.peers.client(&self.member).map_err(|error| {
+        let mut client = self.peers.dedicated_client(&self.member).map_err(|error| {
             unreachable(WireError::new(ErrorCode::Unavailable, error.to_string()))
         })?;
 

@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use tracing::debug;
 
-use crate::protocol::operation::{OperateRequest, OperationError, Outcome};
+use crate::protocol::operation::{OperationError, OperationRequest, Outcome};
 use crate::protocol::peer_info::{PeerInfo, PeerInfoRequest};
 use crate::protocol::proposal::{AdmitResult, ProposeError};
 use crate::protocol::types::{Member, MemberId};
@@ -34,7 +34,7 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) enum Traffic {
     Entries,
     History,
-    /// Votes, heartbeats and forwarded requests. The probes keep this connection open.
+    /// Votes, heartbeats and forwarded requests. Periodic status probes keep this connection open.
     Other,
 }
 
@@ -60,7 +60,10 @@ impl Peers {
     }
 
     /// Creates a client with its own connection, which is established on first use.
-    pub(crate) fn client(&self, member: &Member) -> Result<RaftClient<Channel>, ConnectError> {
+    pub(crate) fn dedicated_client(
+        &self,
+        member: &Member,
+    ) -> Result<RaftClient<Channel>, ConnectError> {
         client(&self.tls, &member.raft)
     }
 
@@ -141,7 +144,7 @@ impl Peers {
     pub(crate) async fn forward_operation(
         &self,
         leader: (MemberId, Member),
-        request: &OperateRequest,
+        request: &OperationRequest,
         timeout: Duration,
     ) -> Result<Outcome, OperationError> {
         let (id, member) = leader;
@@ -239,7 +242,7 @@ impl Peers {
         member: &Member,
         name: &str,
     ) -> Result<Option<String>, WireError> {
-        // A member that is down delays applying a new configuration by this long.
+        // If the peer is down, applying a new configuration is delayed by up to this long.
         const TIMEOUT: Duration = Duration::from_secs(2);
 
         let body = self.local_member.seal(member_id, member, &name)?;

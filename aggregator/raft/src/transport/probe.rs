@@ -1,4 +1,4 @@
-//! Requests the status of other members.
+//! Probes other members to get their status, round-trip time and clock skew.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,8 +13,9 @@ use crate::transport::peers::Peers;
 use futures::future::join_all;
 use tiercel_proto::error::WireError;
 
-/// The probe timeout. Also bounds how long a restarted member waits before rejoining the cluster.
-pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for a peer's status. Also bounds how long a restarted member waits before
+/// rejoining the cluster.
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of probing one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +71,7 @@ pub(crate) async fn probe_peers(
     peers: &Peers,
     members: BTreeMap<MemberId, Member>,
 ) -> BTreeMap<MemberId, PeerStatus> {
-    probe_peers_with(peers, members, &peers.peer_info_request(), RESPONSE_TIMEOUT).await
+    probe_peers_with(peers, members, &peers.peer_info_request(), PROBE_TIMEOUT).await
 }
 
 impl Peers {
@@ -79,7 +80,7 @@ impl Peers {
         PeerInfoRequest {
             member_id: local.member_id,
             disk: local.disk,
-            cluster: local.cluster(),
+            cluster: local.cluster_id(),
             with_history: false,
         }
     }

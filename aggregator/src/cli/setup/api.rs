@@ -11,20 +11,23 @@ use tiercel_http_client::{HttpClient, HttpOptions, RequestBuilder, read_text};
 use super::waiter::Waiter;
 
 /// A blocking client for one member.
-pub(super) struct Api<'a> {
+pub(super) struct ApiClient<'a> {
     client: HttpClient,
     waiter: &'a Waiter,
 }
 
-impl<'a> Api<'a> {
-    /// `server` is `host:port`. Without `identity`, only the public routes work.
+impl<'a> ApiClient<'a> {
+    /// `server` is `host:port`. Without a client certificate, only endpoints that need no
+    /// authentication work.
     pub(super) fn new(
         waiter: &'a Waiter,
         server: &str,
         ca_file: PathBuf,
-        identity: Option<KeyPairFiles>,
+        client_cert: Option<KeyPairFiles>,
     ) -> anyhow::Result<Self> {
-        let (cert_file, key_file) = identity.map(|files| (files.certificate, files.key)).unzip();
+        let (cert_file, key_file) = client_cert
+            .map(|files| (files.certificate, files.key))
+            .unzip();
         let options = HttpOptions {
             url: Some(format!("https://{server}/api/v1")),
             ca_file: Some(ca_file),

@@ -15,7 +15,7 @@ use tiercel_certs::{CERTIFICATE_DAYS, Ca, KeyPairFiles, Request, Validity};
 use tiercel_raft::MemberId;
 use tiercel_tls::{ClientRole, Role};
 
-use super::api::Api;
+use super::api::ApiClient;
 use super::service::service_user;
 use super::waiter::Waiter;
 use super::{API_PORT, INGEST_PORT, RAFT_PORT, with_port};
@@ -93,7 +93,8 @@ impl NewHost {
         Ok(host)
     }
 
-    /// Issues certificates for the member and for root, using the CA in [`CERTS_DIR`].
+    /// Issues the member's certificate and an admin client certificate for the root user, using the
+    /// CA in [`CERTS_DIR`].
     pub(super) fn issue_certificates(&self, member: &Member) -> anyhow::Result<()> {
         let ca = Ca::load(Path::new(CERTS_DIR))?;
         let validity = Validity::days(SystemTime::now(), CERTIFICATE_DAYS);
@@ -113,18 +114,19 @@ impl NewHost {
         )?;
         write(&cert_path("member.key"), &member_cert.key_pem, PRIVATE_MODE)?;
 
-        // Include the member name, so the audit log shows where root made a change.
-        let root = Request {
+        // Include the member name, so that the audit log shows which host's root user made a
+        // change.
+        let admin_request = Request {
             role: Role::Client,
             name: format!("root.{}", member.name),
             dns_names: Vec::new(),
             addresses: Vec::new(),
             validity,
         };
-        let root = ca.issue_with_role(&root, ClientRole::Admin)?;
+        let admin_cert = ca.issue_with_role(&admin_request, ClientRole::Admin)?;
         let files = admin_files();
-        write(&files.certificate, &root.certificate_pem, PUBLIC_MODE)?;
-        write(&files.key, &root.key_pem, PRIVATE_MODE)?;
+        write(&files.certificate, &admin_cert.certificate_pem, PUBLIC_MODE)?;
+        write(&files.key, &admin_cert.key_pem, PRIVATE_MODE)?;
 
         let server = format!("{}\n", member.url());
         write(&Path::new(ADMIN_DIR).join("server"), &server, PUBLIC_MODE)
@@ -134,7 +136,7 @@ impl NewHost {
     pub(super) fn chown_to_service_user(&self) -> anyhow::Result<()> {
         for directory in [CERTS_DIR, DEFAULT_DATA_DIR] {
             fs::canonicalize(directory)
-                .and_then(|directory| change_owner(&directory, &self.user))
+                .and_then(|directory| chown_recursively(&directory, &self.user))
                 .with_context(|| format!("failed to change the owner of {directory}"))?;
         }
         Ok(())
@@ -198,10 +200,10 @@ cluster:
     }
 }
 
-/// Returns a client for the local member that authenticates with root's certificate.
-pub(super) fn local_api(waiter: &Waiter) -> anyhow::Result<Api<'_>> {
+/// Returns a client for the local member's API. It authenticates with the admin certificate.
+pub(super) fn local_api(waiter: &Waiter) -> anyhow::Result<ApiClient<'_>> {
     let server = with_port("127.0.0.1", API_PORT);
-    Api::new(waiter, &server, cert_path("ca.pem"), Some(admin_files()))
+    ApiClient::new(waiter, &server, cert_path("ca.pem"), Some(admin_files()))
 }
 
 /// Returns the path of a file in [`CERTS_DIR`].
@@ -248,10 +250,10 @@ fn dir_entries<P: AsRef<Path>>(directory: P) -> impl Iterator<Item = PathBuf> + 
         .map(|entry| entry.path())
 }
 
-fn change_owner(path: &Path, user: &User) -> std::io::Result<()> {
+fn chown_recursively(path: &Path, user: &User) -> std::io::Result<()> {
     if fs::symlink_metadata(path)?.is_dir() {
         for entry in dir_entries(path) {
-            change_owner(&entry, user)?;
+            chown_recursively(&entry, user)?;
         }
     }
     lchown(path, Some(user.uid.as_raw()), Some(user.gid.as_raw()))

@@ -17,15 +17,15 @@ use tiercel_aggregator_config::DEFAULT_DATA_DIR;
 use tiercel_certs::{CA_DAYS, Ca, DEFAULT_TRUST_DOMAIN, Validity};
 use tiercel_rest as rest;
 
-use super::api::Api;
+use super::api::ApiClient;
 use super::host::{CERTS_DIR, Member, NewHost, PUBLIC_MODE, local_api, write};
 use super::waiter::Waiter;
 use super::{API_PORT, service, with_port};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How many hosts can join with the printed command.
-const AGENTS_MAX: NonZeroU32 = NonZeroU32::new(100).expect("100 is nonzero");
+/// How many agents can enroll with the token that `init` prints.
+const AGENT_TOKEN_USES: NonZeroU32 = NonZeroU32::new(100).expect("100 is nonzero");
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct InitArguments {
@@ -37,7 +37,7 @@ pub(in crate::cli) struct InitArguments {
 
 /// The secrets that let the first user sign in and the first agents enroll.
 struct Invitations {
-    /// A path relative to the web UI's URL.
+    /// The link for setting the admin user's password, relative to the web UI's URL.
     link: String,
     agent_token: rest::Secret,
 }
@@ -116,7 +116,7 @@ fn create_cas() -> anyhow::Result<()> {
 fn bootstrap_cluster(
     member: &Member,
     host: &NewHost,
-    api: &Api<'_>,
+    api: &ApiClient<'_>,
     waiter: &Waiter,
 ) -> anyhow::Result<Invitations> {
     let file = Path::new(DEFAULT_DATA_DIR).join("init.yaml");
@@ -145,14 +145,14 @@ receivers: [{{name: log, stdout: {{}}}}]
 
 /// Creates the admin's password link and an agent join token. Fails until the cluster has its first
 /// configuration and its first user.
-fn create_invitations(api: &Api<'_>) -> anyhow::Result<Invitations> {
+fn create_invitations(api: &ApiClient<'_>) -> anyhow::Result<Invitations> {
     api.get::<rest::Config>("config")?;
 
     let reset = rest::PasswordReset { password: None };
     let rest::PasswordLink { link, .. } = api.post("users/admin/reset-password", &reset)?;
 
     let token = rest::NewAgentToken {
-        uses: Some(AGENTS_MAX),
+        uses: Some(AGENT_TOKEN_USES),
         expires_in: None,
     };
     let rest::TokenAdded { token, .. } = api.post("agent-tokens", &token)?;
@@ -164,7 +164,7 @@ fn create_invitations(api: &Api<'_>) -> anyhow::Result<Invitations> {
 }
 
 /// Succeeds when `tiercelctl` can change the shared configuration.
-fn check_ready(api: &Api<'_>) -> anyhow::Result<()> {
+fn check_ready(api: &ApiClient<'_>) -> anyhow::Result<()> {
     let config: rest::Config = api.get("config")?;
     ensure!(
         !config.from_files,
@@ -185,7 +185,7 @@ Open this link within 24 hours to set the admin user's password:
 
   {url}/{link}
 
-To enroll agents, run this as root on up to {AGENTS_MAX} hosts within 24 hours:
+To enroll agents, run this as root on up to {AGENT_TOKEN_USES} hosts within 24 hours:
 
   {join}
 

@@ -12,7 +12,7 @@ use tiercel_raft::JoinToken;
 use tiercel_rest as rest;
 use tiercel_tls::TlsFiles;
 
-use super::api::Api;
+use super::api::ApiClient;
 use super::host::{Member, NewHost, PRIVATE_MODE, PUBLIC_MODE, cert_path, local_api, write};
 use super::waiter::Waiter;
 use super::{API_PORT, INGEST_PORT, RAFT_PORT, service};
@@ -20,9 +20,9 @@ use super::{API_PORT, INGEST_PORT, RAFT_PORT, service};
 /// Allows time for the new member to copy the entire state.
 const PROMOTION_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// Sets up this host and joins the cluster as a learner, then promotes it if the service can be
-/// started. `server` is the API address of any member. The token in `token_file` includes the CA
-/// certificate.
+/// Sets up this host and joins the cluster as a learner. If the service can be started, also
+/// promotes the new member to a voter. `server` is the API address of any existing member. The
+/// token in `token_file` includes the CA certificate.
 pub(in crate::cli) fn join(server: &str, token_file: &Path) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(token_file)
         .with_context(|| format!("failed to read token file {}", token_file.display()))?;
@@ -77,12 +77,13 @@ fn check_ports() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fetches and saves both CAs' certificates and keys. Returns the cluster's record of this host.
+/// Fetches and saves the certificates and keys of the cluster CA and the agent CA. Returns the
+/// cluster's record of this host.
 fn fetch_keys(waiter: &Waiter, server: &str, token: &JoinToken) -> anyhow::Result<Member> {
     let request = rest::MemberKeysRequest {
         token: rest::Secret(token.to_string()),
     };
-    let keys: rest::MemberKeys = Api::new(waiter, server, cert_path("ca.pem"), None)?
+    let keys: rest::MemberKeys = ApiClient::new(waiter, server, cert_path("ca.pem"), None)?
         .post("cluster/keys", &request)
         .context("failed to fetch the cluster keys")?;
 

@@ -2,8 +2,9 @@
 //!
 //! Both commands write the same files (`host.rs`) and start the service (`service.rs`). `init`
 //! generates the CA keys, while `join` fetches them from a member. The resulting `aggregator.yaml`
-//! has no shared sections, so routes and receivers are managed with `tiercelctl`. It also omits
-//! `cluster.bootstrap`, so a member that loses its disk can't bootstrap a second cluster.
+//! contains no cluster-wide settings, so routes and receivers are managed with `tiercelctl`. It
+//! also omits `cluster.bootstrap`, so a member that loses its disk can't bootstrap a second
+//! cluster.
 
 mod api;
 mod host;

@@ -1,5 +1,5 @@
 //! Interruptible waits with progress messages. Ctrl-C makes a wait fail instead of killing the
-//! process, so that an incomplete setup can still remove its keys.
+//! process, so that an interrupted setup can remove the keys and other files that it wrote.
 
 use std::time::{Duration, Instant};
 

@@ -20,14 +20,14 @@ const TOKENS_PER_USER_MAX: usize = 50;
 /// if the condition exceeds this size.
 const TOKEN_SCOPE_BYTES_MAX: usize = 4096;
 
-/// The session idle timeout. In practice, users log in once a day.
-const SESSION_IDLE_MS: u64 = 12 * 3_600_000;
+/// In practice, this timeout makes users log in once a day.
+const SESSION_IDLE_TIMEOUT_MS: u64 = 12 * 3_600_000;
 /// The maximum session lifetime, regardless of activity.
 const SESSION_AGE_MAX_MS: u64 = 7 * 24 * 3_600_000;
 
 /// The minimum interval between updates to a session's or token's last-used time, since each update
 /// costs a Raft log entry.
-const USE_INTERVAL_MS: u64 = 600_000;
+const RECORD_USE_INTERVAL_MS: u64 = 600_000;
 
 /// The SHA-256 hash of a secret. Secrets are random, so the hash can't be brute-forced.
 pub type SecretHash = [u8; 32];
@@ -160,7 +160,7 @@ struct Session {
 impl Session {
     fn expires_at(&self) -> UnixMillis {
         self.last_used_at
-            .plus_ms(SESSION_IDLE_MS)
+            .plus_ms(SESSION_IDLE_TIMEOUT_MS)
             .min(self.created_at.plus_ms(SESSION_AGE_MAX_MS))
     }
 }
@@ -168,8 +168,8 @@ impl Session {
 /// A valid session or token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Authenticated {
-    /// The token name, or `None` for a session.
-    pub token: Option<Text>,
+    /// `None` for a session.
+    pub token_name: Option<Text>,
     /// The effective permissions.
     pub access: Access,
     /// Whether this use should be recorded with [`AccountChange::Use`].
@@ -213,16 +213,16 @@ impl User {
 
     /// Looks up the session or token with this secret hash. Returns `None` if it's unknown or
     /// expired, or if the user is disabled.
-    pub fn authenticate(&self, secret: &SecretHash, now: UnixMillis) -> Option<Authenticated> {
+    pub fn authenticate(&self, secret_hash: &SecretHash, now: UnixMillis) -> Option<Authenticated> {
         if self.is_disabled {
             return None;
         }
 
-        if let Some(session) = self.sessions.get(secret)
+        if let Some(session) = self.sessions.get(secret_hash)
             && now < session.expires_at()
         {
             return Some(Authenticated {
-                token: None,
+                token_name: None,
                 access: self.access.clone(),
                 should_record_use: should_record_use(Some(session.last_used_at), now),
             });
@@ -231,9 +231,9 @@ impl User {
         let (name, token) = self
             .tokens
             .iter()
-            .find(|(_, token)| token.hash == *secret && now < token.expires_at)?;
+            .find(|(_, token)| token.hash == *secret_hash && now < token.expires_at)?;
         Some(Authenticated {
-            token: Some(name.clone()),
+            token_name: Some(name.clone()),
             access: self.access.intersect(&token.access),
             should_record_use: should_record_use(token.last_used_at, now),
         })
@@ -300,7 +300,7 @@ impl User {
         Ok(())
     }
 
-    fn add_session(&mut self, secret: SecretHash, now: UnixMillis) {
+    fn add_session(&mut self, session_hash: SecretHash, now: UnixMillis) {
         self.sessions
             .retain(|_, session| now < session.expires_at());
         if self.sessions.len() >= SESSIONS_PER_USER_MAX {
@@ -315,7 +315,7 @@ impl User {
         }
 
         self.sessions.insert(
-            secret,
+            session_hash,
             Session {
                 created_at: now,
                 last_used_at: now,
@@ -324,19 +324,23 @@ impl User {
         self.last_used_at = Some(now);
     }
 
-    fn record_use(&mut self, secret: &SecretHash, now: UnixMillis) {
+    fn record_use(&mut self, secret_hash: &SecretHash, now: UnixMillis) {
         self.last_used_at = Some(now);
-        if let Some(session) = self.sessions.get_mut(secret) {
+        if let Some(session) = self.sessions.get_mut(secret_hash) {
             session.last_used_at = now;
         }
-        if let Some(token) = self.tokens.values_mut().find(|token| token.hash == *secret) {
+        if let Some(token) = self
+            .tokens
+            .values_mut()
+            .find(|token| token.hash == *secret_hash)
+        {
             token.last_used_at = Some(now);
         }
     }
 }
 
 fn should_record_use(last_used_at: Option<UnixMillis>, now: UnixMillis) -> bool {
-    last_used_at.is_none_or(|last| now.since_ms(last) >= USE_INTERVAL_MS)
+    last_used_at.is_none_or(|last| now.since_ms(last) >= RECORD_USE_INTERVAL_MS)
 }
 
 impl fmt::Display for User {
@@ -349,8 +353,8 @@ impl fmt::Display for User {
 /// A change to a user, session or token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccountChange {
-    /// Adds the first user as an admin, or replaces that user's expired link. Rejected if any user
-    /// can already log in.
+    /// Adds the first user as an admin, or replaces that user's setup link if it has expired.
+    /// Rejected if any user can already log in.
     AddFirstUser { user: Text, login: LoginMethod },
     AddUser {
         user: Text,
@@ -380,13 +384,13 @@ pub enum AccountChange {
         /// The password or link that the user presented. The login is rejected if the credential
         /// has since been replaced.
         credential: LoginMethod,
-        session: SecretHash,
+        session_hash: SecretHash,
     },
     /// Ends one or all sessions.
     LogOut {
         user: Text,
-        /// The hash of the session secret, or `None` for all sessions.
-        session: Option<SecretHash>,
+        /// The session to end, or `None` for all sessions.
+        session_hash: Option<SecretHash>,
     },
     /// Adds a token. Rejected if its role exceeds the user's.
     AddToken {
@@ -401,7 +405,7 @@ pub enum AccountChange {
         name: Text,
     },
     /// Records the use of a session or token.
-    Use { user: Text, secret: SecretHash },
+    Use { user: Text, secret_hash: SecretHash },
     /// Starts a session for a user authenticated through OpenID Connect, creating or updating the
     /// user as needed.
     LogInWithOidc {
@@ -411,7 +415,7 @@ pub enum AccountChange {
         identity: OidcIdentity,
         /// The permissions derived from the user's groups.
         access: Access,
-        session: SecretHash,
+        session_hash: SecretHash,
     },
 }
 
@@ -489,22 +493,22 @@ impl Accounts {
             AccountChange::LogIn {
                 user,
                 credential,
-                session,
+                session_hash,
             } => {
                 let account = self.user_mut(&user)?;
                 if credential != account.login || account.is_disabled {
                     return Err(UserActionError::Outdated);
                 }
-                account.add_session(session, now);
+                account.add_session(session_hash, now);
                 Change::new("log in", user, "", "")
             }
             AccountChange::LogInWithOidc {
                 user,
                 identity,
                 access,
-                session,
+                session_hash,
             } => {
-                let account = self.log_in_with_oidc(&user, &identity, access, session, now)?;
+                let account = self.log_in_with_oidc(&user, &identity, access, session_hash, now)?;
                 Change::new(
                     "log in",
                     user,
@@ -512,10 +516,10 @@ impl Accounts {
                     format_args!("{identity}; {}", account.access),
                 )
             }
-            AccountChange::LogOut { user, session } => {
+            AccountChange::LogOut { user, session_hash } => {
                 let account = self.user_mut(&user)?;
-                match session {
-                    Some(session) => drop(account.sessions.remove(&session)),
+                match session_hash {
+                    Some(hash) => drop(account.sessions.remove(&hash)),
                     None => account.sessions.clear(),
                 }
                 Change::new("log out", user, "", "")
@@ -543,16 +547,16 @@ impl Accounts {
                     "",
                 )
             }
-            AccountChange::Use { user, secret } => {
-                self.user_mut(&user)?.record_use(&secret, now);
+            AccountChange::Use { user, secret_hash } => {
+                self.user_mut(&user)?.record_use(&secret_hash, now);
                 return Ok(None);
             }
         };
         Ok(Some(change))
     }
 
-    /// Ends all sessions. This is needed after a restore, because the backup may include users who
-    /// were later disabled.
+    /// Ends all sessions. This is needed after restoring a backup, which may include the sessions
+    /// of users who were later disabled.
     pub(super) fn end_sessions(&mut self) {
         self.0.values_mut().for_each(|user| user.sessions.clear());
     }
@@ -576,7 +580,7 @@ impl Accounts {
         user: &Text,
         identity: &OidcIdentity,
         access: Access,
-        session: SecretHash,
+        session_hash: SecretHash,
         now: UnixMillis,
     ) -> Result<&User, UserActionError> {
         // Allow only one account per identity. Two concurrent first logins may have picked
@@ -605,7 +609,7 @@ impl Accounts {
             account.set_access(access);
         }
         account.login = login;
-        account.add_session(session, now);
+        account.add_session(session_hash, now);
         Ok(account)
     }
 
@@ -619,14 +623,14 @@ mod tests {
     use super::*;
 
     const NOW: UnixMillis = UnixMillis(1_000_000_000);
-    const SECRET: SecretHash = [1; 32];
+    const SECRET_HASH: SecretHash = [1; 32];
 
     fn password(text: &str) -> LoginMethod {
         LoginMethod::Password(PasswordHash(text.into()))
     }
 
-    /// Creates the user `ada` with the session `SECRET` and an API token whose hash is `[2; 32]`.
-    /// Both the user and the token are scoped.
+    /// Creates the user `ada` with a session whose hash is `SECRET_HASH` and an API token whose
+    /// hash is `[2; 32]`. Both the user and the token are scoped.
     fn accounts() -> Accounts {
         let mut accounts = Accounts::default();
         let user = Text::from("ada");
@@ -653,7 +657,7 @@ mod tests {
             AccountChange::LogIn {
                 user: user.clone(),
                 credential: password("first"),
-                session: SECRET,
+                session_hash: SECRET_HASH,
             },
             AccountChange::AddToken {
                 user,
@@ -673,7 +677,7 @@ mod tests {
         let access = Access::default();
 
         // Each of these changes ends the session but leaves the token valid.
-        let token = [2; 32];
+        let token_hash = [2; 32];
         for change in [
             AccountChange::UpdateUser {
                 user: user.clone(),
@@ -687,11 +691,11 @@ mod tests {
             },
             AccountChange::LogOut {
                 user: user.clone(),
-                session: Some(SECRET),
+                session_hash: Some(SECRET_HASH),
             },
             AccountChange::LogOut {
                 user: user.clone(),
-                session: None,
+                session_hash: None,
             },
         ] {
             let mut accounts = accounts();
@@ -699,14 +703,14 @@ mod tests {
                 accounts
                     .get("ada")
                     .unwrap()
-                    .authenticate(&SECRET, NOW)
+                    .authenticate(&SECRET_HASH, NOW)
                     .is_some()
             );
             accounts.apply(change.clone(), NOW).unwrap();
             let user = accounts.get("ada").unwrap();
-            assert_eq!(user.authenticate(&SECRET, NOW), None, "{change:?}");
+            assert_eq!(user.authenticate(&SECRET_HASH, NOW), None, "{change:?}");
             assert!(
-                user.authenticate(&token, NOW).is_some(),
+                user.authenticate(&token_hash, NOW).is_some(),
                 "the token should still be valid after {change:?}"
             );
         }
@@ -719,7 +723,10 @@ mod tests {
             is_disabled: true,
         };
         accounts.apply(disable, NOW).unwrap();
-        assert_eq!(accounts.get("ada").unwrap().authenticate(&token, NOW), None);
+        assert_eq!(
+            accounts.get("ada").unwrap().authenticate(&token_hash, NOW),
+            None
+        );
     }
 
     #[test]
@@ -729,12 +736,12 @@ mod tests {
             accounts
                 .get("ada")
                 .unwrap()
-                .authenticate(&SECRET, at)
+                .authenticate(&SECRET_HASH, at)
                 .is_some()
         };
 
         // An idle session times out.
-        assert!(!is_valid(&accounts, NOW.plus_ms(SESSION_IDLE_MS)));
+        assert!(!is_valid(&accounts, NOW.plus_ms(SESSION_IDLE_TIMEOUT_MS)));
 
         // An active session lasts until its maximum age.
         let mut now = NOW;
@@ -744,12 +751,12 @@ mod tests {
                 .apply(
                     AccountChange::Use {
                         user: "ada".into(),
-                        secret: SECRET,
+                        secret_hash: SECRET_HASH,
                     },
                     now,
                 )
                 .unwrap();
-            now = now.plus_ms(SESSION_IDLE_MS / 2);
+            now = now.plus_ms(SESSION_IDLE_TIMEOUT_MS / 2);
         }
         assert!(!is_valid(&accounts, now));
     }
@@ -774,7 +781,7 @@ mod tests {
     fn token_never_gains_permissions() {
         let mut accounts = accounts();
 
-        let token = [2; 32];
+        let token_hash = [2; 32];
         let mut token_access_after = |role, scope: &str| {
             let access = Access {
                 role,
@@ -793,7 +800,7 @@ mod tests {
             accounts
                 .get("ada")
                 .unwrap()
-                .authenticate(&token, NOW)
+                .authenticate(&token_hash, NOW)
                 .map(|token| token.access.to_string())
         };
 
@@ -837,7 +844,7 @@ mod tests {
         let log_in = AccountChange::LogIn {
             user: "ada".into(),
             credential: password("first"),
-            session: SECRET,
+            session_hash: SECRET_HASH,
         };
         assert_eq!(accounts.apply(log_in, NOW), Err(UserActionError::Outdated));
     }
@@ -858,7 +865,7 @@ mod tests {
                         user: user.into(),
                         identity,
                         access,
-                        session: SECRET,
+                        session_hash: SECRET_HASH,
                     },
                     NOW,
                 )
@@ -889,7 +896,7 @@ mod tests {
         let add = |expires_at| AccountChange::AddFirstUser {
             user: "admin".into(),
             login: LoginMethod::Link {
-                hash: SECRET,
+                hash: SECRET_HASH,
                 expires_at,
             },
         };

@@ -1,6 +1,6 @@
-//! Passes agent activity to the history. Unlike an alert, activity isn't routed, doesn't affect
-//! alert counts, and doesn't modify incidents. The state only assigns it a sequence number and
-//! looks up its incident.
+//! Passes incident activity (entries from an agent's journal) to the history. Activity is wrapped
+//! in a [`StoredAlert`], but it isn't routed, doesn't affect alert counts, and doesn't modify
+//! incidents. The state only assigns it a sequence number and looks up its incident.
 
 use tiercel_proto::{AlertId, Sequence};
 

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 
-use crate::delivery::digest::{Digest, DigestEntry, Kind, RemovedFindings};
+use crate::delivery::digest::{CountKey, Digest, DigestEntry, RemovedFindings};
 use crate::suppress::silences::Silences;
 use crate::triage::incidents::Incidents;
 use crate::{Audience, Effect, NotificationId, State, UnixMillis};
 
 impl State {
-    /// Cancels all waiting and pending findings that are now silenced. Skips claimed notifications,
-    /// which may already be in flight.
+    /// Cancels findings that are now silenced, whether they're waiting in a conversation or already
+    /// in the outbox. Skips notifications that the leader has claimed for delivery, since they may
+    /// be in flight.
     pub(super) fn cancel_silenced(&mut self, effects: &mut Vec<Effect>) {
         let mut canceled = Vec::new();
         for (name, receiver) in self.conversations.receivers_mut() {
@@ -109,7 +110,8 @@ impl State {
                 |entry: &DigestEntry| entry.incident.is_some_and(|id| resolved.contains(&id));
             self.counters.routed_canceled += waiting.remove(is_resolved, |_| false).len();
 
-            // Findings that the digest counts but doesn't list can't be canceled individually.
+            // The digest keeps only a count of some findings, so they can't be canceled
+            // individually. Cancel them once all of the digest's incidents are resolved.
             waiting.incidents.retain(|id, _| !resolved.contains(id));
             if let Some(remaining) = conversation
                 .waiting
@@ -140,6 +142,6 @@ fn remove_silenced(
 
     digest.remove(
         |entry| silences.covers_entry(entry, has_other_hosts(entry), now),
-        |kind: &Kind| silences.covers_kind(kind, now),
+        |key: &CountKey| silences.covers_counted_findings(key, now),
     )
 }

@@ -15,7 +15,8 @@ use crate::{
 };
 
 impl State {
-    /// Builds the notification for the claimed attempt.
+    /// Builds the notification to send in the current delivery attempt. Returns `None` if `id`
+    /// isn't in the outbox.
     pub fn notification(
         &self,
         id: NotificationId,
@@ -57,7 +58,7 @@ impl State {
             // notification.
             (Content::Finding(finding), Some(message)) if edited.is_some() => {
                 let alerts = message.current_alert_count(&self.incidents);
-                finding.duplicates = alerts.saturating_sub(message.first_number);
+                finding.duplicates = alerts.saturating_sub(message.initial_alert_count);
             }
             // A reply must not lower the severity in a paging service.
             (Content::Group(group), Some(message)) if outbox_entry.purpose == Purpose::Reply => {
@@ -109,7 +110,7 @@ impl State {
         };
 
         let is_reply = outbox_entry.purpose == Purpose::Reply;
-        let first = message
+        let first_finding = message
             .filter(|_| is_reply)
             .and_then(|message| message.digest.single())
             .map(|entry| self.finding(entry))
@@ -117,9 +118,9 @@ impl State {
         Ok(Some(IncidentThread {
             incident_group: key,
             incident: Arc::clone(incident),
-            incidents: outbox_entry.digest.incidents.len(),
+            incident_count: outbox_entry.digest.incidents.len(),
             is_reply,
-            first,
+            first_finding,
         }))
     }
 
@@ -145,9 +146,9 @@ impl State {
         }))
     }
 
-    /// Merges findings that differ only by resource into one [`FindingSpread`]. The result is
-    /// sorted by priority. Within a priority, entries with an example come first, in their original
-    /// order.
+    /// Merges findings that differ only by resource into one [`FindingSpread`]. The spreads are
+    /// sorted by priority. Within a priority, those with an example alert come first, in their
+    /// original order.
     fn spreads(&self, digest: &Digest) -> Result<Vec<FindingSpread>, DecodeAlertError> {
         let mut spreads: Vec<FindingSpread> = Vec::new();
         let mut positions: BTreeMap<SpreadKey, usize> = BTreeMap::new();
@@ -183,8 +184,8 @@ impl State {
         let duplicates = finding
             .filter(|finding| {
                 finding
-                    .reported
-                    .is_some_and(|last| last.number == entry.number)
+                    .last_reported
+                    .is_some_and(|last| last.position == entry.number)
             })
             .map_or(0, |finding| finding.alerts - entry.number);
 
@@ -194,7 +195,7 @@ impl State {
             fingerprint: entry.fingerprint,
             resource: entry.resource.clone(),
             received_at: entry.received_at,
-            last_at: finding.map_or(entry.received_at, |finding| finding.last_at),
+            last_alert_at: finding.map_or(entry.received_at, |finding| finding.last_at),
             duplicates,
             suppressed_before: entry.suppressed,
             sender: entry.sender.clone(),
@@ -205,12 +206,12 @@ impl State {
 
 fn rate_limit_summary(rule: &Text, digest: &Digest) -> Result<RateLimitSummary, DecodeAlertError> {
     let mut hosts: BTreeMap<_, HostAlerts> = BTreeMap::new();
-    for (kind, count) in &digest.counted {
+    for (key, count) in &digest.counted {
         let host = hosts
-            .entry((kind.sender.clone(), kind.hostname.clone()))
+            .entry((key.sender.clone(), key.hostname.clone()))
             .or_default();
         host.alerts += count.findings;
-        host.is_notified |= count.is_notified;
+        host.has_recent_notification |= count.has_recent_notification;
     }
 
     let mut examples = Vec::new();

@@ -1,9 +1,9 @@
 //! Determines the outcome of each accepted alert. The stages run in this order:
 //!
-//! 1. If the alert is silenced, it's stored and processing stops.
+//! 1. If the alert is silenced or records a response action, it's stored and processing stops.
 //! 2. The alert joins an incident.
-//! 3. An acknowledgment, an inhibition or a time interval may suppress it.
-//! 4. `notify.rs` queues it for every receiver that hasn't already been notified about it.
+//! 3. An acknowledgment, an inhibition or a time interval may suppress the alert.
+//! 4. `notify.rs` queues the alert for every receiver that hasn't already been notified about it.
 
 use tiercel_alert::Priority;
 use tiercel_proto::AlertId;
@@ -55,8 +55,8 @@ impl State {
 
     /// Adds the alert to its incident, notifies its receivers, and fills in the rest of `record`.
     fn triage(&mut self, record: &mut Record, policy: &Policy, effects: &mut Vec<Effect>) {
-        let substitute = self.incidents.overflow(&record.alert, self.now);
-        let alert = substitute.as_ref().unwrap_or(&record.alert);
+        let overflow_alert = self.incidents.redirect_to_overflow(&record.alert, self.now);
+        let alert = overflow_alert.as_ref().unwrap_or(&record.alert);
         let triaged = self
             .incidents
             .add(record.id, alert, self.now, policy.dedup_window_ms);
@@ -103,8 +103,8 @@ impl State {
         Some(AlertOutcome::Muted { by })
     }
 
-    /// Flags the incident as having an alert that wasn't included in any notification. Ignores
-    /// repeats and alerts below `Warning` priority.
+    /// Records on the incident that this alert was left out of notifications. Does nothing if the
+    /// alert repeats a known finding or its priority is below `Warning`.
     pub(super) fn flag_unreported(&mut self, triaged: &TriagedAlert<'_>) {
         if !triaged.is_repeat() && triaged.alert.priority.is_at_least(Priority::Warning) {
             self.incidents.mark_unreported(triaged.incident);

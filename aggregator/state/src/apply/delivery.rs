@@ -20,7 +20,7 @@ use crate::{
 const LAST_ERRORS_MAX: usize = 1_000;
 
 /// The error recorded for an attempt whose claim expired.
-const NO_RESULT: &str = "the leader failed before it could record the delivery result";
+const RESULT_UNKNOWN_ERROR: &str = "the leader failed before it could record the delivery result";
 
 /// A claimed notification whose result is not known yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct OpenClaim {
     /// The leader that claimed the notification.
     pub owner: Owner,
     /// How long the claim is valid.
-    pub valid_ms: u64,
+    pub timeout_ms: u64,
 }
 
 /// One receiver's pending notifications.
@@ -99,8 +99,8 @@ impl NotificationState {
 }
 
 impl NotificationInfo {
-    fn new(id: NotificationId, entry: &OutboxEntry, failed: Option<&DeadLetter>) -> Self {
-        let (state, at, error) = match (failed, &entry.delivery) {
+    fn new(id: NotificationId, entry: &OutboxEntry, dead_letter: Option<&DeadLetter>) -> Self {
+        let (state, at, error) = match (dead_letter, &entry.delivery) {
             (Some(dead_letter), _) => (
                 NotificationState::Failed,
                 dead_letter.at,
@@ -120,7 +120,7 @@ impl NotificationInfo {
             attempts: entry.attempts,
             error,
             state,
-            reason: failed.map(|dead_letter| dead_letter.reason),
+            reason: dead_letter.map(|dead_letter| dead_letter.reason),
             at,
         }
     }
@@ -138,18 +138,19 @@ impl State {
             .claimed()
             .filter_map(|(id, entry)| match entry.delivery {
                 DeliveryState::Claimed {
-                    owner, valid_ms, ..
+                    owner, timeout_ms, ..
                 } => Some(OpenClaim {
                     id,
                     attempt: entry.attempts,
                     owner,
-                    valid_ms,
+                    timeout_ms,
                 }),
                 DeliveryState::Pending { .. } => None,
             })
     }
 
-    /// Returns the attempts for this receiver that `owner` has claimed.
+    /// Returns the ID and attempt number of each notification for `receiver` that `owner` has
+    /// claimed.
     pub fn claims_held_by(&self, owner: Owner, receiver: &Text) -> Vec<(NotificationId, u32)> {
         self.outbox
             .claimed()
@@ -250,8 +251,8 @@ impl State {
         pending.chain(failed).filter(|entry| !entry.is_update())
     }
 
-    /// Iterates over the receivers of notifications that were dead-lettered after `since`, or by a
-    /// restore at any time. A receiver appears once per dead letter.
+    /// Iterates over the receivers of dead letters that are newer than `since` or were created by
+    /// restoring a backup. A receiver appears once per dead letter.
     pub fn receivers_with_dead_letters(&self, since: UnixMillis) -> impl Iterator<Item = &Text> {
         self.dead_letters
             .iter()
@@ -277,7 +278,7 @@ impl State {
     pub(super) fn claim(
         &mut self,
         owner: Owner,
-        valid_ms: u64,
+        timeout_ms: u64,
         ids: &[NotificationId],
         effects: &mut Vec<Effect>,
     ) -> Vec<(NotificationId, u32)> {
@@ -305,7 +306,7 @@ impl State {
                 entry.delivery = DeliveryState::Claimed {
                     owner,
                     at,
-                    valid_ms,
+                    timeout_ms,
                 };
             });
         }
@@ -314,7 +315,8 @@ impl State {
         granted
     }
 
-    /// Records attempt results. Stale results are counted but otherwise ignored.
+    /// Records the results of delivery attempts. A stale result (see `OutboxEntry::accepts`) is
+    /// counted but otherwise ignored.
     pub(super) fn complete(
         &mut self,
         owner: Owner,
@@ -384,8 +386,8 @@ impl State {
                 }
             }
             AttemptResult::DeliveredMinimal { reference, error } => {
-                // The minimal notification created a message, so replies and updates can refer to
-                // it.
+                // The receiver rejected the full notification but accepted a minimal one. Record
+                // the resulting message so that replies and updates can refer to it.
                 if let Some(entry) = self.outbox.get(id).cloned() {
                     self.record_delivery(id, &entry, reference);
                 }
@@ -463,8 +465,14 @@ impl State {
                 .is_some_and(|entry| entry.is_claimed() && entry.attempts == *attempt)
             {
                 self.counters.result_unknown += 1;
-                self.delivery_log.end(*id, Some(NO_RESULT.into()), self.now);
-                self.fail(*id, FailureReason::ResultUnknown, NO_RESULT.into(), effects);
+                self.delivery_log
+                    .end(*id, Some(RESULT_UNKNOWN_ERROR.into()), self.now);
+                self.fail(
+                    *id,
+                    FailureReason::ResultUnknown,
+                    RESULT_UNKNOWN_ERROR.into(),
+                    effects,
+                );
             } else {
                 self.counters.stale += 1;
             }
@@ -483,7 +491,8 @@ impl State {
                 continue;
             };
 
-            // If the dead letter has outlived its parent message, post it as a new message.
+            // If the message that this notification refers to is no longer tracked, post the
+            // notification as a new message.
             let message = self.conversations.message(&entry.receiver, entry.message);
             if message.is_none() && !entry.is_update() {
                 entry.purpose = Purpose::Post;
@@ -555,7 +564,8 @@ impl State {
                     effects.push(Effect::NotificationPending {
                         receiver: entry.receiver.clone(),
                     });
-                    self.delivery_log.end(*id, Some(NO_RESULT.into()), now);
+                    self.delivery_log
+                        .end(*id, Some(RESULT_UNKNOWN_ERROR.into()), now);
                     self.outbox.update(*id, |entry| {
                         entry.result_unknown = true;
                         entry.delivery = DeliveryState::Pending {

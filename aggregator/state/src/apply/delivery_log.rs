@@ -17,8 +17,8 @@ use crate::{NotificationId, State, UnixMillis};
 /// notification.
 const NOTIFICATIONS_MAX: usize = 10_000;
 
-/// The maximum number of fingerprints logged per notification. The notification won't appear on the
-/// pages of any additional findings.
+/// The maximum number of fingerprints logged per notification. If a notification has more findings,
+/// [`State::notifications_about`] doesn't return it for the rest.
 const FINDINGS_MAX: usize = 50;
 
 /// The maximum number of attempts logged per notification. The oldest is evicted first.
@@ -28,7 +28,7 @@ const ATTEMPTS_MAX: usize = 8;
 const HOURS: usize = 24;
 const HOUR_MS: u64 = 3_600_000;
 
-/// The most recently claimed notifications.
+/// The most recent notifications that have had a delivery attempt.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct DeliveryLog {
     by_id: PersistentMap<NotificationId, LoggedNotification>,
@@ -44,7 +44,7 @@ pub struct LoggedNotification {
     /// The latest attempts, oldest first.
     pub attempts: VecDeque<Attempt>,
     /// When the latest alert in the notification was received.
-    until: UnixMillis,
+    last_alert_at: UnixMillis,
     subject: LoggedSubject,
 }
 
@@ -59,7 +59,7 @@ pub struct Attempt {
 /// Successful deliveries to one receiver in the last 24 hours.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Deliveries {
-    /// The count per hour, oldest first.
+    /// The number of deliveries per hour, oldest first.
     pub trend: [u64; HOURS],
     /// The 99th percentile latency from notification creation to the receiver's response.
     pub latency_p99_ms: u64,
@@ -87,7 +87,7 @@ impl LoggedNotification {
             summary: outbox_entry.summary().into(),
             created_at: outbox_entry.created_at,
             attempts: VecDeque::new(),
-            until: outbox_entry.digest.until,
+            last_alert_at: outbox_entry.digest.until,
             subject,
         }
     }
@@ -103,7 +103,7 @@ impl LoggedNotification {
     /// Returns whether the notification covers the finding and includes an alert received at or
     /// after `received_at`.
     fn covers(&self, rule: &str, fingerprint: Fingerprint, received_at: UnixMillis) -> bool {
-        received_at <= self.until
+        received_at <= self.last_alert_at
             && match &self.subject {
                 LoggedSubject::Findings(fingerprints) => fingerprints.contains(&fingerprint),
                 LoggedSubject::Rule(summary_rule) => summary_covers(summary_rule, rule),

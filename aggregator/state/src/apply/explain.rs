@@ -19,11 +19,11 @@ pub struct Explanation {
     /// When each receiver would be notified. Omits receivers that were already notified about the
     /// finding.
     pub notified_at: BTreeMap<Text, UnixMillis>,
-    /// Silences that match.
+    /// The active silences that match the alert.
     pub silences: Vec<Uuid>,
     /// The ongoing incident for the alert's origin, if it's acknowledged.
     pub acknowledged: Option<Arc<Incident>>,
-    /// The source alert that would inhibit the alert.
+    /// The earlier alert that would inhibit this one.
     pub inhibited_by: Option<AlertId>,
     /// For a duplicate, when the finding can next trigger a notification.
     pub duplicate_until: Option<UnixMillis>,
@@ -37,7 +37,8 @@ impl State {
         let mut effects = Vec::new();
         copy.advance_time(now, &mut effects);
 
-        // Collect the matches first, because accepting the alert modifies these tables.
+        // Look up the silences, acknowledgment and inhibition first, because accepting the alert
+        // can change them.
         let active = copy
             .silences()
             .filter(|silence| silence.state(now) == SilenceState::Active);
@@ -103,7 +104,12 @@ impl State {
             .targets
             .iter()
             .filter_map(|target| finding.last_notification(&target.receiver));
-        let window_end = finding.reported?.at.plus_ms(policy.dedup_window_ms);
-        Some(logged.map(|entry| entry.until).min().unwrap_or(window_end))
+        let window_end = finding.last_reported?.at.plus_ms(policy.dedup_window_ms);
+        Some(
+            logged
+                .map(|entry| entry.expires_at)
+                .min()
+                .unwrap_or(window_end),
+        )
     }
 }

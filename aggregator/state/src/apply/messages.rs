@@ -1,4 +1,5 @@
-//! Tracks what each posted message shows, and enqueues an update when it becomes outdated.
+//! Tracks the messages posted to receivers, and enqueues an update when a message's status or alert
+//! count is out of date.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -99,17 +100,19 @@ impl State {
             }
         }
 
-        // A delivery resets the message's status to open, except that a reply leaves editable text
-        // unchanged. Pagers have no editable text, so a reply retriggers them.
-        let keeps_text = outbox_entry.purpose == Purpose::Reply
+        // A delivery resets the message's status to open. The exception is a reply to an editable
+        // message, which keeps showing its old status. Pager messages aren't editable, so a reply
+        // retriggers them.
+        let keeps_status = outbox_entry.purpose == Purpose::Reply
             && message.is_editable()
             && message.reference == reference;
-        if !keeps_text {
+        if !keeps_status {
             message.status = IncidentStatus::Open;
         }
         if outbox_entry.purpose != Purpose::Reply {
             message.digest = Arc::clone(&outbox_entry.digest);
-            message.last_number = outbox_entry.digest.single().map_or(0, |entry| entry.number);
+            message.reported_alert_count =
+                outbox_entry.digest.single().map_or(0, |entry| entry.number);
         }
         message.is_delivered = true;
         message.reference = reference;
@@ -198,7 +201,7 @@ impl State {
         };
 
         message.status = incident.status;
-        message.last_number = message.current_alert_count(&self.incidents);
+        message.reported_alert_count = message.current_alert_count(&self.incidents);
         let purpose = Purpose::Update {
             event: NotificationEvent::for_incident(incident),
             is_new_status: update == Update::Status,

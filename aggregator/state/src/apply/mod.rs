@@ -54,7 +54,7 @@ use crate::{
     StoredAlert, UnixMillis, User,
 };
 
-/// How often inactive entries are removed.
+/// How often to remove old silences, incidents, agents and producers from the state.
 const EXPIRE_INTERVAL_MS: u64 = 3_600_000;
 
 /// The entire replicated state. To stay deterministic, it uses only ordered collections and
@@ -66,14 +66,14 @@ pub struct State {
     /// The latest command timestamp. Monotonic except during a restore or recovery.
     pub(super) now: UnixMillis,
     pub(crate) expiry_clock: ExpiryClock,
-    /// When inactive entries were last removed.
-    expired_at: UnixMillis,
+    /// When `expire_inactive` last ran.
+    last_expiry_at: UnixMillis,
     pub(super) counters: Counters,
 
     // Alert storage.
     pub(super) producers: Producers,
     /// The last sequence number assigned to an alert that arrived without one.
-    pub(super) direct_through: u64,
+    pub(super) last_direct_sequence: u64,
     pub(super) archives: Archives,
 
     // Triage.
@@ -86,7 +86,9 @@ pub struct State {
 
     // Delivery.
     pub(super) conversations: Conversations,
-    /// How many times a silence has canceled findings that a notification counted but didn't list.
+    /// How many times a silence has canceled findings that a notification included only as a count.
+    /// Those findings can't be identified, so incrementing this counter invalidates the
+    /// notification log entries of all counted findings.
     cancellations: u32,
     pub(super) outbox: Outbox,
     pub(super) dead_letters: DeadLetters,
@@ -129,11 +131,11 @@ impl State {
             Command::Claim {
                 at,
                 owner,
-                valid_ms,
+                timeout_ms,
                 ids,
             } => {
                 self.advance_time(at, &mut effects);
-                Reply::Claimed(self.claim(owner, valid_ms, &ids, &mut effects))
+                Reply::Claimed(self.claim(owner, timeout_ms, &ids, &mut effects))
             }
             Command::Complete {
                 at,
@@ -146,12 +148,12 @@ impl State {
             }
             Command::ExpireClaims {
                 at,
-                attempts,
-                failed,
+                to_retry,
+                to_fail,
             } => {
                 self.advance_time(at, &mut effects);
-                self.expire_claims(&attempts, &mut effects);
-                self.fail_claims(&failed, &mut effects);
+                self.expire_claims(&to_retry, &mut effects);
+                self.fail_claims(&to_fail, &mut effects);
                 Reply::Done
             }
             Command::Tick { at } => {
@@ -250,10 +252,10 @@ impl State {
         &self.counters
     }
 
-    /// Returns the deadline for the leader's next tick, which sends waiting findings and updated
-    /// alert counts.
+    /// Returns when the leader should propose the next [`Command::Tick`], which sends waiting
+    /// findings and updated alert counts, and removes inactive entries.
     pub fn next_due(&self) -> UnixMillis {
-        let expire_at = self.expired_at.plus_ms(EXPIRE_INTERVAL_MS);
+        let expire_at = self.last_expiry_at.plus_ms(EXPIRE_INTERVAL_MS);
         let timer = self.conversations.next_due();
         timer.map_or(expire_at, |due| due.min(expire_at))
     }
@@ -293,12 +295,12 @@ impl State {
 
     /// Returns the senders that exceeded their incident quota in the last hour.
     pub fn overflowing_senders(&self, now: UnixMillis) -> impl Iterator<Item = &Sender> {
-        self.incidents.overflowing(now)
+        self.incidents.overflowing_senders(now)
     }
 
     /// Returns when an incident last expired without being triaged.
     pub fn last_incident_expired_at(&self) -> Option<UnixMillis> {
-        self.incidents.expired_at()
+        self.incidents.last_expired_at()
     }
 
     /// The sequence number of the latest change to a listed incident. A repeat of an existing
@@ -337,7 +339,8 @@ impl State {
         &self.revocations
     }
 
-    /// The number of alert-receiver pairs waiting in conversations, including summaries.
+    /// The number of alerts waiting to be included in a later notification or rate-limit summary,
+    /// counted once per receiver.
     pub fn waiting_len(&self) -> u64 {
         self.conversations
             .iter()
@@ -399,7 +402,7 @@ impl State {
                 counters.delivered + counters.failed_total() + counters.canceled + pending,
             ),
             // Every silenced alert is counted by the silence that matched it.
-            (counters.silenced, self.silences.alerts()),
+            (counters.silenced, self.silences.suppressed_alerts()),
         ]
         .into_iter()
         .map(|(left, right)| left.abs_diff(right))
@@ -421,14 +424,14 @@ impl State {
 
         let is_urgent = false;
         self.sweep_conversations(is_urgent);
-        if self.now.since_ms(self.expired_at) >= EXPIRE_INTERVAL_MS {
+        if self.now.since_ms(self.last_expiry_at) >= EXPIRE_INTERVAL_MS {
             self.expire_inactive(effects);
         }
     }
 
     /// Removes long-inactive entries. Runs infrequently because it scans entire tables.
     fn expire_inactive(&mut self, effects: &mut Vec<Effect>) {
-        self.expired_at = self.now;
+        self.last_expiry_at = self.now;
 
         let time = self.expiry_time(self.now);
         self.silences.prune_expired(time);
@@ -506,7 +509,7 @@ impl State {
                     self.accept_direct(item, policy, effects);
                 }
                 BatchReply::Accepted {
-                    through: Sequence(self.direct_through),
+                    through: Sequence(self.last_direct_sequence),
                 }
             }
             Numbering::Activity => {
@@ -520,17 +523,17 @@ impl State {
         }
     }
 
-    /// Accepts an item without a sequence number.
+    /// Accepts an item that arrived without a sequence number, and assigns it one.
     pub(super) fn accept_direct(&mut self, item: Item, policy: &Policy, effects: &mut Vec<Effect>) {
-        self.direct_through += item.sequence_count();
-        let sequence = Sequence(self.direct_through);
+        self.last_direct_sequence += item.sequence_count();
+        let sequence = Sequence(self.last_direct_sequence);
         self.accept_item(item, |alert| direct_id(alert, sequence), policy, effects);
     }
 
     /// Accepts a lane's items, skipping any that are already stored.
     fn admit_spooled(
         &mut self,
-        node: &Text,
+        agent: &Text,
         lane: SpoolLane,
         start: BatchStart,
         items: Vec<Item>,
@@ -538,9 +541,9 @@ impl State {
         effects: &mut Vec<Effect>,
     ) -> Result<BatchReply, BatchError> {
         let key = (lane.generation, lane.lane);
-        let before = self.producers.lane(node, lane.spool, key)?;
+        let before = self.producers.lane(agent, lane.spool, key)?;
         let after = before.after_batch(start, items.iter().map(Item::span), self.now)?;
-        self.counters.producers_expired += self.producers.advance(node, lane.spool, key, after);
+        self.counters.producers_expired += self.producers.advance(agent, lane.spool, key, after);
 
         let mut next = start.first;
         for item in items {
@@ -633,12 +636,12 @@ pub fn direct_id(alert: &StoredAlert, sequence: Sequence) -> AlertId {
     }
 }
 
-/// Trims sequence numbers up to and including `stored` from an item. A skipped range can overlap
-/// stored alerts if their ack was lost.
-fn trim_stored(item: Item, first: Sequence, stored: Sequence) -> Item {
+/// Trims sequence numbers up to and including `stored_through` from an item. A skipped range can
+/// overlap stored alerts if their ack was lost.
+fn trim_stored(item: Item, first: Sequence, stored_through: Sequence) -> Item {
     match item {
         Item::Skip { count, reason } => {
-            let overlap = stored.plus(1).0.saturating_sub(first.0);
+            let overlap = stored_through.plus(1).0.saturating_sub(first.0);
             Item::Skip {
                 count: count - overlap,
                 reason,

@@ -16,8 +16,8 @@ use crate::triage::incident::Novelty;
 use crate::triage::incidents::TriagedAlert;
 use crate::{AlertOutcome, Audience, Effect, Incident, Policy, State, StoredAlert, Target};
 
-/// The rule name of the summary that several rules share.
-static SHARED_SUMMARY: LazyLock<Text> = LazyLock::new(|| OTHER_RULES.into());
+/// The placeholder rule name for a rate-limit summary that covers several rules.
+static SHARED_SUMMARY_RULE: LazyLock<Text> = LazyLock::new(|| OTHER_RULES.into());
 
 /// How a finding reaches one receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,9 +71,9 @@ impl State {
 
         let now = self.now;
         if let Some(finding) = self.finding_mut(triaged) {
-            finding.reported = Some(ReportedAlert {
+            finding.last_reported = Some(ReportedAlert {
                 alert: triaged.id,
-                number: finding.alerts,
+                position: finding.alerts,
                 at: now,
             });
         }
@@ -97,10 +97,10 @@ impl State {
 
         // Deduplicate.
         let last = finding.last_notification(receiver);
-        let is_known =
-            last.is_some_and(|last| last.covers(alert.priority, self.now, self.cancellations));
-        let has_spread = is_known && has_spread(triaged, incident, target.audience);
-        if is_known && !has_spread && !triaged.is_overflow() {
+        let is_duplicate = last
+            .is_some_and(|last| last.is_duplicate(alert.priority, self.now, self.cancellations));
+        let has_spread = is_duplicate && has_spread(triaged, incident, target.audience);
+        if is_duplicate && !has_spread && !triaged.is_overflow() {
             return None;
         }
 
@@ -109,18 +109,18 @@ impl State {
         let mut entry = DigestEntry::new(triaged.id, alert, self.now);
         entry.incident = Some(incident.id);
         entry.number = number;
-        entry.suppressed = last.map_or(0, |last| number - last.number - 1);
+        entry.suppressed = last.map_or(0, |last| number - last.position - 1);
         if has_spread {
             entry.resource = resource_with_node(alert);
         }
         let subject = Subject::for_target(target, incident.incident_group, &entry, policy);
 
-        // Choose an action. The alerts in an overflow finding aren't true duplicates, so count them
-        // in a summary instead of dropping them.
-        let mut action = if is_known && triaged.is_overflow() {
+        // Choose an action. In an overflow incident, unrelated alerts share one finding. They
+        // aren't true duplicates, so count them in a summary instead of dropping them.
+        let mut action = if is_duplicate && triaged.is_overflow() {
             Action::RateLimit(RateLimited {
                 is_sender_wide: false,
-                is_notified: true,
+                has_recent_notification: true,
             })
         } else {
             self.choose_action(receiver, &subject.key, &entry)
@@ -220,7 +220,7 @@ impl State {
                 self.counters.routed_overflowed += 1;
                 let limited = RateLimited {
                     is_sender_wide: false,
-                    is_notified: false,
+                    has_recent_notification: false,
                 };
                 self.add_to_summary(receiver, entry, limited, policy);
                 false
@@ -277,7 +277,7 @@ impl State {
         policy: &Policy,
     ) {
         let rule = if limited.is_sender_wide {
-            &*SHARED_SUMMARY
+            &*SHARED_SUMMARY_RULE
         } else {
             &entry.rule
         };
@@ -286,16 +286,16 @@ impl State {
             .conversations
             .has_room_for_summary(receiver, &subject.key)
         {
-            subject = Subject::rate_limit(SHARED_SUMMARY.clone(), policy);
+            subject = Subject::rate_limit(SHARED_SUMMARY_RULE.clone(), policy);
         }
 
         let is_due_now = false;
         self.waiting_digest(receiver, subject, &entry, is_due_now)
-            .summarize(entry, limited.is_notified);
+            .summarize(entry, limited.has_recent_notification);
     }
 
-    /// Returns the conversation's waiting digest. The first finding creates it and starts the
-    /// timer.
+    /// Returns the digest of findings waiting for the conversation's next notification. If there
+    /// isn't one yet, creates it and starts the timer.
     fn waiting_digest(
         &mut self,
         receiver: &Text,
@@ -348,7 +348,7 @@ impl State {
                 Conversation::new(Arc::clone(&subject), owner, now)
             });
 
-        // The route's timers may have changed.
+        // The route's timing settings may have changed.
         conversation.subject = subject;
         conversation
     }
@@ -358,21 +358,21 @@ impl State {
         quotas.charge(&entry.quota_owner(), entry.bytes() + extra_bytes);
     }
 
-    /// Records that the receiver was notified about the finding's alerts up to and including
-    /// `number`. Later alerts are duplicates for the next `dedup_ms`.
+    /// Records that the receiver was notified about the finding's first `number` alerts. Later
+    /// alerts are duplicates for the next `dedup_ms`.
     fn log_notification(
         &mut self,
         triaged: &TriagedAlert<'_>,
         receiver: &Text,
-        number: u64,
+        position: u64,
         dedup_ms: u64,
         is_named: bool,
     ) {
         let logged = NotificationLogEntry {
             receiver: receiver.clone(),
             priority: triaged.alert.priority,
-            until: self.now.plus_ms(dedup_ms),
-            number,
+            expires_at: self.now.plus_ms(dedup_ms),
+            position,
             cancellations: (!is_named).then_some(self.cancellations),
         };
         if let Some(finding) = self.finding_mut(triaged) {
@@ -390,7 +390,7 @@ impl State {
         let finding = self
             .incidents
             .finding(triaged.incident, alert.fingerprint)?;
-        let reported = finding.reported?;
+        let reported = finding.last_reported?;
 
         let has_receivers = !alert.targets.is_empty();
         let is_in_window = self.now.since_ms(reported.at) < policy.dedup_window_ms;

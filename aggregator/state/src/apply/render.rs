@@ -57,7 +57,11 @@ impl State {
             let state = agent.state.name();
             let last_heartbeat_at = agent.last_heartbeat_at;
             let version = &agent.report.version;
-            let notified = if agent.is_notified { ", notified" } else { "" };
+            let notified = if agent.is_reported_down {
+                ", notified"
+            } else {
+                ""
+            };
             writeln!(
                 text,
                 "agent {name} {state}, last heartbeat at {last_heartbeat_at}{notified}, version {version}"
@@ -131,7 +135,7 @@ impl State {
         Ok(())
     }
 
-    /// Writes the waiting findings and the updatable messages.
+    /// Writes the findings that are waiting to be sent and the messages that can be updated.
     fn write_conversations(&self, text: &mut String) -> fmt::Result {
         for (name, receiver) in self.conversations.receivers() {
             for conversation in receiver.conversations.values() {
@@ -168,8 +172,8 @@ impl State {
                 )?;
             }
         }
-        if self.direct_through > 0 {
-            writeln!(text, "direct through {}", self.direct_through)?;
+        if self.last_direct_sequence > 0 {
+            writeln!(text, "direct through {}", self.last_direct_sequence)?;
         }
         Ok(())
     }
@@ -219,7 +223,7 @@ impl State {
     /// Writes one line per nonzero counter.
     fn write_counters(&self, text: &mut String) -> fmt::Result {
         let counters = &self.counters;
-        let numbers = [
+        let counts = [
             ("accepted", counters.accepted),
             ("retransmitted", counters.retransmitted),
             ("invalid", counters.invalid),
@@ -263,7 +267,7 @@ impl State {
             ("result unknown", counters.result_unknown),
             ("stale", counters.stale),
         ];
-        for (name, number) in numbers.into_iter().filter(|(_, number)| *number > 0) {
+        for (name, number) in counts.into_iter().filter(|(_, number)| *number > 0) {
             writeln!(text, "{name} {number}")?;
         }
         for (reason, number) in &counters.dropped {

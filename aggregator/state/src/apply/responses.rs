@@ -1,7 +1,7 @@
-//! Adds response records to incident logs.
+//! Records responses, such as killing a process or isolating a container, in incident logs.
 //!
-//! A record arrives attached to an alert, which is stored in the history and archives. The alert
-//! isn't a finding, though: it never opens or reopens an incident or triggers a notification.
+//! An agent reports a response by attaching a record to an alert. That alert is stored in the
+//! history and archives, but it never opens or reopens an incident or triggers a notification.
 
 use tiercel_proto::AlertId;
 use tiercel_proto::response::{Record, Requester};

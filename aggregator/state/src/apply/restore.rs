@@ -21,7 +21,7 @@ pub struct NewCluster {
     pub author: Author,
     /// Action for the audit log.
     pub action: &'static str,
-    /// Whether to start the new cluster at `at` even if the state's clock is further ahead.
+    /// Whether to rewind the state's clock if it's later than `at`.
     pub set_clock_back: bool,
 }
 
@@ -29,8 +29,9 @@ impl State {
     /// Converts this state to a single-member cluster with a new ID. The old ID is kept as an
     /// ancestor, so that old members can detect that their cluster was replaced and shut down.
     pub fn start_new_cluster(&mut self, new_cluster: &NewCluster) {
-        // The old cluster may have delivered any pending notification or waiting finding. Flush the
-        // waiting findings to the outbox, then mark every notification as a possible duplicate.
+        // The old cluster may already have delivered the pending notifications, as well as the
+        // findings that are still waiting to be batched. Flush those findings to the outbox, then
+        // mark every notification as a possible duplicate.
         let mut ignored_effects = Vec::new();
         self.flush_all(&mut ignored_effects);
         for id in self.outbox.iter().map(|(id, _)| *id).collect::<Vec<_>>() {
@@ -53,11 +54,12 @@ impl State {
         self.expiry_clock.advance(self.now, *at);
         self.now = self.now.max(*at);
 
-        // Alerts without a sequence number get their IDs from `direct_through`. The old cluster may
-        // have assigned higher IDs and archived those alerts. To avoid reusing those IDs, advance
-        // the counter to the current Unix time in milliseconds. That exceeds any number assigned so
-        // far, because a cluster averages less than one direct alert per millisecond.
-        self.direct_through = self.direct_through.max(self.now.0);
+        // Alerts that arrive without a sequence number get their IDs from the `last_direct_sequence`
+        // counter. The old cluster may have assigned higher IDs and archived those alerts. To avoid
+        // reusing an ID, advance the counter to the current Unix time in milliseconds. That exceeds
+        // any number assigned so far, because a cluster averages less than one such alert per
+        // millisecond.
+        self.last_direct_sequence = self.last_direct_sequence.max(self.now.0);
 
         self.accounts.end_sessions();
         // Agent tokens may have been used or revoked since the backup.
@@ -75,7 +77,7 @@ impl State {
     /// in the tables, so that nothing is scheduled for the far future.
     fn set_clock_back(&mut self, now: UnixMillis) {
         self.now = now;
-        self.expired_at = now;
+        self.last_expiry_at = now;
         self.expiry_clock = ExpiryClock::default();
 
         self.incidents.set_clock_back(now);

@@ -1,4 +1,6 @@
-//! Turns a conversation's findings into notifications in the outbox when they are due.
+//! Turns a [`Conversation`]'s findings into notifications in the outbox when they are due.
+//!
+//! A conversation's *lead* is the message that later findings follow up on.
 
 use std::sync::Arc;
 
@@ -63,7 +65,10 @@ impl State {
         receiver: &Text,
         subject: &SubjectKey,
     ) -> Option<&OutboxEntry> {
-        let last = self.conversations.get(receiver, subject)?.last?;
+        let last = self
+            .conversations
+            .get(receiver, subject)?
+            .last_notification?;
         self.outbox
             .get(last)
             .filter(|outbox_entry| outbox_entry.is_blocking())
@@ -198,7 +203,7 @@ impl State {
             self.track_message(id, &outbox_entry);
         }
 
-        self.conversations.get_mut(receiver, key)?.last = Some(id);
+        self.conversations.get_mut(receiver, key)?.last_notification = Some(id);
         Some(message)
     }
 
@@ -273,8 +278,8 @@ impl State {
         );
     }
 
-    /// Enqueues a watchdog notification, or refreshes one that's still pending. Watchdogs aren't
-    /// counted as alerts.
+    /// Enqueues a watchdog notification, or refreshes one that's still pending. Doesn't update the
+    /// alert counters.
     pub(super) fn send_watchdog(&mut self, alert: &StoredAlert, effects: &mut Vec<Effect>) {
         let entry = DigestEntry::new(direct_id(alert, Sequence(0)), alert, self.now);
         let subject = Arc::new(Subject::activity(&entry, 0));

@@ -1,4 +1,4 @@
-//! Changes incident status and notifies receivers.
+//! Applies triage decisions and other status changes to incidents, and notifies receivers.
 
 use std::collections::BTreeSet;
 
@@ -183,8 +183,8 @@ impl State {
             self.mark_decided(&expired);
         }
 
-        // Check every message, not just those about expired incidents. A message may have been held
-        // open by a low-priority incident that the sweep just removed.
+        // Check every message, not just those about expired incidents. A message may still show as
+        // open only because of a low-priority incident that the sweep just removed.
         self.update_messages(|_| true, effects);
     }
 
@@ -202,12 +202,13 @@ impl State {
     }
 
     /// Returns a message's incidents as seen by someone who has read only that message and its
-    /// replies. Returns nothing if the message is too old.
+    /// replies. Returns an empty list if the message is no longer tracked.
     ///
-    /// An incident's revision is 0 if the reader hasn't seen all of it, that is, if:
-    /// - It's more severe than the message.
-    /// - It has a rule or finding at warning priority or above that no message has listed.
-    /// - It has additional findings that are undelivered or in a later message.
+    /// An incident is returned with revision 0 if the reader hasn't seen all of it. That's the case
+    /// if the incident:
+    /// - is more severe than the message,
+    /// - has a rule or finding at `Warning` priority or above that no message has listed, or
+    /// - has additional findings that are undelivered or in a later message.
     pub fn incidents_in_message(&self, receiver: &str, key: MessageKey) -> Vec<SeenIncident> {
         let receiver: Text = receiver.into();
         let Some(receiver_state) = self.conversations.receiver(&receiver) else {
@@ -230,7 +231,8 @@ impl State {
             unseen_incidents.extend(&later.incidents);
         }
 
-        // Include earlier messages, because a more severe finding starts a new message.
+        // Rules listed in other messages about the incident count too. An incident can span several
+        // messages, because a more severe finding starts a new one.
         let lists_all_rules = |incident: &Incident| {
             let messages = receiver_state
                 .messages

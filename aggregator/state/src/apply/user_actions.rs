@@ -8,7 +8,7 @@ use crate::{
     rfc3339,
 };
 
-/// How long `UserAction::RecordOnce` deduplicates identical changes by the same author. Agents
+/// How long `UserAction::AuditOnce` deduplicates identical changes by the same author. Agents
 /// reject repeated requests for longer than this, so a request can't run twice with only one audit
 /// log entry.
 const AUDIT_DEDUP_WINDOW_MS: u64 = 5 * 60_000;
@@ -29,7 +29,7 @@ impl State {
             UserAction::SetSilence(silence) => self.set_silence(silence, &author, effects)?,
             UserAction::ExpireSilence { id } => {
                 let before = self.silences.get(id).map(Silence::describe);
-                self.silences.end(id, now)?;
+                self.silences.expire(id, now)?;
                 Change::new("expire silence", id, before.unwrap_or_default(), "")
             }
             UserAction::Decide {
@@ -40,12 +40,12 @@ impl State {
                 Some(change) => change,
                 None => return Ok(()),
             },
-            UserAction::Resend { ids } => {
+            UserAction::ResendDeadLetters { ids } => {
                 self.resend(&ids, effects)?;
                 let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
                 Change::new("resend dead letters", ids.join(", "), "failed", "pending")
             }
-            UserAction::Discard {
+            UserAction::DiscardDeadLetters {
                 receiver,
                 notifications,
                 alerts,
@@ -101,10 +101,10 @@ impl State {
                 let count = pluralize(alerts.len(), "alert");
                 Change::new("resend dead letters", receiver, "", count)
             }
-            UserAction::RecordOnce(change) if self.was_recently_recorded(&author, &change) => {
+            UserAction::AuditOnce(change) if self.was_recently_recorded(&author, &change) => {
                 return Ok(());
             }
-            UserAction::Record(change) | UserAction::RecordOnce(change) => change,
+            UserAction::Audit(change) | UserAction::AuditOnce(change) => change,
             UserAction::SuspendResponse { is_suspended } => {
                 self.is_response_suspended = is_suspended;
                 let action = if is_suspended {
@@ -176,9 +176,9 @@ impl State {
         new: NewRevocation,
         author: &Author,
     ) -> Result<Change, UserActionError> {
-        // Record the current join tokens with the revocation, because an attacker who stole an
-        // agent's key may have them too.
-        let tokens = self
+        // Record the current join tokens' hashes with the revocation, because an attacker who stole
+        // an agent's key may also have those tokens.
+        let token_hashes = self
             .agent_tokens
             .iter()
             .map(|(_, token)| token.hash)
@@ -189,7 +189,7 @@ impl State {
             at: self.now,
             author: author.clone(),
             reason: new.reason,
-            tokens,
+            token_hashes,
         };
         self.revocations.add(new.role, new.name, revocation)
     }

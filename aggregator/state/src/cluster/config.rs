@@ -1,5 +1,8 @@
-//! Version history for the shared configuration. Members validate each version, and the state
-//! determines which one is current.
+//! Version history for the shared configuration: the configuration sections that apply to the whole
+//! cluster.
+//!
+//! A new version comes from either a user or a member's configuration file. Members validate each
+//! version, and the replicated state determines which one is current.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -22,17 +25,18 @@ pub struct NewConfig {
     /// A hash of the content, ignoring formatting and comments.
     pub digest: u128,
     /// The keys that differ from the current version.
-    pub changes: Text,
+    pub changed_keys: Text,
     /// The member whose file this came from, or `None` if a user applied it.
     pub source_member: Option<u64>,
-    /// The version that was edited. The change is rejected if that version is no longer current.
+    /// The version that this edit is based on. The edit is rejected if that version is no longer
+    /// current.
     pub base_version: Option<u64>,
 }
 
 impl NewConfig {
-    /// The digest of a file with no shared sections, which means that the member defers to the
-    /// cluster.
-    pub const NO_SECTIONS: u128 = 0;
+    /// The digest of a file with no shared sections. A member with such a file uses the cluster's
+    /// current version.
+    pub const NO_SECTIONS_DIGEST: u128 = 0;
 }
 
 /// A current or past configuration.
@@ -45,7 +49,7 @@ pub struct ConfigVersion {
     /// Who applied it: a user, or the member whose file was changed.
     pub author: Author,
     /// The keys that differ from the previous version.
-    pub changes: Text,
+    pub changed_keys: Text,
     /// A hash of the content.
     pub digest: u128,
     /// The source text of the shared sections, or `None` if it's no longer stored.
@@ -56,8 +60,8 @@ pub struct ConfigVersion {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ConfigVersions {
     versions: VecDeque<ConfigVersion>,
-    /// The digest of each member's last valid file.
-    files: BTreeMap<u64, u128>,
+    /// The digest of each member's last valid file, by member ID.
+    file_digests: BTreeMap<u64, u128>,
 }
 
 impl ConfigVersions {
@@ -72,25 +76,25 @@ impl ConfigVersions {
     }
 
     /// Returns the digest of a member's file, if the member has reported one.
-    pub fn file_digest(&self, member: u64) -> Option<u128> {
-        self.files.get(&member).copied()
+    pub fn file_digest(&self, member_id: u64) -> Option<u128> {
+        self.file_digests.get(&member_id).copied()
     }
 
     /// Returns whether a member's file differs from the current version.
-    pub fn is_outdated(&self, member: u64) -> bool {
+    pub fn is_outdated(&self, member_id: u64) -> bool {
         let current = self.current().map(|version| version.digest);
-        let file = self
-            .file_digest(member)
-            .filter(|file| *file != NewConfig::NO_SECTIONS);
-        current.is_some() && file.is_some() && file != current
+        let digest = self
+            .file_digest(member_id)
+            .filter(|digest| *digest != NewConfig::NO_SECTIONS_DIGEST);
+        current.is_some() && digest.is_some() && digest != current
     }
 
     /// Returns whether any member's file has shared sections. If so, a change applied by a user
     /// would leave that file outdated.
     pub fn is_managed_by_files(&self) -> bool {
-        self.files
+        self.file_digests
             .values()
-            .any(|file| *file != NewConfig::NO_SECTIONS)
+            .any(|digest| *digest != NewConfig::NO_SECTIONS_DIGEST)
     }
 
     /// Returns whether `new` would overwrite a concurrent change. A retried proposal doesn't
@@ -117,9 +121,9 @@ impl ConfigVersions {
     ) -> Option<Change> {
         let current = self.current().map(|version| version.digest);
 
-        if let Some(member) = new.source_member {
-            let previous = self.files.insert(member, new.digest);
-            if new.digest == NewConfig::NO_SECTIONS {
+        if let Some(member_id) = new.source_member {
+            let previous = self.file_digests.insert(member_id, new.digest);
+            if new.digest == NewConfig::NO_SECTIONS_DIGEST {
                 return None;
             }
 
@@ -143,7 +147,7 @@ impl ConfigVersions {
             number,
             at,
             author: author.clone(),
-            changes: new.changes.clone(),
+            changed_keys: new.changed_keys.clone(),
             digest: new.digest,
             text: Some(new.text),
         });
@@ -156,12 +160,18 @@ impl ConfigVersions {
         }
 
         let object = format!("version {number}");
-        Some(Change::new("apply configuration", object, "", new.changes))
+        Some(Change::new(
+            "apply configuration",
+            object,
+            "",
+            new.changed_keys,
+        ))
     }
 
     /// Drops the file digests of former members.
     pub(crate) fn set_members(&mut self, members: &BTreeSet<u64>) {
-        self.files.retain(|member, _| members.contains(member));
+        self.file_digests
+            .retain(|member_id, _| members.contains(member_id));
     }
 }
 
@@ -186,7 +196,7 @@ mod tests {
                 NewConfig {
                     text: text.into(),
                     digest,
-                    changes: "".into(),
+                    changed_keys: "".into(),
                     source_member,
                     base_version: None,
                 },
@@ -266,7 +276,7 @@ mod tests {
         let edit = |digest, base_version| NewConfig {
             text: "".into(),
             digest,
-            changes: "".into(),
+            changed_keys: "".into(),
             source_member: None,
             base_version,
         };
@@ -294,7 +304,7 @@ mod tests {
                 NewConfig {
                     text: "".into(),
                     digest,
-                    changes: "".into(),
+                    changed_keys: "".into(),
                     source_member: None,
                     base_version: None,
                 },

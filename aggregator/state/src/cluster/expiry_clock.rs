@@ -1,7 +1,9 @@
-//! The clock used for retention. It ignores a jump in cluster time until the jump is confirmed,
-//! because a bad clock is indistinguishable from an outage or a restore. An operator can confirm a
-//! jump immediately. Otherwise, the leader confirms it after a day if the members' clocks still
-//! agree.
+//! The clock that determines when retained data expires.
+//!
+//! It follows cluster time but ignores a forward jump until the jump is confirmed. A jump can be
+//! caused by an outage or a restore, but also by a bad clock, and the state can't tell which. An
+//! operator can confirm a jump immediately. Otherwise, the leader confirms it after a day if the
+//! members' clocks still agree.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +14,7 @@ use crate::UnixMillis;
 const GAP_MS_MAX: u64 = 2 * 3_600_000;
 
 /// How long the leader waits before it confirms a jump.
-const HOLD_MS: u64 = 24 * 3_600_000;
+const CONFIRM_DELAY_MS: u64 = 24 * 3_600_000;
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct ExpiryClock {
@@ -21,19 +23,20 @@ pub(crate) struct ExpiryClock {
     jump: Option<TimeJump>,
 }
 
-/// Unconfirmed clock jumps. Retention ignores them, so a bad clock can't delete data.
+/// One or more unconfirmed jumps in cluster time. Retention ignores them, so a bad clock can't
+/// delete data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimeJump {
-    /// The sum of the jumps.
+    /// The combined length of the jumps.
     pub length_ms: u64,
     /// When the leader may confirm the jumps.
-    pub held_until: UnixMillis,
+    pub confirm_at: UnixMillis,
 }
 
 impl TimeJump {
     /// Returns the cluster time right after the latest jump.
     pub fn at(self) -> UnixMillis {
-        UnixMillis(self.held_until.0.saturating_sub(HOLD_MS))
+        UnixMillis(self.confirm_at.0.saturating_sub(CONFIRM_DELAY_MS))
     }
 }
 
@@ -48,7 +51,7 @@ impl ExpiryClock {
 
         Some(TimeJump {
             length_ms: gap_ms + self.jump.map_or(0, |earlier| earlier.length_ms),
-            held_until: now.plus_ms(HOLD_MS),
+            confirm_at: now.plus_ms(CONFIRM_DELAY_MS),
         })
     }
 

@@ -9,14 +9,15 @@ use uuid::Uuid;
 use crate::format::FORMAT;
 use crate::{Change, UnixMillis};
 
-/// The maximum number of unused join tokens. A cluster has only a few members.
+/// The maximum number of joining members, and therefore of unused join tokens. A cluster has only a
+/// few members.
 const JOINING_MAX: usize = 32;
 
 /// The lifetime of a join token, long enough to set up a machine.
 const JOIN_TOKEN_TTL_MS: u64 = 24 * 3_600_000;
 
 /// The number of removed member IDs to keep. The lowest is evicted first.
-const DEPARTED_MAX: usize = 1_000;
+const REMOVED_MAX: usize = 1_000;
 
 /// The replicated state's view of the membership. openraft keeps its own list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,9 +25,10 @@ pub struct Membership {
     /// The highest ID that was ever assigned.
     last_id: u64,
     members: BTreeSet<u64>,
-    departed: BTreeSet<u64>,
+    removed: BTreeSet<u64>,
     joining: BTreeMap<u64, JoiningMember>,
-    /// Clusters from which this one was restored or recovered. Their remaining members must stop.
+    /// The clusters that this one was restored or recovered from. Any of their members that are
+    /// still running must shut down.
     ancestors: Vec<Uuid>,
     /// The storage and wire format version, or 0 until the cluster has an ID.
     format: u32,
@@ -35,15 +37,16 @@ pub struct Membership {
 /// A prospective member that has been issued a join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoiningMember {
-    /// The required certificate name.
+    /// The name that the member's certificate must have.
     pub name: Text,
     /// The address that peers connect to.
     pub raft: Text,
     /// The address that agents connect to.
     pub ingest: Text,
-    /// SHA-256 of the token.
-    pub token: [u8; 32],
-    /// The disk ID of the member that redeemed the token. Only that member can retry the request.
+    /// The join token's SHA-256 hash.
+    pub token_hash: [u8; 32],
+    /// The disk ID of the member that redeemed the token. Only that member can retry the join
+    /// request.
     pub disk: Option<Uuid>,
     /// When the token was created.
     pub at: UnixMillis,
@@ -54,25 +57,23 @@ pub struct JoiningMember {
 pub enum MembershipChange {
     /// Creates a join token for a new member ID.
     Add {
-        /// The required certificate name.
+        /// The name that the member's certificate must have.
         name: Text,
         /// The address that peers connect to.
         raft: Text,
         /// The address that agents connect to.
         ingest: Text,
-        /// SHA-256 of the token.
-        token: [u8; 32],
+        token_hash: [u8; 32],
     },
     /// Redeems a join token.
     Join {
         member_id: u64,
-        /// SHA-256 of the token.
-        token: [u8; 32],
+        token_hash: [u8; 32],
         name: Text,
         disk: Uuid,
     },
     /// Revokes a join token.
-    CancelJoin { node: u64 },
+    CancelJoin { member_id: u64 },
     /// Finalizes an upgrade by switching to the new release's format.
     RaiseFormat { format: u32 },
 }
@@ -80,17 +81,15 @@ pub enum MembershipChange {
 /// Why a membership change was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum MembershipError {
-    /// There are too many unused join tokens.
     #[error(
         "there are already {JOINING_MAX} unused join tokens; revoke one with `tiercelctl cluster \
          remove`, or wait for one to expire"
     )]
-    TooMany,
-    /// The join token does not exist.
+    TooManyTokens,
     #[error(
         "the join token is unknown, expired or revoked; create one with `tiercelctl cluster add`"
     )]
-    Unknown,
+    UnknownToken,
     /// The token doesn't match the one issued for this member ID.
     #[error("invalid join token")]
     WrongToken,
@@ -100,7 +99,7 @@ pub enum MembershipError {
         "the join token was already used, either by another member or by this one before it lost \
          its data; create a new token"
     )]
-    Used,
+    UsedToken,
 }
 
 impl Membership {
@@ -116,22 +115,22 @@ impl Membership {
         self.joining.get(&id)
     }
 
-    /// Returns the joining member with this ID if `token` matches its token hash and the token is
-    /// unused and unexpired.
+    /// Returns the joining member with this ID if its token matches `token_hash` and is unused and
+    /// unexpired.
     pub fn verify_token(
         &self,
         id: u64,
-        token: [u8; 32],
+        token_hash: [u8; 32],
         now: UnixMillis,
     ) -> Option<&JoiningMember> {
         let member = self.joining_member(id)?;
         let is_usable = member.disk.is_none() && now.since_ms(member.at) < JOIN_TOKEN_TTL_MS;
-        (is_usable && member.token == token).then_some(member)
+        (is_usable && member.token_hash == token_hash).then_some(member)
     }
 
     /// Returns whether the member was removed. IDs are never reused.
     pub fn was_removed(&self, id: u64) -> bool {
-        self.departed.contains(&id)
+        self.removed.contains(&id)
     }
 
     /// Whether this cluster was restored or recovered from the cluster with this ID.
@@ -158,9 +157,9 @@ impl Membership {
     }
 
     pub(crate) fn set_members(&mut self, members: BTreeSet<u64>) {
-        self.departed.extend(self.members.difference(&members));
-        while self.departed.len() > DEPARTED_MAX {
-            self.departed.pop_first();
+        self.removed.extend(self.members.difference(&members));
+        while self.removed.len() > REMOVED_MAX {
+            self.removed.pop_first();
         }
         self.last_id = self
             .last_id
@@ -169,10 +168,10 @@ impl Membership {
         self.members = members;
     }
 
-    /// Starts a new cluster that contains only `member`.
-    pub(crate) fn start_new_cluster(&mut self, ancestor: Option<Uuid>, member: u64) {
+    /// Starts a new cluster whose only member is `member_id`.
+    pub(crate) fn start_new_cluster(&mut self, ancestor: Option<Uuid>, member_id: u64) {
         self.ancestors.extend(ancestor);
-        self.set_members([member].into());
+        self.set_members([member_id].into());
 
         // Tokens may have been used or revoked since the backup.
         self.joining.clear();
@@ -193,10 +192,10 @@ impl Membership {
                 name,
                 raft,
                 ingest,
-                token,
+                token_hash,
             } => {
                 if self.joining.len() >= JOINING_MAX {
-                    return Err(MembershipError::TooMany);
+                    return Err(MembershipError::TooManyTokens);
                 }
 
                 self.last_id += 1;
@@ -213,7 +212,7 @@ impl Membership {
                         name,
                         raft,
                         ingest,
-                        token,
+                        token_hash,
                         disk: None,
                         at,
                     },
@@ -222,15 +221,15 @@ impl Membership {
             }
             MembershipChange::Join {
                 member_id,
-                token,
+                token_hash,
                 name,
                 disk,
             } => {
                 let joining_member = self
                     .joining
                     .get_mut(&member_id)
-                    .ok_or(MembershipError::Unknown)?;
-                if joining_member.token != token {
+                    .ok_or(MembershipError::UnknownToken)?;
+                if joining_member.token_hash != token_hash {
                     return Err(MembershipError::WrongToken);
                 }
                 if joining_member.name != name {
@@ -239,7 +238,7 @@ impl Membership {
 
                 // The first request binds the token to a disk ID. Retries must use the same one.
                 match joining_member.disk {
-                    Some(bound) if bound != disk => Err(MembershipError::Used),
+                    Some(bound) if bound != disk => Err(MembershipError::UsedToken),
                     Some(_) => Ok((member_id, None)),
                     None => {
                         joining_member.disk = Some(disk);
@@ -250,11 +249,11 @@ impl Membership {
                     }
                 }
             }
-            MembershipChange::CancelJoin { node: member_id } => {
+            MembershipChange::CancelJoin { member_id } => {
                 let joining_member = self
                     .joining
                     .remove(&member_id)
-                    .ok_or(MembershipError::Unknown)?;
+                    .ok_or(MembershipError::UnknownToken)?;
                 let before = format!("{}, joining", joining_member.name);
                 Ok((
                     member_id,
@@ -285,7 +284,7 @@ mod tests {
             name: "four".into(),
             raft,
             ingest,
-            token: [7; 32],
+            token_hash: [7; 32],
         };
         membership.apply(UnixMillis(at), change).unwrap().0
     }
@@ -300,7 +299,7 @@ mod tests {
     ) -> Result<(u64, bool), MembershipError> {
         let change = MembershipChange::Join {
             member_id,
-            token: [token; 32],
+            token_hash: [token; 32],
             name: name.into(),
             disk: Uuid::from_u128(disk),
         };
@@ -313,15 +312,17 @@ mod tests {
     fn accepts_only_unused_unexpired_tokens() {
         let mut membership = Membership::default();
         let member_id = add_member(&mut membership, 0);
-        let JoiningMember { token, name, .. } = membership.joining[&member_id].clone();
+        let JoiningMember {
+            token_hash, name, ..
+        } = membership.joining[&member_id].clone();
         assert!(
             membership
-                .verify_token(member_id, token, UnixMillis(23 * HOUR_MS))
+                .verify_token(member_id, token_hash, UnixMillis(23 * HOUR_MS))
                 .is_some()
         );
         assert!(
             membership
-                .verify_token(member_id, token, UnixMillis(24 * HOUR_MS))
+                .verify_token(member_id, token_hash, UnixMillis(24 * HOUR_MS))
                 .is_none()
         );
         assert!(
@@ -334,21 +335,21 @@ mod tests {
         restored.start_new_cluster(None, 7);
         assert!(
             restored
-                .verify_token(member_id, token, UnixMillis(0))
+                .verify_token(member_id, token_hash, UnixMillis(0))
                 .is_none()
         );
 
         let disk = Uuid::from_u128(1);
         let join = MembershipChange::Join {
             member_id,
-            token,
+            token_hash,
             name,
             disk,
         };
         membership.apply(UnixMillis(0), join).unwrap();
         assert!(
             membership
-                .verify_token(member_id, token, UnixMillis(0))
+                .verify_token(member_id, token_hash, UnixMillis(0))
                 .is_none()
         );
     }
@@ -359,7 +360,7 @@ mod tests {
         membership.set_members([1, 2, 3].into());
         assert_eq!(add_member(&mut membership, 0), 4);
         membership
-            .apply(UnixMillis(0), MembershipChange::CancelJoin { node: 4 })
+            .apply(UnixMillis(0), MembershipChange::CancelJoin { member_id: 4 })
             .unwrap();
         assert_eq!(add_member(&mut membership, 0), 5, "IDs are not reused");
         membership.set_members([1, 2, 3, 5].into());
@@ -401,7 +402,7 @@ mod tests {
         );
         assert_eq!(
             join(&mut membership, 0, member_id, token, "four", other_disk),
-            Err(MembershipError::Used)
+            Err(MembershipError::UsedToken)
         );
 
         // Tokens expire after 24 hours.
@@ -415,7 +416,7 @@ mod tests {
                 "four",
                 late_disk
             ),
-            Err(MembershipError::Unknown)
+            Err(MembershipError::UnknownToken)
         );
     }
 
@@ -429,11 +430,11 @@ mod tests {
             name: "x".into(),
             raft: "x:1".into(),
             ingest: "x:2".into(),
-            token: [0; 32],
+            token_hash: [0; 32],
         };
         assert_eq!(
             membership.apply(UnixMillis(0), change),
-            Err(MembershipError::TooMany)
+            Err(MembershipError::TooManyTokens)
         );
     }
 }

@@ -36,9 +36,8 @@ use super::{Author, Batch, Command, HeartbeatReport, State, UserAction};
 
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// The compression threshold. Smaller values aren't worth compressing, because a single alert has
-/// little redundancy.
-const COMPRESSED_BYTES_MIN: usize = 4 << 10;
+/// Values smaller than this aren't worth compressing, because a single alert has little redundancy.
+const COMPRESSION_THRESHOLD_BYTES: usize = 4 << 10;
 
 /// Negative zstd levels are the fastest, and still deduplicate the strings that alerts share.
 const COMPRESSION_LEVEL: i32 = -1;
@@ -116,8 +115,8 @@ pub enum UnknownFormat {
 }
 
 impl UnknownFormat {
-    /// Checks that this release can read the format. `release` identifies the writer in the error
-    /// message, for example `release 0.2.0`.
+    /// Checks that this release can read the `found` format. `release` describes the release that
+    /// wrote the data, such as `release 0.2.0`, for use in the error message.
     pub fn check(found: u32, release: impl fmt::Display) -> Result<(), Self> {
         match found {
             ..FIRST_FORMAT => Err(Self::Unreleased(found)),
@@ -148,7 +147,7 @@ impl Encoded {
         }
 
         let raw = value.to_format(format)?;
-        let (bytes, raw_length) = if T::IS_COMPRESSED && raw.len() >= COMPRESSED_BYTES_MIN {
+        let (bytes, raw_length) = if T::IS_COMPRESSED && raw.len() >= COMPRESSION_THRESHOLD_BYTES {
             let mut compressed = zstd::bulk::compress(&raw, COMPRESSION_LEVEL)?;
             // The Raft log caches recent entries and accounts only for their length, so spare
             // capacity would be untracked memory.

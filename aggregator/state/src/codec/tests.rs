@@ -16,7 +16,7 @@ use crate::delivery::conversation::SubjectKey;
 use crate::delivery::conversations::Timer;
 use crate::delivery::outbox::{DeliveryState, Purpose};
 use crate::fleet::rule_bundles::tests::command;
-use crate::suppress::rate_limits::Pool;
+use crate::suppress::rate_limits::BucketKind;
 use crate::tests::ada;
 use crate::triage::incident::RULES_MAX;
 use crate::*;
@@ -28,12 +28,13 @@ fn fixture_path(format: u32, name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/v{format}/{name}"))
 }
 
-/// Reads a fixture. If requested, regenerates it first, but only for the current format.
-fn fixture(format: u32, name: &str, current: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
+/// Reads a fixture. If [`WRITE_ENV`] is set and `format` is the current format, regenerates the
+/// fixture first.
+fn fixture(format: u32, name: &str, generate: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
     let path = fixture_path(format, name);
     if format == FORMAT && std::env::var_os(WRITE_ENV).is_some() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(&path, current()).unwrap();
+        fs::write(&path, generate()).unwrap();
     }
     fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}; {}", path.display(), hint()))
 }
@@ -122,7 +123,7 @@ fn commands() -> Vec<Command> {
         }],
     };
 
-    let changes = variants()
+    let membership_changes = variants()
         .into_iter()
         .map(|change| Command::ChangeMembership {
             at,
@@ -156,7 +157,7 @@ fn commands() -> Vec<Command> {
     let config = NewConfig {
         text: "route: {}".into(),
         digest: 1,
-        changes: "route".into(),
+        changed_keys: "route".into(),
         source_member: Some(1),
         base_version: None,
     };
@@ -169,7 +170,7 @@ fn commands() -> Vec<Command> {
     let token = AgentToken {
         hash: [1; 32],
         expires_at: Some(UnixMillis(u64::MAX)),
-        uses: Some(2),
+        remaining_uses: Some(2),
     };
     let token = UserAction::ChangeAgentToken(AgentTokenChange::Create {
         id: "1a2b3c4d".into(),
@@ -250,7 +251,7 @@ fn commands() -> Vec<Command> {
     .into_iter();
     scripted
         .chain(others)
-        .chain(changes)
+        .chain(membership_changes)
         .chain(nested_actions)
         .chain(actions)
         .chain(variants())
@@ -415,7 +416,7 @@ fn type_layouts() -> String {
         AccountChange,
         AgentTokenChange,
         SenderKind,
-        Pool,
+        BucketKind,
         Lane,
         Numbering,
         Item,
@@ -483,8 +484,8 @@ fn sample_fills_every_collection() {
         (line.ends_with("{},") || line.ends_with("[],")) && line.find(|c| c != ' ') <= Some(8)
     };
 
-    // An overflow takes 25,000 findings, too many for a fixture. The quota tests cover restoring a
-    // state that has one.
+    // Populating `overflows` would take 25,000 findings, too many for a fixture. The quota tests
+    // cover restoring a state with an overflow incident.
     assert_eq!(
         text.lines().filter(is_empty).collect::<Vec<_>>(),
         ["        overflows: {},"],

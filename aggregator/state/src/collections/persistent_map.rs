@@ -11,10 +11,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The maximum number of entries per part. Larger parts make cloning cheaper but the first write to
 /// each part more expensive.
-const PART_MAX: usize = 128;
+const PART_ENTRIES_MAX: usize = 128;
 
-/// The maximum capacity increment for a part. Doubling past this point would waste a third of the
-/// memory.
+/// The maximum number of entries by which a part's capacity grows at a time. Always doubling the
+/// capacity would waste a third of the memory.
 const GROWTH_MAX: usize = 16;
 
 /// An ordered map, split into parts that each hold a contiguous key range. It serializes like a
@@ -148,12 +148,16 @@ impl<K: Copy, V> Part<K, V> {
         }
         self.keys.insert(at, key);
         self.values.insert(at, value);
-        if self.keys.len() <= PART_MAX {
+        if self.keys.len() <= PART_ENTRIES_MAX {
             return None;
         }
 
         // When appending, split at the end so that ascending keys produce full parts.
-        let split_at = if at == PART_MAX { at } else { PART_MAX / 2 };
+        let split_at = if at == PART_ENTRIES_MAX {
+            at
+        } else {
+            PART_ENTRIES_MAX / 2
+        };
         let upper = Self {
             keys: self.keys.split_off(split_at),
             values: self.values.split_off(split_at),

@@ -1,11 +1,11 @@
 //! Per-sender quotas for bounded tables.
 //!
-//! A sender can add to a table as long as its usage is less than the remaining free space. One
-//! flooding sender gets half of the table, two get a third each, and there's always room for a new
-//! sender. One sender's entries are never evicted to make room for another's.
+//! Senders of the same kind share a *pool* of space in the table. The kinds are kept separate
+//! because HTTP input clients can use any number of addresses and could otherwise starve agents.
 //!
-//! Each kind of sender has its own pool, because HTTP input clients can use any number of
-//! addresses.
+//! A sender can add to a table as long as its usage is less than the free space left in its pool.
+//! One flooding sender gets half of the pool and two get a third each, which leaves room for new
+//! senders. One sender's entries are never evicted to make room for another's.
 
 use std::collections::BTreeMap;
 

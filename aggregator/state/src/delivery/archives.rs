@@ -32,7 +32,7 @@ pub struct ArchiveAlert {
     /// The alert's offset within that entry.
     pub log_offset: u32,
     pub fingerprint: Fingerprint,
-    /// The ID of the alert's incident or candidate incident.
+    /// The ID of the alert's incident, which may not have been opened for triage yet.
     pub incident: Option<AlertId>,
     /// The finding's alert count in its deduplication window, including this alert.
     pub seen: u64,
@@ -55,10 +55,10 @@ pub struct ArchiveProgress {
     pub missed: u64,
 }
 
-/// The result of one batch.
+/// The result of sending one batch of alerts to an archive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchivedBatch {
-    /// The archive name.
+    /// The name of the archive receiver.
     pub receiver: Text,
     /// The cursor from which the batch was read; `None` for the first batch.
     pub after: Option<ArchiveCursor>,
@@ -88,8 +88,8 @@ impl Archives {
         self.progress.iter()
     }
 
-    /// Advances an archive and returns the number of dead letters evicted. Ignores a batch that was
-    /// read from a stale cursor, since another leader already sent it.
+    /// Advances an archive's cursor and returns the number of dead letters evicted. Ignores a batch
+    /// that was read from a stale cursor, since another leader already sent those alerts.
     pub(crate) fn advance(&mut self, batch: ArchivedBatch) -> u64 {
         // The batch covers `(after, through]`. For a new archive, `after` is `None`, which sorts
         // before any cursor.

@@ -1,4 +1,4 @@
-//! Delivery attempt owners and results.
+//! Types that describe a delivery attempt: which leader made it and how it ended.
 
 use std::fmt;
 
@@ -7,17 +7,19 @@ use tiercel_alert::Text;
 
 use crate::{NotificationId, UnixMillis};
 
-/// The holder of a claim: a specific leader process in a specific term. A member can restart and
-/// still be the leader in the same term, but the new process doesn't know which notifications the
-/// old one sent.
+/// The leader process that claimed a notification for delivery.
+///
+/// The term and member ID aren't enough to identify the owner. A member can restart and still be
+/// the leader in the same term, but the new process doesn't know which notifications the old one
+/// sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner {
     /// The leader's term.
     pub term: u64,
     /// The leader's member ID.
     pub member_id: u64,
-    /// A random ID for the leader's process.
-    pub run: u64,
+    /// A random ID that changes when the leader restarts.
+    pub run_id: u64,
 }
 
 impl fmt::Display for Owner {

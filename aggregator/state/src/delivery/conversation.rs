@@ -37,7 +37,7 @@ const WAIT_MS: u64 = 30_000;
 const INTERVAL_MS: u64 = 300_000;
 /// How long before a reply can repeat a finding. Matches the default `repeat_interval`.
 const REPLY_REPEAT_MS: u64 = 4 * HOUR_MS;
-/// After this long without a finding, human-facing receivers get a new message instead of a reply.
+/// After this long without a finding, an incident group gets a new message instead of a reply.
 const INCIDENT_GROUP_QUIET_MS: u64 = HOUR_MS;
 /// The age at which a message stops getting follow-ups, because it has scrolled out of view.
 const THREAD_AGE_MS_MAX: u64 = 24 * HOUR_MS;
@@ -57,8 +57,7 @@ pub(crate) struct Subject {
     pub(crate) repeat_ms: u64,
     /// The conversation resets after this long without a finding.
     quiet_ms: u64,
-    /// The deduplication window.
-    window_ms: u64,
+    dedup_window_ms: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -87,10 +86,11 @@ pub(crate) struct Conversation {
     /// The most recent notification with findings. Waiting findings are held until it's delivered,
     /// so a reply never arrives before its parent, and an unavailable receiver has only one pending
     /// notification per subject.
-    pub(crate) last: Option<NotificationId>,
+    pub(crate) last_notification: Option<NotificationId>,
 }
 
-/// A posted message and its replies. Paging services call this an incident.
+/// A posted message and its replies. In a paging service, a message corresponds to one of the
+/// service's own incidents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Message {
     pub(crate) subject: Arc<Subject>,
@@ -115,10 +115,10 @@ pub(crate) struct Message {
 
     /// The status last sent to the receiver.
     pub(crate) status: IncidentStatus,
-    /// For a single-finding message, the positions within the finding of the first and last alerts
-    /// reported to the receiver.
-    pub(crate) first_number: u64,
-    pub(crate) last_number: u64,
+    /// For a single-finding message, the finding's alert count when the message was created and
+    /// when it was last updated.
+    pub(crate) initial_alert_count: u64,
+    pub(crate) reported_alert_count: u64,
 }
 
 /// The kind of update that a message needs.
@@ -153,11 +153,11 @@ impl Subject {
             interval_ms: INTERVAL_MS,
             repeat_ms: REPLY_REPEAT_MS,
             quiet_ms: INCIDENT_GROUP_QUIET_MS,
-            window_ms: policy.dedup_window_ms,
+            dedup_window_ms: policy.dedup_window_ms,
         }
     }
 
-    pub(crate) fn activity(entry: &DigestEntry, window_ms: u64) -> Self {
+    pub(crate) fn activity(entry: &DigestEntry, dedup_window_ms: u64) -> Self {
         Self {
             key: SubjectKey::Activity(entry.spread_key),
             audience: Audience::Integrations,
@@ -165,8 +165,8 @@ impl Subject {
             wait_ms: WAIT_MS,
             interval_ms: INTERVAL_MS,
             repeat_ms: 0,
-            quiet_ms: window_ms,
-            window_ms,
+            quiet_ms: dedup_window_ms,
+            dedup_window_ms,
         }
     }
 
@@ -179,7 +179,7 @@ impl Subject {
             interval_ms: grouping.interval_ms,
             repeat_ms: grouping.repeat_interval_ms,
             quiet_ms: 0,
-            window_ms: policy.dedup_window_ms,
+            dedup_window_ms: policy.dedup_window_ms,
         }
     }
 
@@ -192,7 +192,7 @@ impl Subject {
             interval_ms: 0,
             repeat_ms: 0,
             quiet_ms: 0,
-            window_ms: policy.dedup_window_ms,
+            dedup_window_ms: policy.dedup_window_ms,
         }
     }
 
@@ -203,7 +203,7 @@ impl Subject {
     /// Other messages reuse their key as long as the findings, incidents and priority are
     /// unchanged.
     pub(crate) fn message_key(&self, digest: &Digest) -> MessageKey {
-        let (seed, is_repeatable) = match &self.key {
+        let (seed, can_reuse_key) = match &self.key {
             SubjectKey::RateLimit(rule) => return MessageKey(hash_strings(0, [&**rule])),
             SubjectKey::IncidentGroup(IncidentGroupKey(key)) => (*key, false),
             // Don't reuse the key if any findings are counted but not listed, because they could be
@@ -218,7 +218,7 @@ impl Subject {
         for entry in digest.named() {
             parts.insert(format!("{} {}", entry.fingerprint, entry.resource));
         }
-        if !is_repeatable {
+        if !can_reuse_key {
             parts.insert(digest.until.to_string());
         }
         MessageKey(hash_strings(seed, parts.iter().map(String::as_str)))
@@ -235,7 +235,7 @@ impl Conversation {
             sent_at: None,
             active_at: now,
             lead: None,
-            last: None,
+            last_notification: None,
         }
     }
 
@@ -337,9 +337,10 @@ impl ConversationView<'_> {
             return false;
         };
 
-        // The person who triaged the message hasn't seen this finding. A reply is enough only for a
-        // less severe finding in an incident that they're already handling. Compare against the
-        // incident's priority too, since the message's priority may come from a different incident.
+        // If the message was already triaged, the person who triaged it hasn't seen this finding. A
+        // reply is then enough only for a less severe finding in an incident that they're already
+        // handling. Compare against the incident's priority too, since the message's priority may
+        // come from a different incident.
         let is_less_severe =
             lead.digest.priority.is_above(priority) && incident.priority.is_above(priority);
         let needs_attention = !is_less_severe || !lead.incidents.contains(&incident.id);
@@ -369,8 +370,8 @@ impl Message {
             reference: None,
             is_decided: false,
             status: IncidentStatus::Open,
-            first_number: number,
-            last_number: number,
+            initial_alert_count: number,
+            reported_alert_count: number,
         }
     }
 
@@ -404,7 +405,7 @@ impl Message {
             .digest
             .single()
             .and_then(|entry| incidents.finding(entry.incident?, entry.fingerprint));
-        finding.map_or(self.last_number, |finding| finding.alerts)
+        finding.map_or(self.reported_alert_count, |finding| finding.alerts)
     }
 
     /// Returns whether the message has editable text. Pager messages don't.
@@ -414,10 +415,11 @@ impl Message {
             .is_some_and(|reference| !reference.is_empty())
     }
 
-    /// Returns how long to wait after a notification before checking its alert count. An ongoing
-    /// finding will have been resent by then, which also refreshes the count.
+    /// Returns how long to wait after a delivery before checking whether the message's alert count
+    /// is stale. If the finding is still producing alerts, it will have been resent by then, which
+    /// also refreshes the count.
     pub(crate) fn recount_delay_ms(&self) -> u64 {
-        self.subject.window_ms.saturating_mul(2)
+        self.subject.dedup_window_ms.saturating_mul(2)
     }
 
     /// Returns the update that's needed to bring the receiver in line with the current state, if
@@ -427,7 +429,9 @@ impl Message {
 
         if self.primary_incident(incidents)?.status != self.status {
             Some(Update::Status)
-        } else if self.is_editable() && self.current_alert_count(incidents) > self.last_number {
+        } else if self.is_editable()
+            && self.current_alert_count(incidents) > self.reported_alert_count
+        {
             Some(Update::Count)
         } else {
             None

@@ -1,8 +1,8 @@
 //! The table of conversations and messages, including timers and sender quotas.
 //!
-//! Quotas are per receiver, so an unavailable receiver can't starve the others. Findings are
-//! charged when they're added but not released on removal, because they can be removed in many
-//! ways. Instead, [`Conversations::sweep`] recomputes usage from scratch.
+//! Quotas are per receiver, so an unavailable receiver can't starve the others. Adding a finding
+//! charges its sender's quota. Removing one doesn't release the charge, because findings can be
+//! removed in many ways. Instead, [`Conversations::sweep`] recomputes usage from scratch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +48,7 @@ pub(crate) struct Receiver {
     pub(crate) conversations: BTreeMap<SubjectKey, Conversation>,
     pub(crate) messages: BTreeMap<MessageKey, Message>,
     pub(crate) quotas: Quotas,
-    /// The number of rate-limit conversations.
+    /// The number of conversations for rate-limit summaries.
     pub(crate) summary_count: usize,
 }
 
@@ -114,7 +114,7 @@ impl Conversations {
             .is_none_or(|receiver| receiver.quotas.has_room(sender, LIMITS))
     }
 
-    /// Returns whether this rule can have its own rate-limit summary for the receiver.
+    /// Returns whether the rule in `subject` can have its own rate-limit summary for the receiver.
     pub(crate) fn has_room_for_summary(&self, receiver: &Text, subject: &SubjectKey) -> bool {
         self.receiver(receiver).is_none_or(|receiver| {
             receiver.summary_count < SUMMARIES_MAX || receiver.conversations.contains_key(subject)
@@ -202,7 +202,9 @@ impl Receiver {
         now: UnixMillis,
     ) {
         self.conversations.retain(|_, conversation| {
-            let is_pending = conversation.last.is_some_and(|id| outbox.get(id).is_some());
+            let is_pending = conversation
+                .last_notification
+                .is_some_and(|id| outbox.get(id).is_some());
             is_pending || !conversation.is_obsolete(now)
         });
 
@@ -276,15 +278,15 @@ impl Receiver {
 /// Returns a message's quota cost. An undelivered message shares its digest with its notification,
 /// which is charged for the digest instead.
 fn message_bytes(message: &Message) -> usize {
-    let digest = if message.is_delivered {
+    let digest_bytes = if message.is_delivered {
         message.digest.bytes()
     } else {
         0
     };
-    let rules: usize = message
+    let rule_bytes: usize = message
         .rules
         .iter()
         .map(|rule| REFERENCE_BYTES + rule.len())
         .sum();
-    RECORD_BYTES + digest + rules + REFERENCE_BYTES * message.incidents.len()
+    RECORD_BYTES + digest_bytes + rule_bytes + REFERENCE_BYTES * message.incidents.len()
 }

@@ -21,9 +21,9 @@ const LISTED_LIMITS: QuotaLimits = QuotaLimits {
     pool: 1_000,
     sender: 500,
 };
-/// Maximum number of distinct [`Kind`]s. Senders can make up rule names and hostnames, so half of
-/// the slots are reserved for senders that don't have a slot yet.
-const KINDS_MAX: usize = 100;
+/// Maximum number of distinct [`CountKey`]s. Senders can make up rule names and hostnames, so half
+/// of the slots are reserved for senders that don't have a slot yet.
+const COUNT_KEYS_MAX: usize = 100;
 /// Maximum number of samples kept from the counted findings.
 const SAMPLES_MAX: usize = 3;
 const SAMPLE_BYTES_MAX: usize = 16 << 10;
@@ -31,8 +31,8 @@ const SAMPLE_BYTES_MAX: usize = 16 << 10;
 /// supported fleet.
 pub(crate) const INCIDENTS_MAX: usize = 10_000;
 
-/// Per-entry overhead that is charged to a quota on top of the entry's strings. Each kind and each
-/// incident is charged `REFERENCE_BYTES`.
+/// Per-entry overhead that is charged to a quota on top of the entry's strings. Each [`CountKey`]
+/// and each incident is charged `REFERENCE_BYTES`.
 const ENTRY_BYTES: usize = 400;
 pub(crate) const REFERENCE_BYTES: usize = 80;
 
@@ -47,7 +47,7 @@ pub(crate) struct Digest {
     pub(crate) shown: Vec<DigestEntry>,
     listed: BTreeMap<EntryKey, DigestEntry>,
     listed_quotas: Quotas,
-    pub(crate) counted: BTreeMap<Kind, Count>,
+    pub(crate) counted: BTreeMap<CountKey, Count>,
     /// Number of findings that didn't fit in `counted`.
     pub(crate) overflow: u64,
     /// The first few counted findings in a rate-limit summary, with their alerts.
@@ -89,7 +89,7 @@ struct EntryKey {
 
 /// The key that counted findings are grouped by.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Kind {
+pub(crate) struct CountKey {
     pub(crate) sender: Sender,
     pub(crate) hostname: Text,
     pub(crate) rule: Text,
@@ -101,7 +101,7 @@ pub(crate) struct Kind {
 pub(crate) struct Count {
     pub(crate) findings: u64,
     /// Whether a notification was recently sent for the same rule and resource.
-    pub(crate) is_notified: bool,
+    pub(crate) has_recent_notification: bool,
 }
 
 /// The result of adding a finding to a digest.
@@ -212,7 +212,7 @@ impl Digest {
             add_incident(&mut self.incidents, incident, entry.priority);
         }
 
-        if let Some(existing) = self.shown.iter_mut().find(|known| known.is_same(&entry)) {
+        if let Some(existing) = self.shown.iter_mut().find(|shown| shown.is_same(&entry)) {
             existing.merge(entry);
             return AddOutcome::Merged;
         }
@@ -233,9 +233,9 @@ impl Digest {
     }
 
     /// Counts a rate-limited alert without tracking its incident's status.
-    pub(crate) fn summarize(&mut self, entry: DigestEntry, is_notified: bool) {
+    pub(crate) fn summarize(&mut self, entry: DigestEntry, has_recent_notification: bool) {
         self.update_priority_and_end_time(&entry);
-        self.count(&entry, is_notified);
+        self.count(&entry, has_recent_notification);
 
         if self.samples.len() < SAMPLES_MAX {
             let is_too_large = entry.body.len() > SAMPLE_BYTES_MAX;
@@ -283,7 +283,7 @@ impl Digest {
 
     /// Returns the index of the shown finding that `entry` can displace. The displaced finding must
     /// be less severe, except that a sender's first finding can also displace an equally severe one
-    /// from a sender that has several.
+    /// from a sender that has several findings shown.
     fn displaceable_by(&self, entry: &DigestEntry) -> Option<usize> {
         let shown_count = |sender: &Sender| {
             let shown = self.shown.iter();
@@ -321,8 +321,8 @@ impl Digest {
         Some(entry)
     }
 
-    fn count(&mut self, entry: &DigestEntry, is_notified: bool) {
-        let kind = Kind {
+    fn count(&mut self, entry: &DigestEntry, has_recent_notification: bool) {
+        let key = CountKey {
             sender: entry.quota_owner(),
             hostname: entry.hostname.clone(),
             rule: entry.rule.clone(),
@@ -330,25 +330,25 @@ impl Digest {
             can_span_hosts: entry.can_span_hosts,
         };
 
-        let has_room = self.counted.len() < KINDS_MAX / 2
-            || self.counted.contains_key(&kind)
-            || (self.counted.len() < KINDS_MAX
-                && self.counted.keys().all(|other| other.sender != kind.sender));
+        let has_room = self.counted.len() < COUNT_KEYS_MAX / 2
+            || self.counted.contains_key(&key)
+            || (self.counted.len() < COUNT_KEYS_MAX
+                && self.counted.keys().all(|other| other.sender != key.sender));
         if !has_room {
             self.overflow += 1;
             return;
         }
 
-        let count = self.counted.entry(kind).or_default();
+        let count = self.counted.entry(key).or_default();
         count.findings += 1;
-        count.is_notified |= is_notified;
+        count.has_recent_notification |= has_recent_notification;
     }
 
     /// Removes the selected findings.
     pub(crate) fn remove(
         &mut self,
         is_entry_selected: impl Fn(&DigestEntry) -> bool,
-        is_kind_selected: impl Fn(&Kind) -> bool,
+        is_count_selected: impl Fn(&CountKey) -> bool,
     ) -> RemovedFindings {
         let mut named: Vec<DigestEntry> = self
             .shown
@@ -365,7 +365,7 @@ impl Digest {
 
         let counted = self
             .counted
-            .extract_if(.., |kind, _| is_kind_selected(kind))
+            .extract_if(.., |key, _| is_count_selected(key))
             .map(|(_, count)| count.findings)
             .sum();
         if counted > 0 {
@@ -385,7 +385,7 @@ impl Digest {
     fn recompute(&mut self) {
         let priorities = self.named().map(|entry| entry.priority);
         let most_severe = priorities
-            .chain(self.counted.keys().map(|kind| kind.priority))
+            .chain(self.counted.keys().map(|key| key.priority))
             .min();
         if let Some(priority) = most_severe.filter(|_| self.overflow == 0) {
             self.priority = priority;
@@ -433,9 +433,9 @@ impl Digest {
         for entry in self.named().chain(&self.samples) {
             quotas.charge(&entry.quota_owner(), entry.bytes());
         }
-        for kind in self.counted.keys() {
-            let bytes = REFERENCE_BYTES + kind.hostname.len() + kind.rule.len();
-            quotas.charge(&kind.sender, bytes);
+        for key in self.counted.keys() {
+            let bytes = REFERENCE_BYTES + key.hostname.len() + key.rule.len();
+            quotas.charge(&key.sender, bytes);
         }
         quotas.charge(owner, REFERENCE_BYTES * self.incidents.len());
     }

@@ -1,4 +1,5 @@
-//! Undelivered notifications. Each is kept until its final result is in the log.
+//! Undelivered notifications. Each is kept until its final delivery result is committed to the Raft
+//! log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,9 +13,10 @@ use super::conversation::{Subject, SubjectKey};
 use super::digest::Digest;
 use crate::{MessageKey, NotificationEvent, NotificationId, Owner, Sender, UnixMillis};
 
-/// Undelivered notifications and their indexes. Conversation quotas bound the size.
+/// Undelivered notifications and their indexes. The outbox's size is bounded by the sender quotas
+/// in the `conversations` module.
 ///
-/// The indexes must be derivable from the entries alone, or replicas restored from a snapshot would
+/// The indexes must be derivable from the entries alone, or members restored from a snapshot would
 /// diverge.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(from = "StoredOutbox")]
@@ -52,7 +54,7 @@ pub(crate) struct OutboxEntry {
     pub(crate) digest: Arc<Digest>,
 
     pub(crate) delivery: DeliveryState,
-    /// Number of claimed attempts.
+    /// Number of delivery attempts started so far.
     pub(crate) attempts: u32,
     /// Whether an earlier attempt has an unknown result.
     pub(crate) result_unknown: bool,
@@ -87,7 +89,7 @@ pub(crate) enum DeliveryState {
     Claimed {
         owner: Owner,
         at: UnixMillis,
-        valid_ms: u64,
+        timeout_ms: u64,
     },
 }
 
@@ -123,9 +125,9 @@ impl OutboxEntry {
         matches!(self.delivery, DeliveryState::Claimed { .. })
     }
 
-    /// Returns whether later notifications wait for this one. A rejected notification may never be
-    /// accepted, so it doesn't block. Otherwise, an attacker could delay later alerts by getting
-    /// the first one rejected.
+    /// Returns whether later notifications wait for this one. A rejected notification doesn't
+    /// block, because the receiver may never accept it. If it did block, an attacker could delay
+    /// later notifications by getting the first one rejected.
     pub(crate) fn is_blocking(&self) -> bool {
         !self.was_rejected
     }

@@ -1,4 +1,7 @@
 //! Join tokens for agents. Secrets are stored only as hashes.
+//!
+//! A token is either created by a user or *preloaded* from a member's configuration. A preloaded
+//! token that is revoked or replaced is *retired* and can't be preloaded again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -25,8 +28,8 @@ pub struct AgentToken {
     pub hash: SecretHash,
     /// `None` if the token doesn't expire.
     pub expires_at: Option<UnixMillis>,
-    /// Remaining uses, or `None` if unlimited.
-    pub uses: Option<u32>,
+    /// `None` if the number of uses is unlimited.
+    pub remaining_uses: Option<u32>,
 }
 
 impl AgentToken {
@@ -37,7 +40,7 @@ impl AgentToken {
 
 impl fmt::Display for AgentToken {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.uses {
+        match self.remaining_uses {
             Some(uses) => formatter.write_str(&pluralize(uses, "use")),
             None => formatter.write_str("unlimited uses"),
         }
@@ -56,7 +59,7 @@ pub enum AgentTokenChange {
     Preload { hash: SecretHash },
     /// Removes a token.
     Revoke { id: Text },
-    /// Enrolls an agent.
+    /// Redeems a token to enroll an agent.
     Use { hash: SecretHash, agent: Text },
 }
 
@@ -110,7 +113,7 @@ impl AgentTokens {
                 let token = AgentToken {
                     hash,
                     expires_at: None,
-                    uses: None,
+                    remaining_uses: None,
                 };
                 let change = Change::new("preload agent token", PRELOADED_ID, "", &token);
                 let replaced = self.by_id.insert(PRELOADED_ID.into(), token);
@@ -127,8 +130,9 @@ impl AgentTokens {
             AgentTokenChange::Use { hash, agent } => {
                 let token = self.by_id.values_mut().find(|token| token.hash == hash);
                 let token = token.ok_or(UserActionError::NotFound)?;
-                token.uses = token.uses.map(|uses| uses.saturating_sub(1));
-                self.by_id.retain(|_, token| token.uses != Some(0));
+                token.remaining_uses = token.remaining_uses.map(|uses| uses.saturating_sub(1));
+                self.by_id
+                    .retain(|_, token| token.remaining_uses != Some(0));
                 Ok(Change::new(Change::JOIN_AGENT, agent, "", ""))
             }
         }
@@ -163,7 +167,7 @@ mod tests {
             let token = AgentToken {
                 hash,
                 expires_at: Some(NOW.plus_ms(10)),
-                uses: Some(2),
+                remaining_uses: Some(2),
             };
             tokens
                 .apply(AgentTokenChange::Create { id, token }, NOW)

@@ -35,12 +35,13 @@ pub struct AgentReport {
     pub boot_id: Text,
     /// SHA-256 of the loaded rules.
     pub rules_sha256: Text,
-    /// SHA-256 of the rule set description, which identifies the [`RuleSet`](crate::RuleSet).
+    /// SHA-256 of the agent's JSON description of its rules. This hash identifies the
+    /// [`RuleSet`](crate::RuleSet).
     pub rules_description_sha256: Text,
     /// SHA-256 of the loaded BPF programs.
     pub bpf_programs_sha256: Text,
     /// Hooks that the rules need but that failed to attach.
-    pub missing: Vec<Text>,
+    pub missing_hooks: Vec<Text>,
     /// The activity that is not monitored because hooks are missing.
     pub not_monitored: Vec<Text>,
     /// Events evaluated.
@@ -61,8 +62,8 @@ pub struct AgentReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeartbeatReport {
     pub agent: Text,
-    /// Age of the heartbeat.
-    pub ago_ms: u64,
+    /// How long ago the member received the heartbeat.
+    pub age_ms: u64,
     /// The agent's status.
     pub report: AgentReport,
     pub presence: Presence,
@@ -79,8 +80,8 @@ pub enum Presence {
     Stopping,
     /// The node itself, not just the agent, has stopped responding since the last heartbeat.
     Vanished,
-    /// The member rejected the agent's certificate. The failed component gives the reason, and the
-    /// report is empty.
+    /// The member rejected the agent's certificate. The [`Component`] gives the reason, and
+    /// [`HeartbeatReport::report`] is empty.
     Rejected(Component),
 }
 
@@ -141,7 +142,7 @@ pub struct Agent {
     /// attempt.
     pub last_heartbeat_at: UnixMillis,
     /// Whether receivers were notified that the agent is down.
-    pub is_notified: bool,
+    pub is_reported_down: bool,
     /// Last reported status.
     pub report: AgentReport,
     /// Rates between the last two reports, or `None` if the agent wasn't continuously connected.
@@ -178,7 +179,7 @@ impl Agent {
 pub struct AgentUpdates {
     /// When the leader proposed the updates.
     pub at: UnixMillis,
-    /// The leader's limits, which apply to the alerts in the updates.
+    /// The leader's policy, which applies to any alerts that the updates raise.
     pub policy: Policy,
     /// The per-agent updates.
     pub updates: Vec<AgentUpdate>,
@@ -199,17 +200,19 @@ pub struct AgentUpdate {
 /// A change in an agent's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AgentChange {
-    /// A heartbeat arrived. The alert is raised only if receivers were notified that the agent was
-    /// down.
+    /// A heartbeat arrived. The update's alert is raised only if receivers were notified that the
+    /// agent was down.
     Heartbeat(AgentReport),
     /// The agent announced a clean shutdown. It may be a restart, so no alert is raised yet.
     Stopped,
     /// No heartbeat arrived within `agents.offline_after`.
     Missed {
-        /// The agent's state when the leader detected the timeout. The alert describes this state.
-        was: AgentState,
+        /// The agent's state when the leader detected the timeout. The update is ignored if the
+        /// state has changed since then.
+        previous_state: AgentState,
     },
-    /// A disconnected agent was rejected. The failed component gives the reason and the fix.
+    /// A member rejected a disconnected agent's certificate. The [`Component`] gives the reason and
+    /// how to fix the problem.
     Rejected(Component),
     /// Kubernetes removed the node, so the agent is removed too.
     NodeRemoved,
@@ -219,9 +222,9 @@ pub enum AgentChange {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Agents {
     by_name: BTreeMap<Text, Agent>,
-    /// When each name was last removed.
+    /// The latest removal time for each agent name.
     removed: BTreeMap<Text, UnixMillis>,
-    rejected: u64,
+    limit_exceeded_count: u64,
 }
 
 impl Agents {
@@ -242,7 +245,7 @@ impl Agents {
     /// Returns the number of heartbeats from agents that weren't registered because of the agent
     /// limit.
     pub fn limit_exceeded_count(&self) -> u64 {
-        self.rejected
+        self.limit_exceeded_count
     }
 
     /// Returns when an agent with this name was last removed.
@@ -297,20 +300,20 @@ impl Agents {
 
         match (change, existing) {
             (AgentChange::Heartbeat(report), Some(agent)) => {
-                let was_notified = agent.is_notified;
+                let was_reported_down = agent.is_reported_down;
                 let last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);
                 let rates = agent.rates_until(&report, last_heartbeat_at);
                 *agent = Agent {
                     state: AgentState::Connected,
                     last_heartbeat_at,
-                    is_notified: false,
+                    is_reported_down: false,
                     report,
                     rates,
                 };
-                alert.filter(|_| was_notified)
+                alert.filter(|_| was_reported_down)
             }
             (AgentChange::Heartbeat(_) | AgentChange::Rejected(_), None) if is_full => {
-                self.rejected += 1;
+                self.limit_exceeded_count += 1;
                 None
             }
             (AgentChange::Heartbeat(report), None) => {
@@ -318,7 +321,7 @@ impl Agents {
                 let agent = Agent {
                     state,
                     last_heartbeat_at,
-                    is_notified: false,
+                    is_reported_down: false,
                     report,
                     rates: None,
                 };
@@ -342,7 +345,7 @@ impl Agents {
                 let agent = Agent {
                     state: AgentState::Rejected,
                     last_heartbeat_at,
-                    is_notified: true,
+                    is_reported_down: true,
                     report,
                     rates: None,
                 };
@@ -358,14 +361,14 @@ impl Agents {
                 None
             }
 
-            (AgentChange::Missed { was }, Some(agent))
-                if agent.state == was && !agent.is_notified =>
+            (AgentChange::Missed { previous_state }, Some(agent))
+                if agent.state == previous_state && !agent.is_reported_down =>
             {
-                if was == AgentState::Connected {
+                if previous_state == AgentState::Connected {
                     agent.state = AgentState::Offline;
                 }
                 agent.last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);
-                agent.is_notified = true;
+                agent.is_reported_down = true;
                 alert
             }
             (AgentChange::Stopped | AgentChange::Missed { .. }, Some(_) | None) => None,
@@ -382,7 +385,7 @@ mod tests {
         let agent = |state, rates| Agent {
             state,
             last_heartbeat_at: UnixMillis(10_000),
-            is_notified: false,
+            is_reported_down: false,
             report: AgentReport {
                 events: 1_000,
                 dropped: 10,
@@ -409,12 +412,13 @@ mod tests {
         let connected = agent(AgentState::Connected, None);
         check(&connected, 5_000, 20_000, Some((400, 2)));
 
-        // There is no rate if no time has passed, a counter decreased, or the agent was stopped.
+        // No rate can be computed if no time has passed, a counter decreased, or the agent was
+        // stopped.
         check(&connected, 5_000, 10_000, None);
         check(&connected, 999, 20_000, None);
         check(&agent(AgentState::Stopped, None), 5_000, 20_000, None);
 
-        // If no time has passed, the previous rates are kept.
+        // If no time has passed, any previous rates are kept.
         check(
             &agent(
                 AgentState::Connected,

@@ -1,5 +1,5 @@
-//! Detects retransmitted alerts by tracking the last stored sequence number for each spool and
-//! lane.
+//! Detects retransmitted alerts by tracking the last stored sequence number for each producer (an
+//! agent's spool) and lane (a priority class within the spool).
 //!
 //! An agent generates a new spool ID at startup, so alert IDs are reused only if a machine is
 //! cloned or reverted along with its memory. Timestamps distinguish ID reuse from a retransmission,
@@ -17,9 +17,9 @@ use crate::{Agents, UnixMillis};
 /// 10,000 agents.
 pub(crate) const SPOOLS_MAX: usize = 200_000;
 
-/// Maximum number of spools per agent, after which the least recently used is evicted. Up to 64
-/// agents can share a certificate.
-pub(crate) const SPOOLS_PER_NODE_MAX: usize = 128;
+/// Maximum number of spools per owner, after which the least recently used is evicted. An owner is
+/// a certificate name, which up to 64 agents can share.
+pub(crate) const SPOOLS_PER_OWNER_MAX: usize = 128;
 
 /// Maximum number of lanes per spool, after which the least recently used is evicted. An agent's
 /// spool has three lanes, and a member's HTTP input spool has one per generation.
@@ -55,13 +55,13 @@ pub(crate) struct LaneProgress {
     /// The latest timestamp of any stored alert, in nanoseconds.
     time_max: u64,
     /// When the last batch was accepted.
-    at: UnixMillis,
+    last_accepted_at: UnixMillis,
 }
 
 /// The sequence numbers that a batch item occupies in its lane.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ItemSpan {
-    pub(crate) sequences: u64,
+    pub(crate) sequence_count: u64,
     /// The item's timestamp, if it is an alert.
     pub(crate) time_nanos: Option<u64>,
 }
@@ -88,7 +88,7 @@ impl LaneProgress {
         through: Sequence(0),
         last_time: None,
         time_max: 0,
-        at: UnixMillis(0),
+        last_accepted_at: UnixMillis(0),
     };
 
     /// Returns the lane's progress after storing a batch.
@@ -112,7 +112,7 @@ impl LaneProgress {
 
         let mut next = start.first;
         for item in items {
-            let last = next.plus(item.sequences - 1);
+            let last = next.plus(item.sequence_count - 1);
             next = last.plus(1);
             let time = item.time_nanos;
 
@@ -124,7 +124,10 @@ impl LaneProgress {
                 return Err(BatchError::Conflict);
             }
         }
-        Ok(Self { at: now, ..self })
+        Ok(Self {
+            last_accepted_at: now,
+            ..self
+        })
     }
 
     /// Returns whether an alert definitely differs from the one stored under the same sequence
@@ -137,57 +140,58 @@ impl LaneProgress {
 }
 
 impl Producers {
-    /// Returns a lane's progress, if `node` may append to it. A spool belongs to the first agent
+    /// Returns a lane's progress, if `agent` may append to it. A spool belongs to the first agent
     /// that uses it.
     pub(crate) fn lane(
         &self,
-        node: &Text,
+        agent: &Text,
         spool: SpoolId,
         key: (Generation, Lane),
     ) -> Result<LaneProgress, BatchError> {
         match self.spools.get(&spool) {
-            Some(existing) if existing.owner != *node => Err(BatchError::Conflict),
+            Some(existing) if existing.owner != *agent => Err(BatchError::Conflict),
             Some(existing) => Ok(existing
                 .lanes
                 .get(&key)
                 .copied()
                 .unwrap_or(LaneProgress::EMPTY)),
             // An agent that already has spools makes room by evicting one of its own.
-            None if self.spools.len() >= SPOOLS_MAX && !self.by_owner.contains_key(node) => {
+            None if self.spools.len() >= SPOOLS_MAX && !self.by_owner.contains_key(agent) => {
                 Err(BatchError::Full)
             }
             None => Ok(LaneProgress::EMPTY),
         }
     }
 
-    /// Records a lane's progress. Returns the number of `node`'s other lanes evicted to make room.
+    /// Records a lane's progress. Returns how many of the agent's other lanes were evicted to make
+    /// room.
     pub(crate) fn advance(
         &mut self,
-        node: &Text,
+        agent: &Text,
         id: SpoolId,
         key: (Generation, Lane),
         progress: LaneProgress,
     ) -> u64 {
         let mut evicted = 0;
         if !self.spools.contains_key(&id) {
-            evicted += self.make_room(node);
-            self.by_owner.entry(node.clone()).or_default().insert(id);
+            evicted += self.make_room(agent);
+            self.by_owner.entry(agent.clone()).or_default().insert(id);
         }
 
         let spool = self.spools.entry(id).or_insert_with(|| Spool {
-            owner: node.clone(),
-            last_accepted_at: progress.at,
+            owner: agent.clone(),
+            last_accepted_at: progress.last_accepted_at,
             lanes: BTreeMap::new(),
         });
-        spool.last_accepted_at = progress.at;
+        spool.last_accepted_at = progress.last_accepted_at;
         spool.lanes.insert(key, progress);
         evicted + spool.evict_excess_lane(key)
     }
 
     /// Evicts the agent's least recently used spool if there is no room for another.
-    fn make_room(&mut self, node: &Text) -> u64 {
-        let agent_spools = self.spools_by_last_use(node);
-        let is_full = agent_spools.len() >= SPOOLS_PER_NODE_MAX || self.spools.len() >= SPOOLS_MAX;
+    fn make_room(&mut self, agent: &Text) -> u64 {
+        let agent_spools = self.spools_by_last_use(agent);
+        let is_full = agent_spools.len() >= SPOOLS_PER_OWNER_MAX || self.spools.len() >= SPOOLS_MAX;
         match agent_spools.first() {
             Some((_, oldest)) if is_full => self.remove(*oldest),
             Some(_) | None => 0,
@@ -195,8 +199,8 @@ impl Producers {
     }
 
     /// Returns an agent's spools, least recently used first.
-    fn spools_by_last_use(&self, node: &Text) -> Vec<(UnixMillis, SpoolId)> {
-        let ids = self.by_owner.get(node).into_iter().flatten();
+    fn spools_by_last_use(&self, agent: &Text) -> Vec<(UnixMillis, SpoolId)> {
+        let ids = self.by_owner.get(agent).into_iter().flatten();
         let mut spools: Vec<_> = ids
             .filter_map(|id| Some((self.spools.get(id)?.last_accepted_at, *id)))
             .collect();
@@ -207,12 +211,12 @@ impl Producers {
     /// Removes idle spools and returns the number of lanes removed.
     pub(crate) fn expire(&mut self, agents: &Agents, now: UnixMillis) -> u64 {
         let mut idle = Vec::new();
-        for node in self.by_owner.keys() {
-            let mut spools = self.spools_by_last_use(node);
+        for agent in self.by_owner.keys() {
+            let mut spools = self.spools_by_last_use(agent);
 
             // Keep a registered agent's latest spool, because a running agent can go months without
             // raising an alert.
-            if agents.get(node).is_some() {
+            if agents.get(agent).is_some() {
                 spools.pop();
             }
             spools.retain(|(at, _)| now.since_ms(*at) >= SPOOL_IDLE_TIMEOUT_MS);
@@ -239,7 +243,7 @@ impl Producers {
         for spool in self.spools.values_mut() {
             spool.last_accepted_at = spool.last_accepted_at.min(now);
             for lane in spool.lanes.values_mut() {
-                lane.at = lane.at.min(now);
+                lane.last_accepted_at = lane.last_accepted_at.min(now);
             }
         }
     }
@@ -262,7 +266,7 @@ impl Spool {
         }
         let others = self.lanes.iter().filter(|(key, _)| **key != updated);
         let Some(oldest) = others
-            .min_by_key(|(key, lane)| (lane.at, **key))
+            .min_by_key(|(key, lane)| (lane.last_accepted_at, **key))
             .map(|(key, _)| *key)
         else {
             return 0;

@@ -13,12 +13,13 @@ use crate::{Author, AuthorKind, Change, SecretHash, UnixMillis, UserActionError}
 /// Maximum number of revoked names per quota. Names are never removed, because certificate
 /// lifetimes are unbounded.
 ///
-/// Each author with a client certificate has a separate quota, and all other authors share one. An
-/// attacker with stolen credentials can create users but not client certificates, and so can't
-/// block a revocation by exhausting every quota.
+/// Each author who authenticates with a client certificate has a separate quota, and all other
+/// authors share one. An attacker with stolen credentials can create users but not client
+/// certificates, and so can't block a revocation by exhausting every quota.
 const REVOCATIONS_MAX: usize = 5_000;
 
-/// A request to revoke all of a name's certificates whose validity period has already started.
+/// A request to revoke every certificate with this role and name whose validity period has already
+/// started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewRevocation {
     pub role: Role,
@@ -32,15 +33,15 @@ pub struct Revocation {
     pub at: UnixMillis,
     pub author: Author,
     pub reason: Text,
-    /// Hashes of the agent tokens that existed at revocation time.
-    pub(crate) tokens: BTreeSet<SecretHash>,
+    /// The agent join tokens that existed at revocation time.
+    pub(crate) token_hashes: BTreeSet<SecretHash>,
 }
 
 impl Revocation {
-    /// Returns whether a token is newer than the revocation and therefore can't have been stolen
-    /// along with the key.
-    pub fn allows_token(&self, token: &SecretHash) -> bool {
-        !self.tokens.contains(token)
+    /// Returns whether a join token is newer than the revocation and therefore can't have been
+    /// stolen along with the agent's private key.
+    pub fn allows_token(&self, token_hash: &SecretHash) -> bool {
+        !self.token_hashes.contains(token_hash)
     }
 
     /// Returns the owner of the quota that the revocation counts against, or `None` for the shared
@@ -53,18 +54,18 @@ impl Revocation {
 /// The latest revocation of each role and name.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Revocations {
-    all: BTreeMap<(Role, Text), Revocation>,
+    by_identity: BTreeMap<(Role, Text), Revocation>,
     version: u64,
 }
 
 impl Revocations {
     /// Returns the revocations, sorted by role and name.
     pub fn iter(&self) -> impl Iterator<Item = (&(Role, Text), &Revocation)> {
-        self.all.iter()
+        self.by_identity.iter()
     }
 
     pub fn get(&self, role: Role, name: &str) -> Option<&Revocation> {
-        self.all.get(&(role, name.into()))
+        self.by_identity.get(&(role, name.into()))
     }
 
     /// Returns whether the certificate with this identity and `not_before` time is revoked.
@@ -88,7 +89,7 @@ impl Revocations {
         let change = Change::new(&format!("revoke {role}"), &name, "", &new.reason);
         let key = (role, name);
 
-        let in_same_quota = self.all.iter().filter(|(other, existing)| {
+        let in_same_quota = self.by_identity.iter().filter(|(other, existing)| {
             **other != key && existing.quota_owner() == new.quota_owner()
         });
         if in_same_quota.count() >= REVOCATIONS_MAX {
@@ -98,14 +99,14 @@ impl Revocations {
         // A replacement certificate is postdated to the next whole second so that it is newer than
         // the revocation. A second revocation must cover the replacement too, so date it at least
         // one second after the first.
-        if let Some(previous) = self.all.get(&key) {
+        if let Some(previous) = self.by_identity.get(&key) {
             // The previous revocation may itself be postdated. Clamp it so that repeated
             // revocations can't keep pushing the date forward.
             let previous_at = previous.at.min(new.at);
             new.at = new.at.max(previous_at.plus_ms(1_000));
         }
 
-        self.all.insert(key, new);
+        self.by_identity.insert(key, new);
         self.version += 1;
         Ok(change)
     }
@@ -118,12 +119,12 @@ mod tests {
     use super::*;
 
     fn revocation_by(kind: AuthorKind, name: &str) -> Revocation {
-        let (author, tokens) = (Author::new(kind, name), [[1; 32]].into());
+        let (author, token_hashes) = (Author::new(kind, name), [[1; 32]].into());
         Revocation {
             at: UnixMillis(5_500),
             author,
             reason: Text::default(),
-            tokens,
+            token_hashes,
         }
     }
 
@@ -136,7 +137,7 @@ mod tests {
                 revocation_by(AuthorKind::User, "a"),
             )
         });
-        revocations.all.extend(filler);
+        revocations.by_identity.extend(filler);
         let mut revoke = |revocation| {
             revocations
                 .add(Role::Client, "eve".into(), revocation)

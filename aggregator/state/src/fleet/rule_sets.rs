@@ -7,16 +7,17 @@ use tiercel_proto::RULES_BYTES_MAX;
 
 use crate::{Agents, UserActionError};
 
-/// Maximum number of stored rule sets. A fleet has only a few, or twice as many during an update.
+/// Maximum number of stored rule sets. A fleet normally uses only a few, and twice that many while
+/// its rules are being updated.
 const RULE_SETS_MAX: usize = 16;
 
-/// The rules shared by all agents that report the same digest.
+/// A set of rules that one or more agents have loaded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleSet {
-    /// Digest of the description. The cluster computes it so that one agent can't spoof another's
-    /// rules.
+    /// The SHA-256 digest of the rules' JSON description. The cluster computes the digest itself so
+    /// that one agent can't spoof another's rules.
     pub sha256: Text,
-    /// The agents' description of the rules, as gzipped JSON.
+    /// A gzipped JSON description of the rules, provided by an agent.
     pub description: Bytes,
 }
 

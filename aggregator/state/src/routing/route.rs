@@ -1,7 +1,7 @@
-//! The route tree, which selects an alert's receivers, and inhibition rules.
+//! Inhibition rules and the route tree, which selects an alert's receivers.
 //!
-//! The member that receives an alert evaluates both and includes the results in its proposal, so
-//! the state machine never needs either.
+//! The member that receives an alert evaluates the routes and inhibition rules and includes the
+//! results in its Raft proposal, so the state machine never has to evaluate them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const LABEL_BYTES_MAX: usize = 256;
 pub struct Route {
     /// An alert must satisfy all matchers. The root has no matchers, so it matches every alert.
     pub matchers: Vec<Matcher>,
-    /// A condition on the output fields that must match too.
+    /// An additional condition that the alert's output fields must satisfy.
     pub condition: Option<Arc<SearchCondition>>,
     /// If not empty, the route is muted outside these intervals.
     pub active_time_intervals: Vec<Arc<TimeInterval>>,
@@ -36,7 +36,7 @@ pub struct Route {
     /// How findings are grouped, or `None` if each finding gets its own notification.
     pub group_by: Option<GroupBy>,
     /// Whether the receiver is read by people, who get one thread per incident group.
-    pub incidents: bool,
+    pub is_for_people: bool,
     /// `continue`: whether to keep evaluating siblings after this route matches.
     pub continue_matching: bool,
     /// Child routes in evaluation order.
@@ -91,7 +91,7 @@ impl Route {
             mute_time_intervals: Vec::new(),
             receiver,
             group_by: None,
-            incidents: false,
+            is_for_people: false,
             continue_matching: false,
             children,
         }
@@ -151,8 +151,9 @@ impl Route {
         true
     }
 
-    /// Returns each route's result for the alert in tree order, along with the conditions on its
-    /// path from the root and its receiver. Children of non-matching routes are omitted.
+    /// Returns one entry per route, in tree order: the conditions on the route's path from the
+    /// root, its receiver, and its result for the alert. Children of non-matching routes are
+    /// omitted.
     pub fn explain(&self, alert: &Alert, now: UnixMillis) -> Vec<(Vec<String>, Text, RouteResult)> {
         let mut results = Vec::new();
         self.explain_subtree(alert, now, &[], &mut results);
@@ -239,7 +240,7 @@ impl Route {
             .group_by
             .as_ref()
             .map(|group_by| Arc::new(self.grouping(group_by, alert)));
-        let audience = if self.incidents {
+        let audience = if self.is_for_people {
             Audience::People
         } else {
             Audience::Integrations
@@ -292,8 +293,8 @@ impl Route {
     }
 }
 
-/// `inhibit_rules`: while an alert that matches the source is active, alerts that match the target
-/// are suppressed.
+/// An entry in `inhibit_rules`. While an alert that matches `source` is active, alerts that match
+/// `target` are suppressed.
 #[derive(Debug, Clone)]
 pub struct InhibitRule {
     pub source: Vec<Matcher>,
@@ -310,8 +311,8 @@ impl InhibitRule {
     /// Evaluates the rule. Returns `None` if the alert is neither a source nor a target, or if it's
     /// missing an `equal` label and `equal_if_missing` is false.
     ///
-    /// The key includes the sender kind, because an alert that anyone can post must not inhibit an
-    /// agent's alert.
+    /// The inhibition key includes the sender kind, so that an untrusted alert posted to the HTTP
+    /// input can't inhibit an agent's alert.
     pub fn evaluate(&self, alert: &Alert, sender: SenderKind) -> Option<Inhibition> {
         let matches = |matchers: &[Matcher]| matchers.iter().all(|matcher| matcher.matches(alert));
         let is_source = matches(&self.source);

@@ -1,5 +1,5 @@
-//! Routes an alert before it is proposed. The result is written to the log, so replicas never
-//! evaluate routes themselves.
+//! Routes an alert before it is proposed to Raft. The routing result is stored in the log entry, so
+//! members don't evaluate routes when they apply the entry.
 
 use prost::Message as _;
 use tiercel_alert::Alert;

@@ -105,38 +105,39 @@ mod tests {
         reason = "a one-element list of ranges is intended"
     )]
     fn period_is_evaluated_in_its_time_zone() {
-        let all = Period::always();
+        let always = Period::always();
         let berlin = TimeZone::get("Europe/Berlin").unwrap();
 
         // Monday to Friday from 09:00 to 17:00, in minutes of the day.
-        let office = Period {
+        let office_hours = Period {
             times: vec![540..1020],
             weekdays: vec![1..=5],
             time_zone: berlin,
-            ..all.clone()
+            ..always.clone()
         };
 
         // The last three days of February.
         let month_end = Period {
             days_of_month: vec![-3..=-1],
             months: vec![2..=2],
-            ..all.clone()
+            ..always.clone()
         };
         let new_year = Period {
             days_of_month: vec![1..=1],
             months: vec![1..=1],
             years: vec![2026..=2027],
-            ..all.clone()
+            ..always.clone()
         };
         for (period, time, expected) in [
-            (&all, "2026-01-01T00:00Z", true),
-            // 09:00 in Berlin is 08:00 UTC on a Monday in winter, and 07:00 UTC in summer.
-            (&office, "2026-01-05T08:00Z", true),
-            (&office, "2026-01-05T07:59Z", false),
-            (&office, "2026-07-06T07:00Z", true),
-            (&office, "2026-07-06T15:00Z", false),
+            (&always, "2026-01-01T00:00Z", true),
+            // Both dates are Mondays. 09:00 in Berlin is 08:00 UTC in winter and 07:00 UTC in
+            // summer.
+            (&office_hours, "2026-01-05T08:00Z", true),
+            (&office_hours, "2026-01-05T07:59Z", false),
+            (&office_hours, "2026-07-06T07:00Z", true),
+            (&office_hours, "2026-07-06T15:00Z", false),
             // A Saturday.
-            (&office, "2026-07-04T09:00Z", false),
+            (&office_hours, "2026-07-04T09:00Z", false),
             // February has 29 days in 2024, and 28 in 2026.
             (&month_end, "2024-02-27T12:00Z", true),
             (&month_end, "2024-02-26T12:00Z", false),

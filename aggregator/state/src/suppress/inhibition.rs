@@ -7,16 +7,16 @@ use crate::collections::expiring::ExpiringMap;
 use crate::collections::quotas::{QuotaLimits, Quotas};
 use crate::{Inhibition, InhibitionKey, Sender, StoredAlert, UnixMillis};
 
-/// Limits on the number of source alerts. A source over its sender's quota doesn't inhibit
-/// anything.
+/// Limits on the number of active source alerts. Once a sender has used up its quota, its new
+/// source alerts don't inhibit anything.
 const LIMITS: QuotaLimits = QuotaLimits {
     pool: 10_000,
     sender: 5_000,
 };
 
 impl Inhibition {
-    /// As in Alertmanager, alerts that match both sides of a rule don't inhibit each other, because
-    /// one of them must trigger a notification.
+    /// Returns whether the alert matches both sides of the inhibition rule. As in Alertmanager, two
+    /// such alerts don't inhibit each other, because at least one must trigger a notification.
     fn is_source_and_target(&self) -> bool {
         self.is_target && self.source_for_ms.is_some()
     }
@@ -36,12 +36,12 @@ struct Source {
 }
 
 impl InhibitionSources {
-    /// Records the alert under each rule that it matches as a source. Returns the number of entries
-    /// dropped because of the quota.
+    /// Records the alert as an active source for each inhibition rule whose source side it matches.
+    /// Returns the number of sources that were dropped because the sender's quota was used up.
     pub(crate) fn record(&mut self, id: AlertId, alert: &StoredAlert, now: UnixMillis) -> u64 {
         let mut dropped = 0;
         for inhibition in alert.inhibitions.iter() {
-            let Some(for_ms) = inhibition.source_for_ms else {
+            let Some(duration_ms) = inhibition.source_for_ms else {
                 continue;
             };
             let key = (inhibition.key, inhibition.is_source_and_target());
@@ -49,7 +49,7 @@ impl InhibitionSources {
 
             // Extending an active source doesn't use additional quota.
             let sender = match self.sources.remove(key) {
-                Some(earlier) => earlier.sender,
+                Some(existing) => existing.sender,
                 None if self.quotas.has_room(&sender, LIMITS) => {
                     self.quotas.charge(&sender, 1);
                     sender
@@ -62,7 +62,7 @@ impl InhibitionSources {
 
             let source = Source { alert: id, sender };
             self.sources
-                .insert(key, now.plus_ms(for_ms), source, usize::MAX);
+                .insert(key, now.plus_ms(duration_ms), source, usize::MAX);
         }
         dropped
     }

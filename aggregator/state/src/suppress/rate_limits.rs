@@ -1,12 +1,13 @@
-//! Notification rate limits. Each rule has a limit, and each sender or resource gets only a
-//! fraction of it, so no single one can exhaust it. A reserve of the same size is kept for
-//! resources that haven't had a recent notification.
+//! Notification rate limits. Each rule has a limit, and a single sender or resource can use only a
+//! fraction of it. Each rule also has a reserve, as large as its regular limit, for resources that
+//! haven't had a recent notification.
 //!
-//! All limits are token buckets of the same size, and fractions are implemented as higher costs. A
-//! notification takes one token from its rule's bucket but two from its sender's, so a single
-//! sender gets at most half of the rule's notifications.
+//! All limits are token buckets of the same size, so a lower limit is implemented by charging more
+//! tokens. A notification takes one token from its rule's bucket but two from its sender's, so a
+//! single sender gets at most half of the rule's notifications.
 //!
-//! Each sender kind has its own limits, because HTTP input clients can use any number of addresses.
+//! Each kind of sender has its own buckets. Otherwise, an HTTP input client could starve the agents
+//! by sending from many addresses, each of which counts as a separate sender.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Priority;
@@ -23,9 +24,9 @@ const RESOURCE_COST: u64 = 4;
 /// senders can make up rule names.
 const RULES_PER_SENDER: u64 = 10;
 
-/// Maximum number of buckets, at about 150 bytes each. A notification uses five, so this allows
-/// 13,000 notifications in the time it takes an empty bucket to refill. Past this limit, the bucket
-/// closest to full is evicted.
+/// Maximum number of buckets, at about 150 bytes each. A notification uses up to five buckets, so
+/// there is room for 13,000 notifications in the time it takes an empty bucket to refill. Past this
+/// limit, the bucket closest to full is evicted.
 const BUCKETS_MAX: usize = 65_536;
 
 const MINUTE_US: u64 = 60_000_000;
@@ -34,7 +35,7 @@ const MINUTE_US: u64 = 60_000_000;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct RateLimits {
     /// When each bucket will be full again, in microseconds.
-    full_at: ExpiringMap<(BucketKey, Pool), u64>,
+    full_at: ExpiringMap<(BucketKey, BucketKind), u64>,
 }
 
 /// Hash of the rule, sender and resource that a bucket limits.
@@ -48,12 +49,11 @@ impl BucketKey {
     }
 }
 
-/// The purpose of a bucket's tokens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Pool {
-    /// Any notification.
-    Limit,
-    /// Notifications sent after the regular limit is exhausted.
+pub(crate) enum BucketKind {
+    /// The regular limit, which any notification can use.
+    Regular,
+    /// The reserve, which is used only after the regular limit is exhausted.
     Reserve,
     /// Drained by every notification about the resource. The resource can't use the reserve until
     /// this bucket has refilled.
@@ -63,32 +63,32 @@ pub(crate) enum Pool {
     RecentCritical,
 }
 
-/// Details about a rate-limited alert, for use in its summary.
+/// Details about a rate-limited alert, for the rate-limit summary that will report it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RateLimited {
     /// Whether the sender has exceeded its limit across all rules. If so, its rules share one
     /// summary.
     pub(crate) is_sender_wide: bool,
     /// Whether there was a recent notification about the resource.
-    pub(crate) is_notified: bool,
+    pub(crate) has_recent_notification: bool,
 }
 
 /// The cost of a notification in one bucket.
 #[derive(Debug, Clone, Copy)]
 struct Charge {
-    bucket: (BucketKey, Pool),
+    bucket: (BucketKey, BucketKind),
     /// How long the bucket takes to regain the tokens.
     cost_us: u64,
 }
 
-/// The two ways to pay for a notification: all charges in `limit` or, failing that, all charges in
-/// `reserve`.
+/// The two ways to pay for a notification: all charges in `regular` or, failing that, all charges
+/// in `reserve`.
 struct Charges {
-    limit: [Charge; 4],
+    regular: [Charge; 4],
     reserve: [Charge; 4],
-    /// The charge against the sender's limit across all rules. Included in both `limit` and
+    /// The charge against the sender's limit across all rules. Included in both `regular` and
     /// `reserve`.
-    all_rules: Charge,
+    sender_wide: Charge,
     /// The charge that fails if the resource had a recent notification. Included in `reserve`.
     recent: Charge,
 }
@@ -103,36 +103,48 @@ impl Charges {
         let rule = BucketKey::new([&*alert.rule, kind]);
         let sender = BucketKey::new([&*alert.rule, kind, name]);
         let resource = BucketKey::new([&*alert.rule, kind, name, &*alert.resource]);
-        let any_rule = BucketKey::new(["", kind, name]);
+        let sender_wide_key = BucketKey::new(["", kind, name]);
 
-        let charge = |key, pool, cost_us| Charge {
-            bucket: (key, pool),
+        let charge = |key, bucket_kind, cost_us| Charge {
+            bucket: (key, bucket_kind),
             cost_us,
         };
-        let all_rules = charge(any_rule, Pool::Limit, token_us / RULES_PER_SENDER);
+        let sender_wide = charge(
+            sender_wide_key,
+            BucketKind::Regular,
+            token_us / RULES_PER_SENDER,
+        );
 
         // A cost of `size_us` requires a full bucket, which restricts the reserve to resources
         // without a recent notification.
         let recent = if alert.priority <= Priority::Critical {
-            charge(resource, Pool::RecentCritical, size_us)
+            charge(resource, BucketKind::RecentCritical, size_us)
         } else {
-            charge(resource, Pool::Recent, size_us)
+            charge(resource, BucketKind::Recent, size_us)
         };
 
         Self {
-            limit: [
-                charge(rule, Pool::Limit, token_us),
-                charge(sender, Pool::Limit, size_us.min(token_us * SENDER_COST)),
-                charge(resource, Pool::Limit, size_us.min(token_us * RESOURCE_COST)),
-                all_rules,
+            regular: [
+                charge(rule, BucketKind::Regular, token_us),
+                charge(
+                    sender,
+                    BucketKind::Regular,
+                    size_us.min(token_us * SENDER_COST),
+                ),
+                charge(
+                    resource,
+                    BucketKind::Regular,
+                    size_us.min(token_us * RESOURCE_COST),
+                ),
+                sender_wide,
             ],
             reserve: [
-                charge(rule, Pool::Reserve, token_us),
-                charge(sender, Pool::Reserve, size_us),
+                charge(rule, BucketKind::Reserve, token_us),
+                charge(sender, BucketKind::Reserve, size_us),
                 recent,
-                all_rules,
+                sender_wide,
             ],
-            all_rules,
+            sender_wide,
             recent,
         }
     }
@@ -152,13 +164,18 @@ impl RateLimits {
         let charges = Charges::new(alert, token_us, size_us);
 
         // `pay` is a dry run. The buckets are updated only if every charge succeeds.
-        let pay = |charge: Charge| Some((charge.bucket, self.full_after(charge, now, size_us)?));
+        let pay = |charge: Charge| {
+            Some((
+                charge.bucket,
+                self.full_at_after_charge(charge, now, size_us)?,
+            ))
+        };
         let pay_all =
             |charges: [Charge; 4]| charges.into_iter().map(pay).collect::<Option<Vec<_>>>();
-        let Some(paid) = pay_all(charges.limit).or_else(|| pay_all(charges.reserve)) else {
+        let Some(paid) = pay_all(charges.regular).or_else(|| pay_all(charges.reserve)) else {
             return Err(RateLimited {
-                is_sender_wide: pay(charges.all_rules).is_none(),
-                is_notified: pay(charges.recent).is_none(),
+                is_sender_wide: pay(charges.sender_wide).is_none(),
+                has_recent_notification: pay(charges.recent).is_none(),
             });
         };
 
@@ -178,19 +195,19 @@ impl RateLimits {
 
     /// Returns when the bucket would be full again after the charge, in microseconds, or `None` if
     /// it has too few tokens.
-    fn full_after(&self, charge: Charge, now: UnixMillis, size_us: u64) -> Option<u64> {
+    fn full_at_after_charge(&self, charge: Charge, now: UnixMillis, size_us: u64) -> Option<u64> {
         let now_us = microseconds(now);
-        let latest = now_us.saturating_add(size_us);
+        let full_at_max = now_us.saturating_add(size_us);
 
         // If the bucket would take longer to refill than an empty one, it was drained under an
         // earlier configuration. Treat it as full.
         let full_at = match self.full_at.get(charge.bucket, now) {
-            Some(full_at) if *full_at <= latest => now_us.max(*full_at),
+            Some(full_at) if *full_at <= full_at_max => now_us.max(*full_at),
             Some(_) | None => now_us,
         };
 
         let full_at = full_at.saturating_add(charge.cost_us);
-        (full_at <= latest).then_some(full_at)
+        (full_at <= full_at_max).then_some(full_at)
     }
 
     /// Removes buckets that are full again.
@@ -363,7 +380,7 @@ mod tests {
             limited,
             RateLimited {
                 is_sender_wide: true,
-                is_notified: false
+                has_recent_notification: false
             }
         );
         assert_eq!(

@@ -12,7 +12,8 @@ use uuid::Uuid;
 
 use crate::{Silence, StoredAlert};
 
-/// Matcher keys that are neither output fields nor string fields of [`StoredAlert`].
+/// Matcher keys that can't be indexed, because they are neither output fields nor string fields of
+/// [`StoredAlert`].
 const UNINDEXED_KEYS: [&str; 3] = ["priority", "source", "tags"];
 
 #[derive(Debug, Default)]
@@ -26,7 +27,7 @@ pub(super) struct SilenceIndex {
     all: Vec<Uuid>,
 }
 
-/// The index for one key, which maps required values and prefixes to silence IDs.
+/// The index for one matcher key. Maps required values and prefixes to silence IDs.
 #[derive(Debug, Default)]
 struct ValueIndex {
     by_value: FxHashMap<String, Vec<Uuid>>,
@@ -53,9 +54,9 @@ impl SilenceIndex {
                 .filter_map(Requirement::from_matcher)
         };
 
-        let mut uses: FxHashMap<Requirement<'_>, usize> = FxHashMap::default();
+        let mut use_counts: FxHashMap<Requirement<'_>, usize> = FxHashMap::default();
         for requirement in silences.clone().flat_map(requirements) {
-            *uses.entry(requirement).or_default() += 1;
+            *use_counts.entry(requirement).or_default() += 1;
         }
 
         let mut index = Self::default();
@@ -65,7 +66,7 @@ impl SilenceIndex {
             // Pick the most selective requirement. Selectivity is unknown, so as a heuristic,
             // prefer a long string that few other silences require.
             let rarest = requirements(silence)
-                .min_by_key(|req| (uses[req], req.key == "rule", Reverse(req.text.len())));
+                .min_by_key(|req| (use_counts[req], req.key == "rule", Reverse(req.text.len())));
             let Some(requirement) = rarest else {
                 index.unindexed.push(silence.id);
                 continue;
@@ -83,8 +84,8 @@ impl SilenceIndex {
 
     /// Returns the sorted IDs of all silences that could match the alert.
     pub(super) fn candidates(&self, alert: &StoredAlert) -> Vec<Uuid> {
-        // An alert can repeat a value many times. If that yields more candidates than there are
-        // silences, stop searching and fall back to testing them all.
+        // A list field can repeat a value many times, which adds the same candidates over and over.
+        // Once there are more candidates than silences, stop searching and return every silence.
         let mut candidates = self.unindexed.clone();
         let mut find = |index: &ValueIndex, value: &str| {
             if candidates.len() <= self.all.len() {

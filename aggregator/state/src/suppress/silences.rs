@@ -12,14 +12,14 @@ use tiercel_detection::search::matcher::{Matcher, MatcherError};
 use uuid::Uuid;
 
 use super::silence_index::SilenceIndex;
-use crate::delivery::digest::{DigestEntry, Kind};
+use crate::delivery::digest::{CountKey, DigestEntry};
 use crate::{StoredAlert, UnixMillis, UserActionError, decode_alert};
 
 /// Maximum number of pending and active silences. Every accepted alert is checked against all
 /// silences that the index can't rule out.
 pub(crate) const SILENCES_MAX: usize = 1_000;
 
-/// Maximum number of expired silences to keep. The earliest to expire are removed first.
+/// Maximum number of expired silences to keep. The silences that expired first are pruned first.
 const EXPIRED_MAX: usize = 1_000;
 
 /// How long an expired silence is kept.
@@ -91,9 +91,9 @@ impl Silence {
         if now >= self.ends_at {
             SilenceState::Expired
         } else if now >= self.starts_at
-            && self
-                .recurrence
-                .is_none_or(|period| now.since_ms(self.period_start(now)) < period.duration_ms)
+            && self.recurrence.is_none_or(|recurrence| {
+                now.since_ms(self.period_start(now)) < recurrence.duration_ms
+            })
         {
             SilenceState::Active
         } else {
@@ -119,11 +119,11 @@ impl Silence {
         } else {
             "until removed".to_owned()
         };
-        let periods = self.recurrence.map(|period| {
+        let periods = self.recurrence.map(|recurrence| {
             format!(
                 ", active {} min every {} min",
-                period.duration_ms / 60_000,
-                period.every_ms.get() / 60_000
+                recurrence.duration_ms / 60_000,
+                recurrence.every_ms.get() / 60_000
             )
         });
         format!(
@@ -207,12 +207,14 @@ impl Matchers {
         undecided.all(|matcher| labels.alert().is_some_and(|alert| matcher.matches(alert)))
     }
 
-    /// Returns whether the matchers use only labels that are the same on all of a finding's hosts.
+    /// Returns whether the matchers use only labels that have the same value on every host where a
+    /// finding occurs.
     fn is_host_independent(&self) -> bool {
-        const COMMON: [&str; 5] = ["rule", "priority", "source", "tags", "k8s.ns.name"];
+        const HOST_INDEPENDENT_KEYS: [&str; 5] =
+            ["rule", "priority", "source", "tags", "k8s.ns.name"];
         self.0
             .iter()
-            .all(|matcher| COMMON.contains(&matcher.parts().0))
+            .all(|matcher| HOST_INDEPENDENT_KEYS.contains(&matcher.parts().0))
     }
 
     /// Returns whether the matchers select specific alerts. An empty set, or one with only
@@ -263,16 +265,16 @@ impl From<Matchers> for Vec<String> {
 pub(crate) struct Silences {
     by_id: BTreeMap<Uuid, Silence>,
     /// Number of alerts suppressed by silences that have since been pruned.
-    expired_alerts: u64,
+    pruned_silence_alerts: u64,
     /// Built lazily, and invalidated whenever a silence is added or removed.
     #[serde(skip)]
     index: Option<Arc<SilenceIndex>>,
 }
 
 impl Silences {
-    /// Adds a silence, or updates the one with the same ID. An update can't change the matchers or
-    /// an expired silence, because alerts that were already suppressed remain attributed to the
-    /// silence.
+    /// Adds a silence, or updates the one with the same ID. An update is rejected if it changes the
+    /// matchers or if the silence has expired, because alerts that were already suppressed remain
+    /// attributed to the silence.
     pub(crate) fn set(
         &mut self,
         mut silence: Silence,
@@ -317,7 +319,7 @@ impl Silences {
     }
 
     /// Expires a silence immediately.
-    pub(crate) fn end(&mut self, id: Uuid, now: UnixMillis) -> Result<(), UserActionError> {
+    pub(crate) fn expire(&mut self, id: Uuid, now: UnixMillis) -> Result<(), UserActionError> {
         let silence = self.by_id.get_mut(&id).ok_or(UserActionError::NotFound)?;
         if silence.state(now) == SilenceState::Expired {
             return Err(UserActionError::Expired);
@@ -328,7 +330,8 @@ impl Silences {
         Ok(())
     }
 
-    /// Returns the active silence that suppresses the alert, and counts the alert.
+    /// Finds an active silence that matches the alert, increments the silence's alert count, and
+    /// returns the silence.
     pub(crate) fn suppress(&mut self, alert: &StoredAlert, now: UnixMillis) -> Option<&Silence> {
         let index = self
             .index
@@ -358,11 +361,11 @@ impl Silences {
         self.covers(&labels, has_other_hosts, now)
     }
 
-    /// Like [`Self::covers_entry`], but for findings that a notification only counts by kind
-    /// instead of listing them.
-    pub(crate) fn covers_kind(&self, kind: &Kind, now: UnixMillis) -> bool {
-        let labels = Labels::new(&kind.rule, &kind.hostname, kind.priority, &[]);
-        self.covers(&labels, kind.can_span_hosts, now)
+    /// Like [`Self::covers_entry`], but for findings that a notification only counts instead of
+    /// listing them individually.
+    pub(crate) fn covers_counted_findings(&self, key: &CountKey, now: UnixMillis) -> bool {
+        let labels = Labels::new(&key.rule, &key.hostname, key.priority, &[]);
+        self.covers(&labels, key.can_span_hosts, now)
     }
 
     fn covers(&self, labels: &Labels<'_>, has_other_hosts: bool, now: UnixMillis) -> bool {
@@ -383,12 +386,12 @@ impl Silences {
     }
 
     /// Returns whether any silence, or a period of a recurring silence, started in the interval
-    /// `(before, now]`.
-    pub(crate) fn any_started(&self, before: UnixMillis, now: UnixMillis) -> bool {
+    /// `(since, now]`.
+    pub(crate) fn any_started(&self, since: UnixMillis, now: UnixMillis) -> bool {
         self.by_id
             .values()
             .map(|silence| silence.period_start(now))
-            .any(|start| before < start && start <= now)
+            .any(|start| since < start && start <= now)
     }
 
     /// Removes expired silences that are past retention or over the limit.
@@ -406,15 +409,15 @@ impl Silences {
             if (rank < excess || now.since_ms(ended_at) >= EXPIRED_RETENTION_MS)
                 && let Some(silence) = self.by_id.remove(&id)
             {
-                self.expired_alerts += silence.alerts;
+                self.pruned_silence_alerts += silence.alerts;
                 self.index = None;
             }
         }
     }
 
-    /// Returns the number of alerts suppressed by all silences, including removed ones.
-    pub(crate) fn alerts(&self) -> u64 {
-        self.expired_alerts
+    /// Returns the number of alerts suppressed by all silences, including pruned silences.
+    pub(crate) fn suppressed_alerts(&self) -> u64 {
+        self.pruned_silence_alerts
             + self
                 .by_id
                 .values()

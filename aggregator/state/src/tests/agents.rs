@@ -4,10 +4,10 @@ use expect_test::expect;
 
 use super::*;
 
-/// The leader reports each missing agent several times, but only the first report with the correct
-/// state raises an alert: at 60s for web-1, and at 63s for the stopped web-2. Likewise, web-1
-/// raises only one alert when it reconnects. Commands for unknown agents are ignored (67s) or
-/// rejected (69s).
+/// The leader reports missed heartbeats several times per agent, but an alert is raised only for
+/// the first report that matches the agent's current state: at 60s for web-1, and at 63s for the
+/// stopped web-2. Likewise, web-1 raises only one alert when it reconnects. Commands for unknown
+/// agents are ignored (67s) or rejected (69s).
 #[test]
 fn offline_agent_is_reported_once() {
     check(

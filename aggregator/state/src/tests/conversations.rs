@@ -23,7 +23,7 @@ enum Step {
     /// Completes one of the in-flight attempts.
     Finish(Index, AttemptOutcome),
     DeliverAll,
-    /// The leader fails. The flag is set if its in-flight attempts reached their receivers.
+    /// The leader fails. The value is `true` if its in-flight attempts reached their receivers.
     Failover(bool),
     /// The leader fails, and an operator restores its state and resends everything that was
     /// pending.
@@ -109,11 +109,11 @@ struct FindingDelivery {
 struct World {
     state: State,
     in_flight: Vec<Notification>,
-    silences: u64,
+    silence_count: u64,
 
     messages: BTreeMap<(Text, MessageKey), ReceivedMessage>,
-    /// Maps each notification that arrived, but whose delivery the cluster hasn't recorded, to its
-    /// message.
+    /// Notifications that reached the receiver but that the cluster hasn't recorded as delivered.
+    /// Each value is a key in `messages`.
     unconfirmed: BTreeMap<NotificationId, (Text, MessageKey)>,
     expected: BTreeSet<FindingDelivery>,
     notified: BTreeSet<FindingDelivery>,
@@ -127,8 +127,8 @@ impl World {
         result
     }
 
-    fn run(&mut self, verb: &str, words: &[&str]) -> ApplyResult {
-        self.apply(command(self.state.now(), verb, words))
+    fn run(&mut self, verb: &str, args: &[&str]) -> ApplyResult {
+        self.apply(command(self.state.now(), verb, args))
     }
 
     fn wait(&mut self, seconds: u64) {
@@ -188,8 +188,9 @@ impl World {
             batches: vec![batch],
         }));
 
-        // Every alert must reach its receivers unless it was silenced or acknowledged. This
-        // includes duplicates, because that outcome implies that the receiver has seen the finding.
+        // Every alert's finding must reach the receivers unless the alert was silenced or
+        // acknowledged. Duplicates are no exception: an alert may only be treated as a duplicate if
+        // the receiver is notified about its finding.
         for effect in result.effects {
             let Effect::Record(record) = effect else {
                 continue;
@@ -223,10 +224,10 @@ impl World {
 
     fn silence(&mut self, rule: &str, seconds: u64) {
         self.expected.retain(|delivery| &*delivery.rule != rule);
-        self.silences += 1;
+        self.silence_count += 1;
 
         let until = (self.state.now().0 / 1_000 + seconds).to_string();
-        let number = self.silences.to_string();
+        let number = self.silence_count.to_string();
         self.run("silence", &[&number, "0", &until, &format!("rule={rule}")]);
     }
 

@@ -231,13 +231,13 @@ fn group_notification_lists_every_finding() {
     let mut state = State::default();
     let names: Vec<String> = (0..25).map(|number| format!("a-{number}@chat")).collect();
     let mut output = String::new();
-    run(
+    run_line(
         &mut state,
         &format!("0s direct {}", names.join(" ")),
         &mut output,
     );
-    run(&mut state, "10s tick", &mut output);
-    run(&mut state, "10s claim 1", &mut output);
+    run_line(&mut state, "10s tick", &mut output);
+    run_line(&mut state, "10s claim 1", &mut output);
     let Content::Group(group) = state
         .notification(NotificationId(1))
         .unwrap()
@@ -263,7 +263,7 @@ fn noisy_host_does_not_hide_others_in_a_group() {
     let noise: Vec<String> = (0..1_500)
         .map(|number| format!("a-{number}@chat"))
         .collect();
-    run(
+    run_line(
         &mut state,
         &format!(
             "0s direct {} shell+pay-1@chat critical+db-1@chat",
@@ -271,8 +271,8 @@ fn noisy_host_does_not_hide_others_in_a_group() {
         ),
         &mut output,
     );
-    run(&mut state, "10s tick", &mut output);
-    run(&mut state, "10s claim 1", &mut output);
+    run_line(&mut state, "10s tick", &mut output);
+    run_line(&mut state, "10s claim 1", &mut output);
     let Content::Group(group) = state
         .notification(NotificationId(1))
         .unwrap()
@@ -429,10 +429,10 @@ fn rollout_to_a_thousand_hosts_triggers_three_notifications() {
                 .map(|host| format!("shell+node-{}@{receiver}", second * 5 + host))
                 .collect();
             let line = format!("{second}s direct {}", alerts.join(" "));
-            run(&mut state, &line, &mut String::new());
+            run_line(&mut state, &line, &mut String::new());
             notifications.extend(deliver_all(&mut state));
         }
-        run(&mut state, "400s tick", &mut String::new());
+        run_line(&mut state, "400s tick", &mut String::new());
         notifications.extend(deliver_all(&mut state));
 
         // There is one notification for the first host, one after 30s, and one for the rest.
@@ -467,7 +467,8 @@ fn pending_finding_keeps_its_highest_priority() {
             "710s tick",
             "711s silence 1 0 800 hostname=web-1",
         ],
-        // web-3's alert replaces the silenced one as the example.
+        // The later alert is from web-3, and replaces web-1's silenced alert as the example that
+        // the notification shows.
         [
             "0s direct shell+web-1^@chat shell+web-2^@chat",
             "1s silence 1 0 800 hostname=web-1",
@@ -479,7 +480,7 @@ fn pending_finding_keeps_its_highest_priority() {
         let mut state = State::default();
         commands
             .iter()
-            .for_each(|command| run(&mut state, command, &mut String::new()));
+            .for_each(|command| run_line(&mut state, command, &mut String::new()));
         let Content::Group(group) = state
             .notification(NotificationId(1))
             .unwrap()
@@ -540,9 +541,9 @@ fn higher_priority_notifies_again() {
 
 #[test]
 fn second_host_triggers_one_delayed_notification() {
-    // All hosts report the same finding. An alert from the first host's other spool is a plain
-    // duplicate (at 2s). web-1 triggers one more notification after a 30s delay (at 33s), but web-2
-    // and web-3 don't.
+    // All hosts report the same finding. The repeat from lab-7 at 2s is a duplicate, even though it
+    // comes from a different spool. The second host, web-1, triggers one more notification after a
+    // 30s delay (at 33s), but web-2 and web-3 don't.
     check(
         "
         0s admit lab-7 1 1 shell+=lab-7

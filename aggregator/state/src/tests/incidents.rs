@@ -1,5 +1,5 @@
-//! Tests for incidents and their threads, from a receiver's point of view. See [`alert`] for the
-//! alert notation.
+//! Tests for incidents and their message threads, from a receiver's point of view. See [`alert`]
+//! for the alert notation.
 
 use expect_test::expect;
 
@@ -27,7 +27,7 @@ fn check(script: &str, expected: Expect) {
 
         // Restore from a snapshot after every command to simulate a leader change.
         let mut result = String::new();
-        run(&mut state, line.trim_end_matches('!'), &mut result);
+        run_line(&mut state, line.trim_end_matches('!'), &mut result);
         state = snapshot_round_trip(&state);
         for rejection in result.lines().filter(|line| line.contains("rejected:")) {
             writeln!(output, "{time} {}", rejection.trim()).unwrap();
@@ -50,7 +50,7 @@ fn check(script: &str, expected: Expect) {
             writeln!(
                 output,
                 "{time} {receiver} #{number} {}",
-                describe(&notification)
+                describe_notification(&notification)
             )
             .unwrap();
         }
@@ -76,7 +76,7 @@ fn describe_incidents(state: &State, time: &str, output: &mut String) {
 }
 
 /// Formats a notification's kind (new message, reply or update) and its findings.
-fn describe(notification: &Notification) -> String {
+fn describe_notification(notification: &Notification) -> String {
     let findings = match &notification.content {
         Content::Finding(finding) => format!("{} on {}", finding.alert.rule, finding.resource),
         Content::Group(group) => {
@@ -103,7 +103,7 @@ fn describe(notification: &Notification) -> String {
 }
 
 /// Returns script items that send the pager one alert per rule, all from `origin`.
-fn session(origin: &str, rules: &str) -> String {
+fn pager_alerts(origin: &str, rules: &str) -> String {
     Vec::from_iter(
         rules
             .split(' ')
@@ -121,7 +121,7 @@ fn session_is_one_thread_until_a_more_severe_finding() {
             30s tick
             40s direct ssh/o^@pager
             40s incidents",
-            session("ssh", "a b c d e f g h i j k l m n")
+            pager_alerts("ssh", "a b c d e f g h i j k l m n")
         ),
         expect![[r#"
             0s pager #1 message: a on web-1
@@ -202,7 +202,7 @@ fn integrations_get_each_finding_and_people_get_batched_replies() {
 
 #[test]
 fn multi_host_message_resolves_with_its_last_incident() {
-    let host = |name: &str| session("job", &format!("a-1+{name} a-2+{name} b+{name}"));
+    let alerts_on = |name: &str| pager_alerts("job", &format!("a-1+{name} a-2+{name} b+{name}"));
     check(
         &format!(
             "0s direct {} {} {}
@@ -212,9 +212,9 @@ fn multi_host_message_resolves_with_its_last_incident() {
             33s resolve job+h3 benign
             34s resolve job+h2 benign
             35s reopen job+h1",
-            host("h1"),
-            host("h2"),
-            host("h3")
+            alerts_on("h1"),
+            alerts_on("h2"),
+            alerts_on("h3")
         ),
         expect![[r#"
             0s pager #1 message: a-1+h1 on h1
@@ -334,16 +334,16 @@ fn every_new_location_reopens_an_acknowledged_incident() {
     let mut state = State::default();
     for host in 0..100 {
         let alert = format!("{host}s direct s/a+=web-{host}@pager");
-        run(&mut state, &alert, &mut String::new());
+        run_line(&mut state, &alert, &mut String::new());
         let status = |state: &State| latest_incident(state, "s").unwrap().status;
         assert_eq!(status(&state), IncidentStatus::Open, "on web-{host}");
 
-        run(
+        run_line(
             &mut state,
             &format!("{host}s acknowledge s"),
             &mut String::new(),
         );
-        run(&mut state, &alert, &mut String::new());
+        run_line(&mut state, &alert, &mut String::new());
         assert_eq!(status(&state), IncidentStatus::Acknowledged);
     }
 }
@@ -355,7 +355,7 @@ fn at_most_16_locations_notify_before_a_decision() {
     assert_eq!(state.counters().notified, 16);
 
     for line in ["1s acknowledge s", "2s direct s/a+=web-100@pager"] {
-        run(&mut state, line, &mut String::new());
+        run_line(&mut state, line, &mut String::new());
     }
     assert_eq!(state.counters().notified, 17);
 }
@@ -438,13 +438,13 @@ fn findings_start_a_new_message_if_the_first_was_canceled_or_rejected() {
 fn enqueued_reply_becomes_a_message_if_the_first_one_is_rejected() {
     // A restore enqueues the waiting finding as a reply, although the first message is still pending.
     let mut state = State::default();
-    run(
+    run_line(
         &mut state,
         "0s direct s/a@slack s/b@slack",
         &mut String::new(),
     );
     assert_eq!(state.move_pending_to_dead_letters(), 2);
-    run(&mut state, "0s resend 1 2", &mut String::new());
+    run_line(&mut state, "0s resend 1 2", &mut String::new());
 
     let mut sent = Vec::new();
     for lines in [
@@ -452,12 +452,12 @@ fn enqueued_reply_becomes_a_message_if_the_first_one_is_rejected() {
         "2s direct s/c@slack; 400s tick",
     ] {
         for line in lines.split("; ") {
-            run(&mut state, line, &mut String::new());
+            run_line(&mut state, line, &mut String::new());
         }
         sent.extend(deliver_all(&mut state));
     }
 
-    let descriptions = Vec::from_iter(sent.iter().map(describe));
+    let descriptions = Vec::from_iter(sent.iter().map(describe_notification));
     assert_eq!(descriptions, ["message: b on web-1", "reply: c on web-1"]);
     assert_eq!(sent[0].message, sent[1].message);
 }
@@ -522,7 +522,7 @@ fn rate_limit_summary_includes_examples() {
 fn state_after(script: &str) -> State {
     let mut state = State::default();
     for line in script.split(';') {
-        run(&mut state, line.trim(), &mut String::new());
+        run_line(&mut state, line.trim(), &mut String::new());
         deliver_all(&mut state);
     }
     state
@@ -532,7 +532,7 @@ fn state_after(script: &str) -> State {
 fn decision_does_not_cover_unseen_findings() {
     let mut state = state_after("0s direct s/a@pager t/a@pager");
     let seen = ["s", "t"].map(|origin| latest_incident(&state, origin).unwrap().as_seen());
-    run(&mut state, "1s direct s/b@pager", &mut String::new());
+    run_line(&mut state, "1s direct s/b@pager", &mut String::new());
     let statuses = |state: &State| seen.map(|seen| state.incident(seen.id).unwrap().status);
 
     // The resolution is rejected for both incidents.
@@ -552,8 +552,8 @@ fn decision_does_not_cover_unseen_findings() {
         statuses(&state),
         [IncidentStatus::Open, IncidentStatus::Acknowledged]
     );
-    run(&mut state, "31s tick", &mut String::new());
-    let sent = Vec::from_iter(deliver_all(&mut state).iter().map(describe));
+    run_line(&mut state, "31s tick", &mut String::new());
+    let sent = Vec::from_iter(deliver_all(&mut state).iter().map(describe_notification));
     assert_eq!(sent, ["acknowledged", "message: b on web-1"]);
 }
 
@@ -571,7 +571,7 @@ fn only_findings_in_the_thread_count_as_seen() {
         ("1s direct s/a-2@muted", false),
     ] {
         let mut first = State::default();
-        run(&mut first, "0s direct s/a@pager", &mut String::new());
+        run_line(&mut first, "0s direct s/a@pager", &mut String::new());
         let key = deliver_all(&mut first)[0].message;
 
         let state = state_after(&format!("0s direct s/a@pager; {later}"));
@@ -632,7 +632,7 @@ fn incident_ends_an_hour_after_its_last_alert_or_a_day_after_its_first() {
 fn only_resolved_incidents_are_removed_after_90_days() {
     let mut state = state_after("0s direct open/a closed/a notice/n_; 0s resolve closed benign");
     let mut remaining_after = |days: u64| {
-        run(
+        run_line(
             &mut state,
             &format!("{}s tick", days * 86_400),
             &mut String::new(),
@@ -657,9 +657,9 @@ fn reused_alert_id_does_not_join_a_resolved_incident() {
     // Evict the first generation so that its sequence numbers start over.
     for generation in 0..crate::fleet::producers::LANES_PER_SPOOL_MAX {
         let line = format!("2s admit web-1 {} 1 bad", generation + 2);
-        run(&mut state, &line, &mut String::new());
+        run_line(&mut state, &line, &mut String::new());
     }
-    run(&mut state, "3s admit web-1 1 1 t/a", &mut String::new());
+    run_line(&mut state, "3s admit web-1 1 1 t/a", &mut String::new());
 
     let statuses = ["s", "t"].map(|origin| latest_incident(&state, origin).unwrap().status);
     assert_eq!(statuses, [IncidentStatus::Resolved, IncidentStatus::Open]);
@@ -668,7 +668,7 @@ fn reused_alert_id_does_not_join_a_resolved_incident() {
 #[test]
 fn reply_inherits_thread_priority() {
     let mut state = state_after("0s direct s/a^@pager s/b_@pager s/c_@pager");
-    run(&mut state, "30s tick", &mut String::new());
+    run_line(&mut state, "30s tick", &mut String::new());
 
     let Content::Group(reply) = deliver_all(&mut state).remove(0).content else {
         panic!("{}", state.render())

@@ -1,5 +1,6 @@
 //! State machine tests. Most run a script of commands and compare the output with a snapshot; see
-//! [`check`] for the syntax. The counters must balance after every command.
+//! [`check`] for the syntax. After every command, the state's counters must account for every
+//! alert.
 
 mod agents;
 mod conversations;
@@ -30,7 +31,8 @@ use tiercel_proto::v1;
 use super::*;
 use crate::codec::{FORMAT, Stored as _};
 
-/// A single resource gets a quarter of the limit, so it can trigger a burst of three notifications.
+/// A single resource gets a quarter of `rule_burst`, so it can trigger a burst of three
+/// notifications.
 const POLICY: Policy = Policy {
     dedup_window_ms: 300_000,
     rule_rate_per_minute: 60,
@@ -40,9 +42,9 @@ const POLICY: Policy = Policy {
 const LEADER: Owner = Owner {
     term: 1,
     member_id: 1,
-    run: 7,
+    run_id: 7,
 };
-const CLAIM_VALID_MS: u64 = 8_000;
+const CLAIM_TIMEOUT_MS: u64 = 8_000;
 
 /// Runs a script and compares its output, in which each command is followed by its indented
 /// results.
@@ -74,14 +76,14 @@ fn check(script: &str, expected: Expect) {
         .map(str::trim)
         .filter(|line| !line.is_empty())
     {
-        run(&mut state, line, &mut output);
+        run_line(&mut state, line, &mut output);
         assert_eq!(state.imbalance(), 0, "after `{line}`:\n{}", state.render());
     }
     expected.assert_eq(&output);
 }
 
 /// Runs one line of a script (see [`check`]), and appends the line and its results to `output`.
-fn run(state: &mut State, line: &str, output: &mut String) {
+fn run_line(state: &mut State, line: &str, output: &mut String) {
     let mut words = line.split_whitespace();
     let at = UnixMillis(
         words
@@ -105,7 +107,7 @@ fn run(state: &mut State, line: &str, output: &mut String) {
     let result = state.apply(command_for(state, at, verb, &rest));
     assert!(state.incidents.quotas_are_consistent(), "after `{line}`");
     writeln!(output, "{line}").unwrap();
-    describe(&result, output);
+    describe_result(&result, output);
 }
 
 pub(crate) fn ada() -> Author {
@@ -152,7 +154,7 @@ fn latest_incident<'a>(state: &'a State, origin: &str) -> Option<&'a Arc<Inciden
     matching.max_by_key(|incident| (incident.first_at, incident.id))
 }
 
-/// Like [`command_for`], for the verbs that do not depend on the state.
+/// Like [`command_for`], but only for commands that don't depend on the state.
 pub(crate) fn command(at: UnixMillis, verb: &str, args: &[&str]) -> Command {
     let completion = |result: AttemptResult| {
         let completions = args
@@ -186,7 +188,7 @@ pub(crate) fn command(at: UnixMillis, verb: &str, args: &[&str]) -> Command {
             Command::Claim {
                 at,
                 owner: LEADER,
-                valid_ms: CLAIM_VALID_MS,
+                timeout_ms: CLAIM_TIMEOUT_MS,
                 ids,
             }
         }
@@ -221,13 +223,13 @@ pub(crate) fn command(at: UnixMillis, verb: &str, args: &[&str]) -> Command {
         }),
         "expire-claim" => Command::ExpireClaims {
             at,
-            attempts: args.iter().map(|text| parse_attempt(text)).collect(),
-            failed: Vec::new(),
+            to_retry: args.iter().map(|text| parse_attempt(text)).collect(),
+            to_fail: Vec::new(),
         },
         "fail-claim" => Command::ExpireClaims {
             at,
-            attempts: Vec::new(),
-            failed: args.iter().map(|text| parse_attempt(text)).collect(),
+            to_retry: Vec::new(),
+            to_fail: args.iter().map(|text| parse_attempt(text)).collect(),
         },
         "resend" => {
             let ids = args
@@ -237,7 +239,7 @@ pub(crate) fn command(at: UnixMillis, verb: &str, args: &[&str]) -> Command {
             Command::UserAction {
                 at,
                 author: ada(),
-                action: UserAction::Resend { ids },
+                action: UserAction::ResendDeadLetters { ids },
             }
         }
         "retry" => Command::UserAction {
@@ -271,11 +273,16 @@ pub(crate) fn command(at: UnixMillis, verb: &str, args: &[&str]) -> Command {
         ),
         "stopped" => update_agents(at, args[0], AgentChange::Stopped, "unused"),
         "missed" => {
-            let was = AgentState::ALL
+            let previous_state = AgentState::ALL
                 .into_iter()
                 .find(|state| state.name() == args[1])
                 .unwrap();
-            update_agents(at, args[0], AgentChange::Missed { was }, "offline")
+            update_agents(
+                at,
+                args[0],
+                AgentChange::Missed { previous_state },
+                "offline",
+            )
         }
         "watchdog" => Command::SendWatchdog {
             at,
@@ -340,7 +347,7 @@ fn silence(words: &[&str]) -> Silence {
     }
 }
 
-fn key(text: &str) -> u128 {
+fn hash(text: &str) -> u128 {
     crate::keys::hash_strings(0, [text])
 }
 
@@ -467,18 +474,18 @@ fn alert(notation: &str, receivers: &str) -> StoredAlert {
         resource: resource.into(),
         pod: "".into(),
         origin: tiercel_alert::Origin {
-            key: OriginKey(key(&origin_name)),
+            key: OriginKey(hash(&origin_name)),
             kind,
             host: "".into(),
             user: "".into(),
             address: "".into(),
             name: origin_name.as_str().into(),
         },
-        incident_group: IncidentGroupKey(key(&format!("{origin}/{name}"))),
+        incident_group: IncidentGroupKey(hash(&format!("{origin}/{name}"))),
         tactics: Tactics::default(),
         is_recovery: false,
-        fingerprint: Fingerprint(key(&format!("{origin_name}/{activity}"))),
-        spread_key: SpreadKey(key(&format!("{origin}/{activity}"))),
+        fingerprint: Fingerprint(hash(&format!("{origin_name}/{activity}"))),
+        spread_key: SpreadKey(hash(&format!("{origin}/{activity}"))),
         targets: receivers
             .split(',')
             .filter(|name| !["none", "muted"].contains(name))
@@ -566,7 +573,7 @@ fn parse_attempt(text: &str) -> (NotificationId, u32) {
 
 /// Appends a command's reply and effects to the script output. Each alert is printed as
 /// `SEQUENCE RULE OUTCOME`.
-fn describe(apply_result: &ApplyResult, output: &mut String) {
+fn describe_result(apply_result: &ApplyResult, output: &mut String) {
     match &apply_result.reply {
         Reply::Admitted(replies) => {
             for reply in replies {
@@ -616,15 +623,16 @@ fn describe(apply_result: &ApplyResult, output: &mut String) {
     }
 }
 
-/// Round-trips the state through a snapshot.
 fn snapshot_round_trip(state: &State) -> State {
     State::from_format(FORMAT, &state.to_format(FORMAT).unwrap()).unwrap()
 }
 
 /// Delivers notifications until none are due, and returns them.
 ///
-/// `slack` and `hook` derive a new message's ID from its notification ID, such as `m7`. `pager` and
-/// `chat` identify messages by key. Other receivers can't update their messages.
+/// Each simulated receiver responds with the reference needed to update its message later. `slack`
+/// and `hook` return a message ID based on the notification ID, such as `m7`. `pager` and `chat`
+/// return an empty reference, because they identify messages by their [`MessageKey`]. Other
+/// receivers can't update their messages and return no reference.
 fn deliver_all(state: &mut State) -> Vec<Notification> {
     let mut delivered = Vec::new();
     while let Some(id) = next_due(state) {
@@ -650,12 +658,14 @@ fn next_due(state: &State) -> Option<NotificationId> {
 }
 
 fn reference_for(notification: &Notification) -> Option<tiercel_alert::Text> {
-    let earlier = notification
+    let existing = notification
         .reference
         .clone()
         .or(notification.thread.clone());
     match &*notification.receiver {
-        "slack" | "hook" => Some(earlier.unwrap_or_else(|| format!("m{}", notification.id).into())),
+        "slack" | "hook" => {
+            Some(existing.unwrap_or_else(|| format!("m{}", notification.id).into()))
+        }
         "pager" | "chat" => Some("".into()),
         _ => None,
     }

@@ -17,12 +17,12 @@ fn lists_notifications_and_attempts_for_an_alert() {
         400s direct a@hook,mail";
     script
         .lines()
-        .for_each(|line| run(&mut state, line.trim(), &mut String::new()));
+        .for_each(|line| run_line(&mut state, line.trim(), &mut String::new()));
 
     let history_for_alert_at = |at| {
         let notifications =
             state.notifications_about("a", alert("a", "hook").fingerprint, UnixMillis(at));
-        let line = |(id, logged): &(NotificationId, LoggedNotification)| {
+        let format_notification = |(id, logged): &(NotificationId, LoggedNotification)| {
             let results = logged.attempts.iter().map(|attempt| {
                 attempt
                     .result
@@ -35,7 +35,10 @@ fn lists_notifications_and_attempts_for_an_alert() {
                 results.collect::<Vec<_>>()
             )
         };
-        notifications.iter().map(line).collect::<Vec<_>>()
+        notifications
+            .iter()
+            .map(format_notification)
+            .collect::<Vec<_>>()
     };
     assert_eq!(
         history_for_alert_at(0),
@@ -62,8 +65,8 @@ fn notification_is_undelivered_until_accepted() {
         "4s claim 1",
         "5s delivered 1/2",
     ];
-    let undelivered = lines.map(|line| {
-        run(&mut state, line, &mut String::new());
+    let undelivered_counts = lines.map(|line| {
+        run_line(&mut state, line, &mut String::new());
         state
             .undelivered()
             .filter(|(incident, receiver)| {
@@ -71,5 +74,5 @@ fn notification_is_undelivered_until_accepted() {
             })
             .count()
     });
-    assert_eq!(undelivered, [1, 1, 1, 1, 1, 0]);
+    assert_eq!(undelivered_counts, [1, 1, 1, 1, 1, 0]);
 }

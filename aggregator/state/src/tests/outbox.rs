@@ -119,7 +119,7 @@ fn manual_retry_skips_backoff_and_delivery_is_counted() {
         "2s retry hook",
         "2s retry pager",
     ] {
-        run(&mut state, line, &mut output);
+        run_line(&mut state, line, &mut output);
     }
     assert!(
         output.ends_with("2s retry pager\n  rejected: not found: no object with this name or ID\n"),
@@ -129,10 +129,10 @@ fn manual_retry_skips_backoff_and_delivery_is_counted() {
     assert_eq!(state.backlogs()[0].next_attempt_at, Some(now));
     assert_eq!(state.last_errors()["hook"].retry_requested_at, Some(now));
 
-    // Delivery takes 5s in total. An hour later, it appears in the second-to-last of the trend's 24
-    // hourly buckets.
+    // The notification is delivered 5s after the alert arrived. `trend` counts deliveries in 24
+    // hourly buckets, so an hour later, this delivery is in the second-to-last bucket.
     for line in ["3s claim 1", "5s delivered 1/2"] {
-        run(&mut state, line, &mut output);
+        run_line(&mut state, line, &mut output);
     }
     let deliveries = &state.deliveries(UnixMillis(3_700_000))["hook"];
     assert_eq!(
@@ -218,9 +218,9 @@ fn dead_letters_can_be_resent() {
     );
 }
 
-/// The second watchdog replaces the first, which is still pending. That notification is claimed at
-/// 121s, so the third watchdog gets a new one. A watchdog isn't an alert: it has the placeholder ID
-/// `0-0-1-0` and doesn't count as `accepted`.
+/// The second watchdog replaces the first in notification 1, which is still pending. Notification 1
+/// is claimed at 121s, so the third watchdog becomes notification 2. A watchdog isn't an alert: it
+/// has the placeholder ID `0-0-1-0` and doesn't count as `accepted`.
 #[test]
 fn new_watchdog_replaces_pending_one() {
     check(
@@ -257,17 +257,17 @@ fn dead_letters_are_limited() {
 
     // Each iteration creates one dead letter. The limit is exceeded by three.
     for number in 1..=total {
-        run(
+        run_line(
             &mut state,
             &format!("{number}s direct a{number}"),
             &mut output,
         );
-        run(
+        run_line(
             &mut state,
             &format!("{number}s claim {number}"),
             &mut output,
         );
-        run(
+        run_line(
             &mut state,
             &format!("{number}s rejected {number}/1"),
             &mut output,
@@ -301,7 +301,7 @@ fn notifications_from_previous_cluster_are_possible_duplicates() {
 
         // These alerts trigger six notifications: one each for `a` and `b`, three for rule `s`, and
         // a summary for its rate-limited fourth finding.
-        run(
+        run_line(
             &mut state,
             "0s direct a b@chat s-1 s-2 s-3 s-4",
             &mut output,
@@ -310,13 +310,13 @@ fn notifications_from_previous_cluster_are_possible_duplicates() {
             assert_eq!(state.move_pending_to_dead_letters(), 6);
         }
         state.start_new_cluster(&new_cluster);
-        run(&mut state, "100s tick", &mut output);
+        run_line(&mut state, "100s tick", &mut output);
         assert_eq!(state.imbalance(), 0);
 
         if is_restore {
             assert_eq!((state.outbox_len(), state.dead_letter_count()), (0, 6));
             assert_eq!(state.receivers_with_dead_letters(state.now()).count(), 6);
-            run(&mut state, "101s resend 1 2 3 4 5 6", &mut output);
+            run_line(&mut state, "101s resend 1 2 3 4 5 6", &mut output);
         }
         let possible_duplicates = state
             .outbox
@@ -333,15 +333,16 @@ fn restored_dead_letters_are_never_evicted() {
     let limit = crate::delivery::dead_letters::DEAD_LETTERS_MAX;
     let restored = limit + 3;
     for id in 1..=restored {
-        run(&mut state, &format!("{id}s direct r{id}"), &mut output);
+        run_line(&mut state, &format!("{id}s direct r{id}"), &mut output);
     }
     assert_eq!(state.move_pending_to_dead_letters(), restored);
 
-    // Restored dead letters don't count toward the limit, so only later ones are evicted.
+    // Dead letters created by a restore don't count toward the limit, so only the rejected
+    // notifications below can be evicted.
     for id in restored + 1..=restored + limit + 1 {
-        run(&mut state, &format!("{id}s direct r{id}"), &mut output);
-        run(&mut state, &format!("{id}s claim {id}"), &mut output);
-        run(&mut state, &format!("{id}s rejected {id}/1"), &mut output);
+        run_line(&mut state, &format!("{id}s direct r{id}"), &mut output);
+        run_line(&mut state, &format!("{id}s claim {id}"), &mut output);
+        run_line(&mut state, &format!("{id}s rejected {id}/1"), &mut output);
     }
 
     let kept = state

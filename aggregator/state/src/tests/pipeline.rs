@@ -686,8 +686,8 @@ fn notification_is_the_same_on_every_attempt_and_member() {
 
     // A second member starts from a snapshot. On both members, the claim expires without a result,
     // web-2 sends a duplicate of the alert, and the second attempt is claimed.
-    let mut copy = snapshot_round_trip(&state);
-    for state in [&mut state, &mut copy] {
+    let mut replica = snapshot_round_trip(&state);
+    for state in [&mut state, &mut replica] {
         state.apply(command(UnixMillis(9_000), "expire-claim", &["1/1"]));
         state.apply(command(
             UnixMillis(9_000),
@@ -698,14 +698,14 @@ fn notification_is_the_same_on_every_attempt_and_member() {
     }
 
     // Both members build the same notification.
-    let second = copy.notification(NotificationId(1)).unwrap().unwrap();
+    let second = replica.notification(NotificationId(1)).unwrap().unwrap();
     assert_eq!(
         state.notification(NotificationId(1)).unwrap().unwrap(),
         second
     );
 
-    // The key is stable across attempts. Only the attempt number, the `possible_duplicate` flag and
-    // the duplicate count change.
+    // The notification's `key` is stable across attempts. Only the attempt number, the
+    // `possible_duplicate` flag and the duplicate count change.
     assert_eq!(first.key, second.key);
     assert_eq!((first.attempt, first.possible_duplicate), (1, false));
     assert_eq!((second.attempt, second.possible_duplicate), (2, true));
@@ -721,10 +721,10 @@ fn least_recently_used_lane_is_evicted() {
     let mut output = String::new();
     let lanes = u64::try_from(crate::fleet::producers::LANES_PER_SPOOL_MAX).unwrap();
 
-    // Each generation has its own lane, so these batches reach the spool's lane limit. `bad`
-    // consumes a sequence number without triggering a notification.
+    // Each spool generation is tracked as a separate lane, so these batches reach the spool's lane
+    // limit. The invalid alert `bad` consumes a sequence number without triggering a notification.
     for generation in 1..=lanes {
-        run(
+        run_line(
             &mut state,
             &format!("{generation}s admit web-1 {generation} 1 bad"),
             &mut output,
@@ -733,12 +733,12 @@ fn least_recently_used_lane_is_evicted() {
     assert_eq!(state.counters().producers_expired, 0);
 
     // Touch generation 1 so that the next new generation evicts generation 2.
-    run(
+    run_line(
         &mut state,
         &format!("{}s admit web-1 1 2 bad", lanes + 1),
         &mut output,
     );
-    run(
+    run_line(
         &mut state,
         &format!("{}s admit web-1 {} 1 bad", lanes + 2, lanes + 1),
         &mut output,
@@ -749,14 +749,15 @@ fn least_recently_used_lane_is_evicted() {
         crate::fleet::producers::LANES_PER_SPOOL_MAX
     );
 
-    // Generation 1 continues, but the evicted generation 2 is expected to start over.
+    // Generation 1 continues where it left off. Generation 2 was evicted, so the state expects it
+    // to restart at sequence 1.
     output.clear();
-    run(
+    run_line(
         &mut state,
         &format!("{}s admit web-1 1 3 bad", lanes + 2),
         &mut output,
     );
-    run(
+    run_line(
         &mut state,
         &format!("{}s admit web-1 2 2 bad", lanes + 2),
         &mut output,
@@ -779,7 +780,7 @@ fn new_agent_is_rejected_at_the_spool_limit() {
     assert_eq!(state.counters().producers_rejected, 0);
 
     let mut output = String::new();
-    run(&mut state, "2s admit more 1 1 bad", &mut output);
+    run_line(&mut state, "2s admit more 1 1 bad", &mut output);
     assert!(output.ends_with("Full\n"), "{output}");
     assert_eq!(state.counters().producers_rejected, 1);
 }
@@ -788,8 +789,8 @@ fn new_agent_is_rejected_at_the_spool_limit() {
 fn spools_per_agent_are_limited() {
     let mut state = State::default();
     let mut output = String::new();
-    for spool in 1..=crate::fleet::producers::SPOOLS_PER_NODE_MAX {
-        run(
+    for spool in 1..=crate::fleet::producers::SPOOLS_PER_OWNER_MAX {
+        run_line(
             &mut state,
             &format!("1s admit web-1=s{spool} 1 1 bad"),
             &mut output,
@@ -798,22 +799,22 @@ fn spools_per_agent_are_limited() {
 
     // A new spool replaces the least recently used one, so an agent that restarts often isn't
     // locked out. Other agents are unaffected.
-    run(&mut state, "2s admit web-1=s1 1 2 bad", &mut output);
-    run(&mut state, "3s admit web-1=more 1 1 bad", &mut output);
-    run(&mut state, "3s admit web-2=own 1 1 bad", &mut output);
+    run_line(&mut state, "2s admit web-1=s1 1 2 bad", &mut output);
+    run_line(&mut state, "3s admit web-1=more 1 1 bad", &mut output);
+    run_line(&mut state, "3s admit web-2=own 1 1 bad", &mut output);
     assert!(!output.contains("Full"), "{output}");
-    let limit = crate::fleet::producers::SPOOLS_PER_NODE_MAX;
+    let limit = crate::fleet::producers::SPOOLS_PER_OWNER_MAX;
     assert_eq!(state.spool_count(), limit + 1);
 
     // After 30 days without alerts, a spool expires.
     let mut state = snapshot_round_trip(&state);
-    run(&mut state, "86000s admit web-1=s1 1 3 bad", &mut output);
+    run_line(&mut state, "86000s admit web-1=s1 1 3 bad", &mut output);
     assert!(
         output.ends_with("Accepted { through: Sequence(3) }\n"),
         "{output}"
     );
-    run(&mut state, "86000s admit web-2=own 1 2 bad", &mut output);
-    run(
+    run_line(&mut state, "86000s admit web-2=own 1 2 bad", &mut output);
+    run_line(
         &mut state,
         "2600000s admit web-1=again 1 1 bad",
         &mut output,
@@ -844,7 +845,7 @@ fn summaries_beyond_the_limit_share_one_notification() {
     }
 
     // The 50 rules over the limit share one "other rules" summary.
-    run(&mut state, "100s tick", &mut output);
+    run_line(&mut state, "100s tick", &mut output);
     let summaries: Vec<_> = state
         .outbox
         .iter()

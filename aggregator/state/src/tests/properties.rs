@@ -1,4 +1,4 @@
-//! Properties that hold for every script.
+//! Property tests that run random scripts of commands against the state machine.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::delivery::conversation::SubjectKey;
 
-/// A step of a random script. Agents send in order, retransmit and skip alerts; notifications are
-/// claimed and completed at random.
+/// A step in a random script. Agents send their alerts in order, but may retransmit or drop some of
+/// them. Notifications are claimed and completed at random.
 #[derive(Debug, Clone)]
 enum Step {
     Send {
@@ -54,7 +54,8 @@ enum Step {
     Tick,
 }
 
-/// Returns the name of a finding such as `r1-4`. The findings share three rules.
+/// Returns a finding name such as `r1-4`, which is finding 4 of rule `r1`. Findings are spread
+/// across three rules.
 fn finding_name(number: u8) -> String {
     format!("r{}-{number}", number % 3)
 }
@@ -107,12 +108,13 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
     prop::collection::vec((0_u64..40_000, step), 1..120)
 }
 
-/// Converts steps to commands. Also returns the number of alerts sent and the number skipped,
-/// excluding retransmissions.
+/// Converts steps to commands. Also returns the number of alerts that were sent and the number that
+/// agents dropped, excluding retransmissions.
 fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
     let mut now = UnixMillis(0);
 
-    // Decisions need incident IDs, which the state assigns.
+    // Apply each command as it is built, because acknowledging or reopening an incident requires
+    // the ID that the state assigned to it.
     let mut state = State::default();
 
     // Track every item sent so far, whether from a node's spool or directly.
@@ -120,7 +122,7 @@ fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
     let (mut direct, mut commands) = (Vec::new(), Vec::new());
     for (delay_ms, step) in steps {
         now = now.plus_ms(*delay_ms);
-        let attempt_word = |id: &u64, attempt: &u32| format!("{id}/{attempt}");
+        let attempt_arg = |id: &u64, attempt: &u32| format!("{id}/{attempt}");
         let next = match step {
             Step::Send {
                 node,
@@ -132,7 +134,8 @@ fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
                 let from = sent.len().saturating_sub(usize::try_from(*rewind).unwrap());
                 sent.extend(items.iter().cloned());
 
-                // Sequence numbers start at 1, and a skip item consumes one per skipped alert.
+                // Sequence numbers start at 1, and a `skip` item consumes one sequence number per
+                // dropped alert.
                 let first = 1 + sent[..from]
                     .iter()
                     .map(|word| item(word).sequence_count())
@@ -163,10 +166,10 @@ fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
                 )
             }
             Step::Complete { id, attempt, verb } => {
-                command(now, verb, &[&attempt_word(id, attempt)])
+                command(now, verb, &[&attempt_arg(id, attempt)])
             }
             Step::ExpireClaims { id, attempt } => {
-                command(now, "expire-claim", &[&attempt_word(id, attempt)])
+                command(now, "expire-claim", &[&attempt_arg(id, attempt)])
             }
             Step::Silence {
                 number,
@@ -201,15 +204,15 @@ fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
         commands.push(next);
     }
 
-    let (mut alerts, mut skipped) = (0, 0);
+    let (mut alerts, mut dropped) = (0, 0);
     for word in sent.values().flatten().chain(&direct) {
         match item(word) {
             Item::Alert(_) => alerts += 1,
-            Item::Skip { count, .. } => skipped += count,
+            Item::Skip { count, .. } => dropped += count,
             Item::Invalid { .. } => {}
         }
     }
-    (commands, alerts, skipped)
+    (commands, alerts, dropped)
 }
 
 proptest! {

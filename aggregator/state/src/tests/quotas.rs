@@ -1,4 +1,4 @@
-//! Checks that a sender that floods the state doesn't affect other senders.
+//! Tests for per-sender quotas: an alert flood from one sender must not affect other senders.
 
 use super::*;
 use crate::triage::incident::{FINDINGS_PER_RULE_MAX, RULES_MAX};
@@ -15,8 +15,8 @@ fn flood(
     let template = alert("flood/noise+lab-7^", receivers);
     let first = u128::from(state.counters().accepted);
 
-    for batch in (first..first + count).step_by(1_000) {
-        let items = (batch..(batch + 1_000).min(first + count)).map(|number| {
+    for batch_start in (first..first + count).step_by(1_000) {
+        let items = (batch_start..(batch_start + 1_000).min(first + count)).map(|number| {
             let mut alert = template.clone();
             alert.fingerprint = Fingerprint(number);
             alert.spread_key = SpreadKey(number);
@@ -79,7 +79,7 @@ fn million_findings_do_not_affect_other_senders() {
         "1s acknowledge taken+db-1",
         "1s resolve known+db-1 benign",
     ] {
-        run(&mut state, line, &mut String::new());
+        run_line(&mut state, line, &mut String::new());
         deliver_all(&mut state);
     }
     let before: Vec<Arc<Incident>> = state.incidents().cloned().collect();
@@ -107,12 +107,12 @@ fn million_findings_do_not_affect_other_senders() {
     // The next attack on `db-1` gets its own incident and an immediate notification. Resolving an
     // earlier `db-1` incident still updates the receiver.
     deliver_all(&mut state);
-    run(
+    run_line(
         &mut state,
         "30s direct new/noise+db-1^@pager",
         &mut String::new(),
     );
-    run(
+    run_line(
         &mut state,
         "30s resolve open+db-1 true_positive",
         &mut String::new(),
@@ -143,7 +143,7 @@ fn excess_findings_collapse_without_masking_other_rules() {
         "inbox",
         |_, _| {},
     );
-    run(
+    run_line(
         &mut state,
         "5s direct flood/theft+lab-7^@inbox",
         &mut String::new(),
@@ -156,7 +156,7 @@ fn excess_findings_collapse_without_masking_other_rules() {
     assert_eq!(
         snapshot_round_trip(&state)
             .incidents
-            .overflowing(state.now())
+            .overflowing_senders(state.now())
             .count(),
         1
     );
@@ -165,7 +165,7 @@ fn excess_findings_collapse_without_masking_other_rules() {
     assert_eq!(&*incident.rules[1].name, "theft");
 
     // The first overflow alert gets a message, and the rest get a summary.
-    run(&mut state, "100s tick", &mut String::new());
+    run_line(&mut state, "100s tick", &mut String::new());
     let summarized =
         deliver_all(&mut state)
             .into_iter()
@@ -179,7 +179,7 @@ fn excess_findings_collapse_without_masking_other_rules() {
 #[test]
 fn quota_pressure_expires_least_severe_incidents_after_a_day() {
     let mut state = State::default();
-    run(
+    run_line(
         &mut state,
         "0s direct mild/a+lab-7@slack other/a+db-1@slack",
         &mut String::new(),
@@ -215,12 +215,12 @@ fn quota_pressure_expires_least_severe_incidents_after_a_day() {
     );
 
     // The sender has room again, and an expired incident can still be triaged.
-    run(
+    run_line(
         &mut state,
         "172801s direct next/a+lab-7",
         &mut String::new(),
     );
-    run(
+    run_line(
         &mut state,
         "172801s resolve mild+lab-7 benign",
         &mut String::new(),
@@ -243,7 +243,7 @@ fn delivery_quota_is_per_sender_and_receiver() {
 
     // Other senders can still use this receiver, and the flooding sender can still use other
     // receivers.
-    run(
+    run_line(
         &mut state,
         "1s direct a+db-1@down a+lab-7@hook",
         &mut String::new(),
@@ -262,7 +262,7 @@ fn flood_of_inhibition_sources_leaves_room_for_other_senders() {
         };
         alert.inhibitions = [source].into();
     });
-    run(&mut state, "1s direct cause effect", &mut String::new());
+    run_line(&mut state, "1s direct cause effect", &mut String::new());
 
     let counters = state.counters();
     assert_eq!(
@@ -281,7 +281,7 @@ fn flood_evicts_only_its_own_dead_letters() {
             format!("{number}s claim {number}"),
             format!("{number}s rejected {number}/1"),
         ] {
-            run(&mut state, &line, &mut String::new());
+            run_line(&mut state, &line, &mut String::new());
         }
     }
 
@@ -314,14 +314,14 @@ fn pod_churn_stays_within_quota() {
 
 #[test]
 fn quota_pressure_spares_shared_incidents_and_messages() {
-    // The flooding sender opens a workload incident and an incident group, both shared with another
-    // host.
+    // Before it floods, lab-7 opens a workload incident (`shop`) and an incident group (`job`). It
+    // shares both with db-1.
     let mut state = State::default();
     for line in [
         "0s direct shop/a+=lab-7@pager shop/a+=db-1@pager job/a+lab-7@pager job/a+db-1@pager",
         "30s tick",
     ] {
-        run(&mut state, line, &mut String::new());
+        run_line(&mut state, line, &mut String::new());
         deliver_all(&mut state);
     }
 
@@ -350,7 +350,7 @@ fn quota_pressure_spares_shared_incidents_and_messages() {
     deliver_all(&mut state);
     for origin in ["shop", "job+db-1"] {
         let line = format!("172801s acknowledge {origin}");
-        run(&mut state, &line, &mut String::new());
+        run_line(&mut state, &line, &mut String::new());
         let statuses = Vec::from_iter(
             deliver_all(&mut state)
                 .iter()
@@ -367,12 +367,15 @@ fn acknowledged_overflow_incident_still_reports_new_alerts() {
     state.incidents.update(id, |incident| {
         incident.status = IncidentStatus::Acknowledged
     });
-    let summarized = state.counters().routed_rate_limited;
+    let rate_limited_before = state.counters().routed_rate_limited;
 
     flood(&mut state, 1, "inbox", |_, _| {});
 
     assert_eq!(state.counters().acknowledged, 0);
-    assert_eq!(state.counters().routed_rate_limited, summarized + 1);
+    assert_eq!(
+        state.counters().routed_rate_limited,
+        rate_limited_before + 1
+    );
 }
 
 #[test]
@@ -388,8 +391,8 @@ fn exceeding_the_rule_limit_opens_a_new_incident() {
         },
     );
 
-    let mut rules = Vec::from_iter(state.incidents().map(|incident| incident.rules.len()));
-    rules.sort_unstable();
-    assert_eq!(rules, [1, RULES_MAX]);
+    let mut rule_counts = Vec::from_iter(state.incidents().map(|incident| incident.rules.len()));
+    rule_counts.sort_unstable();
+    assert_eq!(rule_counts, [1, RULES_MAX]);
     assert_eq!(state.counters().overflowed, 0);
 }

@@ -1,5 +1,5 @@
-//! Tests for response records. They're added to an incident's log, up to a limit, and don't count
-//! as findings.
+//! Tests for the records that agents send about response actions, such as killing a process. A
+//! record is added to an incident's log, up to a limit, and doesn't count as a finding.
 
 use tiercel_proto::response::{Action, Outcome, Record, Requester};
 

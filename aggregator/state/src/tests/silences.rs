@@ -5,8 +5,8 @@ use expect_test::expect;
 use super::*;
 
 /// Silence 1 suppresses two `a` alerts and expires before the third, at 60s. Silence 2 doesn't
-/// start until 30s, so the first `b` alert creates a notification. The silence cancels that
-/// notification when it starts and then suppresses the second `b` alert.
+/// start until 30s, so the first `b` alert creates a notification. Once silence 2 starts, it
+/// cancels that notification and suppresses the second `b` alert.
 #[test]
 fn silence_counts_its_alerts_and_expires() {
     check(
@@ -104,8 +104,8 @@ fn silence_cancels_pending_but_not_in_flight_notifications() {
     );
 }
 
-/// The silence doesn't start until 10s, so the alert at 1s creates a notification. It is still
-/// pending at 9s and is canceled at 10s.
+/// The silence doesn't start until 10s, so the alert at 1s creates a notification. The notification
+/// is still pending at 9s and is canceled at 10s.
 #[test]
 fn future_silence_cancels_notifications_when_it_starts() {
     check(
@@ -250,27 +250,27 @@ fn silences_are_limited_and_expired_ones_are_removed() {
 
     // Silences up to the limit are accepted, and one more is rejected.
     for number in 0..limit {
-        run(
+        run_line(
             &mut state,
             &format!("0s silence {number} 0 60 rule=r{number}"),
             &mut output,
         );
     }
     assert!(!output.contains("rejected"), "{output}");
-    run(&mut state, "0s silence 999999 0 60 rule=a", &mut output);
+    run_line(&mut state, "0s silence 999999 0 60 rule=a", &mut output);
     assert!(
         output.ends_with("rejected: limit reached; remove or expire some existing entries first\n"),
         "{output}"
     );
 
     // One silence suppresses an alert. By 60s all have expired, which makes room for a new one.
-    run(&mut state, "1s direct r7", &mut output);
-    run(&mut state, "60s silence 999999 0 120 rule=a", &mut output);
+    run_line(&mut state, "1s direct r7", &mut output);
+    run_line(&mut state, "60s silence 999999 0 120 rule=a", &mut output);
     assert_eq!(state.silences().count(), limit + 1);
 
     // The silences are removed five days after they expire, but the alert is still counted. Only
     // the new silence remains, because it expired a minute later.
-    run(
+    run_line(
         &mut state,
         &format!("{}s tick", 5 * 24 * 3_600 + 60),
         &mut output,
@@ -320,8 +320,8 @@ fn canceled_findings_notify_after_the_silence() {
 }
 
 /// A finding has two alerts and a pending notification. If both alerts came from web-1, any
-/// matching silence cancels the notification. If the second came from web-2, a silence on the
-/// hostname leaves it pending, even if it matches both hosts.
+/// matching silence cancels the notification. If the second came from web-2, a hostname silence
+/// doesn't cancel the notification, even if the silence matches both hosts.
 #[test]
 fn host_silence_keeps_multi_host_finding() {
     for (matcher, pending_with_two_hosts) in [
@@ -342,7 +342,7 @@ fn host_silence_keeps_multi_host_finding() {
                     }],
                 ));
             }
-            run(
+            run_line(
                 &mut state,
                 &format!("701s silence 1 0 800 {matcher}"),
                 &mut String::new(),
@@ -363,7 +363,7 @@ fn host_silence_keeps_multi_host_finding() {
 }
 
 /// A group notification shows at most 20 findings, and this one has 21. A silence on the shown
-/// findings must leave it pending, unless the silence also covers the extra finding.
+/// findings must leave the notification pending, unless the silence also covers the 21st finding.
 #[test]
 fn silencing_shown_findings_keeps_the_rest() {
     for (extra, matcher, expected_pending) in [
@@ -377,12 +377,12 @@ fn silencing_shown_findings_keeps_the_rest() {
             let loud: Vec<String> = (1..=20)
                 .map(|number| format!("loud-{number}@chat"))
                 .collect();
-            run(
+            run_line(
                 &mut state,
                 &format!("0s direct {} {extra}", loud.join(" ")),
                 &mut output,
             );
-            run(
+            run_line(
                 &mut state,
                 if silenced_at == "5s" {
                     "4s tick"
@@ -391,12 +391,12 @@ fn silencing_shown_findings_keeps_the_rest() {
                 },
                 &mut output,
             );
-            run(
+            run_line(
                 &mut state,
                 &format!("{silenced_at} silence 1 0 100 {matcher}"),
                 &mut output,
             );
-            run(&mut state, "12s tick", &mut output);
+            run_line(&mut state, "12s tick", &mut output);
             assert_eq!(
                 state.outbox_len(),
                 expected_pending,
@@ -413,9 +413,9 @@ fn triggers_notification(commands: &[String], alert: &str) -> bool {
     let mut state = State::default();
     commands
         .iter()
-        .for_each(|command| run(&mut state, command, &mut String::new()));
+        .for_each(|command| run_line(&mut state, command, &mut String::new()));
     let mut output = String::new();
-    run(&mut state, alert, &mut output);
+    run_line(&mut state, alert, &mut output);
     assert_eq!(state.imbalance(), 0);
     output.contains(" notified ")
 }
@@ -429,7 +429,8 @@ fn findings_in_canceled_summary_notify_after_the_silence() {
         ("hostname=web-1", true),
         ("rule=~bu.* hostname!=web-2", true),
         ("rule=burst priority=warning", true),
-        // A summary doesn't store other fields, so matchers on them can't cancel it.
+        // A summary stores only the rule, hostname and priority, so a silence that matches on
+        // another field can't cancel it.
         ("rule=burst source=syscall", false),
         ("hostname=web-2", false),
     ] {
@@ -477,11 +478,11 @@ fn counted_findings_in_canceled_group_notify_after_the_silence() {
 #[test]
 fn author_cannot_be_spoofed() {
     let mut state = State::default();
-    run(&mut state, "0s admit web-1 1 1 a", &mut String::new());
+    run_line(&mut state, "0s admit web-1 1 1 a", &mut String::new());
 
     // The `silence` command claims that mallory is the author, but ada sends both actions.
-    run(&mut state, "0s silence 1 0 60 rule=a", &mut String::new());
-    run(&mut state, "0s acknowledge a", &mut String::new());
+    run_line(&mut state, "0s silence 1 0 60 rule=a", &mut String::new());
+    run_line(&mut state, "0s acknowledge a", &mut String::new());
     assert_eq!(&*state.silences().next().unwrap().author, "ada");
     let incident = latest_incident(&state, "a").unwrap();
     assert_eq!(incident.assignee.as_deref(), Some("ada"));
@@ -500,9 +501,10 @@ fn author_cannot_be_spoofed() {
     );
 }
 
-/// When a notification only counts a finding instead of listing it, it doesn't track all of the
-/// finding's hosts. A hostname silence therefore cancels a counted finding only if the finding
-/// can't span hosts. Workload findings (`=web-1`) can, so their notification stays pending.
+/// When a notification only counts a finding instead of listing it, the notification doesn't track
+/// all of the finding's hosts. A hostname silence therefore cancels a counted finding only if the
+/// finding can't span hosts. Workload findings (`=web-1`) can span hosts, so their notification
+/// stays pending.
 #[test]
 fn host_silence_keeps_counted_workload_findings() {
     for (rule, count, receiver) in [("burst", 4, "hook"), ("loud", 600, "chat")] {
@@ -514,7 +516,7 @@ fn host_silence_keeps_counted_workload_findings() {
             let mut state = State::default();
             let admit = format!("0s admit web-1 1 1 {}", alerts.join(" "));
             for command in [&*admit, "61s tick", "62s silence 1 0 70 hostname=web-1"] {
-                run(&mut state, command, &mut String::new());
+                run_line(&mut state, command, &mut String::new());
             }
             assert_eq!(state.outbox_len(), pending, "{rule} on {host}");
         }

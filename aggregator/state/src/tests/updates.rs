@@ -13,7 +13,7 @@ fn check(script: &str, expected: &str) {
         .map(str::trim)
         .filter(|line| !line.is_empty())
     {
-        run(&mut leader, line, &mut output);
+        run_line(&mut leader, line, &mut output);
         assert_eq!(
             leader.imbalance(),
             0,
@@ -155,7 +155,7 @@ fn group_events(script: &str) -> String {
     });
     let (mut keys, mut events) = (Vec::new(), Vec::new());
     for line in script.split(';').map(str::trim) {
-        run(&mut state, line, &mut String::new());
+        run_line(&mut state, line, &mut String::new());
         let at = line.split(' ').next().unwrap();
         while let Some(id) = state.due(&"chat".into(), state.now(), 1).pop() {
             let Notification {
@@ -169,7 +169,8 @@ fn group_events(script: &str) -> String {
                 panic!("{}", state.render())
             };
 
-            // Only a status update refers to the earlier message, which is always delivered as "G".
+            // Only a status update has a reference to the earlier message. In this test, the
+            // receiver returns the reference `G` for every message.
             assert_eq!(
                 reference.as_deref(),
                 (event != NotificationEvent::Alert).then_some("G")
@@ -184,8 +185,8 @@ fn group_events(script: &str) -> String {
                 format!("{event:?}").split(' ').next().unwrap()
             ));
 
-            run(&mut state, &format!("{at} claim {id}"), &mut String::new());
-            run(
+            run_line(&mut state, &format!("{at} claim {id}"), &mut String::new());
+            run_line(
                 &mut state,
                 &format!("{at} sent {id}/1 G"),
                 &mut String::new(),

@@ -28,7 +28,8 @@ pub enum IncidentStatus {
     Acknowledged,
     /// The incident was closed automatically, without a decision, to free up its sender's quota.
     Expired,
-    /// A user closed the incident, or its component recovered.
+    /// A user resolved the incident, or it was about a component outage and the component
+    /// recovered.
     Resolved,
 }
 
@@ -45,7 +46,7 @@ impl IncidentStatus {
         self.into()
     }
 
-    /// Returns whether the incident has left the queue.
+    /// Returns whether the incident is expired or resolved.
     pub fn is_closed(self) -> bool {
         matches!(self, Self::Expired | Self::Resolved)
     }
@@ -75,18 +76,18 @@ impl Classification {
 /// A user's triage action on an incident.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
-    /// The author takes ownership and becomes the assignee. This has no effect on a closed
-    /// incident. An incident with findings that the author hasn't seen reopens immediately.
+    /// The decision's author takes ownership and becomes the assignee. This has no effect on a
+    /// closed incident. An incident with findings that the author hasn't seen reopens immediately.
     Acknowledge,
     /// Closes the incident, or reclassifies a closed one. The origin's next alert opens a new
-    /// incident. The whole action is rejected if any of its incidents has findings that the author
-    /// hasn't seen.
+    /// incident. The decision is rejected for all selected incidents if any of them has findings
+    /// that the author hasn't seen.
     Resolve(Classification),
     /// Undoes the acknowledgment or resolution.
     Reopen,
     /// Sets or clears the assignee without changing the status.
     Assign(Option<Text>),
-    /// Adds the action's note to the log without changing anything else.
+    /// Adds the author's note to the incident's log without changing anything else.
     Comment,
 }
 
@@ -124,7 +125,7 @@ pub enum IncidentEvent {
     Reopened {
         rule: Option<Text>,
     },
-    /// The component recovered, which resolved the incident.
+    /// The incident was about a component outage, and was resolved because the component recovered.
     Recovered,
     Expired,
     /// A node handled a response action. The record is self-reported by the node's agent.

@@ -8,11 +8,12 @@ use tiercel_proto::AlertId;
 use crate::keys::hash_strings;
 use crate::{Sender, StoredAlert, UnixMillis};
 
-/// The memory charged to a sender's quota for each finding. This includes the table entry and two
-/// notification log entries.
+/// The memory charged to a sender's quota for each finding. This covers the finding's entry in its
+/// incident's map and two notification log entries.
 pub(crate) const FINDING_BYTES: usize = 336;
 
-/// Identifies a finding together with one location where it occurred.
+/// A hash that identifies a finding together with one location (agent, host and pod) where it
+/// occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Occurrence(u128);
@@ -45,7 +46,7 @@ pub(crate) struct Finding {
     pub(crate) last_at: UnixMillis,
     pub(crate) alerts: u64,
     /// The latest alert that wasn't a duplicate.
-    pub(crate) reported: Option<ReportedAlert>,
+    pub(crate) last_reported: Option<ReportedAlert>,
     /// One entry for each receiver that was notified about the finding, or will be.
     pub(crate) notification_log: Vec<NotificationLogEntry>,
 }
@@ -55,7 +56,7 @@ pub(crate) struct Finding {
 pub(crate) struct ReportedAlert {
     pub(crate) alert: AlertId,
     /// The alert's 1-based position within its finding.
-    pub(crate) number: u64,
+    pub(crate) position: u64,
     pub(crate) at: UnixMillis,
 }
 
@@ -67,14 +68,15 @@ pub(crate) struct NotificationLogEntry {
     /// The priority that was reported. A more severe alert isn't a duplicate.
     pub(crate) priority: Priority,
     /// When the receiver can be notified again.
-    pub(crate) until: UnixMillis,
+    pub(crate) expires_at: UnixMillis,
     /// The reported alert's position, as in [`ReportedAlert`].
-    pub(crate) number: u64,
-    /// The value of the state's `cancellations` counter when the entry was written. Set only if the
-    /// notification counts the alert instead of listing it.
+    pub(crate) position: u64,
+    /// The value of the state's `cancellations` counter when this entry was written. Set only if
+    /// the notification merely counts the finding instead of listing it.
     ///
-    /// When a silence cancels counted findings, the state can't identify their log entries. It
-    /// increments the counter instead, which invalidates all entries with an older value.
+    /// A notification doesn't store the identity of findings that it only counts, so the state
+    /// can't find their log entries when a silence cancels them. The state increments the counter
+    /// instead, which invalidates all entries with an older value.
     pub(crate) cancellations: Option<u32>,
 }
 
@@ -88,15 +90,15 @@ impl Finding {
             priority: alert.priority,
             last_at: now,
             alerts: 1,
-            reported: None,
+            last_reported: None,
             notification_log: Vec::new(),
         }
     }
 
-    /// Returns the number of alerts since the last non-duplicate, inclusive.
+    /// Returns the number of alerts since the last reported alert, including that alert.
     pub(crate) fn alerts_since_report(&self) -> u64 {
-        self.reported
-            .map_or(1, |reported| 1 + self.alerts - reported.number)
+        self.last_reported
+            .map_or(1, |reported| 1 + self.alerts - reported.position)
     }
 
     pub(crate) fn last_notification(&self, receiver: &Text) -> Option<&NotificationLogEntry> {
@@ -121,10 +123,15 @@ impl Finding {
 
 impl NotificationLogEntry {
     /// Returns whether an alert with this priority is currently a duplicate for the receiver.
-    pub(crate) fn covers(&self, priority: Priority, now: UnixMillis, cancellations: u32) -> bool {
+    pub(crate) fn is_duplicate(
+        &self,
+        priority: Priority,
+        now: UnixMillis,
+        cancellations: u32,
+    ) -> bool {
         let was_canceled = self
             .cancellations
             .is_some_and(|logged| logged != cancellations);
-        now < self.until && !priority.is_above(self.priority) && !was_canceled
+        now < self.expires_at && !priority.is_above(self.priority) && !was_canceled
     }
 }

@@ -1,5 +1,6 @@
-//! An incident collects an origin's alerts until a user resolves it or the origin goes quiet. Only
-//! incidents have a status, an assignee, a classification and a log.
+//! An incident collects an origin's alerts until a user resolves it or the origin goes quiet.
+//! Triage state (status, assignee, classification and log) belongs to the incident, not to its
+//! findings or alerts.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Fingerprint, IncidentGroupKey, Origin, OriginKind, Priority, Tactics, Text};
@@ -17,13 +18,13 @@ use crate::{
 const HOUR_MS: u64 = 3_600_000;
 
 /// An incident ends this long after its last alert.
-const QUIET_MS: u64 = HOUR_MS;
+const QUIET_PERIOD_MS: u64 = HOUR_MS;
 /// Maximum incident duration. Without it, a decision about an origin that never goes quiet would
 /// apply forever.
 const DURATION_MS_MAX: u64 = 24 * HOUR_MS;
 
 /// Maximum number of distinct rules per incident, which is more than Falco's and Tiercel's rules
-/// combined. Past this limit, an alert from another rule opens a new incident.
+/// combined. Once an incident reaches this limit, an alert from another rule opens a new incident.
 pub(crate) const RULES_MAX: usize = 256;
 /// Maximum number of findings per rule in an incident. This is more than the default rate limit
 /// allows for one resource in a day.
@@ -38,14 +39,14 @@ const LOG_ENTRIES_MAX: usize = 400;
 /// Maximum number of comments in the log. Additional comments are rejected.
 const COMMENTS_MAX: usize = LOG_ENTRIES_MAX / 2;
 /// Maximum number of response records in the log, in total and per agent. Responses that had no
-/// effect are logged only up to half of each limit. Records over the limits appear only in the
-/// history.
+/// effect are logged only until half of either limit is reached. Records that aren't logged still
+/// appear in the alert history.
 const RESPONSES_MAX: usize = 150;
 const RESPONSES_PER_AGENT_MAX: usize = 50;
 
-/// Fixed overhead charged to a sender's quota, on top of string lengths, for an incident and for
-/// each of its parts. A part is a rule, a location, or an occurrence or contributor other than the
-/// first.
+/// Fixed overhead charged to a sender's quota, on top of string lengths. `INCIDENT_BYTES` is
+/// charged once per incident. `PART_BYTES` is charged for each rule, each location, each extra
+/// occurrence, and each contributor after the first.
 const INCIDENT_BYTES: usize = 800;
 const PART_BYTES: usize = 160;
 
@@ -54,8 +55,8 @@ pub struct Incident {
     /// Usually the ID of the incident's first alert.
     pub id: AlertId,
     pub origin: Origin,
-    /// The group that the incident is shown in. It comes from the first alert that [needs a
-    /// decision](Self::needs_decision), so that an attack isn't filed under a routine notice that
+    /// The group that the incident is shown in. It is taken from the first alert of at least
+    /// warning priority, if there is one, so that an attack isn't filed under a routine notice that
     /// preceded it.
     pub incident_group: IncidentGroupKey,
     /// The first alert's sender, whose quota the incident counts against.
@@ -73,9 +74,10 @@ pub struct Incident {
     pub alerts: u64,
     /// The rules that fired, in order of first appearance.
     pub rules: Vec<IncidentRule>,
-    /// The first 16 locations with an alert.
+    /// The locations that the alerts came from, limited to the first 16.
     pub locations: Vec<IncidentLocation>,
-    /// The first 32 senders with an alert. A workload incident can have several.
+    /// The senders that contributed alerts, limited to the first 32. A workload incident can have
+    /// several.
     pub contributors: Vec<Contributor>,
     /// Incremented whenever a finding of at least notice priority is added, escalates or reaches a
     /// new location. Each decision carries the revision that its author saw.
@@ -88,12 +90,14 @@ pub struct Incident {
     /// The incident's log, oldest entry first.
     pub log: Vec<LogEntry>,
 
-    /// Dropped after the incident ends. The alerts remain in the history.
+    /// The findings, which are dropped after the incident ends. Their alerts remain in the alert
+    /// history.
     findings: PersistentMap<Fingerprint, Finding>,
     /// Each finding's occurrences other than its first, with their senders.
     extra_occurrences: PersistentMap<Occurrence, Sender>,
-    /// Whether a finding of at least warning priority was muted, inhibited or only counted in a
-    /// notification. If so, even someone who read every notification may have missed it.
+    /// Whether a finding of at least warning priority wasn't listed in a notification, because it
+    /// was muted, inhibited or only counted. If so, even someone who read every notification may
+    /// have missed the finding.
     pub(crate) has_unreported_findings: bool,
 }
 
@@ -132,9 +136,10 @@ pub struct Contributor {
 pub(crate) enum Novelty {
     /// The alert starts a finding or raises its priority.
     NewFinding,
-    /// The finding's first alert from a second sender. Workload replicas share findings, but any
-    /// agent can spoof any pod name, so a compromised agent could forge the first alert to turn a
-    /// real one on another node into a duplicate.
+    /// A second sender reports a known finding for the first time. This isn't treated as a repeat,
+    /// because workload replicas share findings and any agent can spoof any pod name. A compromised
+    /// agent could otherwise forge the first alert, so that a real alert on another node is
+    /// suppressed as a duplicate.
     SecondSender,
     /// A known finding has reached another pod or host.
     NewLocation,
@@ -142,7 +147,8 @@ pub(crate) enum Novelty {
 }
 
 impl Incident {
-    /// Returns whether the incident belongs in the queue, which requires at least warning priority.
+    /// Returns whether the incident is severe enough to need triage, meaning that it has at least
+    /// warning priority.
     pub fn needs_decision(&self) -> bool {
         self.priority.is_at_least(Priority::Warning)
     }
@@ -254,9 +260,9 @@ impl Incident {
                 .is_some_and(|rule| rule.findings >= FINDINGS_PER_RULE_MAX)
     }
 
-    /// Adds an alert and charges `sender` for its memory. Reopens an acknowledged incident if the
-    /// alert is at least a notice and doesn't just repeat a known finding. `window_ms` is the
-    /// deduplication window.
+    /// Adds an alert and charges the memory that it uses to `sender`'s quota. Reopens an
+    /// acknowledged incident if the alert has at least notice priority and doesn't just repeat a
+    /// known finding.
     pub(super) fn add(
         &mut self,
         id: AlertId,
@@ -264,7 +270,7 @@ impl Incident {
         sender: &Sender,
         quotas: &mut Quotas,
         now: UnixMillis,
-        window_ms: u64,
+        dedup_window_ms: u64,
     ) -> Novelty {
         if !self.needs_decision() && alert.priority.is_at_least(Priority::Warning) {
             self.incident_group = alert.incident_group;
@@ -272,7 +278,7 @@ impl Incident {
         self.priority = self.priority.most_severe(alert.priority);
         self.tactics = self.tactics.union(alert.tactics);
         self.alerts += 1;
-        self.extend_lifetime(now, window_ms);
+        self.extend_lifetime(now, dedup_window_ms);
 
         self.add_contributor(sender, alert.priority, quotas);
         self.add_location(alert, sender, quotas);
@@ -286,7 +292,7 @@ impl Incident {
         novelty
     }
 
-    fn extend_lifetime(&mut self, now: UnixMillis, window_ms: u64) {
+    fn extend_lifetime(&mut self, now: UnixMillis, dedup_window_ms: u64) {
         self.last_at = now;
 
         // A component outage lasts until the component recovers, even if no more alerts arrive.
@@ -297,9 +303,9 @@ impl Incident {
 
         // An incident must last at least one deduplication window. Its findings end with it, so
         // ending sooner would report a duplicate as a new finding.
-        let quiet_at = now.plus_ms(QUIET_MS.max(window_ms));
-        let latest = self.first_at.plus_ms(DURATION_MS_MAX.max(window_ms));
-        self.ends_at = quiet_at.min(latest);
+        let quiet_at = now.plus_ms(QUIET_PERIOD_MS.max(dedup_window_ms));
+        let ends_at_max = self.first_at.plus_ms(DURATION_MS_MAX.max(dedup_window_ms));
+        self.ends_at = quiet_at.min(ends_at_max);
     }
 
     fn add_contributor(&mut self, sender: &Sender, priority: Priority, quotas: &mut Quotas) {
@@ -353,7 +359,8 @@ impl Incident {
         rule.priority = rule.priority.most_severe(alert.priority);
 
         let Some(finding) = self.findings.get_mut(alert.fingerprint) else {
-            // The first sender's findings all share one copy of its name.
+            // If this is the incident's first sender, reuse the stored copy so that the findings
+            // share one allocation for its name.
             let owner = if *sender == self.sender {
                 &self.sender
             } else {
@@ -367,7 +374,8 @@ impl Incident {
             return Novelty::NewFinding;
         };
 
-        // Alerts in an overflow incident must not use additional memory.
+        // An overflow incident collects alerts from a sender that is over its limits, so it must
+        // not use more memory to track their occurrences.
         let occurrence = Occurrence::from_alert(alert);
         let is_new_location = finding.first_occurrence != occurrence
             && self.origin.kind != OriginKind::Overflow
@@ -478,7 +486,7 @@ impl Incident {
         self.log(IncidentEvent::Reopened { rule }, now);
     }
 
-    /// Resolves the incident because its component recovered.
+    /// Resolves an incident about a component outage after the component recovers.
     pub(crate) fn recover(&mut self, now: UnixMillis) {
         self.close(IncidentStatus::Resolved, now);
         self.log(IncidentEvent::Recovered, now);

@@ -1,8 +1,9 @@
 //! The incident table, which assigns alerts to incidents and enforces per-sender quotas.
 //!
-//! A flood never evicts anything. A sender that is over quota gets a single *overflow incident*
-//! with one finding per rule, which counts all the alerts that would have been new findings. Space
-//! is reclaimed only once an hour, by removing the sender's own old incidents.
+//! Adding an alert never evicts an incident, even during a flood. Once a sender is over quota,
+//! alerts that would have been new findings go to the sender's *overflow incident*, which has only
+//! one finding per rule. An hourly sweep frees up quota by evicting that sender's own old
+//! incidents.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -38,27 +39,27 @@ const LIMITS: QuotaLimits = QuotaLimits {
 const CLOSED_RETENTION_MS: u64 = 90 * DAY_MS;
 /// An incident can be evicted only after this long without alerts or decisions, so that a flood
 /// can't push out the attack that preceded it.
-const PROTECTED_MS: u64 = DAY_MS;
-/// Maximum number of expired incidents, which don't count against quotas. Past this limit, the
-/// senders with the most expired incidents lose their least severe ones.
+const EVICTABLE_AFTER_MS: u64 = DAY_MS;
+/// Maximum number of expired incidents, which don't count against quotas. Past this limit,
+/// incidents are removed from the senders that have the most, least severe first.
 const EXPIRED_MAX: usize = 10_000;
 
-/// Maximum length of `Incidents::changes`. A client that falls further behind must reload its
-/// lists.
+/// Maximum length of `Incidents::changes`. An API client that falls more than this many changes
+/// behind must reload its incident lists.
 const CHANGES_MAX: usize = 4_096;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Incidents {
     by_id: PersistentMap<AlertId, Arc<Incident>>,
     /// Each origin's latest incident. Entries linger for up to an hour after the incident ends.
-    latest: PersistentMap<OriginKey, AlertId>,
+    latest_by_origin: PersistentMap<OriginKey, AlertId>,
     quotas: Quotas,
-    /// Number of incidents that got a [`spare_id`] because their first alert's ID was taken.
-    spare_ids: u64,
+    /// Number of incidents that got a [`fallback_id`] because their first alert's ID was taken.
+    fallback_id_count: u64,
     /// Senders that overflowed recently, with the time of their last overflow.
     overflows: BTreeMap<Sender, UnixMillis>,
     /// When an incident last expired.
-    expired_at: Option<UnixMillis>,
+    last_expired_at: Option<UnixMillis>,
     /// The IDs of recently changed incidents, one per change, oldest first. Changes are numbered
     /// sequentially, and `last_change` is the number of the newest.
     changes: VecDeque<AlertId>,
@@ -72,7 +73,8 @@ pub(crate) struct TriagedAlert<'a> {
     pub(crate) alert: &'a StoredAlert,
     pub(crate) incident: AlertId,
     pub(crate) novelty: Novelty,
-    /// Whether the alert put the incident in the queue.
+    /// Whether this is the incident's first alert of at least warning priority, which puts the
+    /// incident in the triage queue.
     pub(crate) is_first_warning: bool,
     /// Whether the alert reopened an acknowledged incident.
     pub(crate) reopened_incident: bool,
@@ -101,13 +103,13 @@ impl Incidents {
 
     /// Returns the incident that is currently collecting the origin's alerts.
     pub(crate) fn ongoing(&self, origin: OriginKey, now: UnixMillis) -> Option<&Arc<Incident>> {
-        let incident = self.get(*self.latest.get(origin)?)?;
+        let incident = self.get(*self.latest_by_origin.get(origin)?)?;
         (now < incident.ends_at).then_some(incident)
     }
 
     /// Returns the origin's ongoing or recently ended incident.
     pub(crate) fn latest_for(&self, origin: OriginKey) -> Option<AlertId> {
-        self.latest.get(origin).copied()
+        self.latest_by_origin.get(origin).copied()
     }
 
     /// Adds a response record to an incident's log, provided that the agent is one of the
@@ -153,9 +155,14 @@ impl Incidents {
         }
     }
 
-    /// Returns a stand-in alert for the sender's overflow incident, or `None` if there is room for
+    /// If the sender is over its quota or the per-rule finding limit, returns a copy of the alert
+    /// that is redirected to the sender's overflow incident. Returns `None` if there is room for
     /// the original.
-    pub(crate) fn overflow(&mut self, alert: &StoredAlert, now: UnixMillis) -> Option<StoredAlert> {
+    pub(crate) fn redirect_to_overflow(
+        &mut self,
+        alert: &StoredAlert,
+        now: UnixMillis,
+    ) -> Option<StoredAlert> {
         let sender = alert.quota_owner();
         let ongoing = self.ongoing(alert.origin.key, now);
         let is_within_rule_limit =
@@ -165,8 +172,8 @@ impl Incidents {
             return None;
         }
 
-        // Overflow incidents use memory too. Once the pool is exhausted, all senders of the same
-        // kind share one overflow incident.
+        // Overflow incidents use memory too. Once the combined limit for this kind of sender is
+        // exhausted, all senders of that kind share one overflow incident.
         let mut sender = sender;
         if self.quotas.is_exhausted(sender.kind, LIMITS) {
             sender.name = Text::default();
@@ -194,23 +201,23 @@ impl Incidents {
         })
     }
 
-    /// Adds an alert to its origin's ongoing incident, opening a new one if necessary. `window_ms`
-    /// is the deduplication window.
+    /// Adds an alert to its origin's ongoing incident, opening a new one if necessary.
     pub(crate) fn add<'a>(
         &mut self,
         alert_id: AlertId,
         alert: &'a StoredAlert,
         now: UnixMillis,
-        window_ms: u64,
+        dedup_window_ms: u64,
     ) -> TriagedAlert<'a> {
         let sender = alert.quota_owner();
 
         // Open a new incident if the current one has no room for the alert's rule. Overflow
-        // incidents are exempt, because `overflow` already mapped excess rules to `OTHER_RULES`.
+        // incidents are exempt, because `redirect_to_overflow` already mapped excess rules to
+        // `OTHER_RULES`.
         let ongoing = self.ongoing(alert.origin.key, now).filter(|incident| {
             alert.origin.kind == OriginKind::Overflow || incident.has_room_for_rule(&alert.rule)
         });
-        let needed_decision = ongoing.is_some_and(|incident| incident.needs_decision());
+        let already_needed_decision = ongoing.is_some_and(|incident| incident.needs_decision());
         let id = match ongoing {
             Some(incident) => incident.id,
             None => self.open(alert_id, alert, &sender, now),
@@ -223,14 +230,21 @@ impl Incidents {
         let incident = Arc::make_mut(incident);
         let status_before = incident.status;
         let revision_before = incident.revision;
-        let novelty = incident.add(alert_id, alert, &sender, &mut self.quotas, now, window_ms);
+        let novelty = incident.add(
+            alert_id,
+            alert,
+            &sender,
+            &mut self.quotas,
+            now,
+            dedup_window_ms,
+        );
 
         let triaged = TriagedAlert {
             id: alert_id,
             alert,
             incident: id,
             novelty,
-            is_first_warning: incident.needs_decision() && !needed_decision,
+            is_first_warning: incident.needs_decision() && !already_needed_decision,
             reopened_incident: incident.status != status_before,
         };
         if incident.revision != revision_before && incident.is_listed() {
@@ -249,15 +263,15 @@ impl Incidents {
         // An alert ID can be reused after its spool is evicted. The alert must not join the earlier
         // incident, which may be resolved.
         let id = if self.get(alert_id).is_some() {
-            self.spare_ids += 1;
-            spare_id(self.spare_ids)
+            self.fallback_id_count += 1;
+            fallback_id(self.fallback_id_count)
         } else {
             alert_id
         };
 
         let incident = Incident::new(id, alert, sender, &mut self.quotas, now);
         self.by_id.insert(id, Arc::new(incident));
-        self.latest.insert(alert.origin.key, id);
+        self.latest_by_origin.insert(alert.origin.key, id);
         id
     }
 
@@ -272,7 +286,7 @@ impl Incidents {
         let was_expired = incident.status == IncidentStatus::Expired;
         change(incident);
         match (was_expired, incident.status == IncidentStatus::Expired) {
-            (false, true) => release(&mut self.quotas, incident),
+            (false, true) => release_charges(&mut self.quotas, incident),
             (true, false) => incident
                 .charges()
                 .for_each(|(sender, bytes)| self.quotas.charge(sender, bytes)),
@@ -284,20 +298,20 @@ impl Incidents {
         }
     }
 
-    /// Cleans up incidents that have ended, by dropping their findings and removing any that are
-    /// unlisted or past retention. Also reclaims memory from senders that are close to their quota,
-    /// and returns the incidents that expired as a result.
+    /// Drops the findings of incidents that have ended, and removes ended incidents that are past
+    /// retention or not [listed](Incident::is_listed). Also reclaims memory from senders that are
+    /// close to their quota, and returns the incidents that expired as a result.
     pub(crate) fn sweep(&mut self, now: UnixMillis) -> Vec<AlertId> {
         self.overflows.retain(|_, at| now.since_ms(*at) < HOUR_MS);
 
         let ended_origins: Vec<OriginKey> = self
-            .latest
+            .latest_by_origin
             .iter()
             .map(|(origin, _)| *origin)
             .filter(|origin| self.ongoing(*origin, now).is_none())
             .collect();
         for origin in ended_origins {
-            self.latest.remove(origin);
+            self.latest_by_origin.remove(origin);
         }
 
         let mut obsolete = Vec::new();
@@ -317,7 +331,7 @@ impl Incidents {
             .for_each(|id| self.drop_findings(id));
 
         let expired = self.make_room(now);
-        self.limit_expired();
+        self.prune_expired();
         expired
     }
 
@@ -334,7 +348,7 @@ impl Incidents {
                 matches!(
                     incident.status,
                     IncidentStatus::Open | IncidentStatus::Resolved
-                ) && now.since_ms(last_active_at(incident)) >= PROTECTED_MS
+                ) && now.since_ms(last_active_at(incident)) >= EVICTABLE_AFTER_MS
                     && !incident.has_several_senders()
                     && self.quotas.is_near_quota(&incident.sender, LIMITS)
             })
@@ -359,14 +373,14 @@ impl Incidents {
             } else {
                 self.drop_findings(incident.id);
                 self.update(incident.id, |incident| incident.expire(now));
-                self.expired_at = Some(now);
+                self.last_expired_at = Some(now);
                 expired.push(incident.id);
             }
         }
         expired
     }
 
-    fn limit_expired(&mut self) {
+    fn prune_expired(&mut self) {
         let mut by_sender: BTreeMap<&Sender, Vec<&Arc<Incident>>> = BTreeMap::new();
         for incident in self.iter() {
             if incident.status == IncidentStatus::Expired {
@@ -391,11 +405,11 @@ impl Incidents {
     }
 
     /// Clamps all stored times to `now`. Affected incidents lose their findings, which would
-    /// otherwise suppress notifications until the clock catches up. They also end, except for
-    /// component incidents.
+    /// otherwise suppress notifications until the clock catches up. These incidents also end,
+    /// unless their origin is a component.
     pub(crate) fn set_clock_back(&mut self, now: UnixMillis) {
         self.overflows.clear();
-        self.expired_at = self.expired_at.min(Some(now));
+        self.last_expired_at = self.last_expired_at.min(Some(now));
 
         let in_future = self
             .iter()
@@ -424,20 +438,20 @@ impl Incidents {
     fn remove(&mut self, id: AlertId) {
         let removed = self.by_id.remove(id);
         if let Some(incident) = removed.filter(|old| old.status != IncidentStatus::Expired) {
-            release(&mut self.quotas, &incident);
+            release_charges(&mut self.quotas, &incident);
         }
     }
 
     /// Returns the senders that overflowed within the last hour.
-    pub(crate) fn overflowing(&self, now: UnixMillis) -> impl Iterator<Item = &Sender> {
+    pub(crate) fn overflowing_senders(&self, now: UnixMillis) -> impl Iterator<Item = &Sender> {
         self.overflows
             .iter()
             .filter(move |(_, at)| now.since_ms(**at) < HOUR_MS)
             .map(|(sender, _)| sender)
     }
 
-    pub(crate) fn expired_at(&self) -> Option<UnixMillis> {
-        self.expired_at
+    pub(crate) fn last_expired_at(&self) -> Option<UnixMillis> {
+        self.last_expired_at
     }
 
     /// Returns the latest change number.
@@ -474,7 +488,7 @@ impl Incidents {
 
 /// Returns an incident ID that can't collide with an alert ID, because alerts use only generation 0
 /// of [`DIRECT_SPOOL`].
-fn spare_id(number: u64) -> AlertId {
+fn fallback_id(number: u64) -> AlertId {
     AlertId {
         spool: DIRECT_SPOOL,
         generation: Generation(1),
@@ -483,7 +497,7 @@ fn spare_id(number: u64) -> AlertId {
     }
 }
 
-fn release(quotas: &mut Quotas, incident: &Incident) {
+fn release_charges(quotas: &mut Quotas, incident: &Incident) {
     for (sender, bytes) in incident.charges() {
         quotas.release(sender, bytes);
     }

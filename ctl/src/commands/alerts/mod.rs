@@ -87,7 +87,7 @@ async fn list(
             warn(&page.warnings);
         }
 
-        // Report each gap in the member's history only once.
+        // Several pages can report the same gap in the alert history, so deduplicate the gaps.
         if let Some(gap) = page.missing
             && !gaps.contains(&gap)
         {

@@ -34,20 +34,21 @@ pub(super) async fn tail(
     output: &mut Output,
 ) -> anyhow::Result<()> {
     let filters = &arguments.filters;
-    let first = filters
+    let first_page = filters
         .fetch(client, arguments.lines, Position::default())
         .await?;
-    warn(&first.warnings);
+    warn(&first_page.warnings);
 
     // The API returns alerts newest first, so reverse them.
-    let recent = first.alerts.iter().take(arguments.lines);
+    let recent = first_page.alerts.iter().take(arguments.lines);
     print(recent.rev(), output)?;
 
     let mut previous_gap = None;
-    warn_about_gap(first.missing, &mut previous_gap);
+    warn_about_gap(first_page.missing, &mut previous_gap);
 
-    // Each poll requests the alerts after `head`.
-    let mut head = first.head;
+    // `head` marks the newest position seen so far in the alert history. Each poll requests the
+    // alerts after it.
+    let mut head = first_page.head;
     let mut is_reachable = true;
     loop {
         tokio::time::sleep(arguments.interval).await;
@@ -62,7 +63,7 @@ pub(super) async fn tail(
                 head = page.head.or(head);
             }
             Err(error @ RequestError::Rejected(_)) => return Err(error.into()),
-            Err(error @ RequestError::Unreachable(_)) => {
+            Err(error @ RequestError::Transient(_)) => {
                 if is_reachable {
                     message(&format!("warning: {error}; retrying"));
                 }
@@ -98,14 +99,14 @@ async fn fetch_newer(
     Ok(all)
 }
 
-/// Warns about a gap in the member's history, unless the previous response reported the same gap.
-fn warn_about_gap(missing: Option<String>, previous: &mut Option<String>) {
-    if let Some(gap) = &missing
-        && missing != *previous
+/// Warns about a gap in the alert history, unless the previous response reported the same gap.
+fn warn_about_gap(current: Option<String>, previous: &mut Option<String>) {
+    if let Some(gap) = &current
+        && current != *previous
     {
         warn(&[format!("some alerts may not be shown: {gap}")]);
     }
-    *previous = missing;
+    *previous = current;
 }
 
 fn print<'a>(alerts: impl Iterator<Item = &'a Alert>, output: &mut Output) -> anyhow::Result<()> {

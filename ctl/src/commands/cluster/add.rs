@@ -16,8 +16,8 @@ pub(crate) struct AddArguments {
     /// DNS name or IP address of the new host. With --raft, specify the name in the aggregator's
     /// certificate instead.
     host: String,
-    /// Address that other members connect to. Use this if the aggregator already has a certificate
-    /// and configuration; only the join token is printed.
+    /// Address that other members connect to. Use this option if the new aggregator already has a
+    /// certificate and configuration. Prints only the join token instead of a full join command.
     #[arg(long, value_name = "HOST:PORT", requires = "ingest")]
     raft: Option<String>,
     /// Address that agents connect to; requires --raft.

@@ -1,5 +1,5 @@
 //! The `cluster backup` and `cluster verify-backup` commands. A backup's first line is a JSON
-//! manifest that records its size and checksum.
+//! manifest that records the size and checksum of the rest of the file.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -45,15 +45,15 @@ pub(super) async fn download(
         temp_file.write_all(&chunk).with_context(write_context)?;
     }
 
-    // Validate before committing, so that a corrupt download never ends up at `file`.
-    validate(temp_file.temporary_path())?;
+    // Verify before committing, so that a corrupt download never ends up at `file`.
+    verify(temp_file.temporary_path())?;
     temp_file.commit().with_context(write_context)?;
     verify_and_print(file, output)
 }
 
 /// Verifies a backup and prints a summary of its manifest.
 pub(super) fn verify_and_print(file: &Path, output: &mut Output) -> anyhow::Result<()> {
-    let manifest = validate(file)?;
+    let manifest = verify(file)?;
     let summary = format!(
         "{}: valid backup of cluster {}, log index {}, {} bytes",
         file.display(),
@@ -66,18 +66,17 @@ pub(super) fn verify_and_print(file: &Path, output: &mut Output) -> anyhow::Resu
     })
 }
 
-/// Validates a backup's size and checksum against its manifest, and returns the manifest.
-fn validate(path: &Path) -> anyhow::Result<Value> {
+/// Verifies a backup's size and checksum against its manifest, and returns the manifest.
+fn verify(path: &Path) -> anyhow::Result<Value> {
     let name = path.display();
     let read_context = || format!("failed to read {name}");
     let mut file = BufReader::new(File::open(path).with_context(read_context)?);
 
-    // The size and checksum cover everything after the manifest line.
-    let mut line = Vec::new();
+    let mut manifest_line = Vec::new();
     io::Read::take(&mut file, MANIFEST_BYTES_MAX as u64)
-        .read_until(b'\n', &mut line)
+        .read_until(b'\n', &mut manifest_line)
         .with_context(read_context)?;
-    let manifest: Value = serde_json::from_slice(&line).unwrap_or_default();
+    let manifest: Value = serde_json::from_slice(&manifest_line).unwrap_or_default();
     if manifest["kind"] != "tiercel-backup" {
         bail!("{name} is not a backup: expected a file created by `tiercelctl cluster backup`");
     }
@@ -131,14 +130,14 @@ mod tests {
         let manifest = json!({"kind": "tiercel-backup", "bytes": 5, "sha256": sha256});
         let error = |content: &str| {
             std::fs::write(&path, format!("{manifest}\n{content}")).unwrap();
-            validate(&path).map_or_else(|error| error.to_string(), |_| "none".to_owned())
+            verify(&path).map_or_else(|error| error.to_string(), |_| "none".to_owned())
         };
         assert_eq!(error("hello"), "none");
         assert!(error("hell").ends_with("is truncated: 4 of 5 bytes"));
         assert!(error("hallo").contains("is corrupt"));
         std::fs::write(&path, "hello").unwrap();
         assert!(
-            validate(&path)
+            verify(&path)
                 .unwrap_err()
                 .to_string()
                 .contains("is not a backup")

@@ -38,8 +38,8 @@ pub(crate) enum ClusterCommand {
         #[arg(long, default_value = "2m", value_parser = humantime::parse_duration, value_name = "DURATION")]
         timeout: Duration,
     },
-    /// Register a new member and print the command to run on its host. The command is valid for one
-    /// day.
+    /// Register a new member and print the join command to run on its host. The join command is
+    /// valid for 24 hours.
     Add(add::AddArguments),
     /// Promote a learner to voter.
     Promote {
@@ -48,11 +48,12 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         change: ChangeArguments,
     },
-    /// Remove a member permanently, or revoke a join token.
+    /// Remove a member permanently. If it hasn't joined yet, revoke its join token.
     Remove {
         /// Name or ID.
         member: String,
-        /// Remove the member even if too few others are reachable. The cluster may lose its quorum.
+        /// Remove the member even if too few other members are reachable. The cluster may lose its
+        /// quorum.
         #[arg(long)]
         force: bool,
     },
@@ -92,14 +93,15 @@ pub(crate) enum ClusterCommand {
     /// Confirm that the members' clocks are correct after a clock jump or outage. The cluster
     /// adopts the new time immediately and deletes data that is past its retention period.
     ConfirmTime,
-    /// Write a snapshot on the connected member, so that it can truncate its log.
+    /// Write a snapshot on the member that you are connected to, so that it can truncate its Raft
+    /// log.
     Snapshot,
     /// Back up the replicated state to a file and verify it.
     Backup {
         /// Output file; must not already exist.
         file: PathBuf,
-        /// Back up the connected member's state without requiring a quorum. Recent changes may be
-        /// missing.
+        /// Back up the state of the member that you are connected to, without requiring a quorum.
+        /// Recent changes may be missing.
         #[arg(long)]
         stale: bool,
     },
@@ -142,7 +144,7 @@ pub(crate) async fn run(
     command: &ClusterCommand,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    // This command must work without credentials, so handle it before creating the client. Its
+    // `verify-backup` must work without credentials, so handle it before creating the client. Its
     // `match` arm below is unreachable.
     if let ClusterCommand::VerifyBackup { file } = command {
         return backup::verify_and_print(file, output);
@@ -285,7 +287,7 @@ async fn post_with_retry(
             Err(error) => error.to_string(),
         };
 
-        // Drop the error's second line, which is a hint to use `--wait`.
+        // Drop the hint on the error's second line, which may suggest using `--wait`.
         let reason = error.lines().next().unwrap_or_default();
         if reason != last_reason {
             message(&format!("waiting: {reason}"));

@@ -7,14 +7,14 @@ use crate::client::Client;
 use crate::output::{Output, optional};
 use crate::table::Table;
 
-/// Shows the cluster as seen by the connected member.
+/// Shows the cluster as seen by the member that the client is connected to.
 pub(super) async fn status(client: &Client, output: &mut Output) -> anyhow::Result<()> {
     let status: Status = client.get("/api/v1/status", &[]).await?;
     output.document(&status, details)
 }
 
 fn details(status: &Status) -> Vec<String> {
-    let mut lines = local_member(status).lines();
+    let mut lines = connected_member(status).lines();
     lines.push(String::new());
     lines.extend(members(status).lines());
     lines.push(String::new());
@@ -26,8 +26,8 @@ fn details(status: &Status) -> Vec<String> {
     lines
 }
 
-/// Describes the connected member. The first label-value pair serves as the table header.
-fn local_member(status: &Status) -> Table {
+/// The first label-value pair serves as the table header.
+fn connected_member(status: &Status) -> Table {
     let applied = optional(status.applied_index);
     let last_index = optional(status.last_log_index);
     let ready = match &status.not_ready {

@@ -10,12 +10,11 @@ use crate::output::{Output, message};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The maximum lag for a member to be considered up to date. A busy cluster always has some entries
-/// in flight.
+/// The number of Raft log entries by which a member can lag and still count as up to date. A busy
+/// cluster always has some entries in flight.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// Waits until it is safe to stop a member. Tolerates the connected member being temporarily
-/// unreachable.
+/// Waits until it is safe to stop a member. Keeps polling after transient request errors.
 pub(super) async fn wait(
     client: &Client,
     timeout: Duration,
@@ -29,7 +28,7 @@ pub(super) async fn wait(
                 None => return output.document(&report, |_| vec![summary(&status)]),
                 Some(reason) => reason,
             },
-            Err(RequestError::Unreachable(error)) => format!("{error:#}"),
+            Err(RequestError::Transient(error)) => format!("{error:#}"),
             Err(error @ RequestError::Rejected(_)) => return Err(error.into()),
         };
 
@@ -117,7 +116,7 @@ mod tests {
             reachable: false,
             ..member(3, 0)
         });
-        let leader = Status {
+        let with_leader = Status {
             leader: Some(1),
             ..Default::default()
         };
@@ -128,13 +127,13 @@ mod tests {
             "no leader"
         );
         assert_eq!(
-            not_ready_reason(&leader, &unreachable).unwrap(),
+            not_ready_reason(&with_leader, &unreachable).unwrap(),
             "member 3 is unreachable"
         );
         assert_eq!(
-            not_ready_reason(&leader, &lagging).unwrap(),
+            not_ready_reason(&with_leader, &lagging).unwrap(),
             "member 3 is 1001 log entries behind"
         );
-        assert_eq!(not_ready_reason(&leader, &up_to_date), None);
+        assert_eq!(not_ready_reason(&with_leader, &up_to_date), None);
     }
 }

@@ -65,7 +65,7 @@ pub(super) fn timeline(details: &IncidentDetails) -> Table {
 }
 
 pub(super) fn running_lines(running: &RunningProcesses) -> Vec<String> {
-    let mut lines = Vec::from_iter(running.processes.iter().map(describe));
+    let mut lines = Vec::from_iter(running.processes.iter().map(describe_process));
     let unlisted = running.total.saturating_sub(lines.len() as u64);
     if unlisted > 0 {
         lines.push(format!("and {unlisted} more"));
@@ -80,7 +80,7 @@ pub(super) fn running_lines(running: &RunningProcesses) -> Vec<String> {
     lines
 }
 
-pub(super) fn describe(process: &RunningProcess) -> String {
+pub(super) fn describe_process(process: &RunningProcess) -> String {
     let mut details = vec![
         format!("PID {} on {}", process.pid, process.hostname),
         process.user.clone(),
@@ -90,7 +90,8 @@ pub(super) fn describe(process: &RunningProcess) -> String {
     format!("{} ({})", process.command, details.join(", "))
 }
 
-/// Returns one line per notable indicator, followed by a count of any routine indicators.
+/// Returns one line per indicator, except that routine indicators, such as system binaries, are
+/// only counted.
 pub(super) fn indicator_lines(activity: &Activity) -> Vec<String> {
     let notable = activity
         .indicators

@@ -1,4 +1,5 @@
-//! The triage commands: `incidents acknowledge`, `resolve`, `reopen`, `assign` and `comment`.
+//! The triage commands: `incidents acknowledge`, `resolve`, `reopen`, `assign` and `comment`. Each
+//! command submits a *decision*, which applies one action to one or more incidents.
 
 use std::time::SystemTime;
 
@@ -25,8 +26,8 @@ const PROCESS_CHECKS_MAX: usize = 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct DecisionArguments {
-    /// IDs, as shown by `incidents list`. Use ID@REVISION from `incidents show` to exclude findings
-    /// that arrived after that revision.
+    /// Incident IDs, as shown by `incidents list`. Use ID@REVISION from `incidents show` to exclude
+    /// findings that arrived after that revision.
     #[arg(value_name = "ID", value_parser = parse_incident_ref, required_unless_present = "group", conflicts_with = "group")]
     incidents: Vec<SeenIncident>,
 
@@ -48,19 +49,23 @@ pub(crate) struct ResolveArguments {
     #[arg(long, value_parser = ["true_positive", "benign", "false_positive"])]
     classification: String,
 
-    /// Also silence this activity from this origin, for a duration such as 30days, or `forever`.
+    /// Also silence the same activity from the same origin. Specify a duration such as 30days, or
+    /// `forever`.
     #[arg(long, value_parser = parse_silence_end, value_name = "DURATION")]
     silence: Option<String>,
 
-    /// Silence all routine administration by this login, not just the rules that fired.
+    /// Silence the rules that routine administration triggers, instead of the rules that fired.
+    /// Applies only if the origin is a login.
     #[arg(long, requires = "silence")]
     administration: bool,
 
-    /// Hosts for the silence, such as 'db-1,web-*' or '*' [default: the incidents' hosts].
+    /// Hosts that the silence applies to, such as 'db-1,web-*' or '*' [default: the incidents'
+    /// hosts].
     #[arg(long, requires = "silence", value_delimiter = ',')]
     hosts: Option<Vec<String>>,
 
-    /// Client addresses for the silence, such as '192.0.2.*' [default: the login's address].
+    /// Client addresses that the silence applies to, such as '192.0.2.*' [default: the address that
+    /// the login came from].
     #[arg(long, requires = "silence", value_delimiter = ',')]
     addresses: Option<Vec<String>>,
 }
@@ -153,15 +158,15 @@ async fn fetch_group_incidents(
         )]);
     }
 
-    let seen = page.incidents.into_iter().map(|incident| SeenIncident {
+    let incidents = page.incidents.into_iter().map(|incident| SeenIncident {
         id: incident.id,
         revision: None,
     });
-    Ok(seen.collect())
+    Ok(incidents.collect())
 }
 
 /// Submits a decision and prints a summary of each affected incident.
-pub(super) async fn send(
+pub(super) async fn submit(
     client: &Client,
     decision: &NewDecision,
     output: &mut Output,
@@ -190,7 +195,10 @@ async fn warn_about_running_processes(client: &Client, decision: &NewDecision) {
         // If the alert list is incomplete, any process may have triggered an alert.
         let processes = running.processes.iter();
         for process in processes.filter(|process| process.alerted || !running.alerts_complete) {
-            warn(&[format!("still running: {}", activity::describe(process))]);
+            warn(&[format!(
+                "still running: {}",
+                activity::describe_process(process)
+            )]);
         }
         for MissingHost { hostname, reason } in &running.missing {
             warn(&[format!(
@@ -217,7 +225,7 @@ pub(super) async fn resolve(
     warn_about_running_processes(client, &decision).await;
 
     let Some(ends_at) = &arguments.silence else {
-        return send(client, &decision, output).await;
+        return submit(client, &decision, output).await;
     };
 
     ensure!(
@@ -244,7 +252,7 @@ pub(super) async fn resolve(
     for (incident, proposed) in decision.incidents.iter_mut().zip(&proposal.incidents) {
         incident.revision = incident.revision.or(proposed.revision);
     }
-    send(client, &decision, output).await?;
+    submit(client, &decision, output).await?;
 
     let silence = NewSilence {
         matchers: proposal.matchers,

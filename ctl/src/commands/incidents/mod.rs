@@ -93,7 +93,8 @@ pub(crate) struct ListArguments {
     /// Show only incidents that started before this time.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Sort order: most recent alert first, or queue order.
+    /// Sort order: `last_seen` puts the incident with the most recent alert first; `priority` uses
+    /// the same order as `incidents queue`.
     #[arg(long, default_value = "last_seen", value_parser = ["last_seen", "priority"])]
     sort: String,
     /// Maximum number of incidents, up to 1,000.
@@ -103,7 +104,7 @@ pub(crate) struct ListArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct Selection {
-    /// ID, as shown by `incidents list`.
+    /// Incident ID, as shown by `incidents list`.
     id: String,
 }
 
@@ -143,7 +144,7 @@ pub(crate) async fn run(
             decision
         }
     };
-    decide::send(client, &decision, output).await
+    decide::submit(client, &decision, output).await
 }
 
 impl Selection {
@@ -186,7 +187,7 @@ fn queue_table(groups: &[IncidentGroup]) -> Table {
         "ORIGIN",
         "RULES",
     ])
-    .with_wide(&["ASSIGNEES", "FIRST INCIDENT", "ACTIVITY"]);
+    .with_wide_columns(&["ASSIGNEES", "FIRST INCIDENT", "ACTIVITY"]);
 
     for group in groups {
         table.row(&[
@@ -271,7 +272,7 @@ fn table(incidents: &[Incident]) -> Table {
         "FINDINGS",
         "ORIGIN",
     ])
-    .with_wide(&["FIRST SEEN", "ALERTS", "TACTICS", "REVISION", "GROUP"]);
+    .with_wide_columns(&["FIRST SEEN", "ALERTS", "TACTICS", "REVISION", "GROUP"]);
 
     for incident in incidents {
         table.row(&[

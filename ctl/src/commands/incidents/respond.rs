@@ -16,7 +16,7 @@ use crate::output::Output;
 pub(crate) struct RespondArguments {
     #[command(flatten)]
     selection: Selection,
-    /// Action to take. The node must allow it in `response.manual`.
+    /// Action to take. The agent's `response.manual` setting must allow it.
     #[arg(value_parser = PossibleValuesParser::new(ResponseAction::NAMES))]
     action: String,
     /// PID of a running process, as shown by `incidents show`.
@@ -41,7 +41,7 @@ pub(crate) struct UndoArguments {
     #[command(flatten)]
     selection: Selection,
     /// ID of the pause or isolation, as shown by `incidents show`.
-    action: String,
+    action_id: String,
     /// Reason to record in the audit log and incident log.
     #[arg(long, default_value = "")]
     reason: String,
@@ -105,7 +105,7 @@ pub(super) async fn undo(
         .find(|host| {
             host.active
                 .iter()
-                .any(|active| active.id == arguments.action)
+                .any(|active| active.id == arguments.action_id)
         })
         .context(
             "the incident has no active action with this ID; run `incidents show` to list active \
@@ -114,7 +114,7 @@ pub(super) async fn undo(
 
     let request = UndoRequest {
         hostname: host.hostname,
-        id: arguments.action.clone(),
+        id: arguments.action_id.clone(),
         reason: arguments.reason.clone(),
     };
     let response = client
@@ -123,8 +123,8 @@ pub(super) async fn undo(
     print(&response, &ResponseOutcome::Undone, output)
 }
 
-/// Prints the result of a response action. Fails if it isn't `expected`, so that scripts get a
-/// nonzero exit status.
+/// Prints the result of a response action. Fails if the outcome differs from `expected`, so that
+/// scripts get a nonzero exit status.
 fn print(
     response: &ResponseResult,
     expected: &ResponseOutcome,

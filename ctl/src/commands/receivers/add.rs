@@ -31,8 +31,9 @@ pub(crate) struct AddArguments {
     #[arg(value_name = "KEY=VALUE")]
     settings: Vec<String>,
 
-    /// Prompt for a secret, or read it from standard input. The cluster stores it in a file on each
-    /// member and sets KEY_file to that path.
+    /// Name of a secret setting, such as url. Prompts for the value, or reads it from standard
+    /// input. The cluster stores the value in a file on each member and sets KEY_file to that
+    /// file's path.
     #[arg(long, value_name = "KEY")]
     secret: Option<String>,
 
@@ -40,7 +41,7 @@ pub(crate) struct AddArguments {
     #[arg(long, default_value = "warning", conflicts_with_all = ["archive", "replace"])]
     priority: String,
 
-    /// Add an archive, which gets every alert and has no route.
+    /// Add the receiver as an archive, which gets every alert and has no route.
     #[arg(long)]
     archive: bool,
 
@@ -48,7 +49,8 @@ pub(crate) struct AddArguments {
     #[arg(long)]
     replace: bool,
 
-    /// Skip the test alert, which also goes to any other receiver with a matching route.
+    /// Don't send a test alert. The test alert is routed like a real one, so it can also reach
+    /// other receivers.
     #[arg(long)]
     no_test: bool,
 }
@@ -128,7 +130,7 @@ fn parse_value(text: &str) -> anyhow::Result<Value> {
     }
 }
 
-/// Sets a key such as `basic_auth.username`.
+/// Sets the value at a dotted key such as `basic_auth.username`. Fails if the key is already set.
 fn set(settings: &mut Value, key: &str, value: Value) -> anyhow::Result<()> {
     let mut slot = settings;
     for part in key.split('.') {
@@ -167,8 +169,9 @@ fn put_receiver(config: &mut Value, receiver: Value, replace: bool) -> anyhow::R
     Ok(())
 }
 
-/// Copies type-independent options, such as `mode`, from `existing` to `receiver`. Otherwise
-/// replacing an archive's secret would turn it into a regular receiver with no route.
+/// Copies the options that all receiver types share, such as `mode`, from `existing` to `receiver`.
+/// Without this, replacing an archive's secret would turn the archive into a regular receiver with
+/// no route.
 fn inherit_options(existing: &Value, mut receiver: Value) -> Value {
     if let Some(receiver) = receiver.as_object_mut() {
         for key in ["mode", "delivery", "action_links", "matchers"] {
@@ -227,7 +230,7 @@ async fn send_test_alert(
 ) -> anyhow::Result<()> {
     let name = &arguments.name;
     // A unique rule and hostname keep the alert from being deduplicated or added to an existing
-    // thread.
+    // notification thread.
     let event = json!({
         "rule": format!("Test alert for receiver {name}"),
         "priority": arguments.priority,

@@ -11,7 +11,7 @@ use crate::output::{warn, yaml};
 /// A working copy of the shared configuration.
 pub(super) struct Draft {
     pub(super) config: Value,
-    previous: Config,
+    base: Config,
 }
 
 impl Draft {
@@ -21,27 +21,27 @@ impl Draft {
     /// Fails if the shared configuration comes from the members' files, which an edit would leave
     /// out of date.
     pub(super) async fn fetch(client: &Client) -> anyhow::Result<Self> {
-        let previous: Config = client.get(CONFIG, &[]).await?;
+        let base: Config = client.get(CONFIG, &[]).await?;
         ensure!(
-            !previous.from_files,
+            !base.from_files,
             "this cluster's routes and receivers are defined in each member's aggregator.yaml or \
              in the Helm values\nhint: edit them there, or remove the shared sections from those \
              files to manage them with tiercelctl"
         );
 
         Ok(Self {
-            config: parse(&previous.text)?,
-            previous,
+            config: parse(&base.text)?,
+            base,
         })
     }
 
-    /// Applies the draft and waits until it is active on the connected member. Returns the new
-    /// version number.
+    /// Applies the draft and waits until it is active on the member that the client is connected
+    /// to. Returns the new version number.
     ///
     /// # Errors
     /// Fails if the draft is invalid or the configuration was modified concurrently.
     pub(super) async fn apply(self, client: &Client) -> anyhow::Result<u64> {
-        let Config { version, text, .. } = self.previous;
+        let Config { version, text, .. } = self.base;
         let request = NewConfig {
             text: yaml(&self.config)?,
             file: "the new configuration".to_owned(),

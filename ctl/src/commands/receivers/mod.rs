@@ -25,7 +25,8 @@ pub(crate) enum ReceiverCommand {
     },
     /// List receivers with their pending and delivered notification counts.
     List,
-    /// Send a test notification from the connected member, and show the response.
+    /// Send a test notification from the member that you are connected to, and show the receiver's
+    /// response.
     Test {
         /// Receiver name.
         name: String,
@@ -73,13 +74,12 @@ async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
         bail!("{member} failed to deliver the test notification after {duration_ms} ms: {error}");
     }
     if !output.is_structured() {
-        // The reference is the message ID that the receiver returned, if any.
-        let reference = reference
+        let message_id_suffix = reference
             .as_ref()
-            .map(|reference| format!(" (message ID {reference})"))
+            .map(|message_id| format!(" (message ID {message_id})"))
             .unwrap_or_default();
         output.line(&format!(
-            "{member} delivered a test notification in {duration_ms} ms{reference}"
+            "{member} delivered a test notification in {duration_ms} ms{message_id_suffix}"
         ))?;
     }
     Ok(())
@@ -96,7 +96,7 @@ fn table(receivers: &[Receiver]) -> Table {
         "LATENCY P99",
         "LAST ERROR",
     ])
-    .with_wide(&[
+    .with_wide_columns(&[
         "SINCE",
         "LAST FAILED AT",
         "SENDING",
@@ -143,7 +143,7 @@ mod tests {
             "last_error_at": "2026-11-23T10:33:20Z",
         }))
         .unwrap();
-        let lines = table(&[pager]).without_wide().lines();
+        let lines = table(&[pager]).without_wide_columns().lines();
         assert_eq!(
             lines[1],
             "pager  webhook  failed  3        -             7          190 ms       HTTP 503"

@@ -21,8 +21,8 @@ pub(super) async fn remove(client: &Client, name: &str, output: &mut Output) -> 
     draft.config["receivers"] = receivers.into();
     remove_routes(&mut draft.config["route"], name);
 
-    // If anything still refers to the receiver, the cluster rejects the draft and reports the
-    // location.
+    // If the configuration still refers to the receiver elsewhere, the cluster rejects the draft
+    // with an error that points to the reference.
     let version = draft.apply(client).await?;
     Ok(output.line(&format!(
         "removed receiver `{name}` (configuration version {version})"

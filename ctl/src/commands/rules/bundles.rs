@@ -52,8 +52,8 @@ pub(crate) struct PushArguments {
     )]
     signing_key: Option<PathBuf>,
 
-    /// Node label selector for the pool, such as `pool=gpu,zone=~eu-.*` [default: all nodes that
-    /// aren't in another pool].
+    /// Label selector for the pool of nodes that get the bundle, such as `pool=gpu,zone=~eu-.*`
+    /// [default: all nodes that aren't in another pool].
     #[arg(long, value_delimiter = ',', value_name = "MATCHERS")]
     selector: Vec<String>,
 
@@ -67,11 +67,12 @@ pub(crate) struct PushArguments {
     #[arg(long, default_value = "5m", value_parser = humantime::parse_duration, value_name = "DURATION")]
     canary_period: Duration,
 
-    /// Maximum increase in alerts per minute for any one rule on a node.
+    /// Maximum increase in alerts per minute for any one rule on a node during the canary period.
     #[arg(long, default_value_t = 100, value_name = "NUMBER")]
     max_alerts: u32,
 
-    /// Maximum increase in an agent's CPU usage over a minute, as a percentage of one core.
+    /// Maximum increase in an agent's CPU usage during the canary period, as a percentage of one
+    /// core averaged over a minute.
     #[arg(long, default_value_t = 25, value_name = "PERCENT")]
     max_cpu: u32,
 
@@ -188,7 +189,7 @@ pub(super) async fn diff(client: &Client, version: u64, output: &mut Output) -> 
     let response: RuleBundleDiff = client
         .get(&format!("{BUNDLES}/{version}/diff"), &[])
         .await?;
-    output.document(&response, |found| lines(&found.diff))
+    output.document(&response, |response| lines(&response.diff))
 }
 
 /// Promotes a bundle to all nodes in its pool.
@@ -262,9 +263,9 @@ async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Resul
         humantime::format_duration(timeout)
     ));
 
-    let started = Instant::now();
+    let started_at = Instant::now();
     let mut last_progress = String::new();
-    while started.elapsed() < timeout {
+    while started_at.elapsed() < timeout {
         tokio::time::sleep(POLL_INTERVAL).await;
         let bundles = fetch_bundles(client)
             .await
@@ -323,7 +324,7 @@ fn table(bundles: &[RuleBundle]) -> Table {
         "AUTHOR",
         "MESSAGE",
     ])
-    .with_wide(&["CANARY", "COMMENT"]);
+    .with_wide_columns(&["CANARY", "COMMENT"]);
 
     for bundle in bundles {
         let pool = if bundle.selector.is_empty() {

@@ -25,7 +25,8 @@ pub(crate) enum RulesCommand {
     },
     /// Create a signing key for rule bundles and print its public key.
     Keygen {
-        /// Private key file. If it already exists, the command only prints the public key.
+        /// File to write the private key to. If the file already exists, the command just prints
+        /// its public key.
         file: PathBuf,
     },
     /// Validate and sign rule files, and distribute them as a bundle that replaces the agents'
@@ -33,13 +34,13 @@ pub(crate) enum RulesCommand {
     Push(bundles::PushArguments),
     /// List rule bundles and their rollout progress.
     Status,
-    /// Show how a rule bundle differs from the previous bundle in its pool.
+    /// Show how a rule bundle differs from the previous bundle for the same pool of nodes.
     Diff {
         /// Bundle version.
         #[arg(value_name = "VERSION")]
         number: u64,
     },
-    /// Promote a rule bundle to its pool without waiting for the canary nodes.
+    /// Roll out a rule bundle to all nodes in its pool without waiting for the canary nodes.
     Promote {
         /// Bundle version.
         #[arg(value_name = "VERSION")]
@@ -84,7 +85,7 @@ async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
     output.list(&response.rules, table, "no rules")
 }
 
-/// Shows a rule with all of its definitions.
+/// Shows a rule. If agents define it differently, shows each definition.
 async fn show(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
     let rule: RuleDetails = client
         .get(&format!("{RULES}/{}", encode_segment(name.trim())), &[])
@@ -98,11 +99,8 @@ async fn show(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
 }
 
 fn table(rules: &[Rule]) -> Table {
-    let mut table = Table::new(&["PRIORITY", "AGENTS", "ALERTS", "NAME", "NOTES"]).with_wide(&[
-        "LAST ALERT",
-        "SOURCE",
-        "TAGS",
-    ]);
+    let mut table = Table::new(&["PRIORITY", "AGENTS", "ALERTS", "NAME", "NOTES"])
+        .with_wide_columns(&["LAST ALERT", "SOURCE", "TAGS"]);
 
     for rule in rules {
         let mut notes = Vec::new();
@@ -165,7 +163,9 @@ mod tests {
     #[test]
     fn list_shows_different_definitions() {
         let rule = json!({"name": "Shell", "priority": "Critical", "agents": 3, "definitions": 2, "alerts": 7});
-        let lines = table(&[from_value(rule).unwrap()]).without_wide().lines();
+        let lines = table(&[from_value(rule).unwrap()])
+            .without_wide_columns()
+            .lines();
         assert_eq!(
             lines[1],
             "Critical  3       7       Shell  2 different definitions, disabled"

@@ -1,4 +1,5 @@
-//! Reads a bundle's files from directories, ConfigMaps and OCI artifacts.
+//! Reads the rule files for a bundle from local files, directories, ConfigMap manifests and OCI
+//! artifacts.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,21 +1,22 @@
-//! Finds tests that make a condition impossible to match: mutually exclusive pairs, and `evt.type`
-//! comparisons that match no event type.
+//! Finds comparisons that make a condition impossible to match: mutually exclusive pairs, and
+//! `evt.type` comparisons that match no event type.
 
 use tiercel_alert::Text;
 
 use crate::condition::ast::{Check, Expression, Operator, Test};
-use crate::condition::compile::predicate;
+use crate::condition::compile::compile_predicate;
 use crate::condition::predicate::{self, Predicate};
 use crate::condition::transform::Source;
 use crate::event::EventKind;
 use crate::field::{Argument, FieldId, FieldRef, FieldType, Value};
 
-/// A test that must be true (or false, if negated) for the condition to match.
+/// A check, such as `proc.name = a`, that must be true (or false, if negated) for the condition to
+/// match.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Requirement<'a> {
     check: &'a Check,
     negated: bool,
-    /// Whether the test is in a macro, in which case its offset is relative to the macro's source.
+    /// Whether the check is in a macro, in which case its offset is relative to the macro's source.
     in_macro: bool,
 }
 
@@ -28,7 +29,7 @@ pub(crate) struct Contradiction {
     pub(crate) message: String,
 }
 
-/// Returns the tests that must all match for the condition to match.
+/// Returns the requirements that must all hold for the condition to match.
 pub(crate) fn requirements(expression: &Expression) -> Vec<Requirement<'_>> {
     let mut found = Vec::new();
     collect(expression, false, false, &mut found);
@@ -59,7 +60,7 @@ fn collect<'a>(
 }
 
 /// Returns the first pair of requirements that can't both hold, such as `proc.name = a` and
-/// `proc.name = b`. Ignores contradictions that lie entirely within `known`.
+/// `proc.name = b`. At least one of the two comes from `new`.
 pub(crate) fn find_contradiction(
     known: &[Requirement<'_>],
     new: &[Requirement<'_>],
@@ -75,8 +76,10 @@ pub(crate) fn find_contradiction(
     };
 
     // We can only prove a contradiction if one requirement enumerates its possible values.
-    let mut with_constants = all.iter().filter(|compiled| !compiled.constants.is_empty());
-    let (one, other) = with_constants.find_map(|one| {
+    let mut with_allowed_values = all
+        .iter()
+        .filter(|compiled| !compiled.allowed_values.is_empty());
+    let (one, other) = with_allowed_values.find_map(|one| {
         let other = all
             .iter()
             .find(|other| (is_new(one) || is_new(other)) && one.excludes(other))?;
@@ -97,14 +100,14 @@ struct CompiledRequirement<'a> {
     requirement: Requirement<'a>,
     field: FieldRef,
     predicate: Predicate,
-    /// The only values that match, if the requirement lists them.
-    constants: Vec<Text>,
+    /// The values listed by a non-negated `=` or `in`. Empty for any other requirement.
+    allowed_values: Vec<Text>,
 }
 
 impl<'a> CompiledRequirement<'a> {
     /// Returns `None` unless the requirement compares a single-valued string field with constants.
     fn new(requirement: &Requirement<'a>) -> Option<Self> {
-        let predicate = predicate(requirement.check).ok()?;
+        let predicate = compile_predicate(requirement.check).ok()?;
         let Source::Field(field) = &predicate.source else {
             return None;
         };
@@ -128,7 +131,7 @@ impl<'a> CompiledRequirement<'a> {
         let lists_values =
             matches!(operator, Operator::Equal | Operator::In) && !requirement.negated;
         let literals = if lists_values { right.literals() } else { &[] };
-        let constants = literals
+        let allowed_values = literals
             .iter()
             .map(|literal| literal.text().into())
             .collect();
@@ -137,13 +140,13 @@ impl<'a> CompiledRequirement<'a> {
             requirement: *requirement,
             field,
             predicate,
-            constants,
+            allowed_values,
         })
     }
 
     /// Returns whether no value can match both requirements.
     fn excludes(&self, other: &Self) -> bool {
-        self.field == other.field && !self.constants.iter().any(|constant| other.allows(constant))
+        self.field == other.field && !self.allowed_values.iter().any(|value| other.allows(value))
     }
 
     fn allows(&self, text: &str) -> bool {
@@ -159,7 +162,7 @@ impl std::fmt::Display for CompiledRequirement<'_> {
 }
 
 /// Returns whether a field is a single-valued string. Without an index, `proc.aname` and similar
-/// fields are multivalued: two tests can each match a different ancestor.
+/// fields are multivalued: two checks can each match a different ancestor.
 fn is_single_string(field: &FieldRef) -> bool {
     let is_multivalued = matches!(
         (field.id, &field.argument),
@@ -180,7 +183,7 @@ fn is_single_string(field: &FieldRef) -> bool {
 
 /// Returns whether `check` is an `evt.type` comparison that can never match.
 pub(crate) fn matches_no_event_type(check: &Check) -> bool {
-    let Ok(predicate) = predicate(check) else {
+    let Ok(predicate) = compile_predicate(check) else {
         return false;
     };
     let Source::Field(FieldRef {

@@ -1,4 +1,4 @@
-//! The fields and event types that a condition uses.
+//! Finds the fields, event types and hostnames that a condition uses.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::field::{FieldId, FieldRef};
 /// A field or event type in a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Dependency {
-    /// Byte offset of the name.
+    /// Byte offset of the field name or event type name.
     pub(crate) offset: usize,
     /// The macro that contains the name; `None` for the condition itself.
     pub(crate) macro_name: Option<Arc<str>>,
@@ -87,7 +87,7 @@ impl Visitor {
         }
     }
 
-    /// Records the fields that a test reads and the event types that it selects.
+    /// Records the fields that `check` reads and the event types that it selects.
     fn check(&mut self, check: &Check, negated: bool) {
         match &check.left {
             Operand::Field(field) => self.field(field),

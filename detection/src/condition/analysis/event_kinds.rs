@@ -1,5 +1,5 @@
-//! Determines which event kinds can match a condition. This drives both the rule index and event
-//! capture.
+//! Determines which event kinds can match a condition. The result is used to index rules and to
+//! decide which events to capture.
 
 use crate::condition::CompileError;
 use crate::condition::ast::{
@@ -7,14 +7,15 @@ use crate::condition::ast::{
 };
 use crate::event::{EventKind, KindSet};
 
-/// Returns a superset of the event kinds that can match. Only considers tests on `evt.type` and
-/// `syscall.type`, and tests on `evt.num` that are always true or always false.
+/// Returns a superset of the event kinds that can match. Only considers checks on `evt.type` and
+/// `syscall.type`, and checks on `evt.num` that are always true or always false.
 pub fn required_kinds(expression: &Expression) -> Result<KindSet, CompileError> {
     kinds(expression, false)
 }
 
 /// Returns the kinds that can match an expression, or its negation. Negation is pushed down to the
-/// tests. Complementing the result instead would lose kinds, because the result is a superset.
+/// individual checks. Complementing the result instead would lose kinds, because the result is a
+/// superset.
 fn kinds(expression: &Expression, negated: bool) -> Result<KindSet, CompileError> {
     match (expression, negated) {
         (Expression::And(parts), false) | (Expression::Or(parts), true) => {
@@ -36,7 +37,7 @@ fn kinds(expression: &Expression, negated: bool) -> Result<KindSet, CompileError
     }
 }
 
-/// Returns the event kinds that can match a test or its negation. Rules are indexed by kind, so it
+/// Returns the event kinds that can match `check` or its negation. Rules are indexed by kind, so it
 /// is an error to transform `evt.type` or compare it with another field.
 fn kinds_for_check(check: &Check, negated: bool) -> Result<KindSet, CompileError> {
     // Only a plain field that is compared with constants can exclude kinds.
@@ -62,11 +63,11 @@ fn kinds_for_check(check: &Check, negated: bool) -> Result<KindSet, CompileError
     match (field, right) {
         ("evt.type", Right::Field(_) | Right::Transformer(_)) => Err(not_indexable(check)),
         ("evt.type" | "syscall.type", Right::Literal(_) | Right::List(_)) if indexable => {
-            Ok(kinds_for_type_test(check, operator, right, negated))
+            Ok(kinds_for_type_check(check, operator, right, negated))
         }
         // By convention, rules use `evt.num = 0` to match nothing.
         ("evt.num", Right::Literal(_) | Right::List(_)) => {
-            Ok(kinds_for_number_test(operator, right, negated))
+            Ok(kinds_for_number_check(operator, right, negated))
         }
         _ => Ok(KindSet::all()),
     }
@@ -92,7 +93,12 @@ fn mentions_event_type(transformer: &Transformer) -> bool {
 }
 
 /// Returns the kinds that can match an event type comparison.
-fn kinds_for_type_test(check: &Check, operator: Operator, right: &Right, negated: bool) -> KindSet {
+fn kinds_for_type_check(
+    check: &Check,
+    operator: Operator,
+    right: &Right,
+    negated: bool,
+) -> KindSet {
     let named_kinds: KindSet = right
         .literals()
         .iter()
@@ -110,15 +116,15 @@ fn kinds_for_type_test(check: &Check, operator: Operator, right: &Right, negated
     match (has_modifier, excludes_names) {
         (false, false) => named_kinds,
         (false, true) => named_kinds.complement(),
-        // With a modifier, only equality tests narrow the result.
+        // With a modifier such as `anyof`, only a non-negated equality check narrows the result.
         (true, false) if !negated => named_kinds,
         (true, _) => KindSet::all(),
     }
 }
 
-/// Returns the kinds that can match an `evt.num` comparison. Event numbers start at 1, so a test
+/// Returns the kinds that can match an `evt.num` comparison. Event numbers start at 1, so a check
 /// such as `evt.num = 0` never matches.
-fn kinds_for_number_test(operator: Operator, right: &Right, negated: bool) -> KindSet {
+fn kinds_for_number_check(operator: Operator, right: &Right, negated: bool) -> KindSet {
     let numbers: Option<Vec<u64>> = right
         .literals()
         .iter()

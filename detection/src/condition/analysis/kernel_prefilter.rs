@@ -1,14 +1,16 @@
-//! Lowers a condition to tests for the BPF programs. The tests are necessary but not sufficient:
-//! every event that can match the condition passes them. Anything the kernel can't evaluate becomes
-//! `Terms::all()`, which passes every event.
+//! Lowers a condition to tests that the BPF programs can run. The result is a set of [`Terms`],
+//! where a term is a conjunction of tests. An event passes if it satisfies any term.
+//!
+//! Every event that can match the condition passes, but other events may pass too. Anything the
+//! kernel can't evaluate becomes `Terms::all()`, which passes every event.
 
 use tiercel_alert::Text;
 
 use crate::condition::ast::Modifier;
 use crate::condition::compare::{COPIED_ITEMS_MAX, Comparison, Relation, TextTest};
 use crate::condition::patterns::path_prefix::PrefixSet;
-use crate::condition::predicate::{Check, Predicate, Quantified};
-use crate::condition::program::{Link, Operation, Program};
+use crate::condition::predicate::{Check, Predicate, QuantifiedComparison};
+use crate::condition::program::{Link, Program, Step};
 use crate::condition::transform::Source;
 use crate::event::flags::{
     BPF_COMMANDS, CHMOD_MODE, CLONE_FLAGS, FILE_FLAGS, PTRACE_REQUESTS, SOCKET_FAMILIES,
@@ -22,7 +24,7 @@ use crate::kernel_filter::{
 /// The syscall return value for the highest Linux errno, `EHWPOISON`.
 const ERRNO_MIN: i64 = -133;
 
-/// The length at which a glob literal is considered selective enough.
+/// The length at which a literal part of a glob pattern is selective enough to filter on.
 const LITERAL_BYTES_MIN: usize = 4;
 
 /// Parameters that contain a path.
@@ -30,28 +32,28 @@ const PATH_PARAMETERS: [&str; 8] = [
     "path", "name", "filename", "pathname", "oldpath", "newpath", "linkpath", "target",
 ];
 
-/// Returns terms such that every matching event of this kind satisfies at least one.
+/// Lowers the condition at `link` for events of the given `kind`.
 pub(crate) fn kernel_prefilter(program: &Program, kind: EventKind, link: Link) -> Terms {
     let negated = link.is_negated();
-    match program.operation(link) {
-        Operation::Always if negated => Terms::none(),
-        Operation::Always => Terms::all(),
-        Operation::All(..) if negated => {
+    match program.step(link) {
+        Step::Always if negated => Terms::none(),
+        Step::Always => Terms::all(),
+        Step::All(..) if negated => {
             let negated_alternatives = program.negated_alternatives(link).iter();
             negated_alternatives.fold(Terms::none(), |terms, part| {
                 terms.or(kernel_prefilter(program, kind, part.not()))
             })
         }
-        Operation::All(..) => {
+        Step::All(..) => {
             let parts = program.conjuncts(&link).iter();
             parts.fold(Terms::all(), |terms, part| {
                 terms.and(&kernel_prefilter(program, kind, *part))
             })
         }
-        Operation::Test(test) => lower_predicate(kind, program.plan.test(test), negated),
-        // `Any` doesn't occur here. It represents a batch of tests, and batching is only applied to
-        // programs that evaluate events.
-        Operation::Any(..) => Terms::all(),
+        Step::Test(test) => lower_predicate(kind, program.plan.test(test), negated),
+        // `Any` represents a batch of tests. It doesn't occur here, because the programs compiled
+        // for kernel filtering aren't batched.
+        Step::Any(..) => Terms::all(),
     }
 }
 
@@ -60,7 +62,8 @@ fn lower_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Ter
     let Source::Field(field) = &predicate.source else {
         return Terms::all();
     };
-    let lower = |quantified: &Quantified| lower_quantified(kind, field, quantified, negated);
+    let lower =
+        |quantified: &QuantifiedComparison| lower_quantified(kind, field, quantified, negated);
 
     match &predicate.check {
         Check::Single(quantified) => lower(quantified),
@@ -89,18 +92,18 @@ fn lower_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Ter
 fn lower_quantified(
     kind: EventKind,
     field: &FieldRef,
-    quantified: &Quantified,
+    quantified: &QuantifiedComparison,
     negated: bool,
 ) -> Terms {
     // The kernel cannot test that all values of a field match.
-    if quantified.every {
+    if quantified.all_must_match {
         return Terms::all();
     }
     lower_comparison(kind, field, &quantified.comparison, negated)
 }
 
-/// Lowers a comparison between a field and constants. For fields with few possible values,
-/// evaluates the comparison against each one.
+/// Lowers a comparison between a field and constants. If the field has few possible values,
+/// evaluates the comparison against each value.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the BPF programs cannot test the other fields"
@@ -149,13 +152,15 @@ fn lower_comparison(
         {
             lower_integer(Quantity::Port, comparison, negated)
         }
-        // If the comparison fails for `false`, only events that change the name can match.
+        // If the comparison fails for `false`, only events that change the file descriptor's name
+        // can match.
         FieldId::FdNameChanged if !negated && !holds(&Value::Bool(false)) => {
             range_test(Quantity::NameChanged, only_true())
         }
         FieldId::UserUid => lower_integer(Quantity::User, comparison, negated),
-        // The kernel only knows whether a process is in a container. Host processes have the
-        // container ID `host`, so if that ID doesn't match, the kernel can require a container.
+        // The kernel knows whether a process is in a container, but not the container ID. Host
+        // processes have the ID `host`, so if the comparison fails for `host`, only processes in
+        // containers can match.
         FieldId::ContainerId if !holds(&Value::text("host")) => {
             range_test(Quantity::InContainer, only_true())
         }
@@ -221,8 +226,8 @@ fn lower_integer(quantity: Quantity, comparison: &Comparison, negated: bool) -> 
             Some(relation_ranges(*relation, *constant, negated))
         }
         Comparison::SignedIn(set) => Some(set_ranges(set.iter().copied(), negated)),
-        // Ranges are signed, so large unsigned values appear negative and must all pass. Constants
-        // that overflow `i64` aren't filtered.
+        // Ranges are signed, so large unsigned values appear negative and must all pass. If a
+        // constant overflows `i64`, every event passes.
         Comparison::Unsigned(relation, constant) => i64::try_from(*constant)
             .ok()
             .map(|constant| with_negatives(&relation_ranges(*relation, constant, negated))),
@@ -286,7 +291,7 @@ fn lower_access(kind: EventKind, id: FieldId, holds_if_true: bool, holds_if_fals
         kind,
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT
     );
-    let flags = |any| any_bit("flags", any);
+    let flags = |mask| any_bit("flags", mask);
     let mode = || any_bit("mode", access::MODE_EXECUTE);
     match (id, kind) {
         (FieldId::EvtIsOpenExec, kinds::CREAT) => mode(),
@@ -300,12 +305,12 @@ fn lower_access(kind: EventKind, id: FieldId, holds_if_true: bool, holds_if_fals
     }
 }
 
-/// Tests that a numeric parameter has any of the given bits set.
-fn any_bit(parameter: &'static str, any: u64) -> Terms {
+/// Tests that a numeric parameter has any of the bits in `mask` set.
+fn any_bit(parameter: &'static str, mask: u64) -> Terms {
     Terms::test(KernelTest::Bits {
         parameter,
         table: None,
-        any,
+        mask,
     })
 }
 
@@ -382,8 +387,8 @@ fn path_prefixes(set: &PrefixSet) -> Option<PathPatterns> {
         .then(|| PathPatterns::from_prefixes(prefixes))
 }
 
-/// Lowers a test on `fd.directory`. As in Falco, names without a slash belong to the root
-/// directory. These names aren't filtered.
+/// Lowers a test on `fd.directory`. As in Falco, a name without a slash counts as being in the root
+/// directory. The kernel doesn't filter out such names.
 fn lower_directory(comparison: &Comparison) -> Terms {
     let Comparison::Text(test) = comparison else {
         return Terms::all();
@@ -460,8 +465,8 @@ enum Encoding {
     Enum(&'static FlagTable),
 }
 
-/// Returns the encoding for parameters commonly used in rules. Other parameters, and events that
-/// encode them differently, aren't filtered.
+/// Returns the encoding of `parameter` in events of this `kind`. Covers only the parameters that
+/// rules commonly use, and returns `None` for the rest.
 fn encoding(kind: EventKind, parameter: &str) -> Option<Encoding> {
     Some(match (kind, parameter) {
         (kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT, "flags") => {
@@ -565,7 +570,7 @@ fn lower_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) ->
     Terms::test(KernelTest::Bits {
         parameter: name,
         table: Some(table),
-        any,
+        mask: any,
     })
 }
 

@@ -15,7 +15,7 @@ pub(crate) struct LintWarning {
     pub(crate) kind: LintWarningKind,
 }
 
-/// The type of a warning, which determines its code.
+/// The kind of a warning, which determines its diagnostic code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LintWarningKind {
     DeprecatedField,
@@ -28,23 +28,23 @@ pub(crate) enum LintWarningKind {
 /// Lints a condition without descending into macros, which are linted separately.
 pub(crate) fn lint_warnings(expression: &Expression) -> Vec<LintWarning> {
     let mut warnings = Vec::new();
-    expression_warnings(expression, &mut warnings);
+    lint_expression(expression, &mut warnings);
     warnings
 }
 
-fn expression_warnings(expression: &Expression, warnings: &mut Vec<LintWarning>) {
+fn lint_expression(expression: &Expression, warnings: &mut Vec<LintWarning>) {
     match expression {
         Expression::And(parts) | Expression::Or(parts) => parts
             .iter()
-            .for_each(|part| expression_warnings(part, warnings)),
-        Expression::Not(part) => expression_warnings(part, warnings),
+            .for_each(|part| lint_expression(part, warnings)),
+        Expression::Not(part) => lint_expression(part, warnings),
         Expression::Macro(..) | Expression::Expanded(..) => {}
-        Expression::Check(check) => check_warnings(check, warnings),
+        Expression::Check(check) => lint_check(check, warnings),
     }
 }
 
-/// Checks a single test for deprecated fields, `<NA>` and suspicious constants.
-fn check_warnings(check: &Check, warnings: &mut Vec<LintWarning>) {
+/// Warns about deprecated fields, `<NA>` and suspicious constants in `check`.
+fn lint_check(check: &Check, warnings: &mut Vec<LintWarning>) {
     match &check.left {
         Operand::Field(field) => warn_if_deprecated(&field.name, field.offset, warnings),
         Operand::Transformer(transformer) => warn_deprecated_arguments(transformer, warnings),
@@ -68,17 +68,17 @@ fn check_warnings(check: &Check, warnings: &mut Vec<LintWarning>) {
     }
 
     match right {
-        Right::Literal(literal) => literal_warnings(*operator, literal, warnings),
+        Right::Literal(literal) => lint_literal(*operator, literal, warnings),
         Right::List(items) => items
             .iter()
-            .for_each(|item| literal_warnings(*operator, item, warnings)),
+            .for_each(|item| lint_literal(*operator, item, warnings)),
         Right::Field(field) => warn_if_deprecated(&field.name, field.offset, warnings),
         Right::Transformer(transformer) => warn_deprecated_arguments(transformer, warnings),
     }
 }
 
-/// Returns the field name if the test compares a Kubernetes audit field with `<NA>`. Old Falco
-/// releases used this string for missing fields, which now have no value.
+/// Returns the field name if a Kubernetes audit field is compared with `<NA>`. Old Falco releases
+/// used this string for missing fields, which now have no value.
 fn field_compared_with_na<'a>(
     left: &'a Operand,
     operator: Operator,
@@ -122,7 +122,7 @@ fn is_audit_field(name: &str) -> bool {
     name.starts_with("ka.") || name.starts_with("jevt.")
 }
 
-/// Returns the event type tests that can never match. Doesn't descend into macros.
+/// Returns the `evt.type` checks that can never match. Doesn't descend into macros.
 pub(crate) fn impossible_event_types(expression: &Expression) -> Vec<&Check> {
     match expression {
         Expression::And(parts) | Expression::Or(parts) => {
@@ -165,7 +165,7 @@ fn warn_if_deprecated(name: &str, offset: usize, warnings: &mut Vec<LintWarning>
 
 /// Warns about constants that look like fields or transformers, constants that aren't valid UTF-8,
 /// and regexes that could use a faster operator.
-fn literal_warnings(operator: Operator, literal: &Literal, warnings: &mut Vec<LintWarning>) {
+fn lint_literal(operator: Operator, literal: &Literal, warnings: &mut Vec<LintWarning>) {
     let text = literal.text();
     let mut messages = Vec::new();
 

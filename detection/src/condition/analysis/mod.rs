@@ -1,4 +1,5 @@
-//! Static analysis of conditions: event types, necessary tests, kernel filters and lints.
+//! Static analysis of conditions, used to index rules, build kernel filters and report likely
+//! mistakes.
 
 pub(super) mod contradiction;
 pub(super) mod dependencies;

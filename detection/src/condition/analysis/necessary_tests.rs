@@ -1,18 +1,19 @@
-//! Finds the tests that a condition needs in order to match, so the rule can be skipped when they
-//! all fail.
+//! Finds a condition's *necessary tests*: a set of tests, at least one of which must match for the
+//! condition to match. The rule index skips a rule when all of its necessary tests fail.
 
 use std::rc::Rc;
 
 use rustc_hash::FxHashMap;
 
 use crate::condition::plan::TestId;
-use crate::condition::program::{Link, NecessaryTest, Operation};
+use crate::condition::program::{Link, NecessaryTest, Step};
 use crate::condition::specialize::Compiler;
 
 /// Maximum probability that any of the necessary tests matches. Above this, an index lookup would
 /// rule out too few events.
 const PROBABILITY_MAX: f64 = 0.3;
-/// Maximum number of tests. Conditions with more alternatives are always evaluated.
+/// Maximum number of necessary tests per condition. A condition that needs more isn't indexed, so
+/// it is always evaluated.
 const TESTS_MAX: usize = 64;
 
 /// A set of tests, at least one of which matches whenever the condition does.
@@ -28,7 +29,8 @@ pub(crate) struct NecessaryTests {
 pub(crate) struct NecessaryTestsCache(FxHashMap<Link, Option<Rc<NecessaryTests>>>);
 
 impl NecessaryTestsCache {
-    /// Returns the most selective necessary tests of a condition.
+    /// Returns the most selective necessary tests of a condition, or `None` if none are worth
+    /// indexing.
     pub(crate) fn get(&mut self, compiler: &Compiler, link: Link) -> Option<Rc<NecessaryTests>> {
         self.find(compiler, link)
             .filter(|necessary| necessary.probability <= PROBABILITY_MAX)
@@ -42,16 +44,16 @@ impl NecessaryTestsCache {
         }
 
         let program = compiler.program();
-        let result = match (program.operation(link), link.is_negated()) {
-            (Operation::Test(test), false) => indexable(compiler, link, &[test]),
+        let result = match (program.step(link), link.is_negated()) {
+            (Step::Test(test), false) => indexable(compiler, link, &[test]),
             // `Any` is a disjunction of tests on one field.
-            (Operation::Any(first, end), false) => indexable(
+            (Step::Any(first, end), false) => indexable(
                 compiler,
                 link,
                 &program.alternatives[first as usize..end as usize],
             ),
             // Every part of a conjunction is necessary, so the most selective one is enough.
-            (Operation::All(..), false) => {
+            (Step::All(..), false) => {
                 let necessary = program
                     .conjuncts(&link)
                     .iter()
@@ -59,9 +61,9 @@ impl NecessaryTestsCache {
                 necessary.min_by(|left, right| left.probability.total_cmp(&right.probability))
             }
             // A negated conjunction is a disjunction, which needs tests from every alternative.
-            (Operation::All(..), true) => self.union(compiler, program.negated_alternatives(link)),
+            (Step::All(..), true) => self.union(compiler, program.negated_alternatives(link)),
             // The index can only look up the presence of a string, not its absence.
-            (Operation::Test(_) | Operation::Any(..), true) | (Operation::Always, _) => None,
+            (Step::Test(_) | Step::Any(..), true) | (Step::Always, _) => None,
         };
 
         self.0.insert(link, result.clone());

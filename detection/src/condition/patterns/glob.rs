@@ -16,7 +16,7 @@ pub(crate) struct Glob {
 enum Strategy {
     Exact(Vec<u8>),
     /// Literals separated by stars. `first` and `last` may be empty.
-    Pieces {
+    Literals {
         first: Vec<u8>,
         middle: Vec<memchr::memmem::Finder<'static>>,
         last: Vec<u8>,
@@ -69,12 +69,12 @@ impl Glob {
         pattern.contains(['*', '?', '['])
     }
 
-    /// Returns the literals between wildcards. Every match contains all of them. Empty for
-    /// case-insensitive globs.
+    /// Returns the literals between wildcards. Every matching string contains all of them. Empty
+    /// for case-insensitive globs.
     pub(crate) fn literals(&self) -> Vec<Vec<u8>> {
         match &self.strategy {
             Strategy::Exact(text) => vec![text.clone()],
-            Strategy::Pieces {
+            Strategy::Literals {
                 first,
                 middle,
                 last,
@@ -93,13 +93,14 @@ impl Glob {
         }
     }
 
-    /// Returns a literal that every match contains: the prefix if it is longer than one byte, or
-    /// else the longest literal.
+    /// Returns a literal that every matching string contains: the prefix if it is longer than one
+    /// byte, or else the longest of the other literals. Returns `None` if there is no such literal
+    /// or the glob uses [`Strategy::General`].
     pub(crate) fn pattern(&self) -> Option<Pattern<'_>> {
         match &self.strategy {
             Strategy::Exact(text) => Some(Pattern::Exact(text)),
-            Strategy::Pieces { first, .. } if first.len() > 1 => Some(Pattern::Prefix(first)),
-            Strategy::Pieces { middle, last, .. } => {
+            Strategy::Literals { first, .. } if first.len() > 1 => Some(Pattern::Prefix(first)),
+            Strategy::Literals { middle, last, .. } => {
                 let longest = middle
                     .iter()
                     .map(|text| text.needle())
@@ -116,7 +117,7 @@ impl Glob {
     pub(crate) fn is_match(&self, text: &[u8]) -> bool {
         match &self.strategy {
             Strategy::Exact(bytes) => text == bytes,
-            Strategy::Pieces {
+            Strategy::Literals {
                 first,
                 middle,
                 last,
@@ -169,15 +170,15 @@ fn literal(tokens: &[Token]) -> Option<Vec<u8>> {
 
 /// Chooses the fastest way to match `tokens`.
 fn choose_strategy(tokens: Vec<Token>, fold_case: bool) -> Strategy {
-    let pieces: Option<Vec<Vec<u8>>> = tokens
+    let literals: Option<Vec<Vec<u8>>> = tokens
         .split(|token| matches!(token, Token::Star))
         .map(literal)
         .collect();
-    match pieces.as_deref() {
+    match literals.as_deref() {
         Some([only]) if !fold_case => Strategy::Exact(only.clone()),
         Some([first, middle @ .., last]) if !fold_case => {
             let finder = |text: &Vec<u8>| memchr::memmem::Finder::new(text).into_owned();
-            Strategy::Pieces {
+            Strategy::Literals {
                 first: first.clone(),
                 middle: middle.iter().map(finder).collect(),
                 last: last.clone(),
@@ -328,19 +329,20 @@ fn matches_with_backtracking(tokens: &[Token], text: &[u8], fold_case: bool) -> 
         Some(_) | None => unit,
     };
 
-    let mut token = 0;
+    let mut token_index = 0;
     let mut at = 0;
-    // The index of the token after the last star, and the position in the text where it was tried.
+    // The index of the token after the most recent star, and the text position where that token was
+    // last tried.
     let mut retry = None;
     loop {
-        match (tokens.get(token), unit_at(at)) {
+        match (tokens.get(token_index), unit_at(at)) {
             (None, None) => return true,
             (Some(Token::Star), _) => {
-                retry = Some((token + 1, at));
-                token += 1;
+                retry = Some((token_index + 1, at));
+                token_index += 1;
             }
             (Some(single), Some((unit, length))) if matches_one(single, fold(unit)) => {
-                token += 1;
+                token_index += 1;
                 at += length;
             }
             _ => {
@@ -350,9 +352,9 @@ fn matches_with_backtracking(tokens: &[Token], text: &[u8], fold_case: bool) -> 
                 let Some((_, length)) = unit_at(tried_at) else {
                     return false;
                 };
-                token = after_star;
+                token_index = after_star;
                 at = tried_at + length;
-                retry = Some((token, at));
+                retry = Some((token_index, at));
             }
         }
     }

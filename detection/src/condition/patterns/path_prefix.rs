@@ -1,4 +1,4 @@
-//! `pmatch`: tests whether a path is at or under one of the listed paths.
+//! The `pmatch` operator, which tests whether a path is at or under any path in a list.
 
 use std::borrow::Cow;
 
@@ -19,10 +19,11 @@ pub(crate) struct PrefixSet {
 struct Node {
     /// A listed path ends here, so everything under it matches.
     is_end: bool,
-    /// Child indexes for literal components.
-    exact: FxHashMap<Box<[u8]>, usize>,
-    /// The source, compiled glob and child index for wildcard components. More than one may match.
-    patterns: Vec<(Box<str>, Glob, usize)>,
+    /// Maps each literal component to the index of its child node.
+    literal_children: FxHashMap<Box<[u8]>, usize>,
+    /// The source text, compiled glob and child node index of each glob component. More than one
+    /// may match.
+    glob_children: Vec<(Box<str>, Glob, usize)>,
 }
 
 impl PrefixSet {
@@ -38,7 +39,7 @@ impl PrefixSet {
         self.matches_from(0, path)
     }
 
-    /// Returns each listed path's prefix up to its first wildcard component.
+    /// Returns each listed path's prefix up to its first glob component.
     pub(crate) fn literal_prefixes(&self) -> Vec<Vec<u8>> {
         let mut prefixes = Vec::new();
         self.collect_prefixes(0, &[], &mut prefixes);
@@ -49,17 +50,17 @@ impl PrefixSet {
     /// Returns `None` if a listed path is the root or ends with a glob.
     pub(crate) fn last_components(&self) -> Option<Vec<&[u8]>> {
         let is_end = |child: &usize| self.nodes[*child].is_end;
-        let ends_with_pattern = self
+        let ends_with_glob = self
             .nodes
             .iter()
-            .flat_map(|node| &node.patterns)
+            .flat_map(|node| &node.glob_children)
             .any(|(.., child)| is_end(child));
         let last = self
             .nodes
             .iter()
-            .flat_map(|node| &node.exact)
+            .flat_map(|node| &node.literal_children)
             .filter(|(_, child)| is_end(child));
-        (!is_end(&0) && !ends_with_pattern).then(|| last.map(|(text, _)| &**text).collect())
+        (!is_end(&0) && !ends_with_glob).then(|| last.map(|(text, _)| &**text).collect())
     }
 
     fn add(&mut self, path: &str) {
@@ -75,16 +76,23 @@ impl PrefixSet {
         let new = self.nodes.len();
         let node = &mut self.nodes[parent];
         let child = if Glob::has_wildcards(component) {
-            match node.patterns.iter().find(|(text, ..)| **text == *component) {
+            match node
+                .glob_children
+                .iter()
+                .find(|(text, ..)| **text == *component)
+            {
                 Some((_, _, existing)) => *existing,
                 None => {
-                    node.patterns
+                    node.glob_children
                         .push((component.into(), Glob::new(component, false), new));
                     new
                 }
             }
         } else {
-            *node.exact.entry(component.as_bytes().into()).or_insert(new)
+            *node
+                .literal_children
+                .entry(component.as_bytes().into())
+                .or_insert(new)
         };
         if child == new {
             self.nodes.push(Node::default());
@@ -101,21 +109,21 @@ impl PrefixSet {
             return false;
         };
 
-        let exact_child = node.exact.get(component);
-        exact_child.is_some_and(|child| self.matches_from(*child, rest))
+        let literal_child = node.literal_children.get(component);
+        literal_child.is_some_and(|child| self.matches_from(*child, rest))
             || node
-                .patterns
+                .glob_children
                 .iter()
                 .any(|(_, glob, child)| glob.is_match(component) && self.matches_from(*child, rest))
     }
 
     fn collect_prefixes(&self, at: usize, prefix: &[u8], prefixes: &mut Vec<Vec<u8>>) {
         let node = &self.nodes[at];
-        if node.is_end || !node.patterns.is_empty() {
+        if node.is_end || !node.glob_children.is_empty() {
             prefixes.push(prefix.to_vec());
             return;
         }
-        for (component, child) in &node.exact {
+        for (component, child) in &node.literal_children {
             self.collect_prefixes(*child, &[prefix, b"/", component].concat(), prefixes);
         }
     }

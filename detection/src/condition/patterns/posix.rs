@@ -1,8 +1,9 @@
-//! Translates regexes from RE2's POSIX syntax to the `regex` crate's syntax.
+//! Translates regexes from RE2's POSIX syntax, which Falco uses, to the `regex` crate's syntax.
 //!
-//! The engines match the same strings, but their syntax differs. In POSIX mode, RE2 rejects Perl
-//! extensions and treats some of the `regex` crate's special sequences as literals (`&&` in
-//! brackets, `\<`, braces without numbers). Grammar: <https://github.com/google/re2/wiki/Syntax>
+//! The two engines have the same matching semantics, but their syntax differs. In POSIX mode, RE2
+//! rejects Perl extensions and treats some of the `regex` crate's special sequences as literals
+//! (`&&` in brackets, `\<`, braces without numbers). Grammar:
+//! <https://github.com/google/re2/wiki/Syntax>
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -57,8 +58,8 @@ impl Translator<'_> {
     fn token(&mut self, next: char, after_repetition: bool) -> Result<bool, PatternError> {
         match next {
             '\\' => {
-                let escaped = self.escape()?;
-                self.literal(escaped);
+                let escaped = self.parse_escape()?;
+                self.push_literal(escaped);
             }
             '[' => self.class()?,
             '(' if self.rest.peek() == Some(&'?') => {
@@ -81,7 +82,7 @@ impl Translator<'_> {
         Ok(false)
     }
 
-    fn literal(&mut self, character: char) {
+    fn push_literal(&mut self, character: char) {
         let escaped = if character.is_control() {
             format!("\\x{{{:x}}}", u32::from(character))
         } else {
@@ -101,7 +102,7 @@ impl Translator<'_> {
         let closed = self.rest.clone().nth(inner.len()) == Some('}');
         let (low, high) = inner.split_once(',').unwrap_or((&inner, ""));
         if !closed || low.is_empty() || high.contains(',') {
-            self.literal('{');
+            self.push_literal('{');
             return Ok(false);
         }
 
@@ -118,7 +119,7 @@ impl Translator<'_> {
     }
 
     /// Parses an escape and returns its character.
-    fn escape(&mut self) -> Result<char, PatternError> {
+    fn parse_escape(&mut self) -> Result<char, PatternError> {
         let Some(next) = self.rest.next() else {
             return Err(PatternError::new("trailing '\\'"));
         };
@@ -129,8 +130,8 @@ impl Translator<'_> {
             'a' => '\u{7}',
             'f' => '\u{c}',
             'v' => '\u{b}',
-            'x' => self.hexadecimal()?,
-            '0'..='7' => self.octal(next)?,
+            'x' => self.parse_hex_escape()?,
+            '0'..='7' => self.parse_octal_escape(next)?,
             _ if next.is_ascii() && !next.is_ascii_alphanumeric() && next != '_' => next,
             _ => {
                 let error = PatternError::new(format!("'\\{next}' is not POSIX syntax"));
@@ -143,7 +144,7 @@ impl Translator<'_> {
     }
 
     /// Parses the rest of a `\x` escape: two digits, or any number of digits in braces.
-    fn hexadecimal(&mut self) -> Result<char, PatternError> {
+    fn parse_hex_escape(&mut self) -> Result<char, PatternError> {
         let (digits, digits_min): (String, usize) = match self.rest.next_if_eq(&'{') {
             Some(_) => (self.rest.by_ref().take_while(|c| *c != '}').collect(), 1),
             None => (self.rest.by_ref().take(2).collect(), 2),
@@ -158,7 +159,7 @@ impl Translator<'_> {
     }
 
     /// Parses up to three octal digits. A single digit other than zero would be a backreference.
-    fn octal(&mut self, first: char) -> Result<char, PatternError> {
+    fn parse_octal_escape(&mut self, first: char) -> Result<char, PatternError> {
         let digit = |c: &char| ('0'..='7').contains(c);
         let mut value = first.to_digit(8).unwrap_or_default();
         if first != '0' && !self.rest.peek().is_some_and(digit) {
@@ -176,7 +177,7 @@ impl Translator<'_> {
         char::from_u32(value).ok_or_else(|| PatternError::new("invalid octal escape"))
     }
 
-    /// Translates a bracket expression after its opening bracket.
+    /// Translates a bracket expression whose opening `[` has already been consumed.
     fn class(&mut self) -> Result<(), PatternError> {
         let unclosed = || PatternError::new("unclosed '['");
         self.output.push('[');
@@ -203,8 +204,8 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// Translates a class like `[:alpha:]` after its first bracket. Returns false, without
-    /// consuming any input, if the bracket doesn't start a named class.
+    /// Translates a class like `[:alpha:]` whose opening `[` has already been consumed. Returns
+    /// false, without consuming more input, if the bracket doesn't start a named class.
     fn named_class(&mut self) -> bool {
         let rest: String = self.rest.clone().collect();
         let Some(length) = rest.strip_prefix(':').and_then(|rest| rest.find(":]")) else {
@@ -219,8 +220,12 @@ impl Translator<'_> {
 
     /// Translates a character in brackets, or a range that starts with it.
     fn member(&mut self, next: char) -> Result<(), PatternError> {
-        let low = if next == '\\' { self.escape()? } else { next };
-        self.literal(low);
+        let low = if next == '\\' {
+            self.parse_escape()?
+        } else {
+            next
+        };
+        self.push_literal(low);
 
         let mut ahead = self.rest.clone();
         if ahead.next() != Some('-') || ahead.next().is_none_or(|high| high == ']') {
@@ -229,9 +234,13 @@ impl Translator<'_> {
 
         self.rest.next();
         let high = self.rest.next().unwrap_or_default();
-        let high = if high == '\\' { self.escape()? } else { high };
+        let high = if high == '\\' {
+            self.parse_escape()?
+        } else {
+            high
+        };
         self.output.push('-');
-        self.literal(high);
+        self.push_literal(high);
         Ok(())
     }
 }

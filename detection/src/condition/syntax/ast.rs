@@ -20,14 +20,15 @@ pub enum Expression {
     Macro(String, Offset),
     /// An expanded macro's name and body. Offsets in the body are relative to the macro's source.
     Expanded(Arc<str>, Arc<Expression>),
-    /// A test on a single value.
+    /// A single check, such as `proc.name = sh`.
     Check(Box<Check>),
 }
 
-/// A test on a single value, such as `proc.name = sh`.
+/// An operand and the test that is applied to it. In `proc.name = sh`, the operand is `proc.name`
+/// and the test is `= sh`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Check {
-    /// Byte offset of the test.
+    /// Byte offset of the check.
     pub offset: Offset,
     /// The value being tested.
     pub left: Operand,
@@ -48,11 +49,11 @@ pub struct FieldName {
     pub offset: Offset,
     /// The name without the argument.
     pub name: String,
-    /// The text in brackets.
+    /// The text in brackets, such as the `2` in `proc.aname[2]`.
     pub argument: Option<String>,
 }
 
-/// A function call.
+/// A call to a transformer function, such as `tolower(proc.name)`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Transformer {
     /// Byte offset of the call.
@@ -162,8 +163,8 @@ impl Right {
 pub struct Literal {
     /// Byte offset of the constant.
     pub offset: Offset,
-    /// The unquoted, unescaped value. Up to 16 bytes are stored inline, so that a threat feed
-    /// doesn't need one allocation per IPv4 address.
+    /// The unquoted, unescaped value. Up to 16 bytes are stored inline, so that a long list of IPv4
+    /// addresses from a threat feed doesn't need one allocation per address.
     pub bytes: SmallVec<[u8; 16]>,
 }
 

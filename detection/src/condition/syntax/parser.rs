@@ -10,7 +10,7 @@ use crate::field::FieldId;
 use crate::field::properties::{is_known, is_property};
 
 /// Symbolic operators, longest first because the first match wins.
-const SYMBOLS: [(&str, Operator); 7] = [
+const SYMBOL_OPERATORS: [(&str, Operator); 7] = [
     ("<=", Operator::LessEqual),
     (">=", Operator::GreaterEqual),
     ("==", Operator::Equal),
@@ -21,7 +21,7 @@ const SYMBOLS: [(&str, Operator); 7] = [
 ];
 
 /// Operators that must be followed by a space.
-const WORDS: [(&str, Operator); 10] = [
+const WORD_OPERATORS: [(&str, Operator); 10] = [
     ("glob", Operator::Glob),
     ("iglob", Operator::IgnoreCaseGlob),
     ("contains", Operator::Contains),
@@ -34,8 +34,8 @@ const WORDS: [(&str, Operator); 10] = [
     ("rcontains", Operator::RegexContains),
 ];
 
-/// Operators that take a list. The trailing space is optional.
-const LIST_WORDS: [(&str, Operator); 3] = [
+/// Operators that take a list. The space before the list is optional.
+const LIST_OPERATORS: [(&str, Operator); 3] = [
     ("intersects", Operator::Intersects),
     ("in", Operator::In),
     ("pmatch", Operator::PathMatch),
@@ -45,7 +45,7 @@ const LIST_WORDS: [(&str, Operator); 3] = [
 /// parsed, compiled and evaluated recursively.
 const TRANSFORMER_DEPTH_MAX: usize = 100;
 
-/// Parses a condition. `depth_max` is the maximum nesting depth of groups.
+/// Parses a condition. `depth_max` is the maximum nesting depth of parentheses.
 pub fn parse(text: &str, depth_max: usize) -> Result<Expression, ParseError> {
     parse_all(text, Parser::new(text, depth_max))
 }
@@ -102,7 +102,8 @@ enum Connective {
     Or,
 }
 
-/// An open group, or the whole condition.
+/// A parenthesized group that is being parsed, or the whole condition. A group is a list of
+/// *alternatives* joined by `or`, and each alternative is a list of *parts* joined by `and`.
 #[derive(Default)]
 struct Group {
     /// Completed alternatives.
@@ -111,8 +112,8 @@ struct Group {
     parts: Vec<Expression>,
     /// Whether the whole group is negated.
     negated: bool,
-    /// Whether the group follows `or` without a space, as in `or(...)`. If so, it can't be followed
-    /// by `and`.
+    /// Whether the group follows `or` without a space, as in `or(...)`. Such a group is a complete
+    /// alternative of its parent, so it can't be followed by `and`.
     is_alternative: bool,
 }
 
@@ -153,7 +154,7 @@ impl Group {
 
 /// The start of an `and` or `or` operand.
 enum OperandStart {
-    /// A complete test or macro name, possibly negated.
+    /// A complete check or macro name, possibly negated.
     Part(Expression),
     /// An opening parenthesis.
     Group { negated: bool },
@@ -172,9 +173,6 @@ impl<'a> Parser<'a> {
 
     /// Parses an entire condition. Uses an explicit stack of enclosing groups, so nesting depth
     /// isn't limited by the thread's stack size.
-    ///
-    /// A group is a list of alternatives joined by `or`, and each alternative is a list of parts
-    /// joined by `and`.
     fn expression(&mut self) -> Result<Expression, ParseError> {
         let mut outer: Vec<Group> = Vec::new();
         let mut group = Group::default();
@@ -246,7 +244,8 @@ impl<'a> Parser<'a> {
             .error("expected whitespace or '(' after 'and' or 'or'"))
     }
 
-    /// Parses any leading `not` keywords, followed by a test or an opening parenthesis.
+    /// Parses any leading `not` keywords, followed by a check, a macro name or an opening
+    /// parenthesis.
     fn operand_start(&mut self) -> Result<OperandStart, ParseError> {
         let mut negated = false;
         loop {
@@ -291,7 +290,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// Parses a test or a macro name.
+    /// Parses a check, such as `proc.name = sh`, or a macro name.
     fn check(&mut self) -> Result<Expression, ParseError> {
         let offset = self.scanner.offset();
         let left = match self.field()? {
@@ -314,7 +313,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses a search term: either a test such as `proc.name = sh`, or free text that the alert
+    /// Parses a search term: either a check such as `proc.name = sh`, or free text that the alert
     /// must contain. Quoted strings are free text, as are words that aren't known fields and aren't
     /// followed by an operator.
     fn search_term(&mut self) -> Result<Expression, ParseError> {
@@ -323,7 +322,7 @@ impl<'a> Parser<'a> {
             return Ok(free_text_check(offset, &text));
         }
 
-        // Try to parse a test first. An unknown field name may turn out to be free text.
+        // Try to parse a check first. An unknown field name may turn out to be free text.
         let left = match self.transformer()? {
             Some(transformer) => Some(Operand::Transformer(transformer)),
             None => self
@@ -367,7 +366,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// Parses the rest of a test: `exists`, or an operator and its right-hand side.
+    /// Parses the rest of a check: `exists`, or an operator and its right-hand side.
     fn operator_and_right_side(&mut self) -> Result<Test, ParseError> {
         self.scanner.skip_whitespace();
         if self.scanner.eat("exists") {
@@ -375,7 +374,7 @@ impl<'a> Parser<'a> {
         }
 
         // A modifier such as `anyof` is only recognized if whitespace follows the operator.
-        for (symbol, operator) in SYMBOLS {
+        for (symbol, operator) in SYMBOL_OPERATORS {
             if self.scanner.eat(symbol) {
                 let has_whitespace = self.scanner.skip_whitespace();
                 return if operator.is_ordering() {
@@ -386,7 +385,7 @@ impl<'a> Parser<'a> {
             }
         }
 
-        for (word, operator) in LIST_WORDS {
+        for (word, operator) in LIST_OPERATORS {
             if self.scanner.eat(word) {
                 self.scanner.skip_whitespace();
                 return self.list_test(operator);
@@ -394,7 +393,7 @@ impl<'a> Parser<'a> {
         }
 
         // A word such as `contains` is only an operator if whitespace follows it.
-        for (word, operator) in WORDS {
+        for (word, operator) in WORD_OPERATORS {
             let start = self.scanner.offset();
             if self.scanner.eat(word) {
                 let has_whitespace = self.scanner.skip_whitespace();
@@ -741,8 +740,8 @@ pub fn is_identifier(text: &str) -> bool {
     scanner.identifier().is_some() && scanner.at_end()
 }
 
-/// Parses a field or transformer in an exception or output. Also returns the number of bytes
-/// consumed.
+/// Parses the field or transformer at the start of `text`, which comes from a rule's exceptions or
+/// output. Also returns the number of bytes consumed.
 pub fn parse_operand(text: &str) -> Option<(Operand, usize)> {
     let mut parser = Parser::new(text, TRANSFORMER_DEPTH_MAX);
     let operand = match parser.field().ok()? {
@@ -756,7 +755,10 @@ pub fn parse_operand(text: &str) -> Option<(Operand, usize)> {
 pub fn parse_operator(text: &str) -> Option<(Operator, Option<Modifier>)> {
     let mut words = text.split(is_whitespace).filter(|word| !word.is_empty());
     let word = words.next()?;
-    let all = SYMBOLS.iter().chain(&WORDS).chain(&LIST_WORDS);
+    let all = SYMBOL_OPERATORS
+        .iter()
+        .chain(&WORD_OPERATORS)
+        .chain(&LIST_OPERATORS);
     let operator = all.into_iter().find(|(symbol, _)| *symbol == word)?.1;
 
     let modifier = match words.next() {
@@ -775,7 +777,7 @@ pub fn parse_operator(text: &str) -> Option<(Operator, Option<Modifier>)> {
     Some((operator, modifier))
 }
 
-/// Builds a test for whether the alert contains `text`.
+/// Builds a check that matches if the alert contains `text`.
 fn free_text_check(offset: usize, text: &[u8]) -> Expression {
     let argument = Some(String::from_utf8_lossy(text).into_owned());
     let left = Operand::Field(FieldName {

@@ -1,4 +1,4 @@
-//! Formats conditions in their canonical form, for messages and `describe`.
+//! Formats conditions in their canonical form, for error messages and rule descriptions.
 
 use std::fmt::{Display, Formatter, Result};
 

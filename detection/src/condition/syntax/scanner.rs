@@ -95,7 +95,8 @@ impl<'a> Scanner<'a> {
         Some(self.advance(length))
     }
 
-    /// Consumes a quoted string and returns its value; `None` if there is no quote.
+    /// Consumes a quoted string and returns its unescaped value. Returns `None` if the next
+    /// character isn't a quote.
     pub(crate) fn quoted(&mut self) -> Result<Option<Vec<u8>>, ParseError> {
         let Some(quote) = self.peek().filter(|quote| matches!(quote, '"' | '\'')) else {
             return Ok(None);

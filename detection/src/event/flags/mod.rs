@@ -1,5 +1,5 @@
 //! Falco's flag and enum name tables, and conversions from Linux x86-64 values to Falco's portable
-//! encoding. The BPF programs report x86-64 values even on arm64.
+//! encoding (its `PPM_*` constants). The BPF programs report x86-64 values even on arm64.
 
 mod tables;
 

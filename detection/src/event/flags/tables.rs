@@ -1,4 +1,5 @@
-//! `(value, name)` tables, in Falco's print order.
+//! Falco's names for flags and enum values. Each table lists `(value, name)` pairs in the order in
+//! which Falco prints them.
 
 use super::super::FlagTable;
 

@@ -9,12 +9,12 @@ use super::json::text;
 
 /// Where a field's value comes from.
 enum FieldSource {
-    /// The value at a path.
+    /// The value at a path (a list of nested JSON keys).
     One(&'static [&'static str]),
     /// The items in the array at a path.
     Items(&'static [&'static str]),
-    /// `Each(list, member)` collects `member` from each item in the array at `list`, or from a
-    /// single item if the field has an index. Nested arrays are flattened.
+    /// `Each(path, inner)` collects the value at `inner` from each item in the array at `path`. If
+    /// the field has an index argument, only that item is used. Nested arrays are flattened.
     Each(&'static [&'static str], &'static [&'static str]),
     /// Needs more than a path lookup. See [`computed_value`].
     Computed,
@@ -35,7 +35,8 @@ const RESPONSE_NAME: &[&str] = &["responseObject", "metadata", "name"];
 pub(super) fn value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
     event.get("auditID")?;
 
-    // All three container lists share the same `ka.req.pod.<list>.<attribute>` fields.
+    // A pod's regular, init and ephemeral containers all have the same
+    // `ka.req.pod.<list>.<attribute>` fields.
     let pod_field = field.field().name.strip_prefix("ka.req.pod.");
     if let Some((list, attribute)) = pod_field.and_then(|rest| rest.split_once('.'))
         && list != "volumes"
@@ -276,7 +277,8 @@ fn url_decode(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Returns the pod name from the request, or from the response if the server generated it.
+/// Returns the pod name from the request, or from the response if the API server generated the
+/// name.
 fn pod_name(event: &Json) -> Option<&Json> {
     let is_pod = get_path(event, &["objectRef", "resource"])? == "pods";
     let name = || get_path(event, TARGET_NAME).or_else(|| get_path(event, RESPONSE_NAME));
@@ -349,9 +351,9 @@ fn host_ports(containers: std::slice::Iter<'_, Json>) -> impl Iterator<Item = Co
 fn effective_ids<'a>(
     event: &'a Json,
     containers: std::slice::Iter<'a, Json>,
-    id: &str,
+    id_key: &str,
 ) -> Option<Value<'a>> {
-    let get_id = |object: &'a Json| get_path(object, &["securityContext", id]).map(text);
+    let get_id = |object: &'a Json| get_path(object, &["securityContext", id_key]).map(text);
     let pod_default = get_path(event, SPEC)
         .and_then(get_id)
         .unwrap_or(Cow::Borrowed("0"));

@@ -37,7 +37,8 @@ fn find<'a>(event: &'a Json, pointer: &str) -> Option<&'a Json> {
     }
 }
 
-/// Returns strings without quotes and other values as JSON.
+/// Converts a value to text. Strings are returned without quotes, and other values are serialized
+/// as JSON.
 pub(super) fn text(value: &Json) -> Cow<'_, str> {
     match value {
         Json::String(text) => Cow::Borrowed(text),

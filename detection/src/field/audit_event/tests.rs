@@ -7,7 +7,7 @@ use super::*;
 use crate::engine::tests::context;
 
 /// An audit event for creating a pod with two containers.
-fn pod() -> Json {
+fn create_pod_event() -> Json {
     json!({
         "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": "RequestResponse",
         "auditID": "6f1f3c0e-0f0c-4ac5-9f5c-3a2b6a1b7d11", "stage": "ResponseComplete", "verb": "create",
@@ -64,7 +64,7 @@ fn check(value: Json, fields: &str, expected: Expect) {
 fn request_fields() {
     // The request has no pod name, so `ka.target.pod.name` comes from the response.
     check(
-        pod(),
+        create_pod_event(),
         "ka.auditid ka.stage ka.verb ka.user.name ka.user.groups ka.impuser.name ka.uri.param[fieldManager]
          ka.uri.param[dryRun] ka.uri.param[none] ka.target.resource ka.target.namespace ka.target.name
          ka.target.subresource ka.target.pod.name ka.resp.name ka.response.code ka.response.reason ka.auth.decision
@@ -103,7 +103,7 @@ fn pod_fields() {
     // Effective IDs fall back to the pod's setting and then to 0. Port 443 has no `hostPort`, so
     // its container port is reported.
     check(
-        pod(),
+        create_pod_event(),
         "ka.req.pod.containers.name ka.req.pod.containers.image ka.req.pod.containers.image[1]
          ka.req.pod.containers.image.repository ka.req.container.image ka.req.container.image.repository
          ka.req.pod.containers.command ka.req.pod.containers.args ka.req.pod.containers.privileged

@@ -1,11 +1,11 @@
 //! Linux capability names.
 
-/// Returns the names of the set bits, separated by spaces.
-pub(super) fn names(set: u64) -> String {
+/// Returns the names of the capabilities in `mask`, separated by spaces.
+pub(super) fn names(mask: u64) -> String {
     let names = NAMES
         .iter()
         .enumerate()
-        .filter(|(bit, _)| set & (1 << bit) != 0)
+        .filter(|(bit, _)| mask & (1 << bit) != 0)
         .map(|(_, name)| *name);
     names.collect::<Vec<_>>().join(" ")
 }

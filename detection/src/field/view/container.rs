@@ -6,7 +6,7 @@ use super::super::{Argument, FieldId, FieldRef, Value};
 use super::event_view::EventView;
 use crate::event::{Container, Mount};
 
-/// Falco's ID and name for the host.
+/// The container ID, name and type that Falco reports for processes outside containers.
 pub(super) const HOST: &str = "host";
 
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
@@ -63,8 +63,9 @@ fn host_value<'a>(id: FieldId) -> Option<Value<'a>> {
     }
 }
 
-/// Extracts a field for a containerized process. Metadata fields are missing until the runtime
-/// responds. After that, some unset fields default to empty or false.
+/// Extracts a field for a containerized process. Fields such as the name and image are missing
+/// until the container runtime provides the container's metadata. After that, some unset fields
+/// default to empty or false.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields in this class are never set"

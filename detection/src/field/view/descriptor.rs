@@ -66,8 +66,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::FdIno => Value::Signed(fd.inode.cast_signed()),
         FieldId::FdIsUpperLayer => Value::Bool(fd.upper_layer),
         FieldId::FdIsLowerLayer => Value::Bool(fd.lower_layer),
-        // As in Falco, outputs print a placeholder if the endpoint exists. Conditions get the
-        // address from `network` instead.
+        // As in Falco, outputs print a placeholder if the endpoint exists. Conditions call
+        // `endpoint_address` instead.
         FieldId::FdCnet | FieldId::FdSnet | FieldId::FdLnet | FieldId::FdRnet => {
             endpoint_value(fd.socket.as_ref()?, id)?;
             Value::text("<IPNET>")
@@ -76,7 +76,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
     })
 }
 
-/// Returns the descriptor number. As in Falco, every failed syscall yields -1.
+/// Returns the descriptor number. As in Falco, negative numbers (error codes) become -1, except for
+/// `AT_FDCWD`.
 pub(super) fn number(fd: &FileDescriptor) -> i64 {
     if fd.number == AT_FDCWD {
         fd.number
@@ -85,8 +86,8 @@ pub(super) fn number(fd: &FileDescriptor) -> i64 {
     }
 }
 
-/// Returns the address to match against a network.
-pub(super) fn network<'a>(view: EventView<'a>, id: FieldId) -> Option<Value<'a>> {
+/// Returns the address that a field such as `fd.cnet` matches against a network.
+pub(super) fn endpoint_address<'a>(view: EventView<'a>, id: FieldId) -> Option<Value<'a>> {
     let fd = view.event.fd.as_ref().filter(|fd| fd.kind.is_some())?;
     endpoint_value(fd.socket.as_ref()?, id)
 }
@@ -125,8 +126,8 @@ fn endpoint_value<'a>(socket: &Socket, id: FieldId) -> Option<Value<'a>> {
         FieldId::FdSport => port(socket.server()),
         FieldId::FdLport => port(if_known(socket.local)),
         FieldId::FdRport => port(if_known(socket.remote)),
-        // The `proto` fields are service names. An unbound, unconnected socket with a known role
-        // has an empty client service name.
+        // The `fd.*proto` fields are service names. `fd.cproto` is empty if the socket is neither
+        // bound nor connected, but its role (client or server) is known.
         FieldId::FdCproto if socket.local.is_none() && socket.remote.is_none() => {
             (socket.role != Role::Unknown).then(|| Value::text(""))
         }
@@ -158,7 +159,7 @@ fn types<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     if !view.schema().has_fd {
         return None;
     }
-    let Some(details) = view.details() else {
+    let Some(details) = view.capture_details() else {
         return on_demand::descriptor_kinds(view, argument);
     };
 
@@ -179,7 +180,7 @@ fn types<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
 /// doesn't, returns an empty string rather than `None`.
 #[inline]
 pub(super) fn name(view: EventView<'_>) -> Option<&str> {
-    match (&view.event.fd, view.alias) {
+    match (&view.event.fd, view.fd_alias) {
         (_, Some(alias)) => Some(alias),
         (Some(fd), None) => Some(&fd.name),
         (None, None) => view.schema().has_fd.then_some(""),
@@ -223,13 +224,13 @@ fn last_slash(name: &str) -> Option<usize> {
 }
 
 fn with_container_prefix<'a>(view: EventView<'_>, text: &str) -> Option<Value<'a>> {
-    let container = view
+    let container_id = view
         .event
         .process
         .container
         .as_ref()
         .map_or("", |container| &container.id);
-    Some(Value::owned(format!("{container}:{text}")))
+    Some(Value::owned(format!("{container_id}:{text}")))
 }
 
 #[inline]
@@ -243,8 +244,8 @@ pub(super) fn type_char(view: EventView<'_>) -> Option<&'static str> {
     }
 }
 
-/// Returns the type code of the descriptor that a failed syscall would have created. As in Falco,
-/// plain `open` yields `o` (other) rather than `f`.
+/// Returns the `fd.typechar` value of the descriptor that a failed syscall would have created. As
+/// in Falco, plain `open` yields `o` (other) rather than `f`.
 fn expected_type_char(kind: EventKind) -> &'static str {
     match kind {
         kinds::OPENAT | kinds::OPENAT2 | kinds::CREAT => "f",

@@ -5,14 +5,16 @@ use tiercel_alert::Text;
 use crate::event::{CaptureDetails, Event, PathAlias, Process, Schema};
 use crate::output_context::OutputContext;
 
-/// Provides access to a syscall event's fields. A file can have several names, so rules are
-/// evaluated against one view per name.
+/// Provides access to a syscall event's fields.
+///
+/// Besides the path that the program passed, a file can have other names (*aliases*), such as its
+/// path with symlinks resolved. Rules are evaluated against one view per name.
 #[derive(Debug, Clone, Copy)]
 pub struct EventView<'a> {
     pub(super) event: &'a Event,
     pub(super) context: &'a OutputContext,
     /// Overrides the descriptor's name.
-    pub(super) alias: Option<&'a Text>,
+    pub(super) fd_alias: Option<&'a Text>,
     /// Overrides the paths for a syscall that modifies files by name.
     pub(super) path_alias: Option<&'a PathAlias>,
 }
@@ -23,7 +25,7 @@ impl<'a> EventView<'a> {
         Self {
             event,
             context,
-            alias: None,
+            fd_alias: None,
             path_alias: None,
         }
     }
@@ -33,7 +35,7 @@ impl<'a> EventView<'a> {
         let fd = self.event.fd.as_ref();
         let names = fd.map(|fd| fd.aliases.as_slice()).unwrap_or_default();
         let fd_views = names.iter().map(move |alias| Self {
-            alias: Some(alias),
+            fd_alias: Some(alias),
             ..self
         });
         let path_views = self.event.path_aliases.iter().map(move |alias| Self {
@@ -43,7 +45,7 @@ impl<'a> EventView<'a> {
         fd_views.chain(path_views)
     }
 
-    /// Returns the process (0) or one of its ancestors (1 is the parent).
+    /// Returns the ancestor at `distance`: 0 is the process itself, 1 is its parent, and so on.
     pub(super) fn ancestor(self, distance: usize) -> Option<&'a Process> {
         match distance.checked_sub(1) {
             None => Some(&self.event.process),
@@ -51,14 +53,15 @@ impl<'a> EventView<'a> {
         }
     }
 
-    /// Returns the additional event data from a Falco capture.
-    pub(super) fn details(self) -> Option<&'a CaptureDetails> {
-        self.event.details.as_deref()
+    /// Returns the extra data that events from a Falco capture file carry, or `None` for other
+    /// events.
+    pub(super) fn capture_details(self) -> Option<&'a CaptureDetails> {
+        self.event.capture_details.as_deref()
     }
 
     /// Returns Falco's schema for the event.
     pub(super) fn schema(self) -> &'static Schema {
-        match self.details() {
+        match self.capture_details() {
             Some(details) if details.generic => Schema::generic(),
             _ => self.event.kind.schema(),
         }

@@ -57,7 +57,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
             // Only outputs use this arm; conditions call `since_previous`. When reading a capture
             // file, Falco always prints 0 because it has already recorded this event as the
             // previous one.
-            let printed_ns = if view.details().is_some() {
+            let printed_ns = if view.capture_details().is_some() {
                 0
             } else {
                 since_previous_ns(view)
@@ -65,21 +65,22 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
             Value::Unsigned(to_field_unit(printed_ns, field.id))
         }
         // The hostname is unknown for Falco captures.
-        FieldId::EvtHostname if event.details.is_some() => Value::text(""),
+        FieldId::EvtHostname if event.capture_details.is_some() => Value::text(""),
         FieldId::EvtIsIncomplete => Value::Bool(view.event.context.is_incomplete),
         FieldId::Static => Value::text(view.context.static_field(field.argument.key()?)?),
         FieldId::EvtHostname => Value::text(&view.context.hostname),
         // As in Falco: `<` for syscalls, which are recorded on exit, and `>` for other events.
-        FieldId::EvtDir => Value::text(if schema.syscall { "<" } else { ">" }),
+        FieldId::EvtDir => Value::text(if schema.is_syscall { "<" } else { ">" }),
         FieldId::EvtType => Value::text(event.kind.name()),
         FieldId::EvtTypeIs => Value::Unsigned(u64::from(is_kind(event.kind, &field.argument))),
-        FieldId::SyscallType if schema.syscall => Value::text(event.kind.name()),
+        FieldId::SyscallType if schema.is_syscall => Value::text(event.kind.name()),
         FieldId::EvtCategory => Value::text(category(view)),
         FieldId::EvtCpu => Value::Signed(event.cpu.into()),
-        // A generic event's only parameters are syscall numbers.
+        // Falco uses a generic event for syscalls that have no event type of their own. Its only
+        // parameters are syscall numbers, which aren't printed.
         FieldId::EvtArgs | FieldId::EvtInfo if schema.is_generic() => Value::text(""),
         FieldId::EvtArgs | FieldId::EvtInfo => Value::owned(render::format_all(&event.parameters)),
-        FieldId::EvtArg => argument_text(view, &field.argument)?,
+        FieldId::EvtArg => parameter_text(view, &field.argument)?,
         FieldId::EvtRawarg => cast_to(
             render::native(&parameter(view, &field.argument)?.value)?,
             field.value_type(),
@@ -137,7 +138,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
 
 /// Returns an async event's name (`evt.asynctype`), or `None` for any other event.
 fn async_event_name(view: EventView<'_>) -> Option<&str> {
-    if let Some(details) = view.details() {
+    if let Some(details) = view.capture_details() {
         return details.async_type.as_deref();
     }
     let ParameterValue::Text(name) = &find_parameter(view, "name")?.value else {
@@ -180,20 +181,24 @@ pub(super) fn since_previous(view: EventView<'_>, id: FieldId) -> u64 {
 }
 
 fn since_first_ns(view: EventView<'_>) -> u64 {
-    match view.details() {
+    match view.capture_details() {
         Some(details) => details.since_first_ns,
-        None => view.event.time.0.saturating_sub(view.event.context.first.0),
+        None => view
+            .event
+            .time
+            .0
+            .saturating_sub(view.event.context.first_event_time.0),
     }
 }
 
 fn since_previous_ns(view: EventView<'_>) -> u64 {
-    match view.details() {
+    match view.capture_details() {
         Some(details) => details.since_previous_ns,
         None => view
             .event
             .time
             .0
-            .saturating_sub(view.event.context.previous.0),
+            .saturating_sub(view.event.context.previous_event_time.0),
     }
 }
 
@@ -248,17 +253,18 @@ pub(super) fn find_parameter<'a>(view: EventView<'a>, name: &str) -> Option<&'a 
         .find(|parameter| parameter.name == name)
 }
 
-/// Formats a parameter. In an alias view, the alias replaces the file's path.
-fn argument_text<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
+/// Formats the parameter that `argument` selects. If the parameter is the descriptor's path and the
+/// view uses an alias for that path, returns the alias instead.
+fn parameter_text<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     let value = &parameter(view, argument)?.value;
-    match view.alias {
+    match view.fd_alias {
         Some(alias) if is_fd_path(view, value) => Some(Value::text(alias)),
         _ => Some(render::to_value(value)),
     }
 }
 
 /// Tests a parameter's formatted value without allocating.
-pub(super) fn test_argument(
+pub(super) fn test_parameter(
     view: EventView<'_>,
     argument: &Argument,
     mut test: impl FnMut(&Value<'_>) -> bool,
@@ -266,7 +272,7 @@ pub(super) fn test_argument(
     let Some(Parameter { value, .. }) = parameter(view, argument) else {
         return false;
     };
-    match view.alias {
+    match view.fd_alias {
         Some(alias) if is_fd_path(view, value) => test(&Value::text(alias)),
         _ => test(&render::to_value_in(value, &mut render::Scratch::default())),
     }
@@ -348,7 +354,7 @@ pub(super) fn open_flags(view: EventView<'_>) -> Option<u64> {
     if !is_open {
         return None;
     }
-    number(find_parameter(view, "flags")?)
+    bit_mask(find_parameter(view, "flags")?)
 }
 
 fn creates_executable(view: EventView<'_>) -> bool {
@@ -363,7 +369,7 @@ fn creates_executable(view: EventView<'_>) -> bool {
 }
 
 fn has_executable_mode(view: EventView<'_>) -> bool {
-    let mode = find_parameter(view, "mode").and_then(number);
+    let mode = find_parameter(view, "mode").and_then(bit_mask);
     mode.is_some_and(|mode| mode & MODE_EXECUTE != 0)
 }
 
@@ -375,7 +381,7 @@ fn creates_file(flags: u64, failed: bool) -> bool {
     clippy::wildcard_enum_match_arm,
     reason = "the other values are not bit masks"
 )]
-fn number(parameter: &Parameter) -> Option<u64> {
+fn bit_mask(parameter: &Parameter) -> Option<u64> {
     match &parameter.value {
         ParameterValue::Unsigned(bits)
         | ParameterValue::Octal(bits)

@@ -4,7 +4,7 @@ use super::super::{FieldRef, Value};
 use super::container::{label, pod_labels};
 use crate::event::Container;
 
-/// Maps the `<object>` in `k8smeta.<object>.<attribute>` to a Kubernetes API kind.
+/// Maps the `<kind>` in `k8smeta.<kind>.<attribute>` to the kind's full name in the Kubernetes API.
 const KINDS: [(&str, &str); 9] = [
     ("cronjob", "CronJob"),
     ("daemonset", "DaemonSet"),
@@ -17,7 +17,7 @@ const KINDS: [(&str, &str); 9] = [
     ("statefulset", "StatefulSet"),
 ];
 
-/// Extracts a `k8smeta.<object>.<attribute>` field, such as `k8smeta.pod.name`.
+/// Extracts a `k8smeta.<kind>.<attribute>` field, such as `k8smeta.pod.name`.
 pub(super) fn value<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
     let (short_kind, attribute) = field
         .field()

@@ -40,15 +40,21 @@ impl<'a> EventView<'a> {
             | Class::Internal => false,
             Class::KubernetesAudit | Class::Json => false,
         };
-        needs_process && self.details().is_some_and(|details| details.unknown_thread)
+        needs_process
+            && self
+                .capture_details()
+                .is_some_and(|details| details.unknown_thread)
     }
 
     /// Fast path for the fields that conditions use most. On `None`, the caller must fall back to
-    /// the full lookup.
+    /// the slow path.
     #[inline(always)]
     fn fast_path_value(&self, id: FieldId) -> Option<Value<'a>> {
         // Falco captures can contain events from unknown threads. Leave those to the slow path.
-        if self.details().is_some_and(|details| details.unknown_thread) {
+        if self
+            .capture_details()
+            .is_some_and(|details| details.unknown_thread)
+        {
             return None;
         }
 
@@ -89,13 +95,14 @@ impl<'a> EventView<'a> {
             (FieldId::EvtDeltatime | FieldId::EvtDeltatimeNs | FieldId::EvtDeltatimeS, _) => {
                 test(&Value::Unsigned(generic::since_previous(*self, field.id)))
             }
-            // Conditions compare against the time difference between the event and the argument.
+            // The argument is a timestamp. Conditions test the event's distance from it, in
+            // milliseconds.
             (FieldId::EvtAround, argument) => {
                 generic::distance_ms(*self, argument).is_some_and(|distance| test(&distance))
             }
-            // In outputs, Falco prints networks as `<IPNET>`.
+            // Outputs print `<IPNET>`, as in Falco, but conditions test the endpoint's address.
             (FieldId::FdCnet | FieldId::FdSnet | FieldId::FdLnet | FieldId::FdRnet, _) => {
-                descriptor::network(*self, field.id).is_some_and(|value| test(&value))
+                descriptor::endpoint_address(*self, field.id).is_some_and(|value| test(&value))
             }
             // Outputs print the device as hexadecimal text, but conditions compare it as a number.
             (FieldId::FdDev, _) => {
@@ -136,7 +143,7 @@ impl<'a> EventView<'a> {
                     .chain(process::fork_chain(*self))
                     .any(|key| test(&process::key(key)))
             }
-            (FieldId::EvtArg, argument) => generic::test_argument(*self, argument, test),
+            (FieldId::EvtArg, argument) => generic::test_parameter(*self, argument, test),
             (FieldId::ProcEnv, Argument::None) if !self.is_missing_process(Class::Process) => {
                 process::test_environment(&self.event.process, test)
             }

@@ -7,7 +7,7 @@ use super::super::{Argument, FieldId, Value};
 use super::event_view::EventView;
 use crate::event::{Descriptors, Endpoint, Event, FdKind, HashedFile, HostState, Socket, kinds};
 
-/// Reads a thread, descriptor, memory, CPU time or hash field from the host.
+/// Extracts an on-demand process field, such as the thread count, memory usage or executable hash.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields are handled elsewhere or never set"
@@ -162,7 +162,8 @@ fn open_kinds(event: &Event) -> Vec<FdKind> {
     kinds
 }
 
-/// Returns a descriptor's type and name, trying the event, the process and the host in that order.
+/// Returns a descriptor's type and name. Checks the event's own descriptor first, then the
+/// process's captured standard streams, and finally queries the host.
 fn descriptor(event: &Event, number: u32) -> Option<(FdKind, Text)> {
     if let Some(fd) = &event.fd
         && fd.number == i64::from(number)
@@ -192,7 +193,7 @@ pub(super) fn any_hostname(
     let observed = observed_name(view.event, id);
     let resolved = resolved_names(view.event, id).unwrap_or_default();
     if observed.is_none() && resolved.is_empty() {
-        // As in Falco, the field exists for every descriptor, even if it is empty.
+        // As in Falco, the field exists for every descriptor, and is empty if there is no hostname.
         return test(&Value::text(""));
     }
 
@@ -216,7 +217,8 @@ fn observed_name(event: &Event, id: FieldId) -> Option<&Text> {
     (Some(field_endpoint(socket, id)?) == socket.remote).then_some(name)
 }
 
-/// Returns the hostnames used in rules that the agent resolved to the endpoint's address.
+/// The agent resolves the hostnames that appear in rules. Returns the ones that resolved to the
+/// endpoint's address.
 fn resolved_names(event: &Event, id: FieldId) -> Option<std::sync::Arc<[Text]>> {
     let socket = event.fd.as_ref()?.socket.as_ref()?;
     host(event)?.hostnames_for(field_endpoint(socket, id)?.address)

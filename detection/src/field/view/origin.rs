@@ -4,12 +4,12 @@ use super::super::{FieldId, Value};
 use crate::event::cgroup::is_managed_by_user;
 use crate::event::{Origin, Process, User};
 
-/// Extracts an `origin.*` field. `open_logins` comes from
-/// [`EventContext::open_logins`](crate::event::EventContext::open_logins).
+/// Extracts an `origin.*` field. For processes in a shared session such as tmux, `origin.address`
+/// is `open_logins`; see [`EventContext::open_logins`](crate::event::EventContext::open_logins).
 ///
 /// Containerized processes don't have these fields, unless the container runs under a per-user
-/// service manager. There, the container ID can't be trusted, because the user can name a cgroup to
-/// impersonate any container.
+/// service manager. In that case the container ID can't be trusted, because the user can name a
+/// cgroup to impersonate any container.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields belong to other classes"

@@ -169,9 +169,9 @@ fn source_and_target(kind: EventKind) -> Option<(&'static str, &'static str)> {
     clippy::wildcard_enum_match_arm,
     reason = "the other values are not paths"
 )]
-fn path<'a>(view: EventView<'a>, parameter: &str, raw: bool) -> Option<Value<'a>> {
+fn path<'a>(view: EventView<'a>, parameter: &str, is_raw: bool) -> Option<Value<'a>> {
     match &generic::find_parameter(view, parameter)?.value {
-        ParameterValue::Path { given, resolved } => match (raw, resolved) {
+        ParameterValue::Path { given, resolved } => match (is_raw, resolved) {
             (false, Some(resolved)) => Some(Value::text(resolved)),
             _ => Some(Value::text(given)),
         },

@@ -12,7 +12,7 @@ const UNKNOWN: &str = "<NA>";
     reason = "the class has no other fields"
 )]
 pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
-    let polled = &view.details()?.polled;
+    let polled = &view.capture_details()?.polled_fds;
     let has_connection = polled.iter().any(|fd| fd.endpoints.is_some());
     let needs_connection = !matches!(id, FieldId::FdlistNums | FieldId::FdlistNames);
     if polled.is_empty() || (needs_connection && !has_connection) {

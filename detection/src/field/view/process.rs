@@ -42,7 +42,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         | FieldId::ProcAprogram
         | FieldId::ProcAcmdline
         | FieldId::ProcAargs
-        | FieldId::ProcApid => return ancestor(view, field),
+        | FieldId::ProcApid => return ancestor_field(view, field),
         FieldId::ProcAenv => return ancestor_environment(view, &field.argument),
         FieldId::ProcArgs => arguments(process, &field.argument),
         FieldId::ProcCmdnargs => Value::Unsigned(process.arguments.len() as u64),
@@ -86,22 +86,34 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcSid => Value::Signed(process.session_id),
         FieldId::ProcVpgid => Value::Signed(process.virtual_group_id),
         FieldId::ProcPgid => Value::Signed(process.group_id),
-        FieldId::ProcSname => leader_text(view, Group::Session, |leader| &leader.name),
-        FieldId::ProcSidExe => leader_text(view, Group::Session, |leader| &leader.exe),
-        FieldId::ProcSidExepath => leader_text(view, Group::Session, |leader| &leader.exe_path),
-        FieldId::ProcVpgidName => leader_text(view, Group::Virtual, |leader| &leader.name),
-        FieldId::ProcVpgidExe => leader_text(view, Group::Virtual, |leader| &leader.exe),
-        FieldId::ProcVpgidExepath => leader_text(view, Group::Virtual, |leader| &leader.exe_path),
-        FieldId::ProcPgidName => leader_text(view, Group::Host, |leader| &leader.name),
-        FieldId::ProcPgidExe => leader_text(view, Group::Host, |leader| &leader.exe),
-        FieldId::ProcPgidExepath => leader_text(view, Group::Host, |leader| &leader.exe_path),
+        FieldId::ProcSname => leader_text(view, GroupKind::Session, |leader| &leader.name),
+        FieldId::ProcSidExe => leader_text(view, GroupKind::Session, |leader| &leader.exe),
+        FieldId::ProcSidExepath => leader_text(view, GroupKind::Session, |leader| &leader.exe_path),
+        FieldId::ProcVpgidName => {
+            leader_text(view, GroupKind::VirtualProcessGroup, |leader| &leader.name)
+        }
+        FieldId::ProcVpgidExe => {
+            leader_text(view, GroupKind::VirtualProcessGroup, |leader| &leader.exe)
+        }
+        FieldId::ProcVpgidExepath => leader_text(view, GroupKind::VirtualProcessGroup, |leader| {
+            &leader.exe_path
+        }),
+        FieldId::ProcPgidName => {
+            leader_text(view, GroupKind::HostProcessGroup, |leader| &leader.name)
+        }
+        FieldId::ProcPgidExe => {
+            leader_text(view, GroupKind::HostProcessGroup, |leader| &leader.exe)
+        }
+        FieldId::ProcPgidExepath => {
+            leader_text(view, GroupKind::HostProcessGroup, |leader| &leader.exe_path)
+        }
         FieldId::ProcIsSidLeader => Value::Bool(process.session_id == process.virtual_pid),
         FieldId::ProcIsVpgidLeader => Value::Bool(process.virtual_group_id == process.virtual_pid),
         FieldId::ProcIsPgidLeader => Value::Bool(process.group_id == process.pid),
         FieldId::ProcDuration => age(view, process)?,
         // If the parent's start time is unknown, Falco returns the number of open descriptors
         // instead. This quirk is reproduced only for Falco captures.
-        FieldId::ProcPpidDuration => match (age(view, parent()?), view.details()) {
+        FieldId::ProcPpidDuration => match (age(view, parent()?), view.capture_details()) {
             (Some(parent_age), _) => parent_age,
             (None, Some(details)) => Value::Unsigned(details.fd_count),
             (None, None) => return None,
@@ -143,7 +155,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ThreadNametid => Value::owned(format!("{}{}", process.name, view.event.thread_id)),
         // CPU time isn't tracked. It is 0 for Falco captures and missing otherwise.
         FieldId::ThreadExectime | FieldId::ThreadTotexectime => {
-            view.details()?;
+            view.capture_details()?;
             Value::Unsigned(0)
         }
         FieldId::ThreadCgroups | FieldId::ThreadCgroup if process.cgroup.is_empty() => return None,
@@ -172,7 +184,7 @@ pub(super) fn without_process<'a>(view: EventView<'a>, id: FieldId) -> Option<Va
     reason = "the other fields in this class are never set"
 )]
 fn resources(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
-    let Some(details) = view.details() else {
+    let Some(details) = view.capture_details() else {
         return on_demand::process_value(view, id);
     };
     let [size, resident, swapped] = details.memory_kib;
@@ -183,8 +195,8 @@ fn resources(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let stream = |fd: usize| details.stdio[fd].as_ref();
 
     Some(match id {
-        FieldId::ProcNthreads => Value::Unsigned(details.threads),
-        FieldId::ProcNchilds => Value::Unsigned(details.threads.saturating_sub(1)),
+        FieldId::ProcNthreads => Value::Unsigned(details.thread_count),
+        FieldId::ProcNchilds => Value::Unsigned(details.thread_count.saturating_sub(1)),
         FieldId::ProcFdlimit => Value::Signed(details.fd_limit),
         FieldId::ProcFdopencount => Value::Unsigned(details.fd_count),
         FieldId::ProcFdusage => {
@@ -248,8 +260,9 @@ pub(super) fn ancestor_value(process: &Process, id: FieldId) -> Option<Value<'_>
     })
 }
 
-/// Extracts a `proc.a*` field for outputs. Without an index, joins the values from all ancestors.
-fn ancestor<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
+/// Extracts a `proc.a*` field from the ancestor at the given index. Without an index, joins the
+/// values from all ancestors for use in outputs.
+fn ancestor_field<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     if field.argument != Argument::None {
         return ancestor_value(select_ancestor(view, &field.argument)?, field.id);
     }
@@ -298,7 +311,7 @@ fn environment<'a>(process: &'a Process, argument: &Argument) -> Option<Value<'a
     }
 }
 
-/// Tests the environment without a heap allocation.
+/// Calls `test` with the space-separated environment variables, avoiding a heap allocation.
 pub(super) fn test_environment(
     process: &Process,
     mut test: impl FnMut(&Value<'_>) -> bool,
@@ -362,14 +375,14 @@ pub(super) fn key(key: ProcessKey) -> Value<'static> {
     Value::owned(key.to_string())
 }
 
-/// Returns the process's fork chain, nearest first. Falls back to the current ancestors for Falco
-/// captures, which don't record the chain.
+/// Returns the keys of the process's original ancestors, including exited ones, nearest first.
+/// Falco captures don't record this chain, so the current ancestors are used instead.
 pub(super) fn fork_chain(view: EventView<'_>) -> impl Iterator<Item = ProcessKey> {
     let current = view
         .event
         .lineage
         .iter()
-        .filter(move |_| view.details().is_some());
+        .filter(move |_| view.capture_details().is_some());
     view.event
         .process
         .fork_chain
@@ -423,21 +436,21 @@ fn exe_inode_value<'a>(process: &Process, id: FieldId) -> Option<Value<'a>> {
     })
 }
 
-/// A session, or a process group as seen in the PID namespace (`Virtual`) or on the host. The order
-/// matches `CaptureDetails::leaders`.
+/// A group of processes that has a leader: a session or a process group. The variant order matches
+/// `CaptureDetails::leaders`.
 #[derive(Clone, Copy)]
-enum Group {
+enum GroupKind {
     Session,
-    Virtual,
-    Host,
+    VirtualProcessGroup,
+    HostProcessGroup,
 }
 
-impl Group {
+impl GroupKind {
     fn id(self, process: &Process) -> i64 {
         match self {
             Self::Session => process.session_id,
-            Self::Virtual => process.virtual_group_id,
-            Self::Host => process.group_id,
+            Self::VirtualProcessGroup => process.virtual_group_id,
+            Self::HostProcessGroup => process.group_id,
         }
     }
 }
@@ -445,17 +458,17 @@ impl Group {
 /// Returns a string attribute of the group leader, or an empty string if the leader is unknown.
 fn leader_text<'a>(
     view: EventView<'a>,
-    group: Group,
+    group: GroupKind,
     text: fn(&'a Process) -> &'a str,
 ) -> Value<'a> {
     Value::text(leader(view, group).map(text).unwrap_or_default())
 }
 
 /// Returns the group leader, which is the process whose host PID equals the group ID. Inside a PID
-/// namespace, or if the leader has exited, falls back to the oldest consecutive ancestor in the
-/// same group.
-fn leader(view: EventView<'_>, group: Group) -> Option<&Process> {
-    if let Some(details) = view.details() {
+/// namespace, or if the leader has exited, walks up the ancestors while they are in the same group
+/// and returns the last one.
+fn leader(view: EventView<'_>, group: GroupKind) -> Option<&Process> {
+    if let Some(details) = view.capture_details() {
         return details.leaders[group as usize].as_deref();
     }
 
@@ -465,7 +478,8 @@ fn leader(view: EventView<'_>, group: Group) -> Option<&Process> {
         return None;
     }
 
-    let is_host_id = matches!(group, Group::Host) || process.virtual_pid == process.pid;
+    let is_host_id =
+        matches!(group, GroupKind::HostProcessGroup) || process.virtual_pid == process.pid;
     if is_host_id && let Some(leader) = view.process_and_ancestors().find(|member| member.pid == id)
     {
         return Some(leader);

@@ -1,4 +1,4 @@
-//! Formats parameters as Falco does: raw, resolved, or both.
+//! Formats event parameters as Falco does: raw (`-2`), resolved (`ENOENT`), or both.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -197,7 +197,7 @@ fn raw(value: &ParameterValue) -> Cow<'_, str> {
     }
 }
 
-/// Formats a parameter's symbolic form, such as an errno name, if it has one.
+/// Formats a parameter's resolved form, such as an errno name, if it has one.
 fn resolved(value: &ParameterValue) -> Option<Cow<'_, str>> {
     match value {
         ParameterValue::Empty | ParameterValue::Signed(_) | ParameterValue::Unsigned(_) => None,

@@ -18,7 +18,7 @@ use crate::output::Format;
 #[derive(Debug, Default)]
 struct FakeHost {
     queries: AtomicU64,
-    names: Vec<(IpAddr, Vec<Text>)>,
+    hostnames: Vec<(IpAddr, Vec<Text>)>,
 }
 
 impl FakeHost {
@@ -64,7 +64,7 @@ impl HostState for FakeHost {
 
     fn hostnames_for(&self, address: IpAddr) -> Option<std::sync::Arc<[Text]>> {
         self.record_query();
-        self.names
+        self.hostnames
             .iter()
             .find(|(known, _)| *known == address)
             .map(|(_, names)| names.clone().into())
@@ -124,8 +124,8 @@ fn render(event: &Event, format: &str) -> String {
 #[test]
 fn computes_relative_and_delta_times() {
     let mut event = event(kinds::CONNECT, Process::unknown(9), &[]);
-    event.context.first = Timestamp(event.time.0 - 3_000_000_007);
-    event.context.previous = Timestamp(event.time.0 - 1_000_000_002);
+    event.context.first_event_time = Timestamp(event.time.0 - 3_000_000_007);
+    event.context.previous_event_time = Timestamp(event.time.0 - 1_000_000_002);
     let format = "%evt.reltime %evt.reltime.s %evt.reltime.ns %evt.deltatime %evt.deltatime.s %evt.deltatime.ns";
     assert_eq!(render(&event, format), "3000000007 3 7 1000000002 1 2");
     check(
@@ -134,7 +134,7 @@ fn computes_relative_and_delta_times() {
         true,
     );
     // Events from different CPUs can arrive out of order.
-    event.context.previous = Timestamp(event.time.0 + 5);
+    event.context.previous_event_time = Timestamp(event.time.0 + 5);
     check(&event, "evt.deltatime = 0", true);
 }
 
@@ -221,14 +221,14 @@ fn host_is_queried_only_after_other_tests_match() {
 
 #[test]
 fn compares_every_hostname_for_an_address() {
-    // The remote server has two names and the local client has none. `=` requires any name to
-    // match, `!=` requires all names to differ, and outputs print the first name.
-    let names = vec![(
+    // The remote server has two hostnames and the local client has none. `=` requires at least one
+    // hostname to match, `!=` requires all of them to differ, and outputs print the first.
+    let hostnames = vec![(
         "192.0.2.7".parse().unwrap(),
         vec!["db.example".into(), "www.example".into()],
     )];
     let event = connect_event(FakeHost {
-        names,
+        hostnames,
         ..FakeHost::default()
     });
     for (condition, expected) in [

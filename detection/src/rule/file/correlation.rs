@@ -1,4 +1,4 @@
-//! Decodes correlation-specific keys.
+//! Decodes and validates the YAML keys that are specific to correlations.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::decode::{
     ItemError, decode_bool, decode_duration, decode_sequence, decode_string, optional, required,
     unknown_keys,
 };
-use super::source::{Scalar, SourceText, Subject};
+use super::source::{ItemContext, Scalar, SourceText};
 use crate::correlation::Step;
 use crate::event::EventSource;
 use crate::field::{FieldId, FieldRef, closest};
@@ -50,21 +50,25 @@ struct StepError {
 }
 
 impl CorrelationItem {
-    pub(super) fn define(subject: &Subject<'_>, source: &str) -> Result<Self, ItemError> {
-        required(subject.node, "within")?;
-        required(subject.node, "steps")?;
+    pub(super) fn define(context: &ItemContext<'_>, source: &str) -> Result<Self, ItemError> {
+        required(context.node, "within")?;
+        required(context.node, "steps")?;
         let mut correlation = Self {
             is_ordered: true,
             ..Self::default()
         };
-        correlation.replace(subject, source)?;
+        correlation.replace(context, source)?;
         Ok(correlation)
     }
 
     /// Applies the item's `within`, `ordered`, `by` and `steps` keys, if present, and validates the
     /// result.
-    pub(super) fn replace(&mut self, subject: &Subject<'_>, source: &str) -> Result<(), ItemError> {
-        let item = subject.node;
+    pub(super) fn replace(
+        &mut self,
+        context: &ItemContext<'_>,
+        source: &str,
+    ) -> Result<(), ItemError> {
+        let item = context.node;
         let source = EventSource::from_name(source);
         if let Some(node) = optional(item, "within") {
             self.within = decode_within(node)?;
@@ -89,7 +93,7 @@ impl CorrelationItem {
         if let Some(nodes) = step_nodes {
             self.steps = nodes
                 .iter()
-                .map(|node| decode_step(subject, node, source))
+                .map(|node| decode_step(context, node, source))
                 .collect::<Result<_, _>>()?;
         }
 
@@ -132,18 +136,18 @@ impl CorrelationItem {
     /// Returns a message and a hint if `step` is invalid. The caller prefixes the message with
     /// "step N".
     fn step_error(&self, step: &StepItem, is_first: bool) -> Option<(&'static str, &'static str)> {
-        let Some(by) = self.effective_key(step) else {
+        let Some(by) = self.effective_by(step) else {
             return Some((
                 "is missing 'by'",
                 "list the fields that related events share, such as [proc.tree], or use [] to \
                  correlate across the whole node",
             ));
         };
-        let first_by = self.effective_key(&self.steps[0]);
+        let first_by = self.effective_by(&self.steps[0]);
         if first_by.is_some_and(|first_by| first_by.len() != by.len()) {
             return Some((
                 "must have the same number of 'by' fields as step 1",
-                "keys are compared field by field",
+                "the 'by' fields of different steps are compared by position",
             ));
         }
 
@@ -166,8 +170,8 @@ impl CorrelationItem {
             ));
         }
 
-        // `proc.akey` has one value per ancestor, so it can only look up a partial match that an
-        // earlier step started for one of the ancestors.
+        // `proc.akey` has one value per ancestor, so it can't be the key of a new partial match. It
+        // can only be used to look up a partial match that an earlier step started.
         let ancestor_fields = by
             .iter()
             .chain(&step.distinct)
@@ -184,14 +188,14 @@ impl CorrelationItem {
         None
     }
 
-    fn effective_key<'a>(&'a self, step: &'a StepItem) -> Option<&'a Vec<FieldRef>> {
+    fn effective_by<'a>(&'a self, step: &'a StepItem) -> Option<&'a Vec<FieldRef>> {
         step.by.as_ref().or(self.by.as_ref())
     }
 
     /// Converts the steps to [`Step`]s with only `by`, `count` and `distinct` set.
     pub(crate) fn keyed_steps(&self) -> impl Iterator<Item = Step> {
         self.steps.iter().map(|step| Step {
-            by: self.effective_key(step).cloned().unwrap_or_default(),
+            by: self.effective_by(step).cloned().unwrap_or_default(),
             count: step.count,
             distinct: step.distinct.clone(),
             ..Step::default()
@@ -231,7 +235,7 @@ pub(super) fn reject_unknown_keys(node: &Node, known: &[&str]) -> Result<(), Ite
 }
 
 fn decode_step(
-    subject: &Subject<'_>,
+    context: &ItemContext<'_>,
     node: &Node,
     source: Option<EventSource>,
 ) -> Result<StepItem, ItemError> {
@@ -240,7 +244,7 @@ fn decode_step(
     decode_string(condition)?;
 
     Ok(StepItem {
-        condition: SourceText::new(Scalar::new(subject.file, condition)),
+        condition: SourceText::new(Scalar::new(context.file, condition)),
         by: optional(node, "by")
             .map(|by| decode_key_fields(by, source))
             .transpose()?,

@@ -8,7 +8,7 @@ use super::list::Items;
 use crate::rule::report::Code;
 use tiercel_config::yaml::{Node, NodeValue};
 
-/// An error in an item, with its position.
+/// An error or warning about an item in a rule file, such as a rule, macro or list.
 #[derive(Debug, Clone)]
 pub(crate) struct ItemError {
     pub(crate) code: Code,
@@ -86,10 +86,10 @@ pub(crate) fn decode_sequence(node: &Node) -> Result<&[Node], ItemError> {
 }
 
 pub(crate) fn decode_strings(node: &Node) -> Result<Vec<String>, ItemError> {
-    Ok(decode_items(node)?.iter().map(str::to_owned).collect())
+    Ok(decode_list_items(node)?.iter().map(str::to_owned).collect())
 }
 
-pub(crate) fn decode_items(node: &Node) -> Result<Items, ItemError> {
+pub(crate) fn decode_list_items(node: &Node) -> Result<Items, ItemError> {
     let mut items = Items::default();
     for item in decode_sequence(node)? {
         items.push(

@@ -10,9 +10,9 @@ use super::decode::{
     decode_strings, decode_u64, optional, required, unknown_keys,
 };
 use super::exception::{self, Exception};
-use super::item::{Operation, Order, Overrides, RuleItem, SYSCALL};
+use super::item::{DEFAULT_SOURCE, Operation, Order, Overrides, RuleItem};
 use super::merge::{MergedItems, nothing_to_append_to};
-use super::source::{Scalar, SourceText, Subject};
+use super::source::{ItemContext, Scalar, SourceText};
 use crate::event::EventSource;
 use crate::example::{Example, Examples, RepeatedEvent};
 use crate::rule::report::Code;
@@ -69,70 +69,70 @@ const REPEAT_MAX: u64 = 10_000;
 const DEFAULT_DELAY: Duration = Duration::from_millis(1);
 
 impl MergedItems {
-    /// Adds a rule or correlation, or modifies an existing one. `key` is `rule` or `correlation`.
+    /// Adds a rule or correlation, or modifies an existing one. `kind` is `rule` or `correlation`.
     pub(crate) fn add_rule(
         &mut self,
-        subject: &Subject<'_>,
-        key: &'static str,
+        context: &ItemContext<'_>,
+        kind: &'static str,
     ) -> Result<(), ItemError> {
-        let item = subject.node;
+        let item = context.node;
         let order = self.next_order();
 
         let mut valid_keys = RULE_KEYS.to_vec();
         let mut replaceable = RULE_REPLACEABLE.to_vec();
-        if key == "correlation" {
+        if kind == "correlation" {
             valid_keys.retain(|valid| !RULE_ONLY_KEYS.contains(valid));
-            valid_keys.push(key);
+            valid_keys.push(kind);
             valid_keys.extend(correlation::KEYS);
             replaceable.extend(correlation::KEYS);
             reject_unknown_keys(item, &valid_keys)?;
         }
 
-        // An unknown key is an error in a correlation, but only a warning in a rule.
-        let append = self.check_keys_and_decode_append(subject, &valid_keys)?;
-        let name = decode_string(required(item, key)?)?.to_owned();
+        // Unknown keys in a correlation were rejected above. In a rule, they only cause a warning.
+        let append = self.check_keys_and_decode_append(context, &valid_keys)?;
+        let name = decode_string(required(item, kind)?)?.to_owned();
         let existing_index = self.names.rules.get(&name).copied();
 
         // The item can change an existing rule in three ways: `override`, `append` or `enabled`.
         if let Some(index) = existing_index
             && (append || item.get("override").is_some())
         {
-            reject_inapplicable_keys(&self.rules[index], item, key, &name)?;
+            reject_inapplicable_keys(&self.rules[index], item, kind, &name)?;
         }
         if let Some(overrides) = optional(item, "override") {
             let overrides =
-                Overrides::decode(overrides, item, key, &RULE_APPENDABLE, &replaceable)?;
+                Overrides::decode(overrides, item, kind, &RULE_APPENDABLE, &replaceable)?;
             let index =
                 existing_index.ok_or_else(|| undefined_rule_error(item, overrides.appends()))?;
-            return self.override_rule(subject, index, order, &overrides);
+            return self.override_rule(context, index, order, &overrides);
         }
         if append {
             let index = existing_index.ok_or_else(|| undefined_rule_error(item, append))?;
-            return self.append_rule(subject, index, order);
+            return self.append_rule(context, index, order);
         }
         let has_defining_key = ["condition", "output", "desc", "priority"]
             .iter()
             .any(|key| item.get(key).is_some());
         if !has_defining_key && let Some(enabled) = optional(item, "enabled") {
-            return self.toggle_rule(subject, existing_index, decode_bool(enabled)?);
+            return self.toggle_rule(context, existing_index, decode_bool(enabled)?);
         }
 
-        // Anything else is a full definition. A redefinition keeps the original's position in the
-        // rule order.
+        // Anything else is a full definition. A redefinition keeps the original rule's position in
+        // the rule order.
         let rule = self
-            .define_rule(subject, key, order)
+            .define_rule(context, kind, order)
             .map_err(|error| with_override_hint(error, item, existing_index.is_some()))?;
         match existing_index {
             None => {
-                self.defining_files.insert(name.clone(), subject.file.index);
+                self.defining_files.insert(name.clone(), context.file.index);
                 self.names.rules.insert(name, self.rules.len());
                 self.rules.push(rule);
             }
             Some(index) => {
-                self.check_same_source(subject, index)?;
+                self.check_same_source(context, index)?;
                 let order = Order {
                     index: self.rules[index].order.index,
-                    visibility: order.visibility,
+                    visibility_limit: order.visibility_limit,
                 };
                 self.rules[index] = RuleItem { order, ..rule };
             }
@@ -143,54 +143,54 @@ impl MergedItems {
     /// Handles an item that only has `enabled`, the deprecated way to enable or disable a rule.
     fn toggle_rule(
         &mut self,
-        subject: &Subject<'_>,
+        context: &ItemContext<'_>,
         existing_index: Option<usize>,
         enabled: bool,
     ) -> Result<(), ItemError> {
         let Some(index) = existing_index else {
             let message = "Rule has 'enabled' key but no rule by that name already exists";
-            return Err(ItemError::new(Code::Validate, subject.node, message));
+            return Err(ItemError::new(Code::Validate, context.node, message));
         };
         let message = "The standalone 'enabled' key usage is deprecated. The correct approach requires also a 'replace' entry under the 'override' key (i.e. 'enabled: replace').";
-        self.report_error(
-            subject,
-            ItemError::new(Code::DeprecatedItem, subject.node, message),
+        self.report_item_error(
+            context,
+            ItemError::new(Code::DeprecatedItem, context.node, message),
         );
         self.rules[index].set_enabled(enabled);
         Ok(())
     }
 
-    /// Decodes a complete rule or correlation. `key` is `rule` or `correlation`.
+    /// Decodes a complete rule or correlation.
     fn define_rule(
         &mut self,
-        subject: &Subject<'_>,
-        key: &str,
+        context: &ItemContext<'_>,
+        kind: &str,
         order: Order,
     ) -> Result<RuleItem, ItemError> {
-        let item = subject.node;
-        let source = decode_source(item)?.unwrap_or(SYSCALL).to_owned();
+        let item = context.node;
+        let source = decode_source(item)?.unwrap_or(DEFAULT_SOURCE).to_owned();
 
         // Exception fields depend on the source, so they can't be validated for an unknown source.
         let exceptions = if is_known_source(&source) {
-            self.decode_exceptions(subject)?
+            self.decode_exceptions(context)?
         } else {
             Vec::new()
         };
         let flag_or = |key, default| optional(item, key).map_or(Ok(default), decode_bool);
-        let correlation = (key == "correlation")
-            .then(|| CorrelationItem::define(subject, &source))
+        let correlation = (kind == "correlation")
+            .then(|| CorrelationItem::define(context, &source))
             .transpose()?;
 
         Ok(RuleItem {
-            name: Scalar::new(subject.file, item.get(key).unwrap_or(item)),
+            name: Scalar::new(context.file, item.get(kind).unwrap_or(item)),
             order,
             description: decode_string(required(item, "desc")?)?.to_owned(),
             condition: if correlation.is_some() {
                 SourceText::default()
             } else {
-                self.source_text(subject, "condition")?
+                self.source_text(context, "condition")?
             },
-            output: self.source_text(subject, "output")?,
+            output: self.source_text(context, "output")?,
             priority: decode_priority(required(item, "priority")?)?,
             source,
             tags: optional(item, "tags")
@@ -209,7 +209,7 @@ impl MergedItems {
                 .map(decode_u64)
                 .transpose()?
                 .unwrap_or_default(),
-            examples: self.decode_examples(subject, correlation.is_some()),
+            examples: self.decode_examples(context, correlation.is_some()),
             overlaps: optional(item, "overlaps")
                 .map(decode_strings)
                 .transpose()?
@@ -219,11 +219,11 @@ impl MergedItems {
         })
     }
 
-    fn check_same_source(&self, subject: &Subject<'_>, index: usize) -> Result<(), ItemError> {
-        match decode_source(subject.node)? {
+    fn check_same_source(&self, context: &ItemContext<'_>, index: usize) -> Result<(), ItemError> {
+        match decode_source(context.node)? {
             Some(source) if source != self.rules[index].source => Err(ItemError::new(
                 Code::Validate,
-                subject.node,
+                context.node,
                 "Rule has been re-defined with a different source",
             )),
             Some(_) | None => Ok(()),
@@ -234,42 +234,42 @@ impl MergedItems {
     /// ignored.
     fn append_rule(
         &mut self,
-        subject: &Subject<'_>,
+        context: &ItemContext<'_>,
         index: usize,
         order: Order,
     ) -> Result<(), ItemError> {
-        self.check_same_source(subject, index)?;
+        self.check_same_source(context, index)?;
         let has_appendable_key = ["condition", "exceptions"]
             .iter()
-            .any(|key| optional(subject.node, key).is_some());
+            .any(|key| optional(context.node, key).is_some());
         if !has_appendable_key {
             let message = "Appended rule must have exceptions or condition property";
-            return Err(ItemError::new(Code::Validate, subject.node, message));
+            return Err(ItemError::new(Code::Validate, context.node, message));
         }
 
         let mut rule = self.rules[index].clone();
-        if optional(subject.node, "condition").is_some() {
-            let appended = self.source_text(subject, "condition")?;
-            self.lint_appended(subject, &appended);
+        if optional(context.node, "condition").is_some() {
+            let appended = self.source_text(context, "condition")?;
+            self.lint_appended(context, &appended);
             rule.condition.append(&appended);
         }
-        self.append_exceptions(subject, &mut rule)?;
+        self.append_exceptions(context, &mut rule)?;
 
         // The rule keeps its position in the rule order.
-        rule.order.visibility = order.visibility;
+        rule.order.visibility_limit = order.visibility_limit;
         self.rules[index] = rule;
         Ok(())
     }
 
-    /// Warns about an appended `or`, which bypasses the entire original condition, including its
-    /// event types.
-    fn lint_appended(&mut self, subject: &Subject<'_>, appended: &SourceText) {
+    /// Warns if an appended condition starts with `or`, which bypasses the entire original
+    /// condition, including its event type checks.
+    fn lint_appended(&mut self, context: &ItemContext<'_>, appended: &SourceText) {
         let first_word = appended.text().split_whitespace().next();
         if !first_word.is_some_and(|word| word.eq_ignore_ascii_case("or")) {
             return;
         }
 
-        let node = subject.node.get("condition").unwrap_or(subject.node);
+        let node = context.node.get("condition").unwrap_or(context.node);
         let message = "the appended condition starts with 'or', so the rule can match even when the \
              original condition does not";
         let hint = "replace the condition, or append one of the form 'and (A or B)'";
@@ -277,19 +277,19 @@ impl MergedItems {
             hint: Some(hint.to_owned()),
             ..ItemError::new(Code::LintAppendOr, node, message)
         };
-        self.report_error(subject, lint);
+        self.report_item_error(context, lint);
     }
 
     /// Applies `override` to the rule at `index`. On error, the rule is left unchanged.
     fn override_rule(
         &mut self,
-        subject: &Subject<'_>,
+        context: &ItemContext<'_>,
         index: usize,
         order: Order,
         overrides: &Overrides,
     ) -> Result<(), ItemError> {
-        self.check_same_source(subject, index)?;
-        let item = subject.node;
+        self.check_same_source(context, index)?;
+        let item = context.node;
         let mut rule = self.rules[index].clone();
 
         for (key, text) in [
@@ -298,13 +298,13 @@ impl MergedItems {
         ] {
             match overrides.operation_for(key) {
                 Some(Operation::Append) => {
-                    let appended = self.source_text(subject, key)?;
+                    let appended = self.source_text(context, key)?;
                     if key == "condition" {
-                        self.lint_appended(subject, &appended);
+                        self.lint_appended(context, &appended);
                     }
                     text.append(&appended);
                 }
-                Some(Operation::Replace) => *text = self.source_text(subject, key)?,
+                Some(Operation::Replace) => *text = self.source_text(context, key)?,
                 None => {}
             }
         }
@@ -328,8 +328,8 @@ impl MergedItems {
             None => {}
         }
         match overrides.operation_for("exceptions") {
-            Some(Operation::Append) => self.append_exceptions(subject, &mut rule)?,
-            Some(Operation::Replace) => rule.exceptions = self.decode_exceptions(subject)?,
+            Some(Operation::Append) => self.append_exceptions(context, &mut rule)?,
+            Some(Operation::Replace) => rule.exceptions = self.decode_exceptions(context)?,
             None => {}
         }
 
@@ -341,20 +341,23 @@ impl MergedItems {
         if let Some(correlation) = &mut rule.correlation
             && item.get("correlation").is_some()
         {
-            correlation.replace(subject, &rule.source)?;
+            correlation.replace(context, &rule.source)?;
         }
 
         // The rule keeps its position in the rule order.
-        rule.order.visibility = order.visibility;
+        rule.order.visibility_limit = order.visibility_limit;
         self.rules[index] = rule;
         Ok(())
     }
 
-    fn decode_exceptions(&mut self, subject: &Subject<'_>) -> Result<Vec<Exception>, ItemError> {
+    fn decode_exceptions(
+        &mut self,
+        context: &ItemContext<'_>,
+    ) -> Result<Vec<Exception>, ItemError> {
         let mut exceptions: Vec<Exception> = Vec::new();
-        for node in exception_nodes(subject.node)? {
-            self.warn_unknown_exception_keys(subject, node);
-            let exception = exception::decode(subject.file, node)
+        for node in exception_nodes(context.node)? {
+            self.warn_unknown_exception_keys(context, node);
+            let exception = exception::decode(context.file, node)
                 .map_err(|error| with_exception_name(error, node))?;
 
             if exceptions
@@ -365,8 +368,8 @@ impl MergedItems {
                     "Multiple definitions of exception '{}' in the same rule",
                     exception.name
                 );
-                self.report_error(
-                    subject,
+                self.report_item_error(
+                    context,
                     ItemError::new(Code::ExceptionNameNotUnique, node, message),
                 );
             }
@@ -376,22 +379,22 @@ impl MergedItems {
     }
 
     /// Appends the item's exceptions to a rule. If the rule already has an exception with the same
-    /// name, the values are added to it.
+    /// name, the new values are added to that exception.
     fn append_exceptions(
         &mut self,
-        subject: &Subject<'_>,
+        context: &ItemContext<'_>,
         rule: &mut RuleItem,
     ) -> Result<(), ItemError> {
         // Exception fields can't be validated for an unknown source.
         if !is_known_source(&rule.source) {
             return Ok(());
         }
-        for node in exception_nodes(subject.node)? {
-            self.warn_unknown_exception_keys(subject, node);
-            let add_context = |error| with_exception_name(error, node);
+        for node in exception_nodes(context.node)? {
+            self.warn_unknown_exception_keys(context, node);
+            let add_name = |error| with_exception_name(error, node);
             let name = required(node, "name")
                 .and_then(decode_string)
-                .map_err(add_context)?;
+                .map_err(add_name)?;
 
             match rule
                 .exceptions
@@ -399,8 +402,8 @@ impl MergedItems {
                 .find(|exception| exception.name == name)
             {
                 Some(existing) => {
-                    if let Some(warning) = exception::append(existing, node).map_err(add_context)? {
-                        self.report_error(subject, warning);
+                    if let Some(warning) = exception::append(existing, node).map_err(add_name)? {
+                        self.report_item_error(context, warning);
                     }
                 }
                 None => {
@@ -408,31 +411,31 @@ impl MergedItems {
                     if node.get("fields").is_none() {
                         let message =
                             "Rule exception must have fields property with a list of fields";
-                        return Err(add_context(ItemError::new(Code::Validate, node, message)));
+                        return Err(add_name(ItemError::new(Code::Validate, node, message)));
                     }
-                    required(node, "values").map_err(add_context)?;
+                    required(node, "values").map_err(add_name)?;
                     rule.exceptions
-                        .push(exception::decode(subject.file, node).map_err(add_context)?);
+                        .push(exception::decode(context.file, node).map_err(add_name)?);
                 }
             }
         }
         Ok(())
     }
 
-    fn warn_unknown_exception_keys(&mut self, subject: &Subject<'_>, node: &Node) {
+    fn warn_unknown_exception_keys(&mut self, context: &ItemContext<'_>, node: &Node) {
         for warning in exception::unknown_keys(node) {
-            self.report_error(subject, warning);
+            self.report_item_error(context, warning);
         }
     }
 
     /// Decodes a rule's examples. Invalid examples are reported but don't disable the rule.
-    fn decode_examples(&mut self, subject: &Subject<'_>, is_correlation: bool) -> Examples {
+    fn decode_examples(&mut self, context: &ItemContext<'_>, is_correlation: bool) -> Examples {
         let mut examples = Examples::default();
-        let Some(node) = optional(subject.node, "examples") else {
+        let Some(node) = optional(context.node, "examples") else {
             return examples;
         };
         for warning in unknown_keys(node, &["fires", "quiet"]) {
-            self.report_error(subject, warning);
+            self.report_item_error(context, warning);
         }
 
         for (key, list) in [
@@ -444,7 +447,7 @@ impl MergedItems {
             };
             match decode_example_list(items, is_correlation) {
                 Ok(decoded) => *list = decoded,
-                Err(error) => self.report_error(subject, error),
+                Err(error) => self.report_item_error(context, error),
             }
         }
         examples
@@ -452,11 +455,11 @@ impl MergedItems {
 }
 
 /// Fails if `item` sets a correlation key such as `steps` on a plain rule, or `condition` on a
-/// correlation. `key` is `rule` or `correlation`, as written in the item.
+/// correlation.
 fn reject_inapplicable_keys(
     existing: &RuleItem,
     item: &Node,
-    key: &str,
+    kind: &str,
     name: &str,
 ) -> Result<(), ItemError> {
     let (forbidden_keys, hint) = match existing.correlation {
@@ -464,7 +467,7 @@ fn reject_inapplicable_keys(
             &["condition"][..],
             "this is a correlation; add 'exceptions' or replace its 'steps' instead",
         ),
-        None if key == "correlation" => {
+        None if kind == "correlation" => {
             (&correlation::KEYS[..], "this is a rule, not a correlation")
         }
         None => return Ok(()),
@@ -640,11 +643,11 @@ fn decode_example_event(node: &Node, is_correlation: bool) -> Result<RepeatedEve
 
     // Repetitions differ only in the number substituted for `$n`, so it's enough to validate the
     // first and last.
-    let invalid = [event.events().next(), event.events().next_back()]
+    let first_error = [event.events().next(), event.events().next_back()]
         .into_iter()
         .flatten()
         .find_map(Result::err);
-    match invalid {
+    match first_error {
         Some(cause) => Err(error(cause.to_string())),
         None => Ok(event),
     }

@@ -24,10 +24,10 @@ pub(crate) struct Exception {
     values: Vec<Vec<Element>>,
 }
 
-/// The fields of an exception.
+/// An exception's fields and their comparison operators.
 #[derive(Debug, Clone)]
 enum Shape {
-    /// Multiple field and operator pairs. Each value is a tuple with one element per field.
+    /// A list of (field, operator) pairs. Each value is a tuple with one element per field.
     Tuple(Vec<(String, String)>),
     /// A single field and operator. The values form one list to compare the field against.
     Single(String, String),
@@ -147,8 +147,8 @@ impl Exception {
     }
 
     /// Appends ` and not (...)` to the rule's condition.
-    pub(crate) fn fold_into(&self, condition: &mut SourceText) {
-        let test = match &self.shape {
+    pub(crate) fn append_to(&self, condition: &mut SourceText) {
+        let exception_condition = match &self.shape {
             Shape::Single(field, operator) => {
                 let items: Vec<String> = self
                     .values
@@ -167,7 +167,10 @@ impl Exception {
                 format!("({})", tuples.join(" or "))
             }
         };
-        condition.push(&format!(" and not {test}"), &self.name_scalar);
+        condition.push(
+            &format!(" and not {exception_condition}"),
+            &self.name_scalar,
+        );
     }
 }
 
@@ -179,7 +182,7 @@ fn takes_list(operator_text: &str) -> bool {
 
 /// Returns the condition for one value of a multi-field exception.
 fn tuple_condition(fields: &[(String, String)], elements: &[Element]) -> String {
-    let tests = fields
+    let comparisons = fields
         .iter()
         .zip(elements)
         .map(|((field, operator), element)| {
@@ -188,7 +191,7 @@ fn tuple_condition(fields: &[(String, String)], elements: &[Element]) -> String 
                 element.to_operand(takes_list(operator))
             )
         });
-    format!("({})", tests.collect::<Vec<_>>().join(" and "))
+    format!("({})", comparisons.collect::<Vec<_>>().join(" and "))
 }
 
 impl Element {

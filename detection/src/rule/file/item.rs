@@ -1,4 +1,5 @@
-//! Lists, macros and rules as defined in the files, after all redefinitions.
+//! The items of a rule file (lists, macros and rules) before compilation, and the `override` key
+//! that modifies them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,17 +17,17 @@ use crate::rule::options::{LoadOptions, is_enabled};
 use crate::rule::report::Code;
 use tiercel_config::yaml::Node;
 
-/// The default event source of a rule.
-pub(crate) const SYSCALL: &str = "syscall";
+/// The event source of a rule that doesn't set `source`.
+pub(crate) const DEFAULT_SOURCE: &str = "syscall";
 
 /// An item's position in the load order.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Order {
     /// The position of the first definition, by which items are sorted.
     pub(crate) index: usize,
-    /// The position of the latest definition. The item can only reference items defined before this
-    /// point.
-    pub(crate) visibility: usize,
+    /// The position of the latest definition, append or override. The item can only reference items
+    /// defined before this point.
+    pub(crate) visibility_limit: usize,
 }
 
 #[derive(Debug, Clone)]
@@ -72,7 +73,8 @@ pub(crate) struct RuleItem {
 #[derive(Debug, Clone)]
 pub(crate) struct SigmaItem {
     pub(crate) id: String,
-    /// The document's authors. For a correlation, this includes the authors of its rules.
+    /// The Sigma document's authors. For a correlation, this includes the authors of the rules it
+    /// references.
     pub(crate) authors: BTreeSet<String>,
     /// The level from the Sigma file, unaffected by priority overrides.
     pub(crate) level: Priority,
@@ -130,7 +132,7 @@ impl RuleItem {
         if !exceptions.is_empty() {
             condition.parenthesize();
             for exception in exceptions {
-                exception.fold_into(&mut condition);
+                exception.append_to(&mut condition);
             }
         }
         condition

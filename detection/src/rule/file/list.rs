@@ -28,8 +28,9 @@ impl Items {
     }
 }
 
-/// Replaces each whole-word occurrence of `name` with the items, except in generated text. For an
-/// empty list, an adjacent comma is removed. Returns `None` if there is nothing to replace.
+/// Replaces each whole-word occurrence of the list name `name` with the list's items. If the list
+/// is empty, an adjacent comma is removed too. Text generated from a Sigma rule is left unchanged.
+/// Returns `None` if there is nothing to replace.
 pub(crate) fn substitute(text: &SourceText, name: &str, items: &Items) -> Option<SourceText> {
     let mut ranges = occurrences(text.text(), name);
     ranges.retain(|range| !text.is_generated_at(range.start));

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use super::decode::{
-    ItemError, decode_bool, decode_items, decode_string, optional, required, unknown_keys,
+    ItemError, decode_bool, decode_list_items, decode_string, optional, required, unknown_keys,
 };
 use super::item::{ListItem, MacroItem, Order, Overrides, RuleItem};
 use super::requirement;
 use super::sigma_documents::SigmaDocuments;
-use super::source::{File, Scalar, SourceText, Subject};
+use super::source::{File, ItemContext, Scalar, SourceText};
 use crate::condition::is_identifier;
 use crate::rule::report::{Code, Diagnostic, FileReport, Location};
 use crate::rule::{BUILTIN_DIRECTORY, COMMON_MACROS_FILE};
@@ -39,9 +39,9 @@ pub(crate) struct MergedItems {
     /// The index of the file that first defined each Falco-format rule.
     pub(crate) defining_files: FxHashMap<String, usize>,
     pub(crate) sigma: SigmaDocuments,
-    /// The last `required_engine_version`.
+    /// The most recently loaded `required_engine_version` value.
     pub(crate) engine_version: Option<String>,
-    /// The entries of every `required_plugin_versions`.
+    /// The entries of all `required_plugin_versions` items.
     pub(crate) plugin_versions: Vec<serde_json::Value>,
     /// See [`LoadOptions::plugins_missing`](crate::LoadOptions::plugins_missing).
     plugins_missing: bool,
@@ -146,13 +146,13 @@ impl MergedItems {
         );
     }
 
-    /// Records a diagnostic as a lint, or as an error or warning for the file at index `file`.
-    pub(crate) fn push(&mut self, file: usize, diagnostic: Diagnostic) {
+    /// Records a diagnostic as a lint, an error or a warning, depending on its code.
+    pub(crate) fn push(&mut self, file_index: usize, diagnostic: Diagnostic) {
         if diagnostic.code.is_lint() {
             self.lints.push(diagnostic);
             return;
         }
-        let report = &mut self.reports[file];
+        let report = &mut self.reports[file_index];
         let list = if diagnostic.code.is_error() {
             &mut report.errors
         } else {
@@ -162,19 +162,19 @@ impl MergedItems {
     }
 
     /// Reports an error or a warning about an item.
-    pub(crate) fn report_error(&mut self, subject: &Subject<'_>, error: ItemError) {
+    pub(crate) fn report_item_error(&mut self, context: &ItemContext<'_>, error: ItemError) {
         let location = |item_type, item_name, offset| Location {
             item_type,
             item_name,
-            position: subject.file.position(offset),
+            position: context.file.position(offset),
         };
 
-        let mut locations = vec![location(subject.kind, subject.name.clone(), error.offset)];
+        let mut locations = vec![location(context.kind, context.name.clone(), error.offset)];
         if let Some(exception) = error.exception {
             locations.push(location("exception", exception, error.offset));
         }
         self.report(
-            subject.file,
+            context.file,
             error.offset,
             error.code,
             error.message,
@@ -209,66 +209,66 @@ impl MergedItems {
             }
         }
 
-        let subject = |kind, name_key| Subject::new(file, item, kind, name_key);
+        let new_context = |kind, name_key| ItemContext::new(file, item, kind, name_key);
         let rule_key = ["rule", "correlation"]
             .into_iter()
             .find(|key| item.get(key).is_some());
-        let (subject, result) = if let Some(version) = item.get("required_engine_version") {
+        let (context, result) = if let Some(version) = item.get("required_engine_version") {
             self.engine_version = version.scalar().map(str::to_owned);
             let result = requirement::check_engine(version);
-            (subject("required_engine_version", None), result)
+            (new_context("required_engine_version", None), result)
         } else if let Some(versions) = item.get("required_plugin_versions") {
             let entries = versions.sequence().unwrap_or_default();
             self.plugin_versions
                 .extend(entries.iter().map(Node::to_json));
             let result = requirement::check_plugins(versions);
-            (subject("required_plugin_versions", None), result)
+            (new_context("required_plugin_versions", None), result)
         } else if item.get("list").is_some() {
-            let subject = subject("list", Some("list"));
-            let result = self.add_list(&subject);
-            (subject, result)
+            let context = new_context("list", Some("list"));
+            let result = self.add_list(&context);
+            (context, result)
         } else if item.get("macro").is_some() {
-            let subject = subject("macro", Some("macro"));
-            let result = self.add_macro(&subject);
-            (subject, result)
+            let context = new_context("macro", Some("macro"));
+            let result = self.add_macro(&context);
+            (context, result)
         } else if let Some(key) = rule_key {
-            let subject = subject("rule", Some(key));
-            let result = self.add_rule(&subject, key);
-            (subject, result)
+            let context = new_context("rule", Some(key));
+            let result = self.add_rule(&context, key);
+            (context, result)
         } else {
             let error = ItemError::new(Code::UnknownItem, item, "Unknown top level item");
-            (subject("item", None), Err(error))
+            (new_context("item", None), Err(error))
         };
 
         if let Err(error) = result {
             // Later rules in this file may use the missing plugin's fields.
             self.file_plugins_missing |= error.code == Code::UnknownPlugin;
-            self.report_error(&subject, error);
+            self.report_item_error(&context, error);
         }
     }
 
     /// Warns about unknown keys and returns whether the item has `append: true`.
     pub(crate) fn check_keys_and_decode_append(
         &mut self,
-        subject: &Subject<'_>,
+        context: &ItemContext<'_>,
         known: &[&str],
     ) -> Result<bool, ItemError> {
-        for warning in unknown_keys(subject.node, known) {
-            self.report_error(subject, warning);
+        for warning in unknown_keys(context.node, known) {
+            self.report_item_error(context, warning);
         }
 
-        let append = optional(subject.node, "append")
+        let append = optional(context.node, "append")
             .map(decode_bool)
             .transpose()?
             .unwrap_or(false);
         if append {
-            let key = subject.node.get("append").unwrap_or(subject.node);
+            let key = context.node.get("append").unwrap_or(context.node);
             let message = "'append' key is deprecated. Add an 'append' entry (e.g. 'condition: append') under 'override' instead.";
-            self.report_error(subject, ItemError::new(Code::DeprecatedItem, key, message));
+            self.report_item_error(context, ItemError::new(Code::DeprecatedItem, key, message));
         }
-        if append && optional(subject.node, "override").is_some() {
+        if append && optional(context.node, "override").is_some() {
             let message = "Keys 'override' and 'append: true' cannot be used together. Add an 'append' entry (e.g. 'condition: append') under 'override' instead.";
-            return Err(ItemError::new(Code::Validate, subject.node, message));
+            return Err(ItemError::new(Code::Validate, context.node, message));
         }
         Ok(append)
     }
@@ -277,33 +277,33 @@ impl MergedItems {
         self.definition_count += 1;
         Order {
             index: self.definition_count,
-            visibility: self.definition_count,
+            visibility_limit: self.definition_count,
         }
     }
 
     /// Defines, replaces or extends a list.
-    fn add_list(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
-        let item = subject.node;
+    fn add_list(&mut self, context: &ItemContext<'_>) -> Result<(), ItemError> {
+        let item = context.node;
         let order = self.next_order();
-        let has_append_key = self.check_keys_and_decode_append(subject, &LIST_KEYS)?;
+        let has_append_key = self.check_keys_and_decode_append(context, &LIST_KEYS)?;
         let name = decode_string(required(item, "list")?)?.to_owned();
 
         // An invalid name is only a warning, so the list is still defined.
         if name.contains(['(', ')', '"', '\'', '=', ',']) || name.contains(char::is_whitespace) {
             let message = "List has an invalid name. List names should not contain whitespace, quotes, parentheses, '=' or ','";
-            self.report_error(
-                subject,
+            self.report_item_error(
+                context,
                 ItemError::new(Code::InvalidListName, item, message),
             );
         }
 
         // `append: true` is the legacy form of `override: {items: append}`.
         let append = override_appends(item, "list", "items")? || has_append_key;
-        let items = Arc::new(decode_items(required(item, "items")?)?);
-        let located_name = Scalar::new(subject.file, item.get("list").unwrap_or(item));
+        let items = Arc::new(decode_list_items(required(item, "items")?)?);
+        let name_scalar = Scalar::new(context.file, item.get("list").unwrap_or(item));
 
         if !append && let Some(index) = self.names.lists.get(&name) {
-            self.warn_on_name_collision(subject, &self.lists[*index].name.clone());
+            self.warn_on_name_collision(context, &self.lists[*index].name.clone());
         }
 
         // A modified list keeps its original position, but can now reference anything defined
@@ -312,16 +312,16 @@ impl MergedItems {
             (Some(index), true) => {
                 let list = &mut self.lists[*index];
                 Arc::make_mut(&mut list.items).append(&items);
-                list.order.visibility = order.visibility;
+                list.order.visibility_limit = order.visibility_limit;
             }
             (Some(index), false) => {
                 let list = &mut self.lists[*index];
                 let order = Order {
                     index: list.order.index,
-                    visibility: order.visibility,
+                    visibility_limit: order.visibility_limit,
                 };
                 *list = ListItem {
-                    name: located_name,
+                    name: name_scalar,
                     order,
                     items,
                     used: false,
@@ -337,7 +337,7 @@ impl MergedItems {
             (None, false) => {
                 self.names.lists.insert(name, self.lists.len());
                 self.lists.push(ListItem {
-                    name: located_name,
+                    name: name_scalar,
                     order,
                     items,
                     used: false,
@@ -348,28 +348,28 @@ impl MergedItems {
     }
 
     /// Defines, replaces or extends a macro.
-    fn add_macro(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
-        let item = subject.node;
+    fn add_macro(&mut self, context: &ItemContext<'_>) -> Result<(), ItemError> {
+        let item = context.node;
         let order = self.next_order();
-        let has_append_key = self.check_keys_and_decode_append(subject, &MACRO_KEYS)?;
+        let has_append_key = self.check_keys_and_decode_append(context, &MACRO_KEYS)?;
         let name = decode_string(required(item, "macro")?)?.to_owned();
 
         // An invalid name is only a warning, so the macro is still defined.
         if !is_identifier(&name) {
             let message = "Macro has an invalid name. Macro names should match the pattern '[a-zA-Z]+[a-zA-Z0-9_]*'";
-            self.report_error(
-                subject,
+            self.report_item_error(
+                context,
                 ItemError::new(Code::InvalidMacroName, item, message),
             );
         }
 
         // `append: true` is the legacy form of `override: {condition: append}`.
         let append = override_appends(item, "macro", "condition")? || has_append_key;
-        let condition = self.source_text(subject, "condition")?;
-        let located_name = Scalar::new(subject.file, item.get("macro").unwrap_or(item));
+        let condition = self.source_text(context, "condition")?;
+        let name_scalar = Scalar::new(context.file, item.get("macro").unwrap_or(item));
 
         if !append && let Some(index) = self.names.macros.get(&name) {
-            self.warn_on_name_collision(subject, &self.macros[*index].name.clone());
+            self.warn_on_name_collision(context, &self.macros[*index].name.clone());
         }
 
         // A modified macro keeps its original position, but can now reference anything defined
@@ -378,16 +378,16 @@ impl MergedItems {
             (Some(index), true) => {
                 let existing = &mut self.macros[*index];
                 existing.condition.append(&condition);
-                existing.order.visibility = order.visibility;
+                existing.order.visibility_limit = order.visibility_limit;
             }
             (Some(index), false) => {
                 let existing = &mut self.macros[*index];
                 let order = Order {
                     index: existing.order.index,
-                    visibility: order.visibility,
+                    visibility_limit: order.visibility_limit,
                 };
                 *existing = MacroItem {
-                    name: located_name,
+                    name: name_scalar,
                     order,
                     condition,
                 };
@@ -402,7 +402,7 @@ impl MergedItems {
             (None, false) => {
                 self.names.macros.insert(name, self.macros.len());
                 self.macros.push(MacroItem {
-                    name: located_name,
+                    name: name_scalar,
                     order,
                     condition,
                 });
@@ -412,33 +412,34 @@ impl MergedItems {
     }
 
     /// Warns if an item replaces a built-in list or macro without an explicit `override`. The
-    /// author probably wrote it for Falco and doesn't know that the name is taken.
-    fn warn_on_name_collision(&mut self, subject: &Subject<'_>, existing: &Scalar) {
+    /// item's author probably wrote it for Falco and doesn't know that the built-in rules use the
+    /// same name.
+    fn warn_on_name_collision(&mut self, context: &ItemContext<'_>, existing: &Scalar) {
         let (name, file) = (existing.value(), &existing.file.name);
         let is_builtin = file.starts_with(BUILTIN_DIRECTORY) && !file.ends_with(COMMON_MACROS_FILE);
         // Users are meant to redefine `expected_*`. Redefining `never_true` is harmless because
         // Falco's definition is identical to ours.
         let is_safe_to_replace = name == "never_true" || name.starts_with("expected_");
 
-        if is_builtin && !is_safe_to_replace && subject.node.get("override").is_none() {
+        if is_builtin && !is_safe_to_replace && context.node.get("override").is_none() {
             let message = format!(
                 "'{name}' is already defined in {file}, so this item changes the built-in rules; \
                  rename it, or add 'override' if this is intentional"
             );
-            let warning = ItemError::new(Code::ReplacesBuiltin, subject.node, message);
-            self.report_error(subject, warning);
+            let warning = ItemError::new(Code::ReplacesBuiltin, context.node, message);
+            self.report_item_error(context, warning);
         }
     }
 
     /// Returns the value of a required key, along with its source position.
     pub(crate) fn source_text(
         &self,
-        subject: &Subject<'_>,
+        context: &ItemContext<'_>,
         key: &str,
     ) -> Result<SourceText, ItemError> {
-        let node = required(subject.node, key)?;
+        let node = required(context.node, key)?;
         decode_string(node)?;
-        Ok(SourceText::new(Scalar::new(subject.file, node)))
+        Ok(SourceText::new(Scalar::new(context.file, node)))
     }
 }
 

@@ -8,7 +8,7 @@ use tiercel_config::yaml::Node;
 pub const ENGINE_VERSION: &str = "0.63.0";
 
 /// The Falco plugins whose functionality is built in, and the versions whose fields we support.
-const PLUGINS: [(&str, &str); 4] = [
+const BUILTIN_PLUGINS: [(&str, &str); 4] = [
     ("container", "0.7.4"),
     ("json", "0.7.4"),
     ("k8saudit", "0.18.0"),
@@ -101,7 +101,7 @@ fn unsatisfied_error(entry: &Node, candidates: &[(&str, &str)]) -> ItemError {
 
     let is_builtin = candidates
         .iter()
-        .any(|(name, _)| PLUGINS.iter().any(|(known, _)| known == name));
+        .any(|(name, _)| BUILTIN_PLUGINS.iter().any(|(known, _)| known == name));
     if is_builtin {
         return ItemError::new(Code::Validate, entry, message);
     }
@@ -130,7 +130,7 @@ fn is_supported(name: &str, version: &str) -> bool {
     let Some(required) = Version::parse(version) else {
         return false;
     };
-    let builtin = PLUGINS.iter().filter(|(plugin, _)| *plugin == name);
+    let builtin = BUILTIN_PLUGINS.iter().filter(|(plugin, _)| *plugin == name);
     builtin
         .filter_map(|(_, supported)| Version::parse(supported))
         .any(|supported| supported.satisfies(required))

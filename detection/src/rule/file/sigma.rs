@@ -1,4 +1,5 @@
-//! Converts Sigma rules and correlations into items that other files can override.
+//! Converts Sigma rules and correlations into [`RuleItem`]s, so other files can override them like
+//! any other rule.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,17 +14,17 @@ use super::decode::{
     ItemError, decode_bool, decode_scalar, decode_sequence, decode_string, decode_strings,
     optional, required,
 };
-use super::item::{RuleItem, SYSCALL, SigmaItem};
+use super::item::{DEFAULT_SOURCE, RuleItem, SigmaItem};
 use super::merge::MergedItems;
 use super::sigma_documents::{DocumentStatus, PendingCorrelation};
-use super::source::{File, Scalar, SourceText, Subject};
+use super::source::{File, ItemContext, Scalar, SourceText};
 use crate::example::Examples;
 use crate::field::FieldRef;
 use crate::rule::report::Code;
 use crate::sigma::{self, Category, LEVELS, SigmaError};
 use tiercel_config::yaml::Node;
 
-const TYPES: [&str; 4] = ["event_count", "value_count", "temporal", "temporal_ordered"];
+const CORRELATION_TYPES: [&str; 4] = ["event_count", "value_count", "temporal", "temporal_ordered"];
 const CORRELATION_KEYS: [&str; 7] = [
     "type",
     "rules",
@@ -66,9 +67,9 @@ impl MergedItems {
     /// Adds a Sigma document and registers it under its `id` and `name`.
     pub(super) fn add_sigma(&mut self, file: &Arc<File>, document: &Node) {
         self.reports[file.index].is_sigma = true;
-        let subject = Subject::sigma(file, document);
-        let status = self.define_sigma(&subject).unwrap_or_else(|error| {
-            self.reject_sigma(&subject, error);
+        let context = ItemContext::sigma(file, document);
+        let status = self.define_sigma(&context).unwrap_or_else(|error| {
+            self.reject_sigma(&context, error);
             DocumentStatus::Rejected
         });
 
@@ -84,9 +85,9 @@ impl MergedItems {
         }
     }
 
-    fn reject_sigma(&mut self, subject: &Subject<'_>, error: ItemError) {
+    fn reject_sigma(&mut self, context: &ItemContext<'_>, error: ItemError) {
         self.sigma.report.rejected += 1;
-        self.report_error(subject, error);
+        self.report_item_error(context, error);
     }
 
     /// Counts a document that is skipped because its log source is not supported.
@@ -97,8 +98,8 @@ impl MergedItems {
 
     /// Adds the item for a Sigma rule or correlation. The returned status is used to resolve
     /// references to the document.
-    fn define_sigma(&mut self, subject: &Subject<'_>) -> Result<DocumentStatus, ItemError> {
-        let document = subject.node;
+    fn define_sigma(&mut self, context: &ItemContext<'_>) -> Result<DocumentStatus, ItemError> {
+        let document = context.node;
         if let Some(filter) = document.get("filter") {
             return Err(ItemError::invalid(
                 filter,
@@ -107,16 +108,16 @@ impl MergedItems {
             ));
         }
 
-        // A correlation's steps are filled in later because its rules may be in files that aren't
-        // loaded yet.
+        // Add a placeholder without steps. They are filled in later because the correlation may
+        // reference rules in files that aren't loaded yet.
         if document.get("correlation").is_some() {
             let (condition, output) = (String::new(), "");
-            let mut item = self.sigma_item(subject, condition, output)?;
+            let mut item = self.sigma_item(context, condition, output)?;
             item.correlation = Some(CorrelationItem::default());
             let index = self.insert_sigma(item);
             self.sigma.correlations.push(PendingCorrelation {
                 index,
-                file: subject.file.clone(),
+                file: context.file.clone(),
                 document: document.clone(),
             });
             return Ok(DocumentStatus::Correlation);
@@ -134,24 +135,24 @@ impl MergedItems {
         let condition = sigma::translate(
             required(document, "detection")?,
             category,
-            &subject.file.text,
+            &context.file.text,
         )?;
-        let item = self.sigma_item(subject, condition, &category.output())?;
+        let item = self.sigma_item(context, condition, &category.output())?;
         Ok(DocumentStatus::Rule(self.insert_sigma(item), category))
     }
 
     /// Creates a rule item from the metadata of a Sigma document and its translated condition.
     fn sigma_item(
         &mut self,
-        subject: &Subject<'_>,
+        context: &ItemContext<'_>,
         condition: String,
         output: &str,
     ) -> Result<RuleItem, ItemError> {
-        let document = subject.node;
+        let document = context.node;
         let title = decode_string(required(document, "title")?)?;
         let id = optional_text(document, "id")?.to_owned();
         let name = self.unique_name(title, &id);
-        let name = Scalar::new(subject.file, required(document, "title")?).with_value(&name);
+        let name = Scalar::new(context.file, required(document, "title")?).with_value(&name);
         let level = optional(document, "level").map_or(Ok(Priority::Warning), decode_level)?;
         let false_positives = metadata_values(document, "falsepositives");
         let authors = metadata_values(document, "author");
@@ -173,7 +174,7 @@ impl MergedItems {
             output: SourceText::generated(&output, &name),
             name,
             priority: level,
-            source: SYSCALL.to_owned(),
+            source: DEFAULT_SOURCE.to_owned(),
             tags: optional_list(document, "tags")?
                 .iter()
                 .map(|tag| sigma::translate_tag(tag))
@@ -222,11 +223,11 @@ impl MergedItems {
         let mut correlation_only = BTreeSet::new();
         let mut standalone = BTreeSet::new();
         for pending in std::mem::take(&mut self.sigma.correlations) {
-            let subject = Subject::sigma(&pending.file, &pending.document);
-            match self.resolve_sigma_correlation(pending.index, &subject) {
+            let context = ItemContext::sigma(&pending.file, &pending.document);
+            match self.resolve_sigma_correlation(pending.index, &context) {
                 Ok((rules, true)) => standalone.extend(rules),
                 Ok((rules, false)) => correlation_only.extend(rules),
-                Err(error) => self.reject_sigma(&subject, error),
+                Err(error) => self.reject_sigma(&context, error),
             }
         }
 
@@ -252,12 +253,12 @@ impl MergedItems {
     fn resolve_sigma_correlation(
         &mut self,
         index: usize,
-        subject: &Subject<'_>,
+        context: &ItemContext<'_>,
     ) -> Result<(Vec<usize>, bool), ItemError> {
-        let node = required(subject.node, "correlation")?;
+        let node = required(context.node, "correlation")?;
         reject_unknown_keys(node, &CORRELATION_KEYS)?;
         let generate = optional(node, "generate")
-            .or(optional(subject.node, "generate"))
+            .or(optional(context.node, "generate"))
             .map_or(Ok(false), decode_bool)?;
 
         let Some(rules) = self.resolve_references(required(node, "rules")?)? else {
@@ -328,8 +329,8 @@ impl MergedItems {
         Ok(Some(rules))
     }
 
-    /// Stores a decoded correlation in its placeholder item and adds the authors and output from
-    /// its rules. Overrides from later files are preserved.
+    /// Stores a decoded correlation in the placeholder item at `index`, and adds the authors and
+    /// output of the referenced rules. Overrides from later files are preserved.
     fn complete_correlation(
         &mut self,
         index: usize,
@@ -359,7 +360,7 @@ impl MergedItems {
                 item.output.push(&output, &item.name);
             }
 
-            // The placeholder starts with a `within` of zero, which no override can set.
+            // The placeholder's `within` is initially zero, and an override can't set it to zero.
             let is_within_overridden = !placeholder.within.is_zero();
             if is_within_overridden {
                 correlation.within = placeholder.within;
@@ -376,8 +377,8 @@ impl MergedItems {
     ) -> Result<CorrelationItem, ItemError> {
         let type_node = required(node, "type")?;
         let kind = decode_string(type_node)?;
-        if !TYPES.contains(&kind) {
-            let hint = format!("supported: {}", TYPES.join(", "));
+        if !CORRELATION_TYPES.contains(&kind) {
+            let hint = format!("supported: {}", CORRELATION_TYPES.join(", "));
             return Err(ItemError::invalid(
                 type_node,
                 format!("unsupported type '{kind}'"),

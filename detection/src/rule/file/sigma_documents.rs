@@ -1,4 +1,5 @@
-//! Tracks Sigma documents so that correlations can resolve their rules once all files are loaded.
+//! Tracks Sigma documents so that the rules that a correlation references can be looked up once all
+//! files are loaded.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ pub(crate) struct SigmaDocuments {
     pub(super) correlations: Vec<PendingCorrelation>,
 }
 
-/// A Sigma correlation with no steps yet, because its rules may be in later files.
+/// A Sigma correlation with no steps yet, because it may reference rules in later files.
 #[derive(Debug)]
 pub(super) struct PendingCorrelation {
     /// The correlation's index in the rule list.
@@ -27,7 +28,7 @@ pub(super) struct PendingCorrelation {
     pub(super) document: Node,
 }
 
-/// The result of looking up a Sigma document by name or ID.
+/// The outcome of loading a Sigma document.
 #[derive(Debug, Clone)]
 pub(super) enum DocumentStatus {
     /// A loaded rule and its index in the rule list.
@@ -35,7 +36,7 @@ pub(super) enum DocumentStatus {
     /// A skipped rule and its unsupported log source.
     Skipped(String),
     Rejected,
-    /// Multiple documents share this name.
+    /// Multiple documents have this name or ID.
     Ambiguous,
     Correlation,
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use tiercel_config::yaml::offset_in;
+use tiercel_config::yaml::offset_in_source;
 
-use crate::rule::report::{Position, floor_boundary, snippet};
+use crate::rule::report::{Position, floor_char_boundary, snippet};
 use tiercel_config::yaml::Node;
 
 /// A loaded file.
@@ -14,8 +14,8 @@ pub(crate) struct File {
     pub(crate) text: String,
     /// The file's position in the load order.
     pub(crate) index: usize,
-    /// The byte offset of each line. With thousands of rules, recounting lines for each one would
-    /// dominate load time.
+    /// The byte offset of each line. Without this index, computing line numbers for thousands of
+    /// rules would dominate load time.
     line_starts: Vec<usize>,
 }
 
@@ -33,7 +33,7 @@ impl File {
     }
 
     pub(crate) fn position(&self, offset: usize) -> Position {
-        let end = floor_boundary(&self.text, offset);
+        let end = floor_char_boundary(&self.text, offset);
         let line = self.line_starts.partition_point(|start| *start <= end);
         let column = self.text[self.line_starts[line - 1]..end].chars().count() + 1;
         Position {
@@ -50,16 +50,17 @@ impl File {
     }
 }
 
-/// The item being decoded, with its kind and name for error messages.
-pub(crate) struct Subject<'a> {
+/// The item being decoded, such as a rule or macro, with its file, kind and name for error
+/// messages.
+pub(crate) struct ItemContext<'a> {
     pub(crate) file: &'a Arc<File>,
     pub(crate) node: &'a Node,
     pub(super) kind: &'static str,
     pub(super) name: String,
 }
 
-impl<'a> Subject<'a> {
-    /// Creates a subject named by the value of `name_key`. The name is empty if the key is missing.
+impl<'a> ItemContext<'a> {
+    /// Takes the item's name from the value of `name_key`. The name is empty if the key is missing.
     pub(super) fn new(
         file: &'a Arc<File>,
         node: &'a Node,
@@ -123,18 +124,18 @@ impl Scalar {
             .text
             .get(self.offset..self.offset + self.length)
             .unwrap_or_default();
-        self.offset + offset_in(raw, &self.value, value_offset)
+        self.offset + offset_in_source(raw, &self.value, value_offset)
     }
 }
 
-/// A string assembled from scalars that tracks where each part came from.
+/// A string assembled from YAML scalars, along with the source position of each piece.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SourceText {
     text: String,
     pieces: Vec<Piece>,
 }
 
-/// The source of one part of a [`SourceText`], from `start` up to the next piece.
+/// One piece of a [`SourceText`], which extends from `start` to the next piece.
 #[derive(Debug, Clone)]
 struct Piece {
     start: usize,
@@ -144,7 +145,7 @@ struct Piece {
     /// Whether the whole piece maps to a single position because it doesn't appear verbatim in the
     /// file. For example, substituted list items map to the list name they replace.
     has_fixed_position: bool,
-    /// Whether the piece was translated from Sigma, which exempts it from list substitution.
+    /// Whether the piece was generated from a Sigma rule, which exempts it from list substitution.
     is_generated: bool,
 }
 
@@ -166,7 +167,7 @@ impl SourceText {
         }
     }
 
-    /// Wraps translated text, attributing it to `scalar`.
+    /// Wraps text generated from a Sigma rule, attributing it to `scalar`.
     pub(crate) fn generated(text: &str, scalar: &Scalar) -> Self {
         let piece = Piece {
             start: 0,

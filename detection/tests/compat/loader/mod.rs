@@ -6,9 +6,12 @@ mod rules;
 
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
-/// Returns a rule with all required keys, plus `keys`.
-fn rule_with(condition: &str, keys: &str) -> String {
-    let keys: String = keys.lines().map(|line| format!("  {line}\n")).collect();
+/// Returns the YAML for a rule with all required keys, followed by `extra_keys`.
+fn rule_with(condition: &str, extra_keys: &str) -> String {
+    let keys: String = extra_keys
+        .lines()
+        .map(|line| format!("  {line}\n"))
+        .collect();
     format!(
         "- rule: test_rule\n  desc: legit rule description\n  condition: {condition}\n  \
          output: user=%user.name command=%proc.cmdline file=%fd.name\n  priority: INFO\n{keys}"
@@ -132,8 +135,8 @@ fn compat_list_and_macro_overrides() {
             macro_item("evt.type = open", "  append: true\n"),
             &[UNDEFINED_MACRO_ERROR],
         ),
-        // Unlike an append, a replacement doesn't need an earlier definition. Here the later
-        // definition wins.
+        // Unlike an append, a replacement doesn't need an earlier definition. Here, the replacement
+        // comes first and is overwritten by the regular definition.
         (
             "replace an undefined macro",
             format!(

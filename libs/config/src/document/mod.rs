@@ -1,4 +1,7 @@
-//! A configuration file with its environment overrides and accumulated errors.
+//! Deserializes a configuration file, collecting all errors instead of stopping at the first.
+//!
+//! Values are addressed by their full key, such as `tls.cert_file` or `members[0].name`. The root's
+//! key is the empty string.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,19 +20,19 @@ use crate::key_hashes::KeyHashes;
 use crate::reader::{Child, Located, ReadError, Reader, children, join_key, scalar_or_empty};
 use crate::yaml::{self, Node, NodeValue};
 
-/// A part of a document that hasn't been deserialized yet.
+/// A subtree of a document that hasn't been deserialized yet.
 pub type Section = Located<IgnoredAny>;
 
-/// A subset of a document's top-level keys.
+/// A subset of a document's top-level keys, with their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Part {
-    /// The source text, including comments. Same as `values` if an environment variable overrides
-    /// any of the keys.
+    /// The source text, including comments. Falls back to `values` if the source text alone doesn't
+    /// produce the same values, for example because of an environment override.
     pub text: String,
-    /// The values, stripped of formatting and comments.
+    /// The keys and values as `key: JSON` lines, without the original formatting and comments.
     pub values: String,
     /// A hash of each key's value.
-    pub keys: KeyHashes,
+    pub key_hashes: KeyHashes,
 }
 
 /// A configuration file with its environment overrides and accumulated errors.
@@ -40,17 +43,18 @@ pub struct Document {
     root: Node,
     /// The keys set by environment variables, as `(key, variable name)` pairs.
     variables: Vec<(String, String)>,
-    /// The keys that already have an error. The reader treats their values as empty and suppresses
-    /// additional errors for them and their descendants.
-    reported: BTreeSet<String>,
+    /// The keys to hide during deserialization, usually because they already have an error. Their
+    /// values are treated as empty, and additional errors for these keys and their descendants are
+    /// suppressed.
+    hidden_keys: BTreeSet<String>,
     errors: Vec<ConfigError>,
     warnings: Vec<ConfigError>,
 }
 
 impl Document {
-    /// Parses a file's contents and applies each variable that starts with `prefix` as an override.
-    /// For example, `PREFIX__OUTPUTS__STDOUT={enabled: true}` replaces `outputs.stdout`. Empty
-    /// variables are ignored.
+    /// Parses a file's contents, then applies each environment variable that starts with `prefix`
+    /// as an override. For example, `PREFIX__OUTPUTS__STDOUT={enabled: true}` replaces
+    /// `outputs.stdout`. Empty variables are ignored.
     pub fn parse(
         file: &str,
         text: &str,
@@ -62,7 +66,7 @@ impl Document {
             text: text.to_owned(),
             root: Node::synthetic(NodeValue::Null),
             variables: Vec::new(),
-            reported: BTreeSet::new(),
+            hidden_keys: BTreeSet::new(),
             errors: Vec::new(),
             warnings: Vec::new(),
         };
@@ -108,7 +112,7 @@ impl Document {
             message: message.to_owned(),
             help: None,
         });
-        self.reported.insert(String::new());
+        self.hidden_keys.insert(String::new());
     }
 
     /// Overrides the value at `path` with an environment variable.
@@ -154,7 +158,7 @@ impl Document {
             // Give up if the same key fails twice. This happens when a type with `flatten` is
             // missing a key: serde doesn't list that type's fields, so the reader can't supply an
             // empty value.
-            if !self.reported.insert(key) {
+            if !self.hidden_keys.insert(key) {
                 return None;
             }
         }
@@ -162,12 +166,12 @@ impl Document {
 
     fn read_once<T: DeserializeOwned>(&self, section: &Section) -> Result<T, ReadError> {
         let nearest = self.find(&section.key);
-        let node = (nearest.key == section.key && !self.reported.contains(&nearest.key))
+        let node = (nearest.key == section.key && !self.hidden_keys.contains(&nearest.key))
             .then_some(nearest.value);
         Reader {
             node,
             key: section.key.clone(),
-            reported: &self.reported,
+            hidden_keys: &self.hidden_keys,
         }
         .read(PhantomData)
     }
@@ -175,7 +179,7 @@ impl Document {
     /// Finds the entry that caused an error in the mapping at `key`.
     ///
     /// For a type with `flatten`, serde blames the entire mapping when one value has the wrong
-    /// type. This hides one key at a time until the error disappears.
+    /// type. To find that value, this method hides one key at a time until the error disappears.
     fn find_invalid_flattened_key<T: DeserializeOwned>(
         &mut self,
         section: &Section,
@@ -193,13 +197,12 @@ impl Document {
             .map(|child| child.key)
             .collect();
         candidates.into_iter().find(|candidate| {
-            // Hide the candidate by marking it as reported, then retry. A key that is already
-            // hidden can't be the cause.
-            if !self.reported.insert(candidate.clone()) {
+            // Hide the candidate and retry. A key that is already hidden can't be the cause.
+            if !self.hidden_keys.insert(candidate.clone()) {
                 return false;
             }
             let next_error = self.read_once::<T>(section).err();
-            self.reported.remove(candidate);
+            self.hidden_keys.remove(candidate);
 
             // The candidate is the cause if the retry succeeds or fails on an unrelated key.
             let next_key = next_error.and_then(|error| error.key);
@@ -261,7 +264,7 @@ impl Document {
                 },
                 &known,
             );
-            self.reported.insert(key);
+            self.hidden_keys.insert(key);
         }
     }
 
@@ -283,14 +286,13 @@ impl Document {
         section: &Section,
         names: &[String],
     ) -> Option<T> {
-        // Keys marked as reported are invisible to the reader.
         let hidden = names.iter().map(|name| join_key(&section.key, name));
         let hidden: Vec<_> = hidden
-            .filter(|key| self.reported.insert(key.clone()))
+            .filter(|key| self.hidden_keys.insert(key.clone()))
             .collect();
 
         let value = self.read(section);
-        self.reported.retain(|key| !hidden.contains(key));
+        self.hidden_keys.retain(|key| !hidden.contains(key));
         value
     }
 
@@ -314,14 +316,14 @@ impl Document {
     ) {
         let mut location = self.locate_value(&text.key);
 
-        // Narrow the location to the character at `offset`. This isn't possible for an environment
-        // variable or for `0..0`, which means the entire file. The source may include quotes and
-        // indentation, so the offset has to be translated.
+        // Narrow the location to the character at `offset`, unless the location is an environment
+        // variable or the entire file (`0..0`). The source may include quotes and indentation, so
+        // the offset in the value has to be translated to an offset in the file.
         if let Location::File { start, end } = location
             && end > 0
         {
             let source = self.source_text(text, start);
-            let start = start + yaml::offset_in(source, &text.value, offset);
+            let start = start + yaml::offset_in_source(source, &text.value, offset);
             let character = self.text.get(start..).and_then(|rest| rest.chars().next());
             location = Location::File {
                 start,
@@ -358,7 +360,7 @@ impl Document {
             .value
             .floor_char_boundary(pattern.end.saturating_sub(1));
         let [first, last] =
-            [pattern.start, last].map(|offset| yaml::offset_in(source, &text.value, offset));
+            [pattern.start, last].map(|offset| yaml::offset_in_source(source, &text.value, offset));
         let is_split = source
             .get(first..last)
             .is_some_and(|pattern| pattern.contains('\n'));
@@ -453,7 +455,7 @@ impl Document {
                 values.clone()
             },
             values,
-            keys: KeyHashes::new(&root),
+            key_hashes: KeyHashes::new(&root),
         }
     }
 
@@ -523,7 +525,8 @@ impl Document {
         value.value
     }
 
-    /// Returns the configuration, or all errors in file order.
+    /// Returns `config` if it's present and no errors were reported. Otherwise returns all errors
+    /// in file order.
     pub fn finish<T>(self, config: Option<T>) -> Result<T, ConfigErrors> {
         match config {
             Some(config) if self.errors.is_empty() => Ok(config),
@@ -546,9 +549,9 @@ impl Document {
         let key = error.key.unwrap_or_default();
         if error.is_cascading
             || self
-                .reported
+                .hidden_keys
                 .iter()
-                .any(|reported| is_same_or_ancestor(reported, &key))
+                .any(|hidden_key| is_same_or_ancestor(hidden_key, &key))
         {
             return;
         }
@@ -655,9 +658,9 @@ fn keys_in_schema<T: JsonSchema>() -> Vec<String> {
         .collect()
 }
 
-fn is_same_or_ancestor(outer: &str, key: &str) -> bool {
-    key.strip_prefix(outer)
-        .is_some_and(|rest| outer.is_empty() || rest.is_empty() || rest.starts_with(['.', '[']))
+fn is_same_or_ancestor(ancestor: &str, key: &str) -> bool {
+    key.strip_prefix(ancestor)
+        .is_some_and(|rest| ancestor.is_empty() || rest.is_empty() || rest.starts_with(['.', '[']))
 }
 
 #[cfg(test)]

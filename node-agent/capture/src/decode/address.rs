@@ -32,7 +32,7 @@ pub(super) fn socket_address(bytes: &[u8]) -> Option<Address> {
             Address::Ip(ip.into(), port()?)
         }
         libc::AF_INET6 => {
-            // The port (2 bytes) and the flow label (4 bytes) precede the address.
+            // The port (2 bytes) and the flow info (4 bytes) precede the address.
             let ip = Ipv6Addr::from(*rest.get(6..)?.first_chunk::<16>()?);
             Address::Ip(ip.to_canonical(), port()?)
         }

@@ -58,7 +58,7 @@ pub(crate) fn kernel_event(bytes: &[u8]) -> Result<KernelEvent, DecodeError> {
         started_boot_ns: header.started_boot_ns,
         uid: header.uid,
         gid: header.gid,
-        entry: entry_point(header.flags),
+        entry_point: entry_point(header.flags),
         data,
     })
 }
@@ -86,7 +86,8 @@ fn class(class: u8) -> Result<Class, DecodeError> {
 fn exec(bytes: &[u8]) -> Option<KernelEventData> {
     let record = abi::ExecRecord::read(bytes)?;
 
-    // Strings and lists follow the fixed-size part, which holds only their spans.
+    // Strings and lists are stored in the tail, after the record's fixed-size part. The fixed-size
+    // part holds only their offsets and lengths.
     let tail = Tail::after::<abi::ExecRecord>(bytes);
     let exe = tail.file(&record.exe).unwrap_or_default();
 
@@ -116,7 +117,7 @@ fn exec(bytes: &[u8]) -> Option<KernelEventData> {
         exe_privileged: record.flags & abi::EXEC_PRIVILEGED != 0,
         truncated: is_truncated(record.arguments) || is_truncated(record.environment),
         descriptors: tail.descriptors(&record.descriptors),
-        inherited: tail.inherited_descriptors(record.inherited),
+        inherited_descriptors: tail.inherited_descriptors(record.inherited),
         exe_generation: record.exe_generation,
     })))
 }
@@ -136,7 +137,7 @@ fn fork(bytes: &[u8]) -> Option<KernelEventData> {
 fn exit(bytes: &[u8]) -> Option<KernelEventData> {
     let record = abi::ExitRecord::read(bytes)?;
     Some(KernelEventData::Exit(Exit {
-        code: record.code,
+        status: record.code,
         last_thread: record.last_thread != 0,
         reaper_pid: record.reaper_pid,
     }))
@@ -151,15 +152,15 @@ fn open(bytes: &[u8]) -> Option<KernelEventData> {
         result: record.header.result,
         directory_fd: path.directory_fd,
         directory: path.directory,
-        given: path.given,
+        raw_path: path.raw,
         flags: record.flags,
         mode: record.mode,
-        resolve: record.resolve,
+        resolve_flags: record.resolve,
         created: record.created != 0,
         file: tail.file(&record.file),
         real_path: (record.real_path.length != 0).then(|| tail.path(record.real_path)),
-        uncertain: record.uncertain != 0,
-        generation: record.generation,
+        file_uncertain: record.uncertain != 0,
+        inode_generation: record.generation,
     }))
 }
 
@@ -172,7 +173,7 @@ fn network(bytes: &[u8]) -> Option<KernelEventData> {
         fd: record.fd,
         arguments: record.arguments,
         socket: tail.socket(&record.socket),
-        given: address::socket_address(tail.bytes(record.raw)),
+        address_argument: address::socket_address(tail.bytes(record.raw)),
         data: tail.bytes(record.data).to_vec(),
     }))
 }

@@ -77,8 +77,9 @@ impl<'a> Tail<'a> {
             return None;
         }
 
-        // Name pathless files the way `/proc/PID/fd` does, such as `pipe:[4711]` for a pipe. A
-        // rootless file, such as a memfd, isn't part of any directory tree.
+        // Name files that have no path the way `/proc/PID/fd` does, such as `pipe:[4711]` for a
+        // pipe. `FILE_ROOTLESS` marks a file that isn't part of any directory tree, such as a
+        // memfd.
         let rootless = file.flags & abi::FILE_ROOTLESS != 0;
         let path = match pseudo_prefix(file.filesystem_magic) {
             Some(prefix) => format!("{prefix}:[{}]", file.inode).into(),
@@ -98,7 +99,7 @@ impl<'a> Tail<'a> {
             upper_layer: file.flags & abi::FILE_UPPER_LAYER != 0,
             lower_layer: file.flags & abi::FILE_LOWER_LAYER != 0,
             // On overlayfs, this identifies the underlying file in its layer.
-            in_layer: abi::FileIdentity::read(self.bytes(file.layer))
+            underlying_file: abi::FileIdentity::read(self.bytes(file.layer))
                 .map(|file| (file.device, file.inode)),
         })
     }
@@ -114,7 +115,8 @@ impl<'a> Tail<'a> {
         format!("{prefix}{}", String::from_utf8_lossy(name)).into()
     }
 
-    /// Decodes a process's standard streams. Returns `None` if they are absent from the record.
+    /// Decodes a process's standard streams and its descriptor count. Returns `None` if they are
+    /// absent from the record.
     pub(super) fn descriptors(
         &self,
         descriptors: &abi::Descriptors,
@@ -148,7 +150,7 @@ impl<'a> Tail<'a> {
             } else {
                 empty()
             },
-            given: self.text(path.raw),
+            raw: self.text(path.raw),
         }
     }
 
@@ -159,8 +161,8 @@ impl<'a> Tail<'a> {
             virtual_pid: task.virtual_pid,
             virtual_tid: task.virtual_tid,
             session_id: task.session_id,
-            group_id: task.group_id,
-            virtual_group_id: task.virtual_group_id,
+            process_group_id: task.group_id,
+            virtual_process_group_id: task.virtual_group_id,
             tty: task.tty,
             login_uid: task.login_uid,
             uid: task.uid,

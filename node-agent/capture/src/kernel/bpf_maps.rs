@@ -15,8 +15,8 @@ use crate::{CgroupDrops, Class, ClassDrops, DropReport, FilteredSyscalls, Requir
 /// The counter maps, and the maps that select which syscalls and processes to capture.
 pub(super) struct BpfMaps {
     calls: Array<MapData, MapValue<CallRow>>,
-    /// Index of the first filter in [`FilterMaps`].
-    first_filter: u16,
+    /// The index at which the active filters start in [`FilterMaps`].
+    first_filter_index: u16,
     socketcalls: Array<MapData, u16>,
     with_environment: Array<MapData, u16>,
     ring_operations: Array<MapData, u16>,
@@ -33,7 +33,7 @@ impl BpfMaps {
     pub(super) fn take(object: &mut Ebpf) -> Result<Self, BpfMapError> {
         Ok(Self {
             calls: take(object, "calls", Array::try_from)?,
-            first_filter: 0,
+            first_filter_index: 0,
             socketcalls: take(object, "socketcalls", Array::try_from)?,
             with_environment: take(object, "with_environment", Array::try_from)?,
             ring_operations: take(object, "ring_operations", Array::try_from)?,
@@ -51,7 +51,7 @@ impl BpfMaps {
         &mut self,
         required: &RequiredSyscalls,
     ) -> Result<(), BpfMapError> {
-        self.first_filter = self.filters.write(required.filters())?;
+        self.first_filter_index = self.filters.write(required.filters())?;
         self.write_entries(required).map(drop)
     }
 
@@ -68,7 +68,7 @@ impl BpfMaps {
     /// Writes the map entries that differ from `required`; returns how many were written.
     fn write_entries(&mut self, required: &RequiredSyscalls) -> Result<usize, BpfMapError> {
         let mut changed = 0;
-        for (index, row) in (0..).zip(required.rows(self.first_filter)) {
+        for (index, row) in (0..).zip(required.rows(self.first_filter_index)) {
             let current = self.calls.get(&index, 0).map_err(map_error("calls"))?;
             if current.0 != row {
                 self.calls
@@ -97,7 +97,7 @@ impl BpfMaps {
             .map_err(map_error("scope_tree"))
     }
 
-    /// Returns how many skipped program runs the standby programs recovered.
+    /// Returns how many times a standby program reran a program that the kernel had skipped.
     pub(super) fn reruns(&self) -> Result<u64, BpfMapError> {
         let cpus = self.counters.get(&0, 0).map_err(map_error("counters"))?;
         Ok(cpus.iter().map(|counters| counters.0.reruns).sum())
@@ -142,13 +142,13 @@ impl BpfMaps {
     /// Returns the cgroups with dropped events, including their paths. Skips any cgroup that the
     /// kernel evicts from the map during iteration.
     fn cgroup_drops(&mut self) -> Vec<CgroupDrops> {
-        let accounts = self.cgroup_counters.iter().filter_map(Result::ok);
-        let mut drops: Vec<_> = accounts
-            .map(|(id, MapValue(account))| CgroupDrops {
+        let entries = self.cgroup_counters.iter().filter_map(Result::ok);
+        let mut drops: Vec<_> = entries
+            .map(|(id, MapValue(counters))| CgroupDrops {
                 id,
                 path: None,
-                dropped: account.dropped.iter().sum(),
-                rate_limited: account.rate_limited,
+                dropped: counters.dropped.iter().sum(),
+                rate_limited: counters.rate_limited,
             })
             .filter(|cgroup| cgroup.undelivered() > 0)
             .collect();

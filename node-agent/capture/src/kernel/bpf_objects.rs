@@ -16,7 +16,7 @@ pub struct BpfObjects {
     pub maps: BTreeSet<u32>,
     pub links: BTreeSet<u32>,
     /// Programs attached through a link.
-    pub attached: BTreeSet<u32>,
+    pub attached_programs: BTreeSet<u32>,
     /// How many times the kernel skipped a program because it was already running on the same CPU.
     pub skipped_runs: u64,
 }
@@ -51,7 +51,8 @@ impl BpfObjects {
             self.links.insert(link);
             // A cgroup link still exists after another process detaches it.
             let is_detached = fdinfo_number(text, "cgroup_id") == Some(0_u64);
-            self.attached.extend(id("prog_id").filter(|_| !is_detached));
+            self.attached_programs
+                .extend(id("prog_id").filter(|_| !is_detached));
         } else if let Some(map) = id("map_id") {
             self.maps.insert(map);
         } else {
@@ -95,7 +96,7 @@ mod tests {
             programs: BTreeSet::from([3, 4]),
             maps: BTreeSet::from([12]),
             links: BTreeSet::from([7]),
-            attached: BTreeSet::from([3]),
+            attached_programs: BTreeSet::from([3]),
             skipped_runs: 2,
         };
         assert_eq!(objects, expected);

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use crate::kernel_event::Text;
 
-/// Maximum number of directories to visit per search. This is far more than a node has, and
-/// visiting them takes a few milliseconds.
+/// Maximum number of directories to visit per search. This is far more than the number of cgroups
+/// on a node, and a search takes a few milliseconds.
 const DIRECTORIES_MAX: usize = 20_000;
 
-/// Maximum number of cached paths, beyond which earlier lookups are evicted. Only cgroups with
-/// dropped events are looked up.
+/// The cache size above which all paths are evicted except the ones being looked up. Only cgroups
+/// with dropped events are looked up.
 const CACHED_PATHS_MAX: usize = 1_024;
 
 /// A cache of cgroup paths in the unified hierarchy, keyed by ID.

@@ -27,7 +27,7 @@ const SOCKET_PROGRAMS: [(&str, bpf_attach_type); 4] = [
     ("dns_sendmsg6", bpf_attach_type::BPF_CGROUP_UDP6_SENDMSG),
 ];
 
-/// Programs that copy packets from the recorded sockets.
+/// Programs that copy packets from the sockets that [`SOCKET_PROGRAMS`] recorded.
 const PACKET_PROGRAMS: [(&str, bpf_attach_type); 2] = [
     ("dns_egress", bpf_attach_type::BPF_CGROUP_INET_EGRESS),
     ("dns_ingress", bpf_attach_type::BPF_CGROUP_INET_INGRESS),

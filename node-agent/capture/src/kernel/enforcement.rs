@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use aya::programs::Lsm;
 use aya::{Btf, BtfError, Ebpf};
 use nix::errno::Errno;
-use tiercel_agent_host::host_files::{has_host_pids, is_in_pod};
+use tiercel_agent_host::host_files::{is_in_host_pid_namespace, is_in_pod};
 
 use super::kernel_support;
 use super::loader::find_program;
@@ -59,10 +59,10 @@ pub enum EnforcementError {
     File(PathBuf, io::Error),
 }
 
-/// Attaches all programs or none. Returns the protected files, which must stay open while the
-/// programs are attached.
+/// Protects `paths` and attaches either all of the programs or none. Returns the protected files,
+/// which must stay open while the programs are attached.
 pub(super) fn enforce(object: &mut Ebpf, paths: &[PathBuf]) -> Result<Vec<File>, EnforcementError> {
-    if is_in_pod() || !has_host_pids() {
+    if is_in_pod() || !is_in_host_pid_namespace() {
         return Err(EnforcementError::Container);
     }
     let btf = Btf::from_sys_fs()?;

@@ -51,7 +51,8 @@ pub enum OpenError {
     /// The cgroup to capture was not found.
     #[error("failed to set the capture scope")]
     Scope(#[from] ScopeError),
-    /// The kernel rejected a program with direct reads. The portable variant is loaded instead.
+    /// The kernel rejected a program that reads kernel memory directly. The agent then falls back
+    /// to the programs that use BPF helpers.
     #[error("failed to attach all BPF programs: {0}")]
     DirectReads(String),
 }

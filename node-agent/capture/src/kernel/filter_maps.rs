@@ -21,8 +21,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// The syscall filter maps.
 ///
 /// The maps are double-buffered, so active filters are never modified. New filters go into the
-/// unused half, and each syscall switches over when its own entry is written. As a result, a reload
-/// never loses a syscall that both the old and the new rules can match.
+/// unused half, and each syscall switches over when its entry in the `calls` map is written. As a
+/// result, a reload never loses a syscall that both the old and the new rules can match.
 pub(super) struct FilterMaps {
     filters: Array<MapData, MapValue<ValueFilter>>,
     trigrams: Array<MapData, MapValue<PathTrigrams>>,
@@ -32,8 +32,8 @@ pub(super) struct FilterMaps {
     uses_second_half: bool,
     /// The contents of `named_files`, as (device, inode) pairs.
     files: BTreeSet<(u64, u64)>,
-    /// The rule paths that `files` was resolved from.
-    paths: Vec<Text>,
+    /// The paths mentioned in rules, from which `files` was resolved.
+    rule_paths: Vec<Text>,
     refreshed_at: Instant,
 }
 
@@ -47,7 +47,7 @@ impl FilterMaps {
             container_processes_state: take(object, "joined_host_states", Array::try_from)?,
             uses_second_half: false,
             files: BTreeSet::new(),
-            paths: Vec::new(),
+            rule_paths: Vec::new(),
             refreshed_at: Instant::now(),
         })
     }
@@ -56,9 +56,9 @@ impl FilterMaps {
     pub(super) fn write(&mut self, filters: &SyscallFilters) -> Result<u16, BpfMapError> {
         self.uses_second_half = !self.uses_second_half;
         let [first_filter, first_trigrams] = self.first_indices();
-        self.set_paths(filters)?;
+        self.set_rule_paths(filters)?;
 
-        for (index, trigrams) in (first_trigrams..).zip(filters.trigrams()) {
+        for (index, trigrams) in (first_trigrams..).zip(filters.trigram_tables()) {
             self.trigrams
                 .set(index, MapValue(**trigrams), 0)
                 .map_err(map_error("path_trigrams"))?;
@@ -78,7 +78,7 @@ impl FilterMaps {
 
         let [first_filter, first_trigrams] = self.first_indices();
 
-        for (index, trigrams) in (first_trigrams..).zip(filters.trigrams()) {
+        for (index, trigrams) in (first_trigrams..).zip(filters.trigram_tables()) {
             let stored = self
                 .trigrams
                 .get(&index, 0)
@@ -125,11 +125,11 @@ impl FilterMaps {
 
     /// Re-resolves the rule paths, at most once per [`REFRESH_INTERVAL`].
     pub(super) fn refresh(&mut self) -> Result<(), BpfMapError> {
-        if self.paths.is_empty() || self.refreshed_at.elapsed() < REFRESH_INTERVAL {
+        if self.rule_paths.is_empty() || self.refreshed_at.elapsed() < REFRESH_INTERVAL {
             return Ok(());
         }
 
-        let resolved = self.find_files();
+        let resolved = self.resolve_rule_paths();
         self.add_files(&resolved)?;
         for removed in self.files.difference(&resolved) {
             self.named_files
@@ -160,16 +160,16 @@ impl FilterMaps {
 
     /// Adds the files referenced by new rules. The previous rules' files remain in the map until
     /// the next refresh.
-    fn set_paths(&mut self, filters: &SyscallFilters) -> Result<(), BpfMapError> {
+    fn set_rule_paths(&mut self, filters: &SyscallFilters) -> Result<(), BpfMapError> {
         // The `enrich` crate applies the same limit to the paths that it resolves.
-        self.paths = filters
-            .paths()
+        self.rule_paths = filters
+            .literal_paths()
             .iter()
             .take(NAMED_PATHS_MAX)
             .cloned()
             .collect();
 
-        let resolved = self.find_files();
+        let resolved = self.resolve_rule_paths();
         self.add_files(&resolved)?;
         self.files.extend(resolved);
         Ok(())
@@ -177,22 +177,22 @@ impl FilterMaps {
 
     /// Returns the desired contents of `named_files`: the file at each rule path, plus a hash of
     /// each path. Keeps the previous files if the lookup times out.
-    fn find_files(&mut self) -> BTreeSet<(u64, u64)> {
+    fn resolve_rule_paths(&mut self) -> BTreeSet<(u64, u64)> {
         self.refreshed_at = Instant::now();
-        if self.paths.is_empty() {
+        if self.rule_paths.is_empty() {
             return BTreeSet::new();
         }
 
         let query = NamedFilesQuery {
-            paths: self.paths.clone(),
+            paths: self.rule_paths.clone(),
             include_subvolumes: false,
-            until: None,
+            created_before: None,
         };
         let mut files = match NAMED_FILES.call(0, query) {
             Some(found) => found.iter().map(|file| (file.device, file.inode)).collect(),
             None => self.files.clone(),
         };
-        files.extend(self.paths.iter().map(|path| path_identity(path)));
+        files.extend(self.rule_paths.iter().map(|path| path_identity(path)));
         files
     }
 

@@ -14,8 +14,8 @@ const MAP_FREEZE: libc::c_int = 22;
 /// Prefix of the maps that hold constants. aya freezes these maps itself when it loads them.
 const RODATA_PREFIX: &str = ".rodata";
 
-/// Freezes all of an object's maps except `writable`. Ring buffers can't be frozen because the
-/// reader writes its position to them.
+/// Freezes all of an object's maps except those named in `writable`. Ring buffers can't be frozen
+/// because the reader writes its position to them.
 ///
 /// # Errors
 /// Fails if the kernel rejects the operation.

@@ -1,5 +1,8 @@
 //! Determines which BPF hooks the rules need, attaches them in the best way that this kernel
 //! supports, and reattaches them if another process detaches them.
+//!
+//! Each hook has one main program. It may also have standbys: backup programs that record the event
+//! when the kernel skips the main program.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -144,7 +147,8 @@ fn summarize_syscalls(
     ))
 }
 
-/// A BPF program's typed and raw variants, and its tracepoint.
+/// A BPF program and its tracepoint. `typed` and `raw` name the program's variants for BTF-typed
+/// and raw tracepoints.
 #[derive(Debug)]
 struct Program {
     typed: &'static str,
@@ -155,9 +159,9 @@ struct Program {
 }
 
 impl Program {
-    /// Returns whether a skipped run of this program can lose an event. The other programs either
-    /// only add detail to events or run under a lock that excludes other tasks.
-    fn records_events(&self) -> bool {
+    /// Returns whether a skipped run of this program can lose an event. It can't if the program
+    /// only adds detail to events, or if it runs under a lock that excludes other tasks.
+    fn can_lose_events(&self) -> bool {
         matches!(
             self.feature,
             Feature::Processes | Feature::Syscalls | Feature::Paths | Feature::IoUring
@@ -166,21 +170,21 @@ impl Program {
 
     fn needs_standbys(&self, preemptible: Preemptible) -> bool {
         let is_preemptible = if matches!(self.feature, Feature::Syscalls | Feature::Paths) {
-            preemptible.syscalls
+            preemptible.syscall_tracepoints
         } else {
-            preemptible.ordinary
+            preemptible.other_tracepoints
         };
-        is_preemptible && self.records_events()
+        is_preemptible && self.can_lose_events()
     }
 
     /// Returns whether to try the perf event program before this program's typed and raw variants.
     fn prefers_perf_event(&self, preemptible: Preemptible) -> bool {
-        self.feature == Feature::Syscalls && preemptible.syscalls
+        self.feature == Feature::Syscalls && preemptible.syscall_tracepoints
     }
 }
 
 /// Returns the names of the maps that must stay writable until standbys are loaded.
-pub(super) fn standby_slots(preemptible: Preemptible) -> Vec<String> {
+pub(super) fn standby_slot_maps(preemptible: Preemptible) -> Vec<String> {
     PROGRAMS
         .iter()
         .filter(|program| program.needs_standbys(preemptible))
@@ -188,8 +192,8 @@ pub(super) fn standby_slots(preemptible: Preemptible) -> Vec<String> {
         .collect()
 }
 
-/// All programs, in attach order. The process table must be up to date before syscalls are
-/// captured.
+/// All programs, in attach order. The process hooks come first, because the process table must be
+/// up to date before syscalls are captured.
 const PROGRAMS: &[Program] = &[
     Program {
         typed: "on_fork",
@@ -305,7 +309,7 @@ impl Link {
     }
 }
 
-/// A hook and its attachment.
+/// The attachment state of one hook.
 #[derive(Debug)]
 struct Slot {
     program: &'static Program,
@@ -316,14 +320,14 @@ struct Slot {
     perf_event_error: Option<PerfEventError>,
     /// Whether this hook's program also calls the self-protection program. If so, the hook is
     /// needed regardless of the rules.
-    has_self_protection: bool,
+    calls_self_protection: bool,
 }
 
 impl Slot {
     /// Returns why the hook is needed, or `None` if it isn't.
     fn needed_for(&self, syscalls: &RequiredSyscalls) -> Option<String> {
         let for_self_protection = || {
-            self.has_self_protection
+            self.calls_self_protection
                 .then(|| "self-protection".to_owned())
         };
         self.program
@@ -470,7 +474,7 @@ impl Hooks {
             link: None,
             standbys: Standbys::default(),
             perf_event_error: None,
-            has_self_protection: self_protection && program.feature == Feature::Syscalls,
+            calls_self_protection: self_protection && program.feature == Feature::Syscalls,
         });
         Self {
             object,
@@ -486,15 +490,15 @@ impl Hooks {
         self.preemptible
     }
 
-    /// Takes the named map, through which the sensor calls the self-protection program. Returns
-    /// `None` if the hook uses a raw tracepoint, which can't make that call.
+    /// Takes the map called `name`, through which the `sys_exit` hook calls the self-protection
+    /// program. Returns `None` if that hook uses a raw tracepoint, which can't make the call.
     pub(super) fn take_self_protection_map(&mut self, name: &str) -> Option<Map> {
         let slot = self
             .slots
             .iter_mut()
-            .find(|slot| slot.has_self_protection)?;
-        slot.has_self_protection = matches!(slot.link, Some(Link::Typed(_) | Link::PerfEvent(_)));
-        if !slot.has_self_protection {
+            .find(|slot| slot.calls_self_protection)?;
+        slot.calls_self_protection = matches!(slot.link, Some(Link::Typed(_) | Link::PerfEvent(_)));
+        if !slot.calls_self_protection {
             return None;
         }
         self.object.take_map(name)
@@ -543,13 +547,14 @@ impl Hooks {
         let tries_perf_event = needed.iter().any(prefers_perf_event) && perf_event::has_tracefs();
 
         std::thread::scope(|scope| {
-            for (name, code) in self.object.programs_mut() {
+            for (name, bpf_program) in self.object.programs_mut() {
                 if let Some(program) = needed.iter().find(|program| program.typed == name) {
-                    let load =
-                        move || <&mut BtfTracePoint>::try_from(code)?.load(program.tracepoint, btf);
+                    let load = move || {
+                        <&mut BtfTracePoint>::try_from(bpf_program)?.load(program.tracepoint, btf)
+                    };
                     drop(std::thread::Builder::new().spawn_scoped(scope, load));
                 } else if tries_perf_event && name == perf_event::PROGRAM {
-                    let load = move || <&mut TracePoint>::try_from(code)?.load();
+                    let load = move || <&mut TracePoint>::try_from(bpf_program)?.load();
                     drop(std::thread::Builder::new().spawn_scoped(scope, load));
                 }
             }
@@ -592,7 +597,7 @@ impl Hooks {
     /// Reattaches hooks that another process detached. The DNS hook can only be marked as failed,
     /// because the agent has dropped the required capability.
     pub(super) fn restore(&mut self) -> io::Result<Vec<Repair>> {
-        let attached = BpfObjects::read()?.attached;
+        let attached = BpfObjects::read()?.attached_programs;
         let mut repairs = Vec::new();
         for slot in &mut self.slots {
             if slot.restore(&mut self.object, &attached) {
@@ -610,11 +615,12 @@ impl Hooks {
         Ok(repairs)
     }
 
-    /// Returns how many times the kernel skipped a main program that records events.
+    /// Returns how many times the kernel skipped a main program, counting only the programs for
+    /// which a skipped run can lose an event.
     pub(super) fn skipped_runs(&self) -> u64 {
         PROGRAMS
             .iter()
-            .filter(|program| program.records_events())
+            .filter(|program| program.can_lose_events())
             .flat_map(|program| [program.typed, program.raw])
             .chain([perf_event::PROGRAM])
             .filter_map(|name| self.object.program(name)?.fd().ok())
@@ -756,7 +762,7 @@ fn try_both_names<T>(
 fn detach(object: &mut Ebpf, slot: &mut Slot, link: Link) -> Result<(), ProgramError> {
     if !slot.standbys.is_empty() {
         slot.standbys
-            .detach(object, &BpfObjects::read()?.attached)?;
+            .detach(object, &BpfObjects::read()?.attached_programs)?;
     }
 
     let program = slot.program;
@@ -787,8 +793,7 @@ mod tests {
         assert_eq!(needed, expected);
     }
 
-    /// Hooks that are needed regardless of the rules.
-    const ALWAYS: [&str; 5] = [
+    const ALWAYS_NEEDED: [&str; 5] = [
         "sched_process_fork",
         "sched_process_exit",
         "sched_process_exec",
@@ -798,7 +803,7 @@ mod tests {
 
     #[test]
     fn process_rules_need_no_syscall_hook() {
-        assert_needed_hooks(&[], &ALWAYS);
+        assert_needed_hooks(&[], &ALWAYS_NEEDED);
         assert_needed_hooks(
             &[
                 kinds::CLONE,
@@ -807,13 +812,13 @@ mod tests {
                 kinds::VFORK,
                 kinds::PROCEXIT,
             ],
-            &ALWAYS,
+            &ALWAYS_NEEDED,
         );
     }
 
     #[test]
     fn syscall_rule_needs_sys_exit() {
-        let all = [&ALWAYS[..], &["sys_exit"]].concat();
+        let all = [&ALWAYS_NEEDED[..], &["sys_exit"]].concat();
         assert_needed_hooks(&[kinds::PTRACE], &all);
         // A failed exec is captured only on syscall exit.
         assert_needed_hooks(&[kinds::EXECVE], &all);
@@ -841,7 +846,7 @@ mod tests {
         ];
         assert_needed_hooks(
             &[kinds::OPENAT],
-            &[&ALWAYS[..], &["sys_exit"], &IO_URING_HOOKS].concat(),
+            &[&ALWAYS_NEEDED[..], &["sys_exit"], &IO_URING_HOOKS].concat(),
         );
     }
 

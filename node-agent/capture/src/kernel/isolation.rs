@@ -1,4 +1,5 @@
-//! Attaches the `isolation.bpf.c` programs to cgroups on behalf of the responder.
+//! Isolates cgroups from the network by attaching the `isolation.bpf.c` programs to them. Used by
+//! the responder, the helper process that performs response actions.
 
 use std::fs::File;
 use std::net::IpAddr;

@@ -49,12 +49,12 @@ pub(super) fn notes() -> Vec<String> {
 /// kernel rejects the `bpf_probe_read` helpers as unknown.
 pub(super) fn lockdown_hint(rejection: &str) -> Option<String> {
     let setting = Path::new("/sys/kernel/security/lockdown");
-    let is_set = [setting.to_owned(), host_path(setting)]
+    let is_confidentiality_mode = [setting.to_owned(), host_path(setting)]
         .iter()
         .filter_map(|path| std::fs::read_to_string(path).ok())
         .any(|modes| modes.contains("[confidentiality]"));
 
-    (is_set || rejection.contains("bpf_probe_read")).then(|| {
+    (is_confidentiality_mode || rejection.contains("bpf_probe_read")).then(|| {
         "kernel lockdown is in confidentiality mode, which prevents BPF programs from reading \
          kernel memory; boot with lockdown=integrity"
             .to_owned()
@@ -97,8 +97,8 @@ pub(super) fn is_permission_error(error: &EbpfError) -> bool {
     false
 }
 
-/// Shortens an error to one line. Only one line of a verifier log is kept: the last line before the
-/// statistics, which gives the reason for the rejection.
+/// Shortens an error to one line. If the error includes a verifier log, this keeps only the last
+/// line before the statistics, which gives the reason for the rejection.
 pub(super) fn summarize_error(error: &ProgramError) -> String {
     let text = error.to_string();
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());

@@ -41,7 +41,7 @@ use self::self_protection::{SelfProtectionError, SelfProtectionPrograms, SelfPro
 use self::standby::{LostRuns, Preemptible};
 use super::map_access::{self, BpfMapError};
 use super::ring::{PollInterval, RingBuffers};
-use super::scope::{Scope, cgroup_id, descendants_of};
+use super::scope::{Scope, cgroup_id, process_tree};
 use super::{
     CapabilityMatrix, DropReport, KernelEvent, ReadResult, Repair, RequiredSyscalls, Source,
     SourceError,
@@ -69,8 +69,8 @@ const WRITABLE_MAPS: [&str; 9] = [
     "joined_host",
     "joined_host_states",
 ];
-/// The map of processes captured by [`Scope::ProcessTree`]. It isn't frozen in that scope, because
-/// the agent writes to it again after attaching the programs.
+/// The map of processes captured by [`Scope::ProcessTree`]. When that scope is selected, the map
+/// isn't frozen, because the agent adds processes to it after attaching the programs.
 const SCOPE_MAP: &str = "scope_tree";
 
 /// Options for [`KernelSource`].
@@ -194,7 +194,8 @@ impl KernelSource {
         let aya = loader_without_btf();
         let btf = kernel_support::read_btf()?;
 
-        // Only the direct-read variant has standbys.
+        // Only the direct-read variant has standby programs, so only it needs to know which hooks
+        // are preemptible.
         let has_direct_reads =
             read_mode == ReadMode::Direct && ReadMode::best_for(&btf) == ReadMode::Direct;
         let (read_mode, preemptible) = if has_direct_reads {
@@ -217,7 +218,7 @@ impl KernelSource {
 
         let mut maps = BpfMaps::take(&mut object)?;
 
-        // Take the ring buffer maps without converting them. They are memory-mapped last.
+        // Take the ring buffer maps now, but don't memory-map them until the end.
         let ring_maps = ["critical", "normal", "bulk"]
             .map(|name| (name, map_access::take(&mut object, name, Ok)));
         let syscalls = with_filtering(&options.syscalls, options.kernel_filtering);
@@ -267,7 +268,7 @@ impl KernelSource {
 
         if let Scope::ProcessTree(root) = options.scope {
             // Add the processes that were created before the fork program was attached.
-            maps.add_to_scope(&descendants_of(root))?;
+            maps.add_to_scope(&process_tree(root))?;
         }
 
         // Free the BTF before the ring buffers are mapped, to keep the peak memory usage low.
@@ -285,7 +286,7 @@ impl KernelSource {
             // runs in the host's PID namespace.
             process_iter: process_iter
                 .ok()
-                .filter(|_| tiercel_agent_host::host_files::has_host_pids()),
+                .filter(|_| tiercel_agent_host::host_files::is_in_host_pid_namespace()),
             self_protection,
             has_direct_reads,
             syscalls,
@@ -300,7 +301,8 @@ impl KernelSource {
         self.update_capabilities();
     }
 
-    /// Returns the iterator over all processes; `None` if this kernel does not support it.
+    /// Takes the BPF process iterator. Returns `None` if it failed to load or if the agent isn't in
+    /// the host's PID namespace.
     pub fn take_process_iter(&mut self) -> Option<ProcessIter> {
         self.process_iter.take()
     }
@@ -461,10 +463,10 @@ impl Constants {
 
         // The per-cgroup rate limit is expressed as the interval between bulk events, and the burst
         // as a multiple of that interval. An interval of 0 disables the limit.
-        let fair_interval_ns = 1_000_000_000_u64
+        let rate_limit_interval_ns = 1_000_000_000_u64
             .checked_div(options.cgroup_rate_limit.into())
             .unwrap_or(0);
-        let fair_burst_ns = CGROUP_BURST_EVENTS * fair_interval_ns;
+        let rate_limit_burst_ns = CGROUP_BURST_EVENTS * rate_limit_interval_ns;
         let is_tree_scope = matches!(options.scope, Scope::ProcessTree(_));
 
         Self {
@@ -488,8 +490,8 @@ impl Constants {
                 ("config_scope_tree", is_tree_scope.into()),
             ],
             values_64_bit: [
-                ("config_fair_interval_ns", fair_interval_ns),
-                ("config_fair_burst_ns", fair_burst_ns),
+                ("config_fair_interval_ns", rate_limit_interval_ns),
+                ("config_fair_burst_ns", rate_limit_burst_ns),
                 ("config_scope_cgroup", scope_cgroup.unwrap_or(0)),
             ],
             ring_bytes: [
@@ -534,7 +536,7 @@ fn loader_without_btf<'a>() -> EbpfLoader<'a> {
     loader
 }
 
-/// Loads the sensor object and freezes the maps that the agent doesn't write.
+/// Loads the main BPF object, `SENSOR`, and freezes the maps that the agent doesn't write to.
 fn load_sensor(
     loader: &mut Loader<'_>,
     options: &KernelOptions,
@@ -552,14 +554,14 @@ fn load_sensor(
     // The self-protection module freezes its own maps after storing its programs in them.
     let self_protection_slots =
         SelfProtectionSlot::names(preemptible).filter(|_| options.protects_syscalls());
-    let standby_slots = hooks::standby_slots(preemptible);
+    let standby_slot_maps = hooks::standby_slot_maps(preemptible);
 
     let mut writable: Vec<&str> = WRITABLE_MAPS
         .into_iter()
         .chain(scope_map)
         .chain(self_protection_slots)
         .collect();
-    writable.extend(standby_slots.iter().map(String::as_str));
+    writable.extend(standby_slot_maps.iter().map(String::as_str));
     freeze_maps(&object, &writable).map_err(OpenError::Freeze)?;
     Ok(object)
 }

@@ -38,10 +38,10 @@ pub struct ProcessIter {
 }
 
 impl ProcessIter {
-    /// Loads the program.
+    /// Loads the iterator's BPF program.
     ///
     /// # Errors
-    /// Fails if the kernel doesn't support it. Callers should fall back to /proc.
+    /// Fails if the kernel rejects the program. Callers should fall back to /proc.
     pub(super) fn load(loader: &mut Loader<'_>) -> Result<Self, ProcessIterError> {
         let mut object = loader.load(tiercel_ebpf::PROCESS_ITER)?;
         find_program::<Iter>(&mut object, PROGRAM)?.load("task", loader.btf)?;

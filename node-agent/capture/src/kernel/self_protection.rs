@@ -1,4 +1,6 @@
 //! BPF programs that detect access to the agent, its BPF objects and its files.
+//!
+//! They are loaded separately from the sensor, the BPF object that captures events.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -51,7 +53,7 @@ impl SelfProtectionSlot {
     fn contents(preemptible: Preemptible) -> impl Iterator<Item = (&'static str, Program)> {
         let perf_event = ("perf_self_protection", PERF_EVENT_PROGRAM);
         std::iter::once(("self_protection", SYSCALL_PROGRAM))
-            .chain(preemptible.syscalls.then_some(perf_event))
+            .chain(preemptible.syscall_tracepoints.then_some(perf_event))
     }
 
     /// Returns the names of the maps that must stay writable until self-protection has filled them.
@@ -173,7 +175,7 @@ impl SelfProtectionPrograms {
                 .map_err(attach_error(program))?;
         }
 
-        if syscall_program.is_some() && preemptible.syscalls {
+        if syscall_program.is_some() && preemptible.syscall_tracepoints {
             find_program::<TracePoint>(&mut object, PERF_EVENT_PROGRAM.0)
                 .and_then(TracePoint::load)
                 .map_err(attach_error(PERF_EVENT_PROGRAM))?;
@@ -230,7 +232,8 @@ impl SelfProtection {
         Ok(())
     }
 
-    /// Pins the last-signal map in the BPF filesystem so that the agent's next run can read it.
+    /// Pins the `last_signal` map in the BPF filesystem, so that after a restart the agent can read
+    /// the last signal that it was sent.
     pub fn pin_last_signal(&self, path: &Path) -> Result<(), PinError> {
         self.last_signal.pin(path)
     }
@@ -307,8 +310,8 @@ fn take_map(object: &mut Ebpf, name: &'static str) -> Result<Map, MapError> {
     })
 }
 
-/// Activates the syscall programs through the sensor's `sys_exit` slots, or attaches directly if
-/// there are no slots.
+/// Stores the syscall programs in the sensor's `sys_exit` slots. If there are no slots, attaches
+/// [`SYSCALL_PROGRAM`] to the tracepoint directly.
 fn watch_syscalls(
     object: &mut Ebpf,
     slots: &mut [SelfProtectionSlot],

@@ -1,4 +1,4 @@
-//! Standby programs, which rerun a main program when the kernel skips it.
+//! Standby programs, which rerun a hook's main BPF program when the kernel skips it.
 //!
 //! See `preemption.h` for why the kernel skips runs and how standbys work. This module attaches the
 //! standbys and counts the events that are still lost.
@@ -22,8 +22,8 @@ const STANDBYS: usize = 3;
 /// The kinds of tracepoint programs that the kernel can preempt.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Preemptible {
-    pub(super) ordinary: bool,
-    pub(super) syscalls: bool,
+    pub(super) other_tracepoints: bool,
+    pub(super) syscall_tracepoints: bool,
 }
 
 impl Preemptible {
@@ -36,17 +36,17 @@ impl Preemptible {
         let uses_srcu = has_type(btf, "tracepoint_srcu_srcu_data", BtfKind::Var)
             && has_type(btf, "bpf_local_irq_save", BtfKind::Func);
         // Since 7.2, syscall tracepoint programs may sleep.
-        let syscalls = has_type(btf, "trace_call_bpf_faultable", BtfKind::Func);
+        let syscall_tracepoints = has_type(btf, "trace_call_bpf_faultable", BtfKind::Func);
 
         Self {
-            ordinary: uses_srcu || syscalls,
-            syscalls,
+            other_tracepoints: uses_srcu || syscall_tracepoints,
+            syscall_tracepoints,
         }
     }
 
     /// Returns the value of `config_preemptible` in `preemption.h`.
     pub(super) fn bits(self) -> u32 {
-        u32::from(self.ordinary) | u32::from(self.syscalls) << 1
+        u32::from(self.other_tracepoints) | u32::from(self.syscall_tracepoints) << 1
     }
 }
 
@@ -77,7 +77,8 @@ pub(super) fn load(
         return Ok(());
     }
 
-    // Freeze the slot so that no other process can remove or replace the main program.
+    // Store the main program in its slot map, then freeze the map so that no other process can
+    // remove or replace the program.
     let program = find_program::<BtfTracePoint>(object, main)?
         .fd()?
         .try_clone()?;
@@ -148,8 +149,8 @@ pub(super) fn is_program_attached(object: &Ebpf, name: &str, attached_ids: &BTre
     info.is_some_and(|info| attached_ids.contains(&info.id()))
 }
 
-/// How many consecutive readings must show a loss before it is counted.
-const READINGS: usize = 3;
+/// How many consecutive counter readings must show a loss before it is counted.
+const READINGS_TO_CONFIRM: usize = 3;
 
 /// Counts main program runs that the kernel skipped and no standby recovered.
 ///
@@ -158,16 +159,17 @@ const READINGS: usize = 3;
 /// persists.
 #[derive(Debug, Default)]
 pub(super) struct LostRuns {
-    recent_gaps: [u64; READINGS],
+    recent_gaps: [u64; READINGS_TO_CONFIRM],
     total: u64,
 }
 
 impl LostRuns {
-    /// Takes the cumulative skip and rerun counts and returns the total number of lost runs. Read
-    /// `skipped` first, so that runs between the two reads don't appear lost.
+    /// Takes the cumulative skip and rerun counts and returns the total number of lost runs.
+    /// Callers must read `skipped` before `reruns`, so that a run skipped between the two reads
+    /// doesn't appear lost.
     pub(super) fn update(&mut self, skipped: u64, reruns: u64) -> u64 {
         self.recent_gaps.rotate_left(1);
-        self.recent_gaps[READINGS - 1] = skipped.saturating_sub(reruns);
+        self.recent_gaps[READINGS_TO_CONFIRM - 1] = skipped.saturating_sub(reruns);
 
         let persistent_gap = self.recent_gaps.into_iter().min().unwrap_or(0);
         self.total = self.total.max(persistent_gap);

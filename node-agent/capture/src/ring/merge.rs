@@ -47,7 +47,7 @@ mod tests {
             started_boot_ns: 0,
             uid: 0,
             gid: 0,
-            entry: EntryPoint::Syscall,
+            entry_point: EntryPoint::Syscall,
             data: KernelEventData::Exit(Exit::default()),
         }
     }

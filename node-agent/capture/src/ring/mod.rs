@@ -17,9 +17,9 @@ use super::{KernelEvent, Progress, ReadResult, decode};
 /// 4ms at 1µs per record.
 const RECORDS_PER_BUFFER_MAX: usize = 4096;
 
-/// Maximum number of events to buffer in memory while detection is busy. This is half the number of
-/// critical events that the detection mailbox can hold.
-const BUFFERED_MAX: usize = 32_768;
+/// Maximum number of events to buffer in memory while the detection thread is busy. This is half
+/// the number of critical events that its queue can hold.
+const BUFFERED_EVENTS_MAX: usize = 32_768;
 
 /// How long [`Merge`] holds events back in case older ones are still in flight. A BPF program takes
 /// its timestamp on entry and submits the record a few microseconds later, with preemption
@@ -56,7 +56,8 @@ impl RingBuffers {
         }
     }
 
-    /// Appends ready events in timestamp order, up to the per-buffer limit.
+    /// Reads up to [`RECORDS_PER_BUFFER_MAX`] records from each ring buffer, and appends the events
+    /// that no longer need to be held back to `batch`, in timestamp order.
     pub(super) fn drain(&mut self, batch: &mut Vec<KernelEvent>) -> ReadResult {
         let mut horizon_ns = boot_ns().saturating_sub(SETTLE_NS);
         let mut progress = Progress::CaughtUp;
@@ -78,7 +79,7 @@ impl RingBuffers {
 
     pub(super) fn buffer_critical_events(&mut self) {
         let critical = self.buffers.len() - 1;
-        let space = BUFFERED_MAX.saturating_sub(self.merge.len());
+        let space = BUFFERED_EVENTS_MAX.saturating_sub(self.merge.len());
         self.read(critical, space);
     }
 

@@ -20,9 +20,9 @@ impl Default for PollInterval {
 }
 
 impl PollInterval {
-    /// Updates the interval after a read that returned `events` events.
-    pub(crate) fn update(&mut self, events: usize) {
-        self.0 = if events > 0 {
+    /// Updates the interval after a read.
+    pub(crate) fn update(&mut self, event_count: usize) {
+        self.0 = if event_count > 0 {
             BUSY
         } else {
             (self.0 * 2).min(IDLE)

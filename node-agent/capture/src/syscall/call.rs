@@ -1,7 +1,7 @@
 //! The table of capturable syscalls, with their numbers, event types and argument positions.
 //!
-//! This table drives the BPF programs. Adding a syscall with an existing record type only takes a
-//! new row.
+//! Each entry has a [`CallPlan`], which specifies how the BPF programs record the syscall. Adding a
+//! syscall that uses an existing record type only takes a new entry.
 
 use tiercel_detection::event::{EventKind, KindSet, kinds};
 use tiercel_ebpf::abi::{
@@ -9,7 +9,7 @@ use tiercel_ebpf::abi::{
     DIRECTORY_CWD as CURRENT,
 };
 
-/// This architecture's index into the syscall table's number pairs.
+/// This architecture's index into the `[x86-64, arm64]` pairs in [`CALLS`].
 pub(super) const ARCHITECTURE: usize = if IS_ARM64 { 1 } else { 0 };
 pub(super) const IS_ARM64: bool = cfg!(target_arch = "aarch64");
 /// Placeholder for a syscall that isn't in an architecture's 64-bit ABI.
@@ -81,7 +81,7 @@ impl PlanBuilder {
         self
     }
 
-    const fn open(mut self, flags: i8, mode: i8) -> Self {
+    const fn flags_and_mode(mut self, flags: i8, mode: i8) -> Self {
         self.0.open_flags = flags;
         self.0.open_mode = mode;
         self
@@ -171,11 +171,12 @@ const fn critical_scalar() -> PlanBuilder {
 
 /// Returns the plan for a syscall that changes the process's credentials, namespaces or IDs. Its
 /// record includes the new state.
-const fn identity() -> PlanBuilder {
+const fn identity_change() -> PlanBuilder {
     PlanBuilder::new(abi::HANDLER_SCALAR, CLASS_PROCESS).flag(abi::PLAN_TASK)
 }
 
-/// Builds a table row. `numbers` is for x86-64 and arm64, and `compat` is for i386 and 32-bit Arm.
+/// Builds an entry for [`CALLS`]. `numbers` is for x86-64 and arm64, and `compat` is for i386 and
+/// 32-bit Arm.
 const fn call(
     numbers: [u16; 2],
     kind: EventKind,
@@ -240,13 +241,13 @@ impl Call {
         self.plan.flags & flag != 0
     }
 
-    /// Returns the position of the `O_*` flags.
-    pub(super) fn open_flags(&self) -> i8 {
+    /// Returns the argument position of the `O_*` flags.
+    pub(super) fn open_flags_position(&self) -> i8 {
         self.plan.open_flags
     }
 
-    /// Returns the position of the socket address.
-    pub(super) fn address(&self) -> i8 {
+    /// Returns the argument position of the socket address.
+    pub(super) fn address_position(&self) -> i8 {
         self.plan.address
     }
 
@@ -264,7 +265,7 @@ impl Call {
         !self.io_uring_opcodes.is_empty()
     }
 
-    const fn stateful(mut self) -> Self {
+    const fn changes_state(mut self) -> Self {
         self.changes_state = true;
         self
     }
@@ -277,7 +278,7 @@ pub(super) static CALLS: &[Call] = &[
         [2, ABSENT],
         kinds::OPEN,
         [&[5], &[5]],
-        open().first_path(CURRENT, 0).open(1, 2),
+        open().first_path(CURRENT, 0).flags_and_mode(1, 2),
     ),
     call([32, 23], kinds::DUP, [&[41], &[41]], dup()).io_uring(&[54]),
     call([33, ABSENT], kinds::DUP2, [&[63], &[63]], dup()),
@@ -382,8 +383,8 @@ pub(super) static CALLS: &[Call] = &[
         [&[12], &[12]],
         path().first_path(CURRENT, 0).fd(abi::FILE_CWD),
     )
-    .stateful(),
-    call([81, 50], kinds::FCHDIR, [&[133], &[133]], path().fd(0)).stateful(),
+    .changes_state(),
+    call([81, 50], kinds::FCHDIR, [&[133], &[133]], path().fd(0)).changes_state(),
     call(
         [82, ABSENT],
         kinds::RENAME,
@@ -406,7 +407,7 @@ pub(super) static CALLS: &[Call] = &[
         [85, ABSENT],
         kinds::CREAT,
         [&[8], &[8]],
-        open().first_path(CURRENT, 0).open(NO_ARG, 1),
+        open().first_path(CURRENT, 0).flags_and_mode(NO_ARG, 1),
     ),
     call(
         [86, ABSENT],
@@ -463,77 +464,83 @@ pub(super) static CALLS: &[Call] = &[
         [105, 146],
         kinds::SETUID,
         [&[23, 213], &[23, 213]],
-        identity(),
+        identity_change(),
     )
-    .stateful(),
+    .changes_state(),
     call(
         [106, 144],
         kinds::SETGID,
         [&[46, 214], &[46, 214]],
-        identity(),
+        identity_change(),
     )
-    .stateful(),
+    .changes_state(),
     call(
         [109, 154],
         kinds::SETPGID,
         [&[57], &[57]],
         scalar().flag(abi::PLAN_TASK),
     )
-    .stateful(),
+    .changes_state(),
     call(
         [112, 157],
         kinds::SETSID,
         [&[66], &[66]],
         scalar().flag(abi::PLAN_TASK),
     )
-    .stateful(),
+    .changes_state(),
     call(
         [113, 145],
         kinds::SETREUID,
         [&[70, 203], &[70, 203]],
-        identity(),
+        identity_change(),
     )
-    .stateful(),
+    .changes_state(),
     call(
         [114, 143],
         kinds::SETREGID,
         [&[71, 204], &[71, 204]],
-        identity(),
+        identity_change(),
     )
-    .stateful(),
+    .changes_state(),
     call(
         [116, 159],
         kinds::SETGROUPS,
         [&[81, 206], &[81, 206]],
-        identity(),
+        identity_change(),
     ),
     call(
         [117, 147],
         kinds::SETRESUID,
         [&[164, 208], &[164, 208]],
-        identity(),
+        identity_change(),
     )
-    .stateful(),
+    .changes_state(),
     call(
         [119, 149],
         kinds::SETRESGID,
         [&[170, 210], &[170, 210]],
-        identity(),
+        identity_change(),
     )
-    .stateful(),
+    .changes_state(),
     call(
         [122, 151],
         kinds::SETFSUID,
         [&[138, 215], &[138, 215]],
-        identity(),
+        identity_change(),
     ),
     call(
         [123, 152],
         kinds::SETFSGID,
         [&[139, 216], &[139, 216]],
-        identity(),
+        identity_change(),
     ),
-    call([126, 91], kinds::CAPSET, [&[185], &[185]], identity()).stateful(),
+    call(
+        [126, 91],
+        kinds::CAPSET,
+        [&[185], &[185]],
+        identity_change(),
+    )
+    .changes_state(),
     call(
         [129, 138],
         kinds::RT_SIGQUEUEINFO,
@@ -570,14 +577,14 @@ pub(super) static CALLS: &[Call] = &[
             .filter(abi::FILTER_PRCTL)
             .flag(abi::PLAN_TASK),
     )
-    .stateful(),
+    .changes_state(),
     call(
         [161, 51],
         kinds::CHROOT,
         [&[61], &[61]],
         critical_path().first_path(CURRENT, 0).fd(abi::FILE_ROOT),
     )
-    .stateful(),
+    .changes_state(),
     call(
         [163, 89],
         kinds::ACCT,
@@ -699,7 +706,7 @@ pub(super) static CALLS: &[Call] = &[
         [257, 56],
         kinds::OPENAT,
         [&[295], &[322]],
-        open().first_path(0, 1).open(2, 3),
+        open().first_path(0, 1).flags_and_mode(2, 3),
     )
     .io_uring(&[18]),
     call(
@@ -760,7 +767,12 @@ pub(super) static CALLS: &[Call] = &[
         [&[306], &[333]],
         path().first_path(0, 1),
     ),
-    call([272, 97], kinds::UNSHARE, [&[310], &[337]], identity()),
+    call(
+        [272, 97],
+        kinds::UNSHARE,
+        [&[310], &[337]],
+        identity_change(),
+    ),
     call(
         [275, 76],
         kinds::SPLICE,
@@ -822,7 +834,7 @@ pub(super) static CALLS: &[Call] = &[
         [304, 265],
         kinds::OPEN_BY_HANDLE_AT,
         [&[342], &[371]],
-        open().open(2, NO_ARG),
+        open().flags_and_mode(2, NO_ARG),
     ),
     call(
         [307, 269],
@@ -835,9 +847,9 @@ pub(super) static CALLS: &[Call] = &[
         [308, 268],
         kinds::SETNS,
         [&[346], &[375]],
-        identity().fd(0).flag(abi::PLAN_JOINS_HOST),
+        identity_change().fd(0).flag(abi::PLAN_JOINS_HOST),
     )
-    .stateful(),
+    .changes_state(),
     call(
         [310, 270],
         kinds::PROCESS_VM_READV,
@@ -1023,7 +1035,7 @@ pub fn syscall_kind(number: u32) -> Option<EventKind> {
 
 /// Returns all event types that the BPF programs can capture, whether from system calls or from
 /// other hooks.
-pub fn recorded_kinds() -> KindSet {
+pub fn capturable_kinds() -> KindSet {
     let other_hook_kinds = [
         kinds::EXECVE,
         kinds::CLONE,

@@ -15,7 +15,7 @@ use tiercel_ebpf::abi::{
 };
 
 pub(crate) use call::{Call, find_call};
-pub use call::{recorded_kinds, syscall_kind};
+pub use call::{capturable_kinds, syscall_kind};
 
 use self::call::{CALLS, IS_ARM64, SOCKETCALL, X32_NUMBERS, not_captured};
 use self::kernel_filter::SyscallFilters;
@@ -30,7 +30,7 @@ pub struct RequiredSyscalls {
     /// Whether changes to the standard streams are captured, regardless of the filters.
     capture_stdio: bool,
     /// Whether exec events contain the environment.
-    environment: bool,
+    capture_environment: bool,
     /// Filters that discard calls that no rule can match.
     filters: Arc<SyscallFilters>,
     /// The names and event types of the enabled rules, if the syscalls were derived from rules.
@@ -108,7 +108,7 @@ impl RequiredSyscalls {
             rules: syscall_rules
                 .map(|rule| (rule.name.clone(), rule.kinds))
                 .collect(),
-            environment: reads_environment(rules),
+            capture_environment: reads_environment(rules),
             ..syscalls
         }
     }
@@ -121,23 +121,23 @@ impl RequiredSyscalls {
 
     /// Sets whether exec events contain the environment.
     #[must_use]
-    pub fn with_environment(self, environment: bool) -> Self {
+    pub fn with_environment(self, capture_environment: bool) -> Self {
         Self {
-            environment,
+            capture_environment,
             ..self
         }
     }
 
     /// Returns whether exec events contain the environment.
     pub fn has_environment(&self) -> bool {
-        self.environment
+        self.capture_environment
     }
 
     /// Returns the same syscalls without filters.
     #[must_use]
     pub fn unfiltered(self) -> Self {
         Self {
-            filters: Arc::new(self.filters.only_paths()),
+            filters: Arc::new(self.filters.without_filters()),
             ..self
         }
     }
@@ -156,7 +156,7 @@ impl RequiredSyscalls {
             numbers,
             compare_paths: false,
             capture_stdio: false,
-            environment: false,
+            capture_environment: false,
             filters: Arc::default(),
             rules: Arc::default(),
         }
@@ -207,7 +207,8 @@ impl RequiredSyscalls {
         rows
     }
 
-    /// Returns a call's plan, with the rule-dependent filter and flags filled in.
+    /// Returns the plan that tells the BPF programs how to record `call`, with the rule-dependent
+    /// filter and flags filled in.
     fn plan_for(&self, call: &Call, first_filter: u16) -> CallPlan {
         let mut plan = call.plan;
         let filter_index = self.filters.index_of(call.number);
@@ -221,23 +222,23 @@ impl RequiredSyscalls {
     /// Returns the contents of the `socketcalls` BPF map, which maps each i386 `socketcall`
     /// operation to its row in `calls`.
     pub(super) fn socketcalls(&self) -> Vec<u16> {
-        let mut numbers = vec![COMPAT_NONE; SOCKETCALLS_MAX as usize];
+        let mut row_indices = vec![COMPAT_NONE; SOCKETCALLS_MAX as usize];
         for call in self.calls().filter(|call| call.socketcall != 0) {
-            numbers[usize::from(call.socketcall)] = call.row();
+            row_indices[usize::from(call.socketcall)] = call.row();
         }
-        numbers
+        row_indices
     }
 
     /// Returns the contents of the `ring_operations` BPF map, which maps each io_uring operation to
     /// the equivalent syscall's row in `calls`.
     pub(super) fn ring_operations(&self) -> Vec<u16> {
-        let mut numbers = vec![COMPAT_NONE; URING_OPCODES_MAX as usize];
+        let mut row_indices = vec![COMPAT_NONE; URING_OPCODES_MAX as usize];
         for call in self.calls() {
             for operation in call.io_uring_opcodes {
-                numbers[usize::from(*operation)] = call.row();
+                row_indices[usize::from(*operation)] = call.row();
             }
         }
-        numbers
+        row_indices
     }
 
     fn calls(&self) -> impl Iterator<Item = &'static Call> {

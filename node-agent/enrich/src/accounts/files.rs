@@ -24,7 +24,7 @@ impl From<Account> for User {
 
 /// Parses `/etc/passwd`.
 pub(crate) fn parse_passwd(text: &str) -> Vec<Account> {
-    lines(text)
+    split_records(text)
         .filter_map(|fields| match fields.as_slice() {
             [name, _, id, _, _, home, shell, ..] => Some(Account {
                 id: id.parse().ok()?,
@@ -39,7 +39,7 @@ pub(crate) fn parse_passwd(text: &str) -> Vec<Account> {
 
 /// Parses `/etc/group`.
 pub(crate) fn parse_group(text: &str) -> Vec<Account> {
-    lines(text)
+    split_records(text)
         .filter_map(|fields| match fields.as_slice() {
             [name, _, id, ..] => Some(Account {
                 id: id.parse().ok()?,
@@ -53,7 +53,7 @@ pub(crate) fn parse_group(text: &str) -> Vec<Account> {
 
 /// Splits each line into fields, skipping comments and NSS directives (lines that start with `+` or
 /// `-`).
-fn lines(text: &str) -> impl Iterator<Item = Vec<&str>> {
+fn split_records(text: &str) -> impl Iterator<Item = Vec<&str>> {
     text.lines()
         .filter(|line| !line.starts_with(['+', '-', '#']))
         .map(|line| line.split(':').collect())

@@ -24,8 +24,8 @@ const CONTAINERS_MAX: usize = 512;
 const RELOAD_INTERVAL_NS: u64 = 1_000_000_000;
 
 /// Falco's placeholder name for an unknown ID.
-const NO_NAME: &str = "<NA>";
-static NOT_AVAILABLE: LazyLock<Text> = LazyLock::new(|| NO_NAME.into());
+const PLACEHOLDER_NAME: &str = "<NA>";
+static PLACEHOLDER_TEXT: LazyLock<Text> = LazyLock::new(|| PLACEHOLDER_NAME.into());
 
 /// The account database to use: the host's or a container's.
 #[derive(Debug, Clone)]
@@ -47,7 +47,7 @@ pub(super) struct Accounts {
     containers: FxHashMap<Text, ContainerAccounts>,
     insertion_order: VecDeque<Text>,
     name_service: Option<&'static NameService>,
-    reloads: LookupBudget,
+    reload_budget: LookupBudget,
 }
 
 #[derive(Debug)]
@@ -81,9 +81,11 @@ impl Accounts {
         self.host = Database::from(tables);
     }
 
-    /// Loads a container's accounts when one of its processes starts or changes credentials. Cached
-    /// accounts are flagged for [`Self::claim_reload`], since the user may have just been added,
-    /// and are reread here only if they are provisional.
+    /// Loads a container's accounts when one of its processes starts or changes credentials.
+    ///
+    /// If the accounts are already cached, they are reread only if they are provisional. Either
+    /// way, the new process is noted for [`Self::claim_reload`], because its user may have just
+    /// been added to the account files.
     pub(super) fn load(&mut self, scope: &AccountScope, host: &mut dyn Host) {
         let AccountScope::Container { id, through_pid } = scope else {
             return;
@@ -102,7 +104,7 @@ impl Accounts {
     }
 
     /// Sets provisional accounts for a new container, used until its files can be read through one
-    /// of its processes. Replaces the accounts of any earlier container with the same name.
+    /// of its processes. Replaces the accounts of any earlier container with the same ID.
     pub(super) fn start_container(&mut self, id: &Text, tables: &AccountTables) {
         let accounts = ContainerAccounts {
             is_provisional: true,
@@ -124,7 +126,7 @@ impl Accounts {
 
         let is_stale = now_ns.saturating_sub(cached.reloaded_ns) >= RELOAD_INTERVAL_NS;
         let may_have_name_now = has_unnamed_id && cached.has_new_process;
-        let is_due = (is_stale || may_have_name_now) && self.reloads.try_take(now_ns);
+        let is_due = (is_stale || may_have_name_now) && self.reload_budget.try_take(now_ns);
 
         if is_due {
             cached.reloaded_ns = now_ns;
@@ -236,7 +238,7 @@ fn index_by_id(accounts: &[Account]) -> FxHashMap<u32, Arc<User>> {
 
 /// Returns whether an ID is valid but has no name.
 pub(super) fn is_unnamed(id: u32, name: &str) -> bool {
-    id != u32::MAX && name == NO_NAME
+    id != u32::MAX && name == PLACEHOLDER_NAME
 }
 
 /// Returns a placeholder for an unknown ID. ID 0 is always `root`.
@@ -246,11 +248,11 @@ fn placeholder(id: u32, root_home: &str) -> User {
             id,
             name: "root".into(),
             home: root_home.into(),
-            shell: NOT_AVAILABLE.clone(),
+            shell: PLACEHOLDER_TEXT.clone(),
         },
         _ => User {
             id,
-            name: NOT_AVAILABLE.clone(),
+            name: PLACEHOLDER_TEXT.clone(),
             home: "".into(),
             shell: "".into(),
         },

@@ -97,15 +97,15 @@ pub(crate) fn from_id(engine: &'static str, id: &str) -> Arc<Container> {
 }
 
 /// Builds a container from a runtime's state files.
-pub(crate) fn from_state(runtime: &RuntimeContainer) -> Arc<Container> {
-    let label = |key: &str| find_label(&runtime.labels, key);
+pub(crate) fn from_state(state: &RuntimeContainer) -> Arc<Container> {
+    let label = |key: &str| find_label(&state.labels, key);
     Arc::new(Container {
-        id: short_id(&runtime.id).into(),
-        full_id: runtime.id.clone(),
-        engine: runtime.engine.clone(),
-        name: Some(label("io.kubernetes.container.name").unwrap_or_else(|| runtime.id.clone())),
-        privileged: runtime.privileged,
-        labels: (!runtime.labels.is_empty()).then(|| Arc::from(runtime.labels.as_slice())),
+        id: short_id(&state.id).into(),
+        full_id: state.id.clone(),
+        engine: state.engine.clone(),
+        name: Some(label("io.kubernetes.container.name").unwrap_or_else(|| state.id.clone())),
+        privileged: state.privileged,
+        labels: (!state.labels.is_empty()).then(|| Arc::from(state.labels.as_slice())),
         pod_name: label("io.kubernetes.pod.name"),
         pod_namespace: label("io.kubernetes.pod.namespace"),
         pod_uid: label("io.kubernetes.pod.uid"),

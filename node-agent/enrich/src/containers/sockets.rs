@@ -8,8 +8,9 @@ use tiercel_agent_host::host_files::{host_path, resolve_on_host};
 
 use super::kubernetes::ApiServer;
 
-/// Where to find rootless Podman sockets: `/run/user/UID/podman/podman.sock`.
-const USER_DIRECTORIES: &str = "/run/user";
+/// The parent of the per-user runtime directories. A rootless Podman socket is at
+/// `UID/podman/podman.sock` under it.
+const RUN_USER_DIR: &str = "/run/user";
 
 /// Maximum number of users to check for a socket.
 const USERS_MAX: usize = 64;
@@ -19,7 +20,7 @@ const USERS_MAX: usize = 64;
 pub struct ContainerOptions {
     /// How long a new container's events wait for its metadata. Zero disables waiting.
     pub metadata_timeout: Duration,
-    /// Labels with longer values are omitted.
+    /// Maximum length of a label value, in bytes. Labels that exceed it are omitted.
     pub label_max_len: usize,
     pub sockets: RuntimeSockets,
     /// The Kubernetes API server, if it is used.
@@ -39,7 +40,7 @@ impl Default for ContainerOptions {
     }
 }
 
-/// Container runtime socket paths, by protocol. Missing sockets are ignored.
+/// Container runtime socket paths, by engine. Missing sockets are ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuntimeSockets {
     /// Docker Engine API.
@@ -71,7 +72,7 @@ impl Default for RuntimeSockets {
     }
 }
 
-/// The protocol that a socket speaks.
+/// The kind of container engine behind a socket, which determines the API to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum Engine {
@@ -82,19 +83,19 @@ pub enum Engine {
 }
 
 impl Engine {
-    /// Returns the protocol name used in the configuration.
+    /// Returns the engine's name, as used in the configuration.
     pub fn name(self) -> &'static str {
         self.into()
     }
 
-    /// Returns whether this kind of socket might have metadata for a container whose cgroup path
-    /// suggests `engine`. The path can't distinguish Docker from containerd, because they use the
-    /// same cgroup paths, even in pods.
-    pub(super) fn may_serve(self, engine: &str) -> bool {
+    /// Returns whether this kind of socket might have metadata for a container. `cgroup_engine` is
+    /// the engine name inferred from the container's cgroup path. The inferred name may confuse
+    /// Docker with containerd, because they use the same cgroup paths, even in pods.
+    pub(super) fn may_serve(self, cgroup_engine: &str) -> bool {
         match self {
-            Self::Podman => engine == "podman",
-            Self::Docker => matches!(engine, "docker" | "containerd"),
-            Self::Cri => matches!(engine, "docker" | "containerd" | "cri-o"),
+            Self::Podman => cgroup_engine == "podman",
+            Self::Docker => matches!(cgroup_engine, "docker" | "containerd"),
+            Self::Cri => matches!(cgroup_engine, "docker" | "containerd" | "cri-o"),
         }
     }
 }
@@ -102,7 +103,7 @@ impl Engine {
 /// A container runtime socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Socket {
-    /// The protocol to use on this socket.
+    /// The kind of engine that listens on this socket.
     pub engine: Engine,
     pub path: PathBuf,
 }
@@ -112,7 +113,7 @@ impl RuntimeSockets {
     /// are last so that a user can't supply metadata for a system runtime's containers.
     pub(crate) fn existing(&self) -> Vec<Socket> {
         let rootless = if self.podman_rootless {
-            rootless_sockets(Path::new(USER_DIRECTORIES))
+            rootless_sockets(Path::new(RUN_USER_DIR))
         } else {
             Vec::new()
         };
@@ -133,10 +134,10 @@ impl RuntimeSockets {
         sockets
     }
 
-    /// Returns the sockets that might serve `engine` containers.
-    pub(super) fn for_engine(&self, engine: &str) -> Vec<Socket> {
+    /// Returns the sockets that might have metadata for a container. See [`Engine::may_serve`].
+    pub(super) fn for_engine(&self, cgroup_engine: &str) -> Vec<Socket> {
         let mut sockets = self.existing();
-        sockets.retain(|socket| socket.engine.may_serve(engine));
+        sockets.retain(|socket| socket.engine.may_serve(cgroup_engine));
         sockets
     }
 }

@@ -18,15 +18,15 @@ const RUNC_STATE_DIR: &str = "/run/runc";
 /// Holds one runc state directory per containerd namespace.
 const CONTAINERD_RUNC_STATE_DIR: &str = "/run/containerd/runc";
 
-/// containerd bundle directories, one per namespace.
-const CONTAINERD_BUNDLES: &str = "/run/containerd/io.containerd.runtime.v2.task";
+/// Holds containerd's OCI bundles, in one subdirectory per namespace.
+const CONTAINERD_BUNDLES_DIR: &str = "/run/containerd/io.containerd.runtime.v2.task";
 
 /// Maximum state file size. A typical file is 20 KiB.
 const STATE_BYTES_MAX: u64 = 4 << 20;
 
-/// Looks up a candidate in the containerd and runc state files.
+/// Checks the containerd and runc state files for a container that owns the candidate cgroup.
 pub(crate) fn find(candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
-    read_containerd_bundle(&host_path(Path::new(CONTAINERD_BUNDLES)), candidate)
+    read_containerd_bundle(&host_path(Path::new(CONTAINERD_BUNDLES_DIR)), candidate)
         .or_else(|| read_runc_state(&host_path(Path::new(RUNC_STATE_DIR)), candidate))
         .or_else(|| {
             find_in_any_namespace(&host_path(Path::new(CONTAINERD_RUNC_STATE_DIR)), candidate)
@@ -49,11 +49,11 @@ fn find_in_any_namespace(
 /// cgroup.
 fn read_runc_state(state_dir: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
     let state: RuncState = read_json(&state_dir.join(&*candidate.name).join("state.json"))?;
-    let is_created_by_runc = state
+    let has_matching_cgroup = state
         .cgroup_paths
         .values()
         .any(|path| path.ends_with(&*candidate.cgroup));
-    if !is_created_by_runc {
+    if !has_matching_cgroup {
         return None;
     }
 
@@ -85,12 +85,12 @@ fn read_containerd_bundle(
 ) -> Option<RuntimeContainer> {
     let namespace = candidate.namespace.as_ref()?;
     let directory = bundles.join(&**namespace).join(&*candidate.name);
-    let bundle: OciSpec = read_json(&directory.join("config.json"))?;
+    let spec: OciSpec = read_json(&directory.join("config.json"))?;
     Some(RuntimeContainer {
         id: candidate.name.clone(),
         engine: "containerd".into(),
-        privileged: Some(bundle.is_privileged()),
-        labels: convert_labels(bundle.annotations),
+        privileged: Some(spec.is_privileged()),
+        labels: convert_labels(spec.annotations),
     })
 }
 

@@ -58,9 +58,9 @@ struct KnownName {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DnsCounts {
     pub queries: u64,
-    /// Responses from configured resolvers.
+    /// Answers (DNS responses) from configured resolvers.
     pub answers: u64,
-    /// Responses from other servers. These aren't cached.
+    /// Answers from other servers. These aren't cached.
     pub untrusted_answers: u64,
     /// Packets to or from port 53 that aren't a valid query or response.
     pub malformed: u64,
@@ -73,7 +73,7 @@ pub(super) struct DnsClient<'a> {
     pub(super) process: &'a Process,
     /// The socket's network namespace.
     pub(super) namespace: u32,
-    /// Processes that see the same `resolv.conf`, including the process itself.
+    /// The PIDs of this process and others that see the same `resolv.conf`.
     pub(super) pids: &'a [u32],
 }
 

@@ -1,4 +1,4 @@
-//! Tracks the configured resolvers for the host and each container.
+//! Tracks the configured DNS resolvers for each [`Network`], such as the host or a container.
 
 use std::net::IpAddr;
 

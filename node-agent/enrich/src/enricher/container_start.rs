@@ -14,11 +14,11 @@ use crate::process::ProcessInstance;
 
 /// The name of the runc process that has entered a container's namespaces. Its child starts out
 /// with the same name and later execs the container's program.
-const RUNC_IN_NAMESPACES: &str = "runc:[1:CHILD]";
+const RUNC_CHILD_NAME: &str = "runc:[1:CHILD]";
 
 impl Enricher {
-    /// Called for each new process. If runc created it for a container, records the container and
-    /// reads the account files in its root directory.
+    /// Called for each new process. If runc created the process for a container, records the
+    /// container and reads the account files under the container's root directory.
     pub(super) fn prepare_container(
         &mut self,
         creator: &Process,
@@ -58,7 +58,7 @@ impl Enricher {
     ) -> bool {
         let host_namespaces = self.containers.host_namespaces();
 
-        &*child.name == RUNC_IN_NAMESPACES
+        &*child.name == RUNC_CHILD_NAME
             && creator.container.is_none()
             && child.namespaces[MOUNT_NAMESPACE] != host_namespaces[MOUNT_NAMESPACE]
             && child.namespaces[USER_NAMESPACE] == host_namespaces[USER_NAMESPACE]

@@ -14,7 +14,7 @@ pub struct Counters {
     pub containers: u64,
     /// Processes evicted because the process table was full.
     pub processes_evicted: u64,
-    /// Processes whose exit was not captured.
+    /// Processes replaced by a new process with the same PID because their exit was not captured.
     pub processes_replaced: u64,
     /// Process table corrections made after dropped events.
     pub corrections: Corrections,
@@ -25,7 +25,7 @@ pub struct Counters {
     /// Lookups skipped because of the rate limit.
     pub lookups_rate_limited: u64,
     /// Events whose process was not in the process table.
-    pub unknown_processes: u64,
+    pub unknown_process_events: u64,
     /// Events for syscalls that have no event type.
     pub unknown_syscalls: u64,
     /// Events from outside the captured process tree.

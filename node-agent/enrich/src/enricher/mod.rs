@@ -68,14 +68,16 @@ pub struct Options {
     /// The parent of the agent's worker processes. Workers open files to enrich events, so their
     /// open events are ignored to avoid a feedback loop.
     pub supervisor_pid: Option<u32>,
-    /// Events from the responder and its collectors are ignored, like the agent's own.
+    /// The responder process. Events from it and its children, which collect evidence, are ignored
+    /// like the agent's own.
     pub responder_pid: Option<u32>,
-    /// The period between loading the hooks and finishing the snapshot, in nanoseconds since boot.
+    /// The period between loading the BPF hooks and finishing the initial host snapshot, in
+    /// nanoseconds since boot.
     ///
-    /// Events in this period may predate the snapshot. For example, runc mounts filesystems and
-    /// then execs the application, but the snapshot only shows the application. These events
-    /// therefore update state but aren't emitted. Successful execs are the exception, since they
-    /// identify their own program.
+    /// Events in this period may predate the snapshot and be attributed to the wrong program. For
+    /// example, runc mounts filesystems and then execs the application, but the snapshot only shows
+    /// the application. These events therefore update state but aren't emitted. Successful execs
+    /// are the exception, since they identify their own program.
     pub snapshot_period_ns: Range<u64>,
 }
 
@@ -175,7 +177,8 @@ impl Enricher {
             counters: Counters::default(),
         };
 
-        // Add parents first, because a process inherits its scope and may inherit its container.
+        // Add parents first, because a process is in scope if its parent is, and may inherit its
+        // parent's container.
         let mut remaining: FxHashMap<u32, _> = snapshot
             .processes
             .iter()
@@ -224,7 +227,8 @@ impl Enricher {
         self.options.host_state.as_ref()
     }
 
-    /// Sets whether rules read `fs.path.written` or a similar field. Called when the rules change.
+    /// Sets whether to resolve symlinks in path arguments, which is needed if a rule reads
+    /// `fs.path.written` or a similar field. Called when the rules change.
     pub fn set_path_resolution(&mut self, resolves_paths: bool) {
         self.resolves_paths = resolves_paths;
     }
@@ -236,7 +240,7 @@ impl Enricher {
             containers: self.containers.len() as u64,
             processes_evicted: table.evicted,
             processes_replaced: table.replaced,
-            corrections: self.resync.counts(),
+            corrections: self.resync.corrections(),
             dns: self.observed_names.counts(),
             ..self.counters
         }
@@ -310,7 +314,7 @@ impl Enricher {
             return None;
         }
 
-        self.refresh(kernel_event.boot_ns);
+        self.run_housekeeping(kernel_event.boot_ns);
         if let KernelEventData::Cgroup(change) = &kernel_event.data {
             self.containers
                 .track_cgroup(change, kernel_event.boot_ns, self.host.as_mut());
@@ -350,7 +354,7 @@ impl Enricher {
 
     /// Runs periodic housekeeping. The schedule depends only on event timestamps, so replay is
     /// deterministic.
-    fn refresh(&mut self, now_ns: u64) {
+    fn run_housekeeping(&mut self, now_ns: u64) {
         self.processes.expire(now_ns);
         self.continue_resync(now_ns);
 
@@ -366,7 +370,7 @@ impl Enricher {
 
         let updated = self.containers.refresh(now_ns, self.host.as_mut());
         self.apply_container_updates(updated);
-        self.identities.refresh_if_stale(now_ns, self.host.as_mut());
+        self.identities.rebuild_if_stale(now_ns, self.host.as_mut());
     }
 
     /// Builds the event, unless it's filtered out.
@@ -431,7 +435,7 @@ impl Enricher {
             time,
             cpu: kernel_event.cpu,
             kind: payload.kind,
-            via: syscall_interface(kernel_event.entry),
+            via: syscall_interface(kernel_event.entry_point),
             trust: trust(payload.trust, kernel_event),
             thread_id: i64::from(kernel_event.tid),
             virtual_thread_id: process_attributes::virtual_thread_id(&process, kernel_event),
@@ -443,15 +447,15 @@ impl Enricher {
             dns,
             path_aliases,
             context,
-            details: None,
+            capture_details: None,
         })
     }
 
     /// Builds an event's context and records its timestamp. Timestamps from different CPUs can be
     /// slightly out of order.
     fn build_context(&mut self, time: Timestamp, process: &Process) -> EventContext {
-        let (first, previous) = self.event_times.unwrap_or((time, time));
-        self.event_times = Some((first, time));
+        let (first_event_time, previous_event_time) = self.event_times.unwrap_or((time, time));
+        self.event_times = Some((first_event_time, time));
         let host_state = self
             .options
             .host_state
@@ -459,8 +463,8 @@ impl Enricher {
             .filter(|_| self.reads_host_state);
         let host = host_state.map(|state| state.clone() as Arc<dyn HostState>);
         EventContext {
-            first,
-            previous,
+            first_event_time,
+            previous_event_time,
             host,
             boot_offset_ns: self.boot_offset_ns,
             is_incomplete: false,
@@ -480,7 +484,7 @@ impl Enricher {
         match self.processes.get(id) {
             Some(process) => process.clone(),
             None => {
-                self.counters.unknown_processes += 1;
+                self.counters.unknown_process_events += 1;
                 let ids = [kernel_event.uid, kernel_event.gid, u32::MAX];
                 let mut process = process_attributes::unknown(kernel_event, self.boot_offset_ns);
                 AccountNames::look_up(&self.accounts, &AccountScope::Host, ids).apply(&mut process);
@@ -499,14 +503,14 @@ impl Enricher {
         kernel_event: &KernelEvent,
         aliases: &mut Vec<PathAlias>,
     ) -> Option<EventPayload> {
-        let scope = self.account_scope(process);
+        let account_scope = self.account_scope(process);
         let mut context = ParameterContext {
             process,
             lineage,
             thread_id: kernel_event.tid,
             processes: &self.processes,
             accounts: &self.accounts,
-            scope,
+            account_scope,
             identities: &mut self.identities,
             sockets: &mut self.sockets,
             host: self.host.as_mut(),
@@ -545,7 +549,7 @@ fn syscall_interface(entry: EntryPoint) -> SyscallInterface {
 /// Returns the trust level for an event's parameters. The kernel copies the paths in an io_uring
 /// request, so the process can't change them afterward.
 fn trust(payload_trust: Trust, kernel_event: &KernelEvent) -> Trust {
-    match (kernel_event.entry, &kernel_event.data) {
+    match (kernel_event.entry_point, &kernel_event.data) {
         (EntryPoint::IoUring, KernelEventData::Path(_)) => Trust::Kernel,
         _ => payload_trust,
     }

@@ -13,11 +13,10 @@ use crate::process::{ProcessInstance, ProcessTable};
 /// The set of open logins, bounded by the size of the process table.
 #[derive(Debug, Default)]
 pub(super) struct OpenLogins {
-    /// Keyed by the login's SSH server process.
-    by_server: FxHashMap<ProcessInstance, OpenLogin>,
-    /// Caches `origin.address` by UID. Populated lazily, and cleared whenever a login opens or
-    /// closes.
-    addresses: FxHashMap<u32, Option<Text>>,
+    by_server_process: FxHashMap<ProcessInstance, OpenLogin>,
+    /// Cached values for the `origin.address` field. Populated lazily, and cleared whenever a login
+    /// opens or closes.
+    addresses_by_uid: FxHashMap<u32, Option<Text>>,
 }
 
 #[derive(Debug)]
@@ -27,7 +26,7 @@ struct OpenLogin {
 }
 
 impl OpenLogins {
-    /// Records a process's login if it's new and still open.
+    /// Records the SSH login that a process belongs to, if the login is new and still open.
     pub(super) fn add(&mut self, id: ProcessInstance, processes: &ProcessTable) {
         let Some(process) = processes.get(id) else {
             return;
@@ -38,29 +37,30 @@ impl OpenLogins {
 
         let server = ProcessInstance::new(connection.server.pid, connection.server.started_boot_ns);
 
-        // The server may run a helper as a different user before the login starts.
-        let known = self.by_server.get(&server);
+        // Compare UIDs too, because the SSH server may run a helper as a different user before the
+        // login starts.
+        let known = self.by_server_process.get(&server);
         let is_known = known.is_some_and(|login| login.uid == user.id);
         if is_known || !processes.is_running(server) || process.container.is_some() {
             return;
         }
 
         // A process can leave the table without an exit event, for example by being evicted.
-        self.by_server
+        self.by_server_process
             .retain(|server, _| processes.is_running(*server));
 
         let login = OpenLogin {
             uid: user.id,
             address: connection.address.clone(),
         };
-        self.by_server.insert(server, login);
-        self.addresses.clear();
+        self.by_server_process.insert(server, login);
+        self.addresses_by_uid.clear();
     }
 
     /// Closes the corresponding login if the exited process was an SSH server.
     pub(super) fn remove(&mut self, id: ProcessInstance) {
-        if self.by_server.remove(&id).is_some() {
-            self.addresses.clear();
+        if self.by_server_process.remove(&id).is_some() {
+            self.addresses_by_uid.clear();
         }
     }
 
@@ -73,9 +73,9 @@ impl OpenLogins {
             return None;
         };
 
-        self.addresses
+        self.addresses_by_uid
             .entry(user.id)
-            .or_insert_with(|| join_addresses(self.by_server.values(), user.id))
+            .or_insert_with(|| join_addresses(self.by_server_process.values(), user.id))
             .clone()
     }
 }

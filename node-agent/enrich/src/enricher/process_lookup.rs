@@ -25,7 +25,7 @@ impl Enricher {
     /// Adds an event's process to the process table if it's missing.
     pub(super) fn ensure_process(&mut self, id: ProcessInstance, kernel_event: &KernelEvent) {
         let skip_lookup = match &kernel_event.data {
-            // The event contains all attributes.
+            // A successful exec event carries all of the process's attributes.
             KernelEventData::Exec(exec) => exec.result >= 0,
             // The process is no longer in `/proc`.
             KernelEventData::Exit(_) => true,
@@ -43,8 +43,8 @@ impl Enricher {
             return;
         }
 
-        // Insert a placeholder so that later events from the exited process don't repeat the
-        // lookup.
+        // If the process has already exited, insert a placeholder so that its later events don't
+        // repeat the lookup.
         if self.look_up_process(id, kernel_event.boot_ns) == LookupResult::Exited {
             let process = process_attributes::unknown(kernel_event, self.boot_offset_ns);
             let unknown_parent = ProcessInstance::default();
@@ -58,8 +58,8 @@ impl Enricher {
         }
     }
 
-    /// Returns the processes that run in the host's namespaces but belong to a container because
-    /// they were started from it.
+    /// Returns the PIDs of processes that were started from a container, and so still belong to it,
+    /// but run in the host's namespaces.
     pub fn container_processes_in_host_namespaces(&self) -> Vec<u32> {
         self.processes
             .iter()

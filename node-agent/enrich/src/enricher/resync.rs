@@ -67,11 +67,12 @@ enum Stage {
 pub(super) struct Resync {
     stage: Stage,
     /// More events were dropped after the processes were listed, so another resync is needed.
-    repeat: bool,
+    needs_another_pass: bool,
     /// Time of the latest event.
     now_ns: u64,
-    /// No events were dropped before this time.
-    complete_until_ns: u64,
+    /// The event time at the last `report_drops` call. Any drops that haven't been reported yet
+    /// happened after this time.
+    last_drop_check_ns: u64,
     /// If set, exec events after this time may have been dropped.
     execs_missing_from_ns: Option<u64>,
     corrections: Corrections,
@@ -80,7 +81,7 @@ pub(super) struct Resync {
 }
 
 impl Resync {
-    pub(super) fn counts(&self) -> Corrections {
+    pub(super) fn corrections(&self) -> Corrections {
         self.corrections
     }
 }
@@ -90,19 +91,19 @@ impl Enricher {
     pub fn report_drops(&mut self, dropped: bool) {
         if dropped {
             self.processes.reset_privileges();
-            let complete_until_ns = self.resync.complete_until_ns;
+            let last_drop_check_ns = self.resync.last_drop_check_ns;
             self.resync
                 .execs_missing_from_ns
-                .get_or_insert(complete_until_ns);
+                .get_or_insert(last_drop_check_ns);
             self.start_resync();
         }
-        self.resync.complete_until_ns = self.resync.now_ns;
+        self.resync.last_drop_check_ns = self.resync.now_ns;
     }
 
     /// Starts a process table resync. It takes effect once all earlier events have been handled.
     pub fn start_resync(&mut self) {
         if !matches!(self.resync.stage, Stage::Idle) {
-            self.resync.repeat = true;
+            self.resync.needs_another_pass = true;
         } else if let Some(running) = self.host.running_processes() {
             self.resync.stage = Stage::Listed(running);
         }
@@ -121,7 +122,7 @@ impl Enricher {
         self.resync.now_ns = now_ns;
         match std::mem::take(&mut self.resync.stage) {
             Stage::Idle => {}
-            Stage::Listed(running) if running.until_ns >= now_ns => {
+            Stage::Listed(running) if running.scan_end_ns >= now_ns => {
                 self.resync.stage = Stage::Listed(running)
             }
             Stage::Listed(running) => {
@@ -143,7 +144,7 @@ impl Enricher {
             .iter()
             .map(|process| (process.pid, process.start_ticks))
             .collect();
-        let scan_start = boot_ns_to_ticks(running.from_ns);
+        let scan_start = boot_ns_to_ticks(running.scan_start_ns);
         let exited: Vec<ProcessInstance> = self
             .processes
             .ids()
@@ -190,7 +191,8 @@ impl Enricher {
             && (exe_changed || process.start_ticks >= execs_missing_from)
     }
 
-    /// Corrects the next candidate from `/proc`, or finishes the resync if there are none left.
+    /// Reads the next queued process from `/proc` and corrects its table entry. Finishes the resync
+    /// if the queue is empty.
     fn look_up_next(&mut self) {
         let Stage::LookingUp(candidates, running) = &mut self.resync.stage else {
             return;
@@ -287,7 +289,7 @@ impl Enricher {
             );
         }
 
-        if std::mem::take(&mut self.resync.repeat) {
+        if std::mem::take(&mut self.resync.needs_another_pass) {
             self.start_resync();
         }
     }

@@ -33,8 +33,8 @@ impl Enricher {
             }) => {
                 return self.update_identity(id, task, kernel_event.boot_ns);
             }
-            // A DNS event carries the credentials that the process had when it chose the server.
-            // They may be stale, so don't copy them to the process.
+            // A DNS event carries the credentials that the process had when it chose the DNS
+            // server. Those credentials may be stale, so don't copy them to the process.
             KernelEventData::Dns(_) => return,
             KernelEventData::Fork(fork) => self.handle_fork(id, fork, kernel_event.boot_ns),
             KernelEventData::Path(call) if call.result >= 0 => self.change_directory(id, call),
@@ -131,7 +131,8 @@ impl Enricher {
             process.container = container;
             process.unexplained_privileges |= unexplained;
             process.descriptors = exec.descriptors.as_ref().map(|open| {
-                let descriptors = parameters::descriptors(open, &exec.inherited, &self.sockets);
+                let descriptors =
+                    parameters::descriptors(open, &exec.inherited_descriptors, &self.sockets);
                 Arc::new(descriptors)
             });
             process_attributes::apply_exec(process, exec);
@@ -210,13 +211,13 @@ impl Enricher {
 
         let task = &fork.child;
         self.update_login_user(creator, task.login_uid);
-        let Some(original) = self.processes.get(creator).cloned() else {
+        let Some(creator_process) = self.processes.get(creator).cloned() else {
             return;
         };
 
-        self.prepare_container(&original, parent, task, now_ns);
+        self.prepare_container(&creator_process, parent, task, now_ns);
 
-        let container = self.container_after_fork(&original, task, now_ns);
+        let container = self.container_after_fork(&creator_process, task, now_ns);
         let mount_namespace = task.namespaces[MOUNT_NAMESPACE];
         let scope = self
             .containers
@@ -224,7 +225,7 @@ impl Enricher {
         let names = self.resolve_names(task, &scope);
 
         // The child starts as a copy of its creator.
-        let mut process = Process::clone(&original);
+        let mut process = Process::clone(&creator_process);
         process.key = ProcessKey {
             pid: fork.child_pid,
             started_boot_ns: fork.child_started_boot_ns,
@@ -234,13 +235,13 @@ impl Enricher {
         process.container = container;
         process_attributes::set_name(&mut process, &task.name);
         process.exited_ancestors = Arc::default();
-        process.descend_from(&original);
-        origin::inherit(&mut process, &original);
+        process.descend_from(&creator_process);
+        origin::inherit(&mut process, &creator_process);
         process.exec_count = 0;
 
         // With `CLONE_PARENT`, which runc uses to enter a container, the parent isn't the creator.
-        // If the child and its parent are in different tree scopes, such as different containers,
-        // the child starts a new process tree.
+        // If the child's `tree_scope` differs from its parent's, for example because they're in
+        // different containers, the child starts a new process tree.
         if parent != creator
             && let Some(parent) = self.processes.get(parent)
             && parent.tree_scope() != process.tree_scope()
@@ -290,7 +291,7 @@ impl Enricher {
     }
 
     /// Updates a process's login user to match the child that it just forked. The login user is set
-    /// by writing to `/proc/self/loginuid`, so there's no earlier event for the change.
+    /// by writing to `/proc/self/loginuid`, which doesn't produce an event of its own.
     fn update_login_user(&mut self, id: ProcessInstance, login_uid: u32) {
         let Some(process) = self.processes.get(id) else {
             return;
@@ -318,7 +319,7 @@ impl Enricher {
                 } else {
                     &call.first.directory
                 };
-                path::absolute(from, &call.first.given)
+                path::absolute(from, &call.first.raw)
             }
             Some(kinds::FCHDIR) => match &call.file {
                 Some(file) => file.path.to_string(),

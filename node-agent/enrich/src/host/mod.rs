@@ -102,10 +102,10 @@ pub struct RunningProcess {
 #[derive(Debug, Clone, Default)]
 pub struct RunningProcesses {
     /// When the scan started, in nanoseconds since boot.
-    pub from_ns: u64,
+    pub scan_start_ns: u64,
     /// When the scan finished. Processes that ran throughout the scan are always listed; any that
     /// started or exited during it may be missing.
-    pub until_ns: u64,
+    pub scan_end_ns: u64,
     pub processes: Vec<RunningProcess>,
 }
 
@@ -194,8 +194,8 @@ pub trait Host: Send + std::fmt::Debug {
     }
 
     /// Returns the regular files at `paths`, excluding any created after `until_ns` (nanoseconds
-    /// since boot). If the BPF programs and `stat` report different devices for a file, it's listed
-    /// twice: first with the BPF device, then with the `stat` device.
+    /// since boot). If the BPF programs and `stat` report different devices for a file, the file is
+    /// listed twice: first with the BPF device, then with the `stat` device.
     fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile>;
 
     /// Resolves a path, following symlinks, as seen by the first of `pids` that is still running.

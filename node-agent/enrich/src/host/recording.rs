@@ -54,7 +54,8 @@ pub struct HostRecorder {
 pub struct HostResponseLog(Arc<Mutex<Vec<HostResponse>>>);
 
 impl HostRecorder {
-    /// Wraps a host; the log can be read while the enricher owns the recorder.
+    /// Wraps a host. The returned log can still be read after the recorder has been handed to the
+    /// enricher.
     pub fn new(host: Box<dyn Host>) -> (Self, HostResponseLog) {
         let responses = HostResponseLog::default();
         let recorder = Self {
@@ -159,7 +160,8 @@ impl Host for HostRecorder {
     }
 }
 
-/// Replays recorded responses. Each query returns the next response recorded for it, if any.
+/// Replays recorded responses. Each call returns the next response that was recorded for the same
+/// request, if any.
 #[derive(Debug, Default)]
 pub struct HostRecording {
     processes: FxHashMap<u32, VecDeque<Option<Box<ScannedProcess>>>>,

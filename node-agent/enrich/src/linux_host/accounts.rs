@@ -22,9 +22,9 @@ const HOST_ACCOUNT_BYTES_MAX: u64 = 16 << 20;
 /// Size limit for a container's account files, which the container controls.
 const CONTAINER_ACCOUNT_BYTES_MAX: u64 = 128 << 10;
 
-/// Parsing this many bytes is charged as one lookup, so that a container can't tie up detection
-/// with large account files. The files in a typical image are smaller than this, so they are never
-/// charged.
+/// Parsing this many bytes counts as one lookup against the [`LookupBudget`], so that a container
+/// can't tie up detection with large account files. The files in a typical image are smaller than
+/// this, so they don't use any budget.
 const ACCOUNT_BYTES_PER_LOOKUP: usize = 8 << 10;
 
 /// The modification times of `/etc/passwd` and `/etc/group`.
@@ -53,7 +53,7 @@ pub(crate) struct AccountFiles {
     passwd: String,
     group: String,
     /// The container's `uid_map` and `gid_map`.
-    maps: Option<[String; 2]>,
+    id_maps: Option<[String; 2]>,
 }
 
 impl AccountFiles {
@@ -61,7 +61,7 @@ impl AccountFiles {
     pub(super) fn parse(&self) -> AccountTables {
         let mut users = parse_passwd(&self.passwd);
         let mut groups = parse_group(&self.group);
-        if let Some([user_map, group_map]) = &self.maps {
+        if let Some([user_map, group_map]) = &self.id_maps {
             map_ids(&mut users, user_map);
             map_ids(&mut groups, group_map);
         }
@@ -88,7 +88,7 @@ impl AccountFiles {
         Some(Self {
             passwd: read_text(root, "etc/passwd", bytes_max)?,
             group: read_text(root, "etc/group", bytes_max).unwrap_or_default(),
-            maps: None,
+            id_maps: None,
         })
     }
 }
@@ -148,13 +148,16 @@ fn read_from_container(pid: u32) -> Option<AccountFiles> {
     }
 
     let files = AccountFiles::read(&directory.join("root"), CONTAINER_ACCOUNT_BYTES_MAX)?;
-    // A kernel without user namespaces has no maps.
+    // A kernel without user namespaces has no ID maps.
     let [users, groups] =
         ["uid_map", "gid_map"].map(|name| fs::read_to_string(directory.join(name)).ok());
-    let maps = users.zip(groups).map(Into::into);
+    let id_maps = users.zip(groups).map(Into::into);
 
-    // The maps are also missing if the process has exited in the meantime.
-    directory.exists().then_some(AccountFiles { maps, ..files })
+    // The ID maps are also missing if the process just exited. In that case, discard the files,
+    // because their IDs can't be translated.
+    directory
+        .exists()
+        .then_some(AccountFiles { id_maps, ..files })
 }
 
 fn read_from_rootfs(path: &Path) -> Option<AccountFiles> {
@@ -276,7 +279,7 @@ mod tests {
         let files = AccountFiles {
             passwd,
             group: String::new(),
-            maps: Some([map, String::new()]),
+            id_maps: Some([map, String::new()]),
         };
         let users = files.parse().users;
         assert_eq!(

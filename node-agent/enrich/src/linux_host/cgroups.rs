@@ -1,8 +1,8 @@
 //! Selects a process's cgroup from `/proc/PID/cgroup` the same way that the BPF programs do.
 //!
-//! A process has one cgroup per hierarchy, and a runtime may have moved it in only some of them. In
-//! addition, `/proc` shows paths relative to the reader's cgroup namespace: a containerized agent
-//! sees its own cgroup as `/` and others as `/../NAME`.
+//! A process has one cgroup per hierarchy, and a container runtime may have moved the process in
+//! only some of the hierarchies. In addition, `/proc` shows paths relative to the reader's cgroup
+//! namespace: a containerized agent sees its own cgroup as `/` and others as `/../NAME`.
 
 use std::cmp::Reverse;
 use std::fs;
@@ -17,7 +17,7 @@ use tiercel_alert::Text;
 use tiercel_detection::event::cgroup::ID_LENGTH;
 
 /// The cgroup v2 hierarchy ID.
-const UNIFIED: u32 = 0;
+const UNIFIED_HIERARCHY_ID: u32 = 0;
 
 /// The path components of a cgroup namespace's root, by hierarchy ID.
 type NamespaceRoots = FxHashMap<u32, Vec<String>>;
@@ -26,7 +26,7 @@ type NamespaceRoots = FxHashMap<u32, Vec<String>>;
 static NAMESPACE_ROOTS: LazyLock<NamespaceRoots> = LazyLock::new(find_namespace_roots);
 
 /// The init process's cgroups if the node is itself a container; otherwise empty.
-static NESTED_INIT: LazyLock<Vec<ProcessCGroup>> =
+static NESTED_INIT_CGROUPS: LazyLock<Vec<ProcessCGroup>> =
     LazyLock::new(|| nested_pid_namespace().map_or_else(Vec::new, |_| read_cgroups("1")));
 
 /// Ranks cgroups by how likely they are to belong to a container. Earlier fields take precedence.
@@ -44,7 +44,7 @@ struct Rank {
 
 /// Parses the contents of `/proc/PID/cgroup` and returns the path with the highest [`Rank`].
 pub fn select(text: &str) -> Text {
-    select_within(text, &NAMESPACE_ROOTS, &NESTED_INIT)
+    select_within(text, &NAMESPACE_ROOTS, &NESTED_INIT_CGROUPS)
 }
 
 fn select_within(text: &str, roots: &NamespaceRoots, nested_init: &[ProcessCGroup]) -> Text {
@@ -80,8 +80,8 @@ fn parse(text: &str) -> Vec<ProcessCGroup> {
     ProcessCGroups::from_read(text.as_bytes()).map_or_else(|_| Vec::new(), |groups| groups.0)
 }
 
-/// Returns a cgroup's path components relative to the hierarchy root. They only start with `..` if
-/// the agent's namespace root is unknown.
+/// Returns a cgroup's path components relative to the hierarchy root. If the agent's namespace root
+/// is unknown, returns the components as `/proc` shows them, which may start with `..`.
 fn absolute_components<'a>(group: &'a ProcessCGroup, roots: &'a NamespaceRoots) -> Vec<&'a str> {
     let Some(root) = roots.get(&group.hierarchy) else {
         return path_components(group).collect();
@@ -106,7 +106,7 @@ fn rank(group: &ProcessCGroup, names: &[&str]) -> Rank {
     Rank {
         has_room_for_id: names.last().is_some_and(|name| name.len() >= ID_LENGTH),
         is_freezer: group.controllers.iter().any(|name| name == "freezer"),
-        is_unified: group.hierarchy == UNIFIED,
+        is_unified: group.hierarchy == UNIFIED_HIERARCHY_ID,
         depth: names.len(),
         hierarchy: Reverse(group.hierarchy),
     }
@@ -133,7 +133,8 @@ fn read_cgroups(process: &str) -> Vec<ProcessCGroup> {
 
 /// Finds the agent's namespace root in one hierarchy, given init's cgroup and the agent's own.
 fn find_namespace_root(init: &ProcessCGroup, own: &ProcessCGroup) -> Option<Vec<String>> {
-    // The relative path to init's cgroup passes through the hierarchy root.
+    // The relative path to init's cgroup passes through the hierarchy root, so its number of `..`
+    // components is the depth of the namespace root.
     let root_depth = path_components(init).filter(|name| *name == "..").count();
     if root_depth == 0 {
         return None;
@@ -219,7 +220,7 @@ mod tests {
     #[test]
     fn paths_in_a_cgroup_namespace_become_absolute() {
         let root = ["kubepods", "pod1", "agent"].map(String::from).to_vec();
-        let roots = NamespaceRoots::from_iter([(UNIFIED, root)]);
+        let roots = NamespaceRoots::from_iter([(UNIFIED_HIERARCHY_ID, root)]);
 
         check("0::/", &roots, "/kubepods/pod1/agent");
         check("0::/../%", &roots, "/kubepods/pod1/%");

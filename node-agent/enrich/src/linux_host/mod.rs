@@ -1,6 +1,7 @@
 //! The live [`Host`] implementation, which reads `/proc`, `/etc` and container runtime state files.
 //!
-//! Any read that can block goes through a [`Lookup`].
+//! Any read that can block is wrapped in a [`Lookup`], which runs it in a worker process with a
+//! timeout.
 
 pub(super) mod accounts;
 pub(super) mod cgroups;
@@ -53,7 +54,7 @@ pub struct LinuxHost {
     accounts_version: Option<accounts::Version>,
     timeouts: u64,
     boot_offset_ns: u64,
-    without_environments: bool,
+    skips_environments: bool,
     runtimes: Option<Lookups>,
     process_iter: Option<ProcessIter>,
     account_budget: LookupBudget,
@@ -69,7 +70,7 @@ impl LinuxHost {
     /// secrets.
     pub fn without_environments() -> Self {
         Self {
-            without_environments: true,
+            skips_environments: true,
             ..Self::default()
         }
     }
@@ -110,7 +111,7 @@ impl LinuxHost {
             helper::reset_budget();
             processes.extend(self.process(pid));
         }
-        scan::fill_namespace_starts(&mut processes);
+        scan::fill_namespace_start_times(&mut processes);
 
         Ok(Snapshot {
             hostname: nix::unistd::gethostname()?.to_string_lossy().into_owned(),
@@ -121,7 +122,8 @@ impl LinuxHost {
         })
     }
 
-    /// Reads the host's users and groups, unless they're still at `known_version`.
+    /// Reads the host's users and groups. Returns `None` if the account files haven't changed since
+    /// `known_version` or can't be read.
     fn host_accounts(&mut self, known_version: Option<accounts::Version>) -> Option<AccountTables> {
         let (version, files) = self.look_up(&accounts::HOST_ACCOUNTS, 0, known_version)??;
         self.accounts_version = Some(version);
@@ -144,7 +146,7 @@ impl LinuxHost {
 
 impl Host for LinuxHost {
     fn process(&mut self, pid: u32) -> Option<ScannedProcess> {
-        let request = (pid, !self.without_environments);
+        let request = (pid, !self.skips_environments);
         // Read our own process directly, because a worker reading the agent's memory would trigger
         // self-protection.
         if pid == own_host_pid() {
@@ -159,14 +161,14 @@ impl Host for LinuxHost {
     }
 
     fn set_reads_environment(&mut self, enabled: bool) -> bool {
-        let was_enabled = !self.without_environments;
-        self.without_environments = !enabled;
+        let was_enabled = !self.skips_environments;
+        self.skips_environments = !enabled;
         was_enabled != enabled
     }
 
     /// Lists processes with the BPF iterator, falling back to `/proc`.
     fn running_processes(&mut self) -> Option<RunningProcesses> {
-        let from_ns = boot_ns();
+        let scan_start_ns = boot_ns();
         let listed = self.process_iter.as_mut().and_then(|iter| {
             let listed = iter.processes();
             listed
@@ -190,8 +192,8 @@ impl Host for LinuxHost {
         };
 
         Some(RunningProcesses {
-            from_ns,
-            until_ns: boot_ns(),
+            scan_start_ns,
+            scan_end_ns: boot_ns(),
             processes,
         })
     }
@@ -242,11 +244,11 @@ impl Host for LinuxHost {
 
     fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile> {
         let age = until_ns.map(|until_ns| Duration::from_nanos(boot_ns().saturating_sub(until_ns)));
-        let until = age.and_then(|age| SystemTime::now().checked_sub(age));
+        let created_before = age.and_then(|age| SystemTime::now().checked_sub(age));
         let query = NamedFilesQuery {
             paths: paths.to_vec(),
             include_subvolumes: true,
-            until,
+            created_before,
         };
         self.look_up(&NAMED_FILES, 0, query).unwrap_or_default()
     }

@@ -67,7 +67,7 @@ fn open_in_root(root: &OwnedFd, path: &str, flags: ResolveFlags) -> Result<Owned
 /// it, if that path contains no symlinks.
 fn identify_file(file: &OwnedFd, literal_path: Option<&str>) -> Option<NamedFile> {
     let path = match literal_path {
-        Some(path) => tiercel_detection::event::path::clean(path).into(),
+        Some(path) => tiercel_detection::event::path::normalize(path).into(),
         None => fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))
             .ok()?
             .to_string_lossy()

@@ -28,8 +28,8 @@ const ENVIRONMENT_BYTES_MAX: usize = 4096;
 /// Matches the argument size limit in the BPF programs.
 const ARGUMENT_BYTES_MAX: usize = 4096;
 
-/// The `PF_KTHREAD` task flag.
-const KERNEL_THREAD: u32 = 0x0020_0000;
+/// The task flag that marks a kernel thread.
+const PF_KTHREAD: u32 = 0x0020_0000;
 
 /// Reads a process's attributes. The environment is optional because it takes more memory than all
 /// the other attributes.
@@ -55,7 +55,7 @@ fn read_summary(pid: u32) -> Option<RunningProcess> {
     let stat = proc.stat()?;
     // The main thread may have exited before the other threads.
     let has_exited = matches!(stat.state, 'Z' | 'X') && stat.num_threads <= 1;
-    if has_exited || stat.flags & KERNEL_THREAD != 0 {
+    if has_exited || stat.flags & PF_KTHREAD != 0 {
         return None;
     }
 
@@ -228,7 +228,7 @@ fn split_nul_terminated(bytes: &[u8], bytes_max: usize) -> Vec<Text> {
 
 /// Fills in each process's PID namespace start time, which is the start time of PID 1 in that
 /// namespace.
-pub(super) fn fill_namespace_starts(processes: &mut [ScannedProcess]) {
+pub(super) fn fill_namespace_start_times(processes: &mut [ScannedProcess]) {
     let starts: FxHashMap<u32, u64> = processes
         .iter()
         .filter(|process| process.virtual_pid == 1)

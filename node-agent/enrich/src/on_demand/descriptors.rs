@@ -1,4 +1,4 @@
-//! Reads a process's file descriptors from `/proc`.
+//! Reads a process's file descriptors from its `/proc/PID` directory.
 
 use std::fs;
 use std::net::IpAddr;

@@ -60,8 +60,8 @@ pub(super) const REMOTE_ADDRESS: Lookup<u32, Option<IpAddr>> = Lookup {
 };
 
 thread_local! {
-    /// The number of the last event whose lookup timed out. All rules for an event are evaluated on
-    /// the same thread.
+    /// The number of the last event whose lookup timed out. A thread-local is enough, because all
+    /// rules for an event are evaluated on the same thread.
     static TIMED_OUT: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
@@ -72,7 +72,7 @@ pub struct OnDemandState {
     pub hashes: Hashes,
     indicators: ArcSwap<Indicators>,
     hostnames: Hostnames,
-    /// The cached resource usage and its event number.
+    /// The resource usage that was read most recently, and the number of the event it was read for.
     cached_resources: Mutex<Option<(u64, Option<Resources>)>>,
 }
 

@@ -9,12 +9,11 @@ use procfs::net::{TcpNetEntries, TcpNetEntry, TcpState};
 use procfs::{FromBufReadSI as _, current_system_info};
 use tiercel_detection::event::FdKind;
 
-/// How much of a socket table to read (about 28,000 connections). Sockets past this point are left
-/// unnamed.
+/// How much of a socket table, such as `/proc/PID/net/tcp`, to read. This covers about 28,000
+/// connections; sockets past that point are left unnamed.
 const TABLE_BYTES_MAX: u64 = 4 << 20;
 
-/// Maximum length of a protocol name.
-const PROTOCOL_BYTES_MAX: usize = 32;
+const PROTOCOL_NAME_BYTES_MAX: usize = 32;
 
 /// The inode column's index in the IP and Unix socket tables.
 const IP_INODE_COLUMN: usize = 9;
@@ -24,9 +23,9 @@ const UNIX_INODE_COLUMN: usize = 6;
 const LISTENING: &str = "0A";
 
 /// Determines a socket's type from its protocol name, without reading a socket table.
-pub(super) fn kind(descriptor: &Path) -> FdKind {
-    let mut name = [0; PROTOCOL_BYTES_MAX];
-    let Ok(length) = rustix::fs::getxattr(descriptor, "system.sockprotoname", &mut name) else {
+pub(super) fn kind(fd_path: &Path) -> FdKind {
+    let mut name = [0; PROTOCOL_NAME_BYTES_MAX];
+    let Ok(length) = rustix::fs::getxattr(fd_path, "system.sockprotoname", &mut name) else {
         return FdKind::Unknown;
     };
     let name = String::from_utf8_lossy(&name[..length]);

@@ -44,7 +44,7 @@ fn event(pid: u32) -> Event {
         context: EventContext::default(),
         dns: None,
         path_aliases: Vec::new(),
-        details: None,
+        capture_details: None,
     }
 }
 

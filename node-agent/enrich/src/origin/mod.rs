@@ -1,14 +1,16 @@
-//! Determines which login, scheduled job or service is behind each process.
+//! Determines each process's origin: the login, scheduled job or service behind it.
 //!
 //! Users silence alerts by origin, so attackers have an incentive to impersonate one. A process
 //! therefore inherits its origin when it's forked, regardless of anything that it can change about
 //! itself, such as its environment, name, session, parent or cgroup. A new origin starts only in
 //! these cases:
 //!
-//! - A child of init execs its program: a service or timer job.
-//! - A scheduler running as root execs a command: a job.
-//! - A root process sets its login user, or an SSH server running as root execs a command: a login.
-//! - Any process execs tmux or screen: a session shared by all of the user's logins.
+//! - A service or timer job starts when a child of init execs its program.
+//! - A job starts when a scheduler, such as cron, runs as root and execs a command.
+//! - A login starts when a root process sets its login user, or when an SSH server running as root
+//!   execs a command.
+//! - A shared session, which any of the user's logins can use, starts when a process execs tmux or
+//!   screen.
 
 mod names;
 mod programs;
@@ -29,7 +31,7 @@ const ROOT_UID: u32 = 0;
 /// The login UID of a process that isn't part of a login.
 const NO_LOGIN_UID: u32 = u32::MAX;
 
-/// The shared session name for processes under a per-user service manager.
+/// The program name shown for the shared session of a per-user service manager.
 const USER_MANAGER: &str = "systemd --user";
 
 /// The program that a process ran before an exec.
@@ -190,8 +192,8 @@ fn is_login_from(process: &Process, expected: &SshConnection) -> bool {
     )
 }
 
-/// Returns whether an SSH server's child is a helper such as `unix_chkpwd`. A login shell is always
-/// a session leader, even for root.
+/// Returns whether an SSH server's child is an authentication helper such as `unix_chkpwd`. Helpers
+/// run as root but, unlike root's login shell, aren't session leaders.
 fn is_authentication_helper(process: &Process) -> bool {
     process.user.id == ROOT_UID && process.session_id != process.virtual_pid
 }

@@ -18,7 +18,8 @@ const SERIAL_MINOR_MIN: u32 = 64;
 /// Truncates an overlong string and appends a hash of the original. The hash is cryptographic so
 /// that an attacker can't craft a command that collides with a silenced job.
 ///
-/// Truncates at a word boundary, because redaction wouldn't recognize a partial password in a URL.
+/// Truncates at a word boundary if possible. If a URL were cut in the middle of its password,
+/// secret redaction would no longer recognize the password.
 pub(super) fn truncate(text: &str) -> Text {
     truncate_with(text, |prefix| {
         prefix.rfind(' ').map_or(prefix.len(), |at| at + 1)

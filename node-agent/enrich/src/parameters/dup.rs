@@ -13,8 +13,8 @@ use tiercel_detection::event::{
 };
 
 use super::{
-    EventPayload, ParameterContext, choice, files, flags, hex, int, new_fd, plain_fd, resolved_fd,
-    uint, unknown_descriptor,
+    EventPayload, ParameterContext, choice, files, flags, hex, int, new_fd, resolved_fd, uint,
+    unknown_descriptor, unresolved_fd,
 };
 use crate::sockets::{self, SocketTable};
 
@@ -24,7 +24,7 @@ pub(crate) fn dup(kind: EventKind, dup: &Dup, context: &mut ParameterContext<'_>
     let fd = if dup.result < 0 {
         unknown_descriptor(old)
     } else {
-        descriptor(dup, context)
+        new_descriptor(dup, context)
     };
     EventPayload {
         kind,
@@ -35,7 +35,7 @@ pub(crate) fn dup(kind: EventKind, dup: &Dup, context: &mut ParameterContext<'_>
     }
 }
 
-/// Returns the types and names of a process's file descriptors.
+/// Summarizes a process's open file descriptors.
 pub(crate) fn descriptors(
     open: &OpenDescriptors,
     inherited: &[InheritedDescriptor],
@@ -84,7 +84,7 @@ fn inherited_kind(descriptor: &InheritedDescriptor) -> FdKind {
     }
 }
 
-fn descriptor(dup: &Dup, context: &mut ParameterContext<'_>) -> FileDescriptor {
+fn new_descriptor(dup: &Dup, context: &mut ParameterContext<'_>) -> FileDescriptor {
     if let Some(socket) = &dup.socket {
         let state = context.sockets.get_or_infer(socket);
         return sockets::descriptor(dup.result, socket, state);
@@ -100,7 +100,7 @@ fn parameters(kind: EventKind, dup: &Dup, old: i64, fd: &FileDescriptor) -> Para
     let res = new_fd("res", dup.result, fd);
     let source_name = if kind == kinds::FCNTL { "fd" } else { "oldfd" };
     let source = if dup.result < 0 {
-        plain_fd(source_name, old)
+        unresolved_fd(source_name, old)
     } else {
         resolved_fd(source_name, old, fd)
     };

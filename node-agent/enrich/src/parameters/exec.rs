@@ -9,8 +9,7 @@ use super::{
     EventPayload, ParameterContext, bytes, empty, errno, flags, hex, plain_path, text, unsigned,
 };
 
-/// The number of parameters in an `execve` event, which has more than the other exec and fork
-/// events.
+/// The number of parameters in an `execve` event, the largest of the exec and fork events.
 const PARAMETERS_MAX: usize = 31;
 
 /// Builds an exec event. As in Falco, a successful `execveat` is reported as `execve`.

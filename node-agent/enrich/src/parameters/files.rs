@@ -60,8 +60,8 @@ pub(super) fn descriptor(
     fd
 }
 
-/// Adds a file's other paths: the kernel-resolved path and any rule paths that refer to the same
-/// file.
+/// Adds a file's other paths as aliases: the path that the kernel resolved, and any paths named in
+/// rules that lead to the same file.
 pub(super) fn add_aliases(
     fd: &mut FileDescriptor,
     file: &FileObject,
@@ -108,8 +108,8 @@ pub(super) fn directory_parameter(name: &'static str, fd: i32, path: &Text) -> P
     )
 }
 
-/// Returns the type and name of a directory argument, such as `openat`'s `dirfd`. The directory's
-/// path is only captured if the call uses a relative path.
+/// Returns the type and name of a directory argument, such as `openat`'s `dirfd`. `path` is empty
+/// unless the call uses a relative path, because the directory isn't captured otherwise.
 fn directory(fd: i32, path: &Text) -> (Option<FdKind>, Text) {
     if fd == AT_FDCWD || path.is_empty() {
         (None, EMPTY.clone())
@@ -120,8 +120,8 @@ fn directory(fd: i32, path: &Text) -> (Option<FdKind>, Text) {
 
 /// Makes a path absolute, using the captured directory or falling back to the working directory.
 pub(super) fn absolute(path: &UserPath, context: &ParameterContext<'_>) -> Text {
-    if path::is_clean(&path.given) {
-        return path.given.clone();
+    if path::is_normalized(&path.raw) {
+        return path.raw.clone();
     }
 
     let from_cwd = path.directory.is_empty() && path.directory_fd == AT_FDCWD;
@@ -130,7 +130,7 @@ pub(super) fn absolute(path: &UserPath, context: &ParameterContext<'_>) -> Text 
     } else {
         &path.directory
     };
-    path::absolute(directory, &path.given).into()
+    path::absolute(directory, &path.raw).into()
 }
 
 /// Formats a path for `fd.nameraw`.

@@ -1,7 +1,8 @@
-//! Resolves symlinks in paths that the kernel didn't report a file for.
+//! Resolves symlinks in user space, for events in which the kernel reports only the path that the
+//! process passed.
 //!
-//! Resolution happens shortly after the syscall, so the results are only used as aliases. Rules
-//! always see the original path as well.
+//! A symlink can change between the syscall and the lookup, so resolved paths are only used as
+//! aliases. Rules always see the original path as well.
 
 use std::sync::Arc;
 
@@ -103,8 +104,9 @@ pub(super) fn opened_file(
     })
 }
 
-/// Returns a process's script path with symlinks resolved. Returns `None` for scripts under `/dev`,
-/// because a script in `/dev/shm` could replace itself with a symlink.
+/// Returns a process's script path with symlinks resolved. Returns `None` for relative paths. Also
+/// returns `None` for scripts under `/dev`, because a script in `/dev/shm` could replace itself
+/// with a symlink.
 pub(crate) fn resolve_script_path(
     process: &Arc<Process>,
     lineage: &[Arc<Process>],
@@ -128,7 +130,7 @@ fn resolve_nofollow(given: &UserPath, context: &mut ParameterContext<'_>) -> Tex
         Some((directory, name)) if *directory != *given.directory => {
             path::absolute(&canonicalize(directory, context), name)
         }
-        _ => path::clean(&full_path),
+        _ => path::normalize(&full_path),
     }
     .into()
 }
@@ -136,7 +138,8 @@ fn resolve_nofollow(given: &UserPath, context: &mut ParameterContext<'_>) -> Tex
 /// Resolves all symlinks in a path. If the path no longer exists, only normalizes it.
 fn canonicalize(full_path: &str, context: &mut ParameterContext<'_>) -> Text {
     let full_path = rewrite_proc_links(full_path, &context.process.cwd);
-    resolve(&full_path, context).map_or_else(|| path::clean(&full_path).into(), |file| file.path)
+    resolve(&full_path, context)
+        .map_or_else(|| path::normalize(&full_path).into(), |file| file.path)
 }
 
 fn resolve(full_path: &str, context: &mut ParameterContext<'_>) -> Option<NamedFile> {
@@ -159,16 +162,16 @@ pub(crate) fn pids_sharing_mounts(process: &Arc<Process>, lineage: &[Arc<Process
 
 /// Makes a path absolute. Doesn't collapse `..`, because the preceding component may be a symlink.
 fn make_absolute(path: &UserPath) -> String {
-    if path.given.starts_with('/') {
-        path.given.to_string()
+    if path.raw.starts_with('/') {
+        path.raw.to_string()
     } else {
-        format!("{}/{}", path.directory, path.given)
+        format!("{}/{}", path.directory, path.raw)
     }
 }
 
 /// Strips leading `/proc/PID/root` prefixes and replaces `/proc/self/cwd` or
-/// `/proc/thread-self/cwd` with `cwd`. Following `/proc/self` would lead to the agent's own
-/// directories.
+/// `/proc/thread-self/cwd` with `cwd`. Otherwise, `/proc/self` would resolve to the agent instead
+/// of the monitored process.
 fn rewrite_proc_links(full_path: &str, cwd: &str) -> String {
     let names: Vec<&str> = full_path
         .split('/')

@@ -61,10 +61,10 @@ pub(super) struct ParameterContext<'a> {
     pub(super) thread_id: u32,
     pub(super) processes: &'a ProcessTable,
     pub(super) accounts: &'a Accounts,
-    pub(super) scope: AccountScope,
+    pub(super) account_scope: AccountScope,
     pub(super) identities: &'a mut FileIdentities,
     pub(super) sockets: &'a mut SocketTable,
-    /// Provides any data that isn't in the tables.
+    /// Provides any host data that the fields above don't have.
     pub(super) host: &'a mut dyn Host,
     /// The event timestamp, in nanoseconds since boot.
     pub(super) now_ns: u64,
@@ -82,8 +82,10 @@ pub(super) struct EventPayload {
 
 impl ParameterContext<'_> {
     fn user(&self, name: &'static str, id: u32) -> Parameter {
-        let user_name =
-            (id != u32::MAX).then(|| self.accounts.cached_name(&self.scope, AccountId::User(id)));
+        let user_name = (id != u32::MAX).then(|| {
+            self.accounts
+                .cached_name(&self.account_scope, AccountId::User(id))
+        });
         parameter(
             name,
             ParameterValue::Uid {
@@ -94,8 +96,10 @@ impl ParameterContext<'_> {
     }
 
     fn group(&self, name: &'static str, id: u32) -> Parameter {
-        let group_name =
-            (id != u32::MAX).then(|| self.accounts.cached_name(&self.scope, AccountId::Group(id)));
+        let group_name = (id != u32::MAX).then(|| {
+            self.accounts
+                .cached_name(&self.account_scope, AccountId::Group(id))
+        });
         parameter(
             name,
             ParameterValue::Gid {
@@ -105,7 +109,8 @@ impl ParameterContext<'_> {
         )
     }
 
-    /// Creates a parameter for a process ID; 0 and negative IDs do not refer to a single process.
+    /// Creates a PID parameter, including the process name if it's known. Zero and negative IDs get
+    /// no name, because they don't refer to a single process.
     fn pid(&self, name: &'static str, id: i64) -> Parameter {
         let process_name = u32::try_from(id)
             .ok()
@@ -188,7 +193,7 @@ fn choice(name: &'static str, value: u64, table: &'static FlagTable) -> Paramete
 /// Creates a parameter for a new file descriptor, or the negative errno of a failed call.
 fn new_fd(name: &'static str, result: i64, fd: &FileDescriptor) -> Parameter {
     if result < 0 {
-        plain_fd(name, result)
+        unresolved_fd(name, result)
     } else {
         resolved_fd(name, result, fd)
     }
@@ -212,7 +217,7 @@ fn resolved_fd(name: &'static str, number: i64, fd: &FileDescriptor) -> Paramete
 }
 
 /// Creates a parameter for a file descriptor whose file is unknown.
-fn plain_fd(name: &'static str, number: i64) -> Parameter {
+fn unresolved_fd(name: &'static str, number: i64) -> Parameter {
     parameter(
         name,
         ParameterValue::Fd {
@@ -228,7 +233,7 @@ fn plain_fd(name: &'static str, number: i64) -> Parameter {
 fn optional_fd(name: &'static str, number: i64, fd: Option<&FileDescriptor>) -> Parameter {
     match fd {
         Some(fd) => resolved_fd(name, number, fd),
-        None => plain_fd(name, number),
+        None => unresolved_fd(name, number),
     }
 }
 

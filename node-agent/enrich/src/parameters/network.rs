@@ -15,11 +15,12 @@ use super::{
 };
 use crate::sockets::{self, AF_UNIX, SocketState};
 
-/// `EINPROGRESS`. A connect with this result is treated as an established connection.
+/// The result of a `connect` that hasn't completed yet (`-EINPROGRESS`). The socket is treated as
+/// connected.
 const IN_PROGRESS: i64 = -115;
 
-/// `MSG_FASTOPEN`: the call connects the socket and sends its data in the first packet.
-const FAST_OPEN: u32 = 0x2000_0000;
+/// The send flag that connects the socket and sends the data in the first packet.
+const MSG_FASTOPEN: u32 = 0x2000_0000;
 
 /// Flags in the type argument of socket(2): `SOCK_NONBLOCK` and `SOCK_CLOEXEC`.
 const SOCKET_FLAGS: u32 = 0o2_004_000;
@@ -77,7 +78,7 @@ fn depends_on_user_memory(kind: EventKind, call: &Network) -> bool {
     match kind {
         kinds::CONNECT => call.result < 0 && call.result != IN_PROGRESS,
         kinds::BIND => call.result < 0,
-        kinds::SENDTO | kinds::SENDMSG | kinds::SENDMMSG => call.given.is_some(),
+        kinds::SENDTO | kinds::SENDMSG | kinds::SENDMMSG => call.address_argument.is_some(),
         _ => false,
     }
 }
@@ -91,15 +92,15 @@ fn socket(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
         _ => no_descriptor(),
     };
 
-    let [domain, kind, protocol, ..] = call.arguments.map(uint);
+    let [domain, socket_type, protocol, ..] = call.arguments.map(uint);
     let parameters = vec![
         new_fd("fd", call.result, &fd),
         choice("domain", u64::from(domain), SOCKET_FAMILIES),
-        unsigned("type", u64::from(kind)),
+        unsigned("type", u64::from(socket_type)),
         unsigned("proto", u64::from(protocol)),
         flags(
             "flags",
-            ppm_descriptor_flags(kind & SOCKET_FLAGS),
+            ppm_descriptor_flags(socket_type & SOCKET_FLAGS),
             FILE_FLAGS,
         ),
     ];
@@ -117,7 +118,7 @@ fn connect(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, F
         errno("res", call.result),
         text_or_null("tuple", tuple),
         resolved_fd("fd", i64::from(call.fd), &fd),
-        address_or_empty("addr", call.given.as_ref()),
+        address_or_empty("addr", call.address_argument.as_ref()),
     ];
     (parameters, fd)
 }
@@ -132,7 +133,7 @@ fn connect_socket(
     // A non-blocking connect that is still in progress counts as connected.
     let connected = call.result >= 0 || call.result == IN_PROGRESS;
 
-    let requested = sockets::endpoint(call.given.as_ref());
+    let requested = sockets::endpoint(call.address_argument.as_ref());
     let actual = sockets::endpoint(socket.remote.as_ref()).filter(|endpoint| endpoint.port != 0);
     let peer = if connected {
         actual.or(requested)
@@ -147,7 +148,10 @@ fn connect_socket(
 
     let mut fd = sockets::descriptor(i64::from(call.fd), socket, state);
     let tuple = match socket.family {
-        AF_UNIX => Some(sockets::format_unix_tuple(socket, call.given.as_ref())),
+        AF_UNIX => Some(sockets::format_unix_tuple(
+            socket,
+            call.address_argument.as_ref(),
+        )),
         _ => sockets::format_tuple(sockets::endpoint(socket.local.as_ref()), peer),
     };
     if socket.family == AF_UNIX && connected {
@@ -173,12 +177,12 @@ fn set_state(
     state: SocketState,
     context: &mut ParameterContext<'_>,
 ) -> bool {
-    let has_changed = context
+    let peer_changed = context
         .sockets
         .get(socket)
         .is_none_or(|previous| previous.peer != state.peer);
     context.sockets.set(socket, state);
-    has_changed
+    peer_changed
 }
 
 /// Builds the parameters for `accept` and the new connection's descriptor.
@@ -227,7 +231,7 @@ fn bind(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, File
         .as_ref()
         .and_then(|socket| socket.local.as_ref());
     let actual = local.filter(|_| call.result >= 0);
-    let given = call.given.as_ref().or(actual);
+    let given = call.address_argument.as_ref().or(actual);
 
     let fd = match &call.socket {
         Some(socket) if call.result >= 0 => bind_socket(number, socket, given, context),
@@ -306,7 +310,7 @@ fn send(
     call: &Network,
     context: &mut ParameterContext<'_>,
 ) -> (Parameters, FileDescriptor) {
-    let peer = sockets::endpoint(call.given.as_ref());
+    let peer = sockets::endpoint(call.address_argument.as_ref());
     // The flags are the third argument to `sendmsg` and the fourth to the other calls.
     let flags = if kind == kinds::SENDMSG {
         call.arguments[2]
@@ -317,9 +321,9 @@ fn send(
     // With TCP Fast Open, the call also connects the socket.
     let fd = match &call.socket {
         Some(socket)
-            if uint(flags) & FAST_OPEN != 0 && sockets::protocol(socket) == L4Protocol::Tcp =>
+            if uint(flags) & MSG_FASTOPEN != 0 && sockets::protocol(socket) == L4Protocol::Tcp =>
         {
-            connect_and_send(call, socket, peer, context)
+            fast_open_descriptor(call, socket, peer, context)
         }
         _ => transfer_descriptor(call, peer, context),
     };
@@ -352,7 +356,11 @@ fn receive(
     call: &Network,
     context: &mut ParameterContext<'_>,
 ) -> (Parameters, FileDescriptor) {
-    let fd = transfer_descriptor(call, sockets::endpoint(call.given.as_ref()), context);
+    let fd = transfer_descriptor(
+        call,
+        sockets::endpoint(call.address_argument.as_ref()),
+        context,
+    );
 
     // The tuple is a datagram's source and destination, so it doesn't apply to TCP.
     let tuple = match &fd.socket {
@@ -379,7 +387,7 @@ fn receive(
 }
 
 /// Returns the descriptor for a TCP Fast Open send, which also connects the socket.
-fn connect_and_send(
+fn fast_open_descriptor(
     call: &Network,
     socket: &SocketObject,
     peer: Option<Endpoint>,
@@ -458,7 +466,7 @@ fn other_call(
     (parameters, fd)
 }
 
-/// Returns the requested size if it is an argument, otherwise the transferred size.
+/// Returns the requested size if the call has a size argument, and the transferred size otherwise.
 fn size(kind: EventKind, call: &Network) -> u64 {
     match kind {
         kinds::SENDTO | kinds::RECVFROM => call.arguments[2],

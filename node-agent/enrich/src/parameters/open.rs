@@ -5,7 +5,7 @@ use tiercel_alert::Text;
 use tiercel_detection::event::flags::{
     CREAT_FLAGS, FILE_FLAGS, OPENAT2_FLAGS, ppm_creat_flags, ppm_open_flags, ppm_openat2_resolve,
 };
-use tiercel_detection::event::path::is_clean;
+use tiercel_detection::event::path::is_normalized;
 use tiercel_detection::event::{
     EventKind, FdKind, FileDescriptor, Parameter, ParameterValue, Parameters, Trust, kinds,
 };
@@ -20,10 +20,9 @@ const O_CREAT: u32 = 0o100;
 const O_DIRECTORY: u32 = 0o200_000;
 const O_TMPFILE: u32 = 0o20_000_000;
 
-/// The `creat` syscall number.
-const CREAT: u32 = 85;
+const SYS_CREAT: u32 = 85;
 
-/// The number of parameters in an `openat2` event, which has more than the other open events.
+/// The number of parameters in an `openat2` event, the largest of the open events.
 const PARAMETERS_MAX: usize = 8;
 
 /// Builds an open event.
@@ -36,7 +35,7 @@ pub(crate) fn open(
     let mut fd = FileDescriptor::named(-1, name, raw_name);
     apply_result(&mut fd, open, context);
 
-    let is_certain = open.file.is_some() && !open.uncertain;
+    let is_certain = open.file.is_some() && !open.file_uncertain;
     // The kernel doesn't report a file if an io_uring request has no completion or the descriptor
     // was closed immediately, so look the file up by path.
     if open.result >= 0
@@ -63,7 +62,7 @@ fn user_path(open: &Open) -> UserPath {
     UserPath {
         directory_fd: open.directory_fd,
         directory: open.directory.clone(),
-        given: open.given.clone(),
+        raw: open.raw_path.clone(),
     }
 }
 
@@ -75,11 +74,11 @@ fn names(kind: EventKind, open: &Open, context: &ParameterContext<'_>) -> (Text,
             None => files::absolute(&user_path(open), context),
         };
         (name, EMPTY.clone())
-    } else if is_clean(&open.given) {
-        (open.given.clone(), open.given.clone())
+    } else if is_normalized(&open.raw_path) {
+        (open.raw_path.clone(), open.raw_path.clone())
     } else {
         let name = files::absolute(&user_path(open), context);
-        (name, files::raw_name(&open.given))
+        (name, files::raw_name(&open.raw_path))
     }
 }
 
@@ -95,7 +94,7 @@ fn apply_result(fd: &mut FileDescriptor, open: &Open, context: &mut ParameterCon
     if let Some(file) = &open.file {
         fd.device = file.device;
         fd.inode = file.inode;
-        fd.generation = open.generation;
+        fd.generation = open.inode_generation;
         fd.upper_layer = file.upper_layer;
         fd.lower_layer = file.lower_layer;
         files::add_aliases(fd, file, context);
@@ -109,7 +108,7 @@ fn apply_result(fd: &mut FileDescriptor, open: &Open, context: &mut ParameterCon
 fn parameters(kind: EventKind, open: &Open, fd: &FileDescriptor) -> Parameters {
     let call_flags = || open_flags(open, fd);
     let directory = |name| files::directory_parameter(name, open.directory_fd, &open.directory);
-    let name = || path("name", &open.given, || fd.name.clone());
+    let name = || path("name", &open.raw_path, || fd.name.clone());
 
     let mut list = Parameters::with_capacity(PARAMETERS_MAX);
     list.push(new_fd("fd", open.result, fd));
@@ -124,7 +123,7 @@ fn parameters(kind: EventKind, open: &Open, fd: &FileDescriptor) -> Parameters {
         _ => list.extend([directory("dirfd"), name(), call_flags(), mode(open)]),
     }
     if kind == kinds::OPENAT2 {
-        let resolve = ppm_openat2_resolve(u64::from(open.resolve));
+        let resolve = ppm_openat2_resolve(u64::from(open.resolve_flags));
         list.push(flags("resolve", resolve, OPENAT2_FLAGS));
     }
 
@@ -143,7 +142,7 @@ fn open_flags(open: &Open, fd: &FileDescriptor) -> Parameter {
 
 /// Creates the `mode` parameter, which is 0 unless the call can create a file.
 fn mode(open: &Open) -> Parameter {
-    let is_used = open.syscall == CREAT || open.flags & (O_CREAT | O_TMPFILE) != 0;
-    let mode = if is_used { open.mode & 0o7777 } else { 0 };
+    let can_create = open.syscall == SYS_CREAT || open.flags & (O_CREAT | O_TMPFILE) != 0;
+    let mode = if can_create { open.mode & 0o7777 } else { 0 };
     parameter("mode", ParameterValue::Octal(u64::from(mode)))
 }

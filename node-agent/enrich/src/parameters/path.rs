@@ -122,7 +122,7 @@ fn single_path_parameters(
 ) -> Parameters {
     let res = errno("res", call.result);
     match kind {
-        kinds::CHDIR => vec![res, text("path", call.first.given.clone())],
+        kinds::CHDIR => vec![res, text("path", call.first.raw.clone())],
         kinds::FCHDIR => vec![res, descriptor_parameter("fd", fd)],
         kinds::UNLINKAT => vec![
             res,
@@ -173,7 +173,7 @@ fn two_path_parameters(
     let new = path_parameter("newpath", to, context);
 
     // The flags are the fifth argument to `linkat` and `renameat2`.
-    let flags_position = 4;
+    let flags_index = 4;
 
     match kind {
         kinds::RENAME | kinds::LINK => vec![res, old, new],
@@ -183,7 +183,7 @@ fn two_path_parameters(
             old,
             directory("newdir", to),
             new,
-            passthrough_flags("flags", call, flags_position, LINKAT_FLAGS),
+            passthrough_flags("flags", call, flags_index, LINKAT_FLAGS),
         ],
         // The remaining calls are renameat and renameat2.
         _ => {
@@ -198,7 +198,7 @@ fn two_path_parameters(
                 list.push(passthrough_flags(
                     "flags",
                     call,
-                    flags_position,
+                    flags_index,
                     RENAMEAT2_FLAGS,
                 ));
             }
@@ -215,7 +215,7 @@ fn symlink_parameters(
     let missing = UserPath::default();
     let link = call.second.as_ref().unwrap_or(&missing);
     let res = errno("res", call.result);
-    let target = text("target", call.first.given.clone());
+    let target = text("target", call.first.raw.clone());
     let path = path_parameter("linkpath", link, context);
     match kind {
         kinds::SYMLINK => vec![res, target, path],
@@ -302,8 +302,8 @@ fn xattr_parameters(
     ]
 }
 
-/// Builds the parameters for setting file timestamps. Falco doesn't define any for these calls.
-/// `times` is `given` if the caller passed explicit timestamps, and `now` otherwise.
+/// Builds the parameters for setting file timestamps. Falco doesn't define any for these calls. The
+/// `times` parameter is `"given"` if the caller passed explicit timestamps, and `"now"` otherwise.
 fn utime_parameters(
     kind: EventKind,
     call: &PathCall,
@@ -332,7 +332,7 @@ fn mount_parameters(
             let mount_point = call.second.as_ref().unwrap_or(&missing);
             vec![
                 res,
-                text("dev", call.first.given.clone()),
+                text("dev", call.first.raw.clone()),
                 path_parameter("dir", mount_point, context),
                 text("type", call.text.clone()),
                 passthrough_flags("flags", call, 3, MOUNT_FLAGS),
@@ -359,20 +359,20 @@ fn mount_parameters(
 
 fn path_parameter(
     name: &'static str,
-    given: &UserPath,
+    user_path: &UserPath,
     context: &ParameterContext<'_>,
 ) -> Parameter {
-    path(name, &given.given, || files::absolute(given, context))
+    path(name, &user_path.raw, || files::absolute(user_path, context))
 }
 
 /// Creates a parameter with an absolute, normalized path. An empty path refers to the directory
 /// descriptor itself.
 fn normalized_path(
     name: &'static str,
-    given: &UserPath,
+    user_path: &UserPath,
     context: &ParameterContext<'_>,
 ) -> Parameter {
-    super::plain_path(name, &files::absolute(given, context))
+    super::plain_path(name, &files::absolute(user_path, context))
 }
 
 fn argument(call: &PathCall, index: usize) -> u32 {
@@ -389,8 +389,8 @@ fn passthrough_flags(
     flags(name, ppm_masked_flags(call.arguments[index], table), table)
 }
 
-fn directory(name: &'static str, given: &UserPath) -> Parameter {
-    files::directory_parameter(name, given.directory_fd, &given.directory)
+fn directory(name: &'static str, user_path: &UserPath) -> Parameter {
+    files::directory_parameter(name, user_path.directory_fd, &user_path.directory)
 }
 
 fn descriptor_parameter(name: &'static str, fd: Option<&FileDescriptor>) -> Parameter {

@@ -11,7 +11,7 @@ use tiercel_detection::event::{EventKind, FdKind, FileDescriptor, Parameters, Tr
 
 use super::{
     EMPTY, EventPayload, ParameterContext, choice, empty, errno, files, flags, hex, int, new_fd,
-    optional_fd, plain_fd, signed, text, typed_descriptor, uint, unknown_descriptor, unsigned,
+    optional_fd, signed, text, typed_descriptor, uint, unknown_descriptor, unresolved_fd, unsigned,
 };
 
 /// The only `prctl` option whose string argument is captured.
@@ -74,8 +74,8 @@ fn descriptor(
         kinds::SETNS | kinds::FINIT_MODULE | kinds::SPLICE | kinds::PIDFD_SEND_SIGNAL => {
             // For `splice`, use the output descriptor (the third argument). The other calls take
             // their descriptor first.
-            let argument = if kind == kinds::SPLICE { 2 } else { 0 };
-            let number = i64::from(int(call.arguments[argument]));
+            let fd_index = if kind == kinds::SPLICE { 2 } else { 0 };
+            let number = i64::from(int(call.arguments[fd_index]));
             Some(match &call.file {
                 Some(file) => files::descriptor(number, file, context),
                 None => unknown_descriptor(number),
@@ -85,7 +85,8 @@ fn descriptor(
     }
 }
 
-/// Builds the parameters for syscalls that change credentials, namespaces or IDs.
+/// Builds the parameters for syscalls that change a process's credentials, namespaces, session or
+/// process group.
 fn identity_parameters(
     kind: EventKind,
     call: &Scalar,
@@ -166,7 +167,7 @@ fn new_fd_parameters(
 ) -> Parameters {
     let result_fd = |name| match fd {
         Some(fd) => new_fd(name, call.result, fd),
-        None => plain_fd(name, call.result),
+        None => unresolved_fd(name, call.result),
     };
     let [first, second, third, ..] = call.arguments;
 
@@ -203,8 +204,8 @@ fn new_fd_parameters(
         }
         kinds::PIDFD_GETFD => vec![
             result_fd("fd"),
-            plain_fd("pid_fd", i64::from(int(first))),
-            plain_fd("target_fd", i64::from(int(second))),
+            unresolved_fd("pid_fd", i64::from(int(first))),
+            unresolved_fd("target_fd", i64::from(int(second))),
             hex("flags", u64::from(uint(third))),
         ],
         // The remaining call is io_uring_setup.
@@ -290,7 +291,7 @@ fn other_parameters(
         kinds::SPLICE => {
             vec![
                 res,
-                plain_fd("fd_in", i64::from(int(first))),
+                unresolved_fd("fd_in", i64::from(int(first))),
                 optional_fd("fd_out", i64::from(int(third)), fd),
                 unsigned("size", call.arguments[4]),
                 flags(
@@ -302,7 +303,7 @@ fn other_parameters(
         }
         kinds::FSCONFIG => vec![
             res,
-            plain_fd("fd", i64::from(int(first))),
+            unresolved_fd("fd", i64::from(int(first))),
             choice("cmd", u64::from(uint(second)), FSCONFIG_CMDS),
             text("key", call.text.clone()),
             empty("value_bytebuf"),

@@ -19,9 +19,9 @@ use self::string_interner::StringInterner;
 /// Matches Falco's default thread table size.
 const PROCESSES_MAX: usize = 262_144;
 
-/// The table's memory limit, enough for [`PROCESSES_MAX`] processes with short command lines.
-/// Processes control the size of their arguments and environment, and the table stores up to 8 KiB
-/// of them per process.
+/// The table's memory limit, enough for [`PROCESSES_MAX`] processes with short command lines. A
+/// process limit alone isn't sufficient, because each process can make the table store up to 8 KiB
+/// of arguments and environment variables.
 const BYTES_MAX: usize = 256 << 20;
 
 /// Maximum number of exited processes to keep for late events.
@@ -46,7 +46,7 @@ pub(super) struct ProcessInstance {
 }
 
 impl ProcessInstance {
-    /// Creates the key for a process in a kernel event.
+    /// Creates an ID from the PID and start time in a kernel event.
     pub(super) fn new(pid: u32, started_boot_ns: u64) -> Self {
         Self {
             pid,
@@ -54,7 +54,7 @@ impl ProcessInstance {
         }
     }
 
-    /// Creates a key that matches any running process with this PID.
+    /// Creates an ID that matches any running process with this PID.
     pub(super) fn with_unknown_start(pid: u32) -> Self {
         Self {
             pid,
@@ -62,7 +62,7 @@ impl ProcessInstance {
         }
     }
 
-    /// Returns whether both keys can refer to the same process; an unknown start time matches any.
+    /// Returns whether both IDs can refer to the same process. An unknown start time is a wildcard.
     fn matches(self, other: Self) -> bool {
         self.pid == other.pid
             && (self.start_ticks == other.start_ticks
@@ -160,7 +160,7 @@ impl ProcessTable {
         self.running.values().map(|entry| &entry.process)
     }
 
-    /// Returns the keys of all running processes.
+    /// Returns the IDs of all running processes.
     pub(super) fn ids(&self) -> impl Iterator<Item = ProcessInstance> {
         self.running.values().map(ProcessEntry::id)
     }
@@ -318,8 +318,8 @@ impl ProcessTable {
         }
     }
 
-    /// Removes exited processes that are older than [`EXITED_RETENTION_NS`] or over the
-    /// [`EXITED_MAX`] limit.
+    /// Removes processes that exited at least [`EXITED_RETENTION_NS`] ago, and the oldest exited
+    /// processes beyond [`EXITED_MAX`].
     pub(super) fn expire(&mut self, now_ns: u64) {
         while let Some((at_ns, _)) = self.exits.front().copied() {
             if now_ns.saturating_sub(at_ns) < EXITED_RETENTION_NS && self.exits.len() <= EXITED_MAX
@@ -411,10 +411,10 @@ impl ProcessTable {
 
         let children = std::mem::take(&mut entry.children);
         if !children.is_empty() {
-            let exited = entry
+            let exited_ancestors = entry
                 .process
                 .summarize(&self.collect_ancestors(pid, entry.parent));
-            self.reparent(children, reaper, &exited.into());
+            self.reparent(children, reaper, &exited_ancestors.into());
         }
 
         let id = entry.id();
@@ -424,9 +424,14 @@ impl ProcessTable {
         self.expire(now_ns);
     }
 
-    /// Reparents an exited process's children to `reaper`. `exited` summarizes that process and its
-    /// ancestors, and is stored in each child that is being orphaned for the first time.
-    fn reparent(&mut self, children: FxHashSet<u32>, reaper: u32, exited: &Arc<[ProcessSummary]>) {
+    /// Reparents an exited process's children to `reaper`. Only children that are being orphaned
+    /// for the first time record `exited_ancestors`.
+    fn reparent(
+        &mut self,
+        children: FxHashSet<u32>,
+        reaper: u32,
+        exited_ancestors: &Arc<[ProcessSummary]>,
+    ) {
         self.generation += 1;
         let parent = match self.running.get(&reaper) {
             Some(entry) => entry.id(),
@@ -439,7 +444,7 @@ impl ProcessTable {
                 let process = Arc::make_mut(&mut child.process);
                 process.parent_pid = i64::from(reaper);
                 if process.exited_ancestors.is_empty() {
-                    process.exited_ancestors = exited.clone();
+                    process.exited_ancestors = exited_ancestors.clone();
                     let old_bytes = std::mem::replace(&mut child.bytes, memory_size(process));
                     self.bytes = self.bytes - old_bytes + child.bytes;
                 }
@@ -568,7 +573,7 @@ mod tests {
             }
         }
 
-        // As above, each PID doubles as its start time.
+        // Each PID doubles as its process's start time.
         let contains_all = |pids: &[u32], is_running: bool| {
             pids.iter().all(|pid| {
                 let id = ProcessInstance {

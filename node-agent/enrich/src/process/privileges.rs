@@ -15,7 +15,7 @@ const HOST_USER_NAMESPACE: u32 = 0xEFFF_FFFD;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Privileges {
     /// Capabilities that the process may hold, including dropped ones that it can regain.
-    reachable: u64,
+    reachable_capabilities: u64,
     /// The user namespace that the capabilities apply to; 0 if unknown.
     user_namespace: u32,
 }
@@ -23,20 +23,20 @@ pub(crate) struct Privileges {
 impl Privileges {
     /// Allows everything. Used when a process's history is unknown.
     pub(crate) const UNKNOWN: Self = Self {
-        reachable: u64::MAX,
+        reachable_capabilities: u64::MAX,
         user_namespace: 0,
     };
 
-    /// Returns the bound for a process that was already running when capture started. Root may
-    /// regain dropped capabilities on its next exec.
+    /// Returns the bound for a process that was already running when capture started. A root
+    /// process is allowed every capability, because it may regain dropped ones on its next exec.
     pub(crate) fn for_running(uid: u32, permitted: u64, user_namespace: u32) -> Self {
-        let reachable = if uid == 0 {
+        let reachable_capabilities = if uid == 0 {
             u64::MAX
         } else {
             reachable_from(permitted)
         };
         Self {
-            reachable,
+            reachable_capabilities,
             user_namespace,
         }
     }
@@ -45,13 +45,13 @@ impl Privileges {
     /// can get.
     pub(crate) fn after_exec(task: &TaskIdentity) -> Self {
         let [permitted, ..] = task.capabilities;
-        let reachable = if task.uid == 0 {
+        let reachable_capabilities = if task.uid == 0 {
             permitted
         } else {
             reachable_from(permitted)
         };
         Self {
-            reachable,
+            reachable_capabilities,
             user_namespace: task.namespaces[USER_NAMESPACE],
         }
     }
@@ -86,7 +86,7 @@ impl Privileges {
         let [permitted, ..] = task.capabilities;
         match (self.user_namespace, task.namespaces[USER_NAMESPACE]) {
             (0, _) | (_, 0) => true,
-            (before, now) if before == now => permitted & !self.reachable == 0,
+            (before, now) if before == now => permitted & !self.reachable_capabilities == 0,
             (_, now) => now != HOST_USER_NAMESPACE,
         }
     }

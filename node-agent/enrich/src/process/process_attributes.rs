@@ -121,8 +121,8 @@ pub(crate) fn apply_task(process: &mut Process, task: &TaskIdentity, boot_offset
     process.parent_pid = i64::from(task.parent_pid);
     process.virtual_pid = i64::from(task.virtual_pid);
     process.session_id = i64::from(task.session_id);
-    process.group_id = i64::from(task.group_id);
-    process.virtual_group_id = i64::from(task.virtual_group_id);
+    process.group_id = i64::from(task.process_group_id);
+    process.virtual_group_id = i64::from(task.virtual_process_group_id);
     process.tty = task.tty;
     process.capabilities = capabilities(task.capabilities);
     process.started_at = timestamp(process.key.started_boot_ns, boot_offset_ns);
@@ -177,10 +177,10 @@ pub(crate) fn set_name(process: &mut Process, name: &Text) {
 /// Returns the thread ID in the process's own PID namespace, or -1 if unknown.
 pub(crate) fn virtual_thread_id(process: &Process, kernel_event: &KernelEvent) -> i64 {
     let is_main_thread = kernel_event.tid == kernel_event.pid;
-    let has_host_ids = process.virtual_pid == i64::from(kernel_event.pid);
+    let in_host_pid_namespace = process.virtual_pid == i64::from(kernel_event.pid);
     if is_main_thread {
         process.virtual_pid
-    } else if has_host_ids {
+    } else if in_host_pid_namespace {
         i64::from(kernel_event.tid)
     } else {
         -1

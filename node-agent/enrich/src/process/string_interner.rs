@@ -6,9 +6,10 @@ use tiercel_alert::Text;
 use tiercel_detection::event::Process;
 
 /// Minimum number of strings before unused ones are removed.
-const CLEANUP_MIN: usize = 1024;
+const CLEANUP_THRESHOLD_MIN: usize = 1024;
 
-/// Holds at most twice as many strings as were live at the last cleanup, plus [`CLEANUP_MIN`].
+/// Holds at most twice as many strings as were live at the last cleanup, plus
+/// [`CLEANUP_THRESHOLD_MIN`].
 #[derive(Debug, Default)]
 pub(super) struct StringInterner {
     strings: FxHashSet<Text>,
@@ -35,7 +36,7 @@ impl StringInterner {
             return;
         }
 
-        if self.strings.len() >= 2 * self.live_at_cleanup + CLEANUP_MIN {
+        if self.strings.len() >= 2 * self.live_at_cleanup + CLEANUP_THRESHOLD_MIN {
             self.strings
                 .retain(|interned| Text::strong_count(interned) > 1);
             self.live_at_cleanup = self.strings.len();
@@ -61,7 +62,7 @@ mod tests {
         assert!(Text::ptr_eq(&first.exe_path, &second.exe_path));
         (0..10_000).for_each(|number| interner.intern(&mut process(&format!("/tmp/{number}"))));
         assert!(
-            interner.strings.len() <= CLEANUP_MIN + 10,
+            interner.strings.len() <= CLEANUP_THRESHOLD_MIN + 10,
             "{}",
             interner.strings.len()
         );

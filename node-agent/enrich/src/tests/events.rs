@@ -89,7 +89,7 @@ fn user_path(directory_fd: i32, directory: &str, path: &str) -> UserPath {
     UserPath {
         directory_fd,
         directory: directory.into(),
-        given: path.into(),
+        raw: path.into(),
     }
 }
 
@@ -120,12 +120,12 @@ fn path_call(
 }
 
 fn scalar(syscall: u32, result: i64, arguments: &[u64]) -> KernelEventData {
-    let mut all = [0; 6];
-    all[..arguments.len()].copy_from_slice(arguments);
+    let mut padded = [0; 6];
+    padded[..arguments.len()].copy_from_slice(arguments);
     KernelEventData::Scalar(Scalar {
         syscall,
         result,
-        arguments: all,
+        arguments: padded,
         ..Scalar::default()
     })
 }
@@ -166,7 +166,7 @@ fn open_parameters_match_falco() {
             result: 3,
             directory_fd,
             directory: directory.into(),
-            given: path.into(),
+            raw_path: path.into(),
             flags,
             mode: 0o644,
             file: Some(file("/etc/shadow")),
@@ -197,7 +197,7 @@ fn failed_open_has_a_name_but_no_descriptor() {
         syscall: SYS_OPENAT,
         result: -2,
         directory_fd: AT_FDCWD,
-        given: "//root//missing".into(),
+        raw_path: "//root//missing".into(),
         ..Open::default()
     }));
     assert_eq!(
@@ -218,7 +218,7 @@ fn fd_names(enricher: &mut Enricher, path: &str, file: FileObject) -> Vec<String
         syscall: SYS_OPENAT,
         result: 3,
         directory_fd: AT_FDCWD,
-        given: path.into(),
+        raw_path: path.into(),
         file: Some(file),
         ..Open::default()
     });
@@ -308,7 +308,7 @@ fn reused_inodes_get_no_stale_alias() {
         ["/mnt/shadow", "/etc/shadow"]
     );
 
-    // Account tools replace both files: `/etc/shadow` gets inode 99, and `/etc/group` reuses 77.
+    // Account tools replace two files: `/etc/shadow` gets inode 99, and `/etc/group` reuses 77.
     host.edit(|data| data.files = shadow(99));
     assert_eq!(
         fd_names(&mut enricher, "/etc/group", file("/etc/group")),
@@ -364,7 +364,7 @@ fn unknown_hard_links_trigger_a_new_inode_lookup() {
         ["/tmp/hard"]
     );
 
-    // The linked inode becomes `/etc/shadow`.
+    // `/etc/shadow` now exists, with the same inode as the hard link.
     host.edit(|data| {
         data.files.push(NamedFile {
             path: "/etc/shadow".into(),
@@ -378,10 +378,10 @@ fn unknown_hard_links_trigger_a_new_inode_lookup() {
         "lookups are limited to one per second"
     );
 
-    // One second later, the same open triggers another rule path lookup and gets the alias.
+    // One second later, the same open triggers a new lookup of `/etc/shadow` and gets the alias.
     let data = KernelEventData::Open(Open {
         syscall: SYS_OPEN,
-        given: "/tmp/hard".into(),
+        raw_path: "/tmp/hard".into(),
         file: Some(hard_link(99)),
         ..Open::default()
     });
@@ -470,7 +470,7 @@ fn connect(result: i64, socket: SocketObject, to: Option<Address>) -> KernelEven
         result,
         fd: 4,
         socket: Some(socket),
-        given: to,
+        address_argument: to,
         ..Network::default()
     })
 }
@@ -591,7 +591,7 @@ fn events_with_user_supplied_data_have_user_trust() {
         syscall: SYS_SENDTO,
         result: 1,
         socket: Some(udp(None)),
-        given: to,
+        address_argument: to,
         ..Network::default()
     };
     assert_eq!(enrich(KernelEventData::Network(send)).trust, Trust::User);
@@ -622,14 +622,14 @@ fn events_with_user_supplied_data_have_user_trust() {
 fn server_sockets_are_tracked_from_bind_to_accept() {
     let (_, mut enricher) = setup();
 
-    let mut call = |syscall, result, fd, arguments, socket, given| {
+    let mut call = |syscall, result, fd, arguments, socket, address_argument| {
         let network = Network {
             syscall,
             result,
             fd,
             arguments,
             socket: Some(socket),
-            given,
+            address_argument,
             ..Network::default()
         };
         enricher
@@ -724,7 +724,7 @@ fn unconnected_udp_sockets_are_named_after_their_latest_peer() {
             fd: 3,
             arguments: [3, 0, 6, 0, 0, 0],
             socket: Some(udp(ip("10.0.0.1", 5353))),
-            given: to,
+            address_argument: to,
             data: b"Testme".to_vec(),
         };
         let event = enricher
@@ -1007,7 +1007,7 @@ fn scalar_syscall_parameters_match_falco() {
 fn exit_status_is_decoded() {
     check(
         KernelEventData::Exit(Exit {
-            code: 0x8b,
+            status: 0x8b,
             last_thread: true,
             reaper_pid: 1,
         }),
@@ -1015,7 +1015,7 @@ fn exit_status_is_decoded() {
     );
     check(
         KernelEventData::Exit(Exit {
-            code: 2 << 8,
+            status: 2 << 8,
             ..Exit::default()
         }),
         "procexit: status=512 ret=2 sig=0 core=0 reaper_tid=0",

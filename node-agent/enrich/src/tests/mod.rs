@@ -1,4 +1,5 @@
-//! Tests through the public interface: kernel events in, events and state out.
+//! Black-box tests that feed kernel events to the enricher and check the resulting events and
+//! state.
 
 mod dns;
 mod events;

@@ -144,7 +144,7 @@ fn root_may_regain_dropped_capabilities() {
     ])));
 }
 
-/// Being root in a container only accounts for the container's own capabilities.
+/// Being root in a container doesn't explain capabilities beyond those granted to the container.
 #[test]
 fn flags_container_root_with_host_capabilities() {
     // The runtime forks PID 200 as root with all capabilities.

@@ -15,17 +15,17 @@ fn process_list(at_ns: u64, processes: &[(u32, u32, u64)]) -> RunningProcesses {
         exe_inode,
     };
     RunningProcesses {
-        from_ns: at_ns,
-        until_ns: at_ns,
+        scan_start_ns: at_ns,
+        scan_end_ns: at_ns,
         processes: processes.iter().map(process).collect(),
     }
 }
 
-/// Checks the process table after a resync. The shell forks `children`, events are dropped, and the
-/// host reports `listing` as its running processes. The processes in `exited` exit during the
-/// resync.
+/// Checks the process table after a resync. The shell (PID 100) forks `children`, events are
+/// dropped, and the host lists the processes in `running`. The processes in `exited` exit during
+/// the resync.
 #[track_caller]
-fn check(children: &[u32], exited: &[u32], listing: &RunningProcesses, expected: Expect) {
+fn check(children: &[u32], exited: &[u32], running: &RunningProcesses, expected: Expect) {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
     for child in children {
@@ -34,7 +34,7 @@ fn check(children: &[u32], exited: &[u32], listing: &RunningProcesses, expected:
 
     // Add each process to the fake `/proc`. Naming executables after their inodes shows which one
     // ends up in the table.
-    for process in &listing.processes {
+    for process in &running.processes {
         let scanned = ScannedProcess {
             pid: process.pid,
             start_ticks: process.start_ticks,
@@ -45,7 +45,7 @@ fn check(children: &[u32], exited: &[u32], listing: &RunningProcesses, expected:
         };
         host.edit(|data| data.processes.insert(process.pid, scanned));
     }
-    host.edit(|data| data.running = Some(listing.clone()));
+    host.edit(|data| data.running = Some(running.clone()));
 
     // Start with no drops, then report some.
     enricher.report_drops(false);
@@ -102,14 +102,14 @@ fn missed_starts_and_exits_are_corrected() {
 
 #[test]
 fn missed_execs_and_new_parents_are_corrected() {
-    let listing = process_list(
+    let running = process_list(
         BEFORE_EVENTS_NS,
         &[(1, 0, 0), (100, 1, 0), (200, 100, 7), (300, 200, 0)],
     );
     check(
         &[200, 300],
         &[],
-        &listing,
+        &running,
         expect![[r#"
         1 < 0 /usr/sbin/init
         100 < 1 /usr/bin/bash

@@ -11,8 +11,8 @@ use super::test_host::*;
 use crate::containers::{ContainerDetails, ContainerUpdate, RuntimeContainer};
 use crate::{AccountTables, Enricher, Host, HostChange, Options, ScannedProcess};
 
-/// Runs a script and compares its output with `expected`. Each line that ends with `?` prints the
-/// event's process and ancestors.
+/// Runs a script with one kernel event per line and compares its output with `expected`. A line
+/// that ends with `?` prints the event's process and ancestors.
 ///
 /// The commands are `fork PARENT CHILD`, `exec PID PARENT COMMAND...`, `exit PID REAPER`,
 /// `chdir PID PATH`, `setuid PID UID` and `open PID`.
@@ -54,7 +54,7 @@ fn parse_event(line: &str) -> KernelEvent {
 fn chdir(pid: u32, path: &str) -> KernelEvent {
     let first = UserPath {
         directory_fd: -100,
-        given: path.into(),
+        raw: path.into(),
         ..UserPath::default()
     };
     kernel_event(
@@ -326,7 +326,7 @@ fn process_lookups_are_rate_limited() {
         (counters.lookups, counters.lookups_rate_limited),
         (100, 900)
     );
-    assert_eq!(counters.unknown_processes, 900);
+    assert_eq!(counters.unknown_process_events, 900);
 }
 
 #[test]
@@ -416,7 +416,7 @@ fn changed_accounts_are_reloaded() {
     let early = enricher.handle(&setuid(100, 1000)).unwrap();
     assert_eq!(
         &*early.process.user.name, "alice",
-        "the files are checked once per second"
+        "account files should only be checked once per second"
     );
 
     // An event two seconds later sees both changes. Its timestamp is the boot time plus `boot_ns`.
@@ -534,9 +534,9 @@ fn processes_that_leave_the_cgroup_or_namespaces_keep_their_container() {
         container_id(&mut enricher, &inside).as_deref(),
         Some("3ad7b26ded6d")
     );
-    let deep = in_container(exec(200, 100, "sh"), "/a/b/c/d");
+    let truncated_cgroup = in_container(exec(200, 100, "sh"), "/a/b/c/d");
     assert_eq!(
-        container_id(&mut enricher, &deep).as_deref(),
+        container_id(&mut enricher, &truncated_cgroup).as_deref(),
         Some("3ad7b26ded6d"),
         "a truncated cgroup path should not change the container"
     );

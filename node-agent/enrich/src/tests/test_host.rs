@@ -20,7 +20,7 @@ use crate::{
 
 pub(super) const SECOND_NS: u64 = 1_000_000_000;
 
-/// The host's namespaces. [`CONTAINER_NAMESPACES`] shares only the user namespace.
+/// The host's namespaces. Only the user namespace is the same in [`CONTAINER_NAMESPACES`].
 pub(super) const HOST_NAMESPACES: [u32; 4] = [10, 20, 30, 40];
 pub(super) const CONTAINER_NAMESPACES: [u32; 4] = [11, 21, 31, 40];
 
@@ -181,12 +181,12 @@ pub(super) fn kernel_event(pid: u32, data: KernelEventData) -> KernelEvent {
         started_boot_ns: start_time_ns(pid),
         uid: 0,
         gid: 0,
-        entry: EntryPoint::Syscall,
+        entry_point: EntryPoint::Syscall,
         data,
     }
 }
 
-/// Returns a start time equal to `pid` clock ticks, matching the snapshot.
+/// Returns a start time that rounds down to `pid` clock ticks, matching the snapshot.
 pub(super) fn start_time_ns(pid: u32) -> u64 {
     u64::from(pid) * 10_000_000 + 1_234_567
 }
@@ -198,8 +198,8 @@ pub(super) fn task(pid: u32, parent: u32, name: &str) -> TaskIdentity {
         virtual_pid: pid,
         virtual_tid: pid,
         session_id: 100,
-        group_id: pid,
-        virtual_group_id: pid,
+        process_group_id: pid,
+        virtual_process_group_id: pid,
         login_uid: u32::MAX,
         namespaces: HOST_NAMESPACES,
         cgroup: "/".into(),
@@ -243,7 +243,7 @@ pub(super) fn exit(pid: u32, reaper_pid: u32) -> KernelEvent {
     kernel_event(
         pid,
         KernelEventData::Exit(Exit {
-            code: 0,
+            status: 0,
             last_thread: true,
             reaper_pid,
         }),
@@ -257,7 +257,7 @@ pub(super) fn open(pid: u32, given: &str) -> KernelEvent {
             syscall: 257,
             result: 3,
             directory_fd: -100,
-            given: given.into(),
+            raw_path: given.into(),
             ..Open::default()
         }),
     )

@@ -1,12 +1,12 @@
 //! Runs blocking lookups in separate processes, with a timeout.
 //!
 //! A hung filesystem can leave a reader in uninterruptible sleep forever. A thread in that state
-//! would prevent the agent from exiting and releasing its spool and port, so lookups run in worker
-//! processes instead. Workers are spawned on demand by a supervisor process, which the agent starts
-//! before dropping privileges.
+//! would prevent the agent from exiting and releasing its spool and listening port, so lookups run
+//! in worker processes instead. Workers are spawned on demand by a supervisor process, which the
+//! agent starts before dropping privileges.
 //!
-//! If the supervisor doesn't respond, the agent falls back to worker threads. Commands that don't
-//! capture events run lookups on the calling thread.
+//! If the supervisor doesn't respond, the agent falls back to worker threads. Subcommands that
+//! don't capture events have no supervisor and run lookups on the calling thread.
 
 mod lookup;
 mod message;
@@ -24,7 +24,7 @@ pub use serve::{
 };
 pub use worker::{Supervisor, Worker};
 
-/// Resolves the paths that rules reference. Used by both capture and enrichment.
+/// Resolves the files named in rules to inodes. Used by both capture and enrichment.
 pub const NAMED_FILES: Lookup<NamedFilesQuery, Vec<NamedFile>> = Lookup {
     name: "rule_paths",
     run: named_files,

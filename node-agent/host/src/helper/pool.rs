@@ -1,9 +1,12 @@
-//! The pool of file lookup workers, with its timeouts and limits.
+//! The pool of workers that run file lookups.
 //!
-//! Overflow policy: a lookup that times out or exceeds a limit returns `None` and is counted. A
-//! stuck worker is tracked until it responds. In the meantime, lookups with the same name and
-//! subject (such as a process or mount namespace) are rejected, and other lookups use a different
-//! worker.
+//! A worker that times out is considered *stuck* until it responds. In the meantime, the pool
+//! rejects lookups with the same name and *subject* (what is being looked up, such as a process or
+//! mount namespace), and sends other lookups to a different worker. A time budget limits the total
+//! time spent on slow lookups.
+//!
+//! Overflow policy: a lookup that times out or is rejected returns `None` and is counted in a
+//! metric.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -29,7 +32,7 @@ const TIMEOUT: Duration = Duration::from_millis(250);
 const STUCK_MAX: usize = 16;
 
 /// Lookups slower than this count against the time budget. Only time spent in the worker is
-/// measured. Including scheduling delay would exhaust the budget on a busy machine.
+/// measured, because scheduling delays would exhaust the budget on a busy machine.
 const SLOW_THRESHOLD: Duration = Duration::from_millis(20);
 
 /// Slow lookups are charged this multiple of their duration, which caps them at a third of
@@ -40,8 +43,8 @@ const SLOW_FACTOR: u32 = 3;
 /// about two consecutive timeouts.
 const DEBT_MAX: Duration = Duration::from_secs(1);
 
-/// How long the health warning for a failed lookup lasts. Problems must persist longer than this to
-/// raise an alert, so a single timeout doesn't raise one.
+/// How long the health warning for a failed lookup lasts. This is short enough that a single
+/// timeout doesn't raise an alert.
 const HEALTH_WARNING_TTL: Duration = Duration::from_secs(10);
 
 /// The delay before retrying a supervisor that failed to start a worker. The machine may just have
@@ -58,7 +61,7 @@ static POOL: Mutex<Pool> = Mutex::new(Pool {
 static LOOKUPS: OnceLock<&[&dyn AnyLookup]> = OnceLock::new();
 
 struct Pool {
-    /// At most one per calling thread.
+    /// Holds at most one worker per calling thread.
     idle: Vec<Worker>,
     stuck: Vec<StuckWorker>,
     budget: TimeBudget,
@@ -144,7 +147,7 @@ impl<Req: Serialize, Resp: DeserializeOwned> Lookup<Req, Resp> {
     /// would hang for the same reason, such as requests for the same process or mount namespace,
     /// must use the same `subject`.
     pub fn call(&self, subject: u32, request: Req) -> Option<Resp> {
-        // Run inline if the helper was never started.
+        // Run on the calling thread if `start` was never called.
         if LOOKUPS.get().is_none() {
             return Some((self.run)(request));
         }
@@ -219,7 +222,8 @@ impl<Req: Serialize, Resp: DeserializeOwned> Lookup<Req, Resp> {
     }
 }
 
-/// Resets the time budget. For callers whose lookups don't delay events.
+/// Resets the time budget. Use this for lookups that don't delay events, such as the initial
+/// `/proc` scan.
 pub fn reset_budget() {
     pool().budget = TimeBudget::FULL;
 }

@@ -1,5 +1,5 @@
-//! Entry points for the supervisor and workers. In each process, stdin is a socket connected to the
-//! agent.
+//! Entry points for the helper processes: the lookup workers and the supervisor that starts them.
+//! In each process, stdin is a socket connected to the agent.
 
 use std::ffi::CStr;
 use std::io::{self, IoSliceMut};

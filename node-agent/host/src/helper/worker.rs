@@ -1,4 +1,4 @@
-//! The agent's connections to the supervisor and to workers.
+//! The agent's connections to the lookup workers and to the supervisor that starts them.
 
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
@@ -18,11 +18,11 @@ use super::message::{receive, send};
 use super::serve::{self, Role};
 
 /// How long to wait for a new worker. Startup takes milliseconds unless the machine is overloaded.
-const START_TIMEOUT: Duration = Duration::from_secs(1);
+const WORKER_START_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long to wait for the supervisor. Capture hasn't started yet, so this can be longer than the
-/// worker timeout.
-const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than [`WORKER_START_TIMEOUT`], because the supervisor starts before capture does, so
+/// waiting doesn't delay any events.
+const SUPERVISOR_START_TIMEOUT: Duration = Duration::from_secs(10);
 
 static SUPERVISOR: OnceLock<Supervisor> = OnceLock::new();
 
@@ -44,7 +44,7 @@ impl Supervisor {
             .spawn()?
             .into();
 
-        socket.set_read_timeout(Some(SUPERVISOR_TIMEOUT))?;
+        socket.set_read_timeout(Some(SUPERVISOR_START_TIMEOUT))?;
         let pid = postcard::from_bytes(&receive(&socket)?).map_err(io::Error::other)?;
         SUPERVISOR.get_or_init(|| Self {
             process,
@@ -103,8 +103,8 @@ impl Worker {
     }
 
     fn wait_until_ready(socket: UnixStream) -> io::Result<Self> {
-        socket.set_read_timeout(Some(START_TIMEOUT))?;
-        socket.set_write_timeout(Some(START_TIMEOUT))?;
+        socket.set_read_timeout(Some(WORKER_START_TIMEOUT))?;
+        socket.set_write_timeout(Some(WORKER_START_TIMEOUT))?;
         receive(&socket).map(|_| Self(socket))
     }
 

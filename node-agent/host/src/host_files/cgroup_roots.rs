@@ -23,13 +23,17 @@ pub fn cgroup_roots() -> impl Iterator<Item = PathBuf> {
         .filter(|directory| directory.join("cgroup.controllers").exists())
 }
 
-/// Returns the paths of a process's cgroup v2 mounts, given its `/proc` directory.
-fn cgroup_mounts(process: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let mounts = fs::read_to_string(process.join("mounts")).unwrap_or_default();
+/// Returns the paths of a process's cgroup v2 mounts.
+fn cgroup_mounts(proc_directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let mounts = fs::read_to_string(proc_directory.join("mounts")).unwrap_or_default();
     let mut directories = Vec::new();
     for line in mounts.lines() {
         if let [_, directory, "cgroup2", ..] = Vec::from_iter(line.split(' '))[..] {
-            directories.push(process.join("root").join(directory.trim_start_matches('/')));
+            directories.push(
+                proc_directory
+                    .join("root")
+                    .join(directory.trim_start_matches('/')),
+            );
         }
     }
 

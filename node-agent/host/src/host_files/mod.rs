@@ -1,7 +1,8 @@
 //! Access to the host's files and processes from inside a container.
 //!
-//! Falco's DaemonSet mounts parts of the host, including `/proc`, under `HOST_ROOT`. All other host
-//! files are reached through init's root directory, `/proc/1/root`.
+//! As with Falco's DaemonSet, parts of the host filesystem, including `/proc`, can be mounted under
+//! the directory named by the `HOST_ROOT` environment variable. All other host files are reached
+//! through init's root directory, `/proc/1/root`.
 
 mod cgroup_roots;
 mod mounts;
@@ -32,7 +33,7 @@ pub use nested::{is_agent_alone, is_nested_namespace_hidden, nested_pid_namespac
 const PROBE_PATHS: [&str; 3] = ["/", "/etc/passwd", "/etc/shadow"];
 
 /// The maximum number of trailing symlinks to follow. Matches the kernel's limit.
-const LINKS_MAX: usize = 40;
+const SYMLINKS_MAX: usize = 40;
 
 /// Inode number of the kernel's initial PID namespace (`PROC_PID_INIT_INO`).
 pub const INITIAL_PID_NAMESPACE: u32 = 0xEFFF_FFFC;
@@ -70,11 +71,11 @@ static ROOTS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
 /// Returns whether `path` exists under `root` and differs from the file that the agent sees at
 /// `path`.
 fn differs_under(root: &Path, path: &Path) -> bool {
-    identity(&join_root(root, path)).is_some_and(|file| Some(file) != identity(path))
+    device_and_inode(&join_root(root, path))
+        .is_some_and(|file| Some(file) != device_and_inode(path))
 }
 
-/// Returns the device and inode number of a file.
-fn identity(path: &Path) -> Option<(u64, u64)> {
+fn device_and_inode(path: &Path) -> Option<(u64, u64)> {
     let metadata = fs::metadata(path).ok()?;
     Some((metadata.dev(), metadata.ino()))
 }
@@ -139,7 +140,7 @@ pub fn own_host_pid() -> u32 {
 }
 
 /// Returns whether the agent appears to be in the host PID namespace.
-pub fn has_host_pids() -> bool {
+pub fn is_in_host_pid_namespace() -> bool {
     own_host_pid() == std::process::id()
 }
 
@@ -168,12 +169,13 @@ pub fn resolve_on_host(path: &Path) -> Option<PathBuf> {
 /// Resolves all symlinks in a path as if `root` were the root directory. Symlinks in `/proc` aren't
 /// followed because they differ between processes.
 ///
-/// The file itself is never opened. Other monitors on the same kernel, such as Falco or the agent
-/// on a nested node's parent host, would report even an `O_PATH` open as a read.
+/// The file itself is never opened, because other monitors on the same kernel would report even an
+/// `O_PATH` open as a read. For example, the host may also run Falco, or this node may be a
+/// container on a host with its own agent.
 fn resolve_in(root: &Path, path: &Path) -> Option<PathBuf> {
     let mut path = Path::new("/").join(path);
 
-    for _ in 0..LINKS_MAX {
+    for _ in 0..SYMLINKS_MAX {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return resolve_directory_in(root, &path);
         };
@@ -189,7 +191,7 @@ fn resolve_in(root: &Path, path: &Path) -> Option<PathBuf> {
     None
 }
 
-/// Resolves a directory path in the kernel, so that symlinks can't escape `root`.
+/// Has the kernel resolve a directory path, so that symlinks can't escape `root`.
 fn resolve_directory_in(root: &Path, path: &Path) -> Option<PathBuf> {
     let how = OpenHow::new()
         .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)

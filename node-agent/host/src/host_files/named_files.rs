@@ -1,4 +1,4 @@
-//! Resolves the paths in rules to inodes, so that the files can be recognized under other names.
+//! Resolves the files named in rules to inodes, so that they can be recognized under other paths.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -33,7 +33,7 @@ pub struct NamedFilesQuery {
     /// that the BPF programs report, as on a btrfs subvolume.
     pub include_subvolumes: bool,
     /// Excludes files created after this time, if their filesystem records creation times.
-    pub until: Option<SystemTime>,
+    pub created_before: Option<SystemTime>,
 }
 
 /// Returns the files that currently exist at the paths, with the device numbers that the BPF
@@ -43,7 +43,7 @@ pub(crate) fn named_files(query: NamedFilesQuery) -> Vec<NamedFile> {
     let mut files = Vec::new();
 
     for path in &query.paths {
-        let Some((file, stat_device)) = named_file(path, query.until, &mounts) else {
+        let Some((file, stat_device)) = named_file(path, query.created_before, &mounts) else {
             continue;
         };
         let subvolume_file =
@@ -61,7 +61,11 @@ pub(crate) fn named_files(query: NamedFilesQuery) -> Vec<NamedFile> {
 ///
 /// Accepts only regular files. Other paths, such as `/dev/stdout` or `/proc/self/...`, refer to
 /// different files in each process.
-fn named_file(path: &Text, until: Option<SystemTime>, mounts: &Mounts) -> Option<(NamedFile, u64)> {
+fn named_file(
+    path: &Text,
+    created_before: Option<SystemTime>,
+    mounts: &Mounts,
+) -> Option<(NamedFile, u64)> {
     let canonical =
         resolve_on_host(Path::new(&**path)).filter(|canonical| !canonical.starts_with("/proc"))?;
     let metadata = fs::metadata(host_path(&canonical))
@@ -69,7 +73,7 @@ fn named_file(path: &Text, until: Option<SystemTime>, mounts: &Mounts) -> Option
         .filter(fs::Metadata::is_file)?;
 
     // Ignore creation times in the future, which just mean that the clock was set back.
-    if let Some(until) = until
+    if let Some(until) = created_before
         && let Ok(created) = metadata.created()
         && until < created
         && created.elapsed().is_ok()

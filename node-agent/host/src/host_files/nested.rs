@@ -1,4 +1,4 @@
-//! Detects nodes that are themselves containers, as in kind, k3d, minikube and LXC.
+//! Detects *nested* nodes: nodes that are themselves containers, as in kind, k3d, minikube and LXC.
 
 use std::sync::LazyLock;
 
@@ -6,14 +6,14 @@ use procfs::ProcResult;
 use procfs::process::Process;
 
 use super::namespaces::{PID_NAMESPACE, host_namespaces, namespaces};
-use super::{INITIAL_PID_NAMESPACE, has_host_pids, host_proc, own_host_pid};
+use super::{INITIAL_PID_NAMESPACE, host_proc, is_in_host_pid_namespace, own_host_pid};
 
 const INIT_PID: u32 = 1;
 
 /// The inode number of the node's PID namespace, or 0 if the agent isn't allowed to read it.
 static NODE_PID_NAMESPACE: LazyLock<u32> = LazyLock::new(|| {
     // The agent can always read its own namespaces, but not necessarily init's.
-    if has_host_pids() {
+    if is_in_host_pid_namespace() {
         namespaces(own_host_pid())[PID_NAMESPACE]
     } else {
         host_namespaces()[PID_NAMESPACE]
@@ -26,7 +26,7 @@ pub fn nested_pid_namespace() -> Option<u32> {
     Some(*NODE_PID_NAMESPACE).filter(|inode| ![0, INITIAL_PID_NAMESPACE].contains(inode))
 }
 
-/// Returns whether the node is nested but the agent isn't allowed to read its PID namespace.
+/// Returns whether the node is nested but the agent isn't allowed to read the node's PID namespace.
 pub fn is_nested_namespace_hidden() -> bool {
     // Kernel threads only appear in the initial namespace.
     let is_nested = || {
@@ -40,7 +40,7 @@ pub fn is_nested_namespace_hidden() -> bool {
 /// probably just the agent's own container or pod.
 ///
 /// Ignores processes started from outside, such as by `kubectl exec`. Also ignores other Tiercel
-/// processes, so that `doctor` agrees with a running agent.
+/// processes, so that `tiercel-agent doctor` gets the same result as an agent running next to it.
 pub fn is_agent_alone() -> bool {
     if nested_pid_namespace().is_none() {
         return false;

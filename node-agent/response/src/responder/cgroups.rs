@@ -33,8 +33,8 @@ impl CgroupRoot {
         cgroup_roots().find(is_writable).map(Self)
     }
 
-    /// Looks up a non-root cgroup by path, such as `/system.slice/a.scope`. Paths that were too
-    /// long to fit in an event are missing their beginning and never match.
+    /// Looks up a non-root cgroup by path, such as `/system.slice/a.scope`. Returns `None` for a
+    /// path whose beginning was truncated to fit in a kernel event.
     pub(super) fn cgroup(&self, path: &str) -> Option<Cgroup> {
         let path = PathBuf::from(path.strip_prefix('/').filter(|rest| !rest.is_empty())?);
         if !path

@@ -1,4 +1,8 @@
-//! Request checks that don't need to inspect the target.
+//! Checks a request against the node's settings, and rejects stale and duplicate requests. Checks
+//! that need to inspect the target are in `executor.rs`.
+//!
+//! A user's request carries a *ticket*, issued earlier by the agent, that contains the responder's
+//! run ID and a timestamp. Tickets keep a request from being replayed later or on another node.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,17 +26,17 @@ const IDS_MAX: usize = 4_096;
 
 #[derive(Debug)]
 pub(super) struct Checks {
-    /// Identifies this responder run in tickets.
-    pub(super) run: u64,
+    /// A random ID generated each time the responder starts.
+    pub(super) run_id: u64,
     /// Recent user request IDs and when they were seen, in nanoseconds since boot, oldest first.
-    seen: VecDeque<(String, u64)>,
+    seen_ids: VecDeque<(String, u64)>,
 }
 
 impl Checks {
     pub(super) fn new() -> Self {
         Self {
-            run: rand::random(),
-            seen: VecDeque::new(),
+            run_id: rand::random(),
+            seen_ids: VecDeque::new(),
         }
     }
 
@@ -61,10 +65,10 @@ impl Checks {
                 reject("the event is older than 10 seconds")
             }
             Cause::Policy { .. } => Ok(()),
-            Cause::User { .. } if !settings.manual.contains(&action) => reject(&format!(
+            Cause::User { .. } if !settings.manual_actions.contains(&action) => reject(&format!(
                 "the node's `response.manual` does not include `{action}`"
             )),
-            Cause::User { run, .. } if run != self.run => {
+            Cause::User { run_id, .. } if run_id != self.run_id => {
                 reject("the request is for another node, or the agent was restarted")
             }
             Cause::User { issued_boot_ns, .. } if age(issued_boot_ns) > TICKET_AGE_MAX => {
@@ -81,19 +85,19 @@ impl Checks {
     }
 
     fn deduplicate(&mut self, id: &str, ledger: &Ledger) -> Result<(), Verdict> {
-        self.seen.retain(|(_, at)| age(*at) < ID_TTL);
+        self.seen_ids.retain(|(_, at)| age(*at) < ID_TTL);
 
         let is_active = ledger
             .active()
             .iter()
             .any(|action| action.entry.record.id == id);
-        if is_active || self.seen.iter().any(|(seen, _)| seen == id) {
+        if is_active || self.seen_ids.iter().any(|(seen, _)| seen == id) {
             return reject("the node has already handled this request");
         }
-        if self.seen.len() >= IDS_MAX {
+        if self.seen_ids.len() >= IDS_MAX {
             return reject("the node is receiving too many requests");
         }
-        self.seen.push_back((id.to_owned(), boot_ns()));
+        self.seen_ids.push_back((id.to_owned(), boot_ns()));
         Ok(())
     }
 }

@@ -25,7 +25,7 @@ use tiercel_proto::response::Outcome;
 
 use super::fork::run_in_child;
 use super::ledger::seconds_now;
-use crate::messages::{self, Instance, Verdict};
+use crate::messages::{self, ProcessInstance, Verdict};
 
 /// Evidence retention limits. The oldest evidence is evicted first, but never before `AGE_MIN`, so
 /// that a flood can't erase what was just collected.
@@ -45,9 +45,10 @@ const THREADS_MAX: usize = 16;
 
 const COLLECTORS_MAX: usize = 4;
 
-/// How long the next request, which is usually a kill, waits for a collector.
+/// How long the responder waits for a new collector before it handles the next request, which is
+/// usually a kill.
 const HEAD_START: Duration = Duration::from_millis(250);
-const TIMEOUT_SECONDS: u32 = 20;
+const COLLECTOR_TIMEOUT_SECONDS: u32 = 20;
 
 /// Gets a handle to a file without opening it, so a hung filesystem can't block the call.
 const PATH_ONLY: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
@@ -56,51 +57,52 @@ const PATH_ONLY: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 /// is deleted.
 #[derive(Debug)]
 pub(super) struct EvidenceSource {
-    instance: Instance,
+    instance: ProcessInstance,
     /// The process's `/proc` directory. Holding it open guards against PID reuse.
-    directory: OwnedFd,
+    proc_directory: OwnedFd,
     executable: OwnedFd,
     ancestors: String,
     script: Option<String>,
-    user: u32,
+    effective_uid: u32,
 }
 
 impl EvidenceSource {
     /// Opens the process that currently has `instance`'s PID. The PID may have been reused, so the
     /// caller must then check that `instance` is still running.
     pub(super) fn open(
-        instance: Instance,
+        instance: ProcessInstance,
         ancestors: &str,
         script: Option<&str>,
-        user: u32,
+        effective_uid: u32,
     ) -> Option<Self> {
         // The main thread may have exited while others are still running.
         let threads = fs::read_dir(host_proc().join(format!("{}/task", instance.pid))).ok()?;
-        let (directory, executable) = threads.flatten().take(THREADS_MAX).find_map(|thread| {
-            let directory = open(thread.path(), PATH_ONLY, Mode::empty()).ok()?;
-            let executable = openat(&directory, "exe", PATH_ONLY, Mode::empty()).ok()?;
-            Some((directory, executable))
-        })?;
+        let (proc_directory, executable) =
+            threads.flatten().take(THREADS_MAX).find_map(|thread| {
+                let directory = open(thread.path(), PATH_ONLY, Mode::empty()).ok()?;
+                let executable = openat(&directory, "exe", PATH_ONLY, Mode::empty()).ok()?;
+                Some((directory, executable))
+            })?;
 
         Some(Self {
             instance,
-            directory,
+            proc_directory,
             executable,
             ancestors: ancestors.to_owned(),
             script: script.map(str::to_owned),
-            user,
+            effective_uid,
         })
     }
 }
 
-/// The evidence directory.
+/// The directory that holds all cases.
 #[derive(Debug)]
-pub(super) struct Evidence {
+pub(super) struct EvidenceStore {
     directory: PathBuf,
     cleaned_at: Option<Instant>,
 }
 
-/// A running collector.
+/// A collection in progress, with the socket on which its collector reports.
 #[derive(Debug)]
 pub(super) struct Collection {
     socket: UnixStream,
@@ -114,7 +116,7 @@ enum CollectorReport {
     Finished(Verdict),
 }
 
-impl Evidence {
+impl EvidenceStore {
     pub(super) fn new(responder_directory: &Path) -> Self {
         Self {
             directory: responder_directory.join("evidence"),
@@ -122,13 +124,13 @@ impl Evidence {
         }
     }
 
-    /// Starts a collector. `running` is the number of collectors already running.
+    /// Starts a collector, unless too many are already running.
     pub(super) fn collect(
         &self,
         source: &EvidenceSource,
-        running: usize,
+        running_collectors: usize,
     ) -> Result<Collection, Verdict> {
-        if running >= COLLECTORS_MAX {
+        if running_collectors >= COLLECTORS_MAX {
             return Err(Verdict::rejected(
                 "too many evidence collections are in progress",
             ));
@@ -137,20 +139,20 @@ impl Evidence {
         ours.set_read_timeout(Some(HEAD_START))
             .map_err(Verdict::failed)?;
 
-        // The collector closes all other file descriptors. If it hangs, it must not hold on to
-        // isolation links, the ledger lock or the agent socket.
+        // The collector closes every file descriptor except these. If it hangs, it must not keep an
+        // isolation's BPF links, the ledger lock or the agent socket open.
         let keep_fds = [
             theirs.as_raw_fd(),
-            source.directory.as_raw_fd(),
+            source.proc_directory.as_raw_fd(),
             source.executable.as_raw_fd(),
         ];
         let collector = |sandbox_result| self.run_collector(sandbox_result, source, &theirs);
-        run_in_child(&keep_fds, TIMEOUT_SECONDS, collector).map_err(Verdict::failed)?;
+        run_in_child(&keep_fds, COLLECTOR_TIMEOUT_SECONDS, collector).map_err(Verdict::failed)?;
         drop(theirs);
 
         // Wait until the collector reports, exits or times out.
         recv(&ours, &mut [0], RecvFlags::PEEK).ok();
-        let deadline = Instant::now() + Duration::from_secs(TIMEOUT_SECONDS.into());
+        let deadline = Instant::now() + Duration::from_secs(COLLECTOR_TIMEOUT_SECONDS.into());
         Ok(Collection {
             socket: ours,
             deadline,
@@ -217,23 +219,23 @@ impl Evidence {
         ));
     }
 
-    /// Saves the evidence and returns the record's detail: the directory, plus each program's size
-    /// and hash.
+    /// Saves the evidence and returns a summary for the response record: the case directory, plus
+    /// the size and hash of the executable and script.
     fn write_case(
         &self,
         source: &EvidenceSource,
         responder: &UnixStream,
     ) -> anyhow::Result<String> {
-        let process = fd_path(&source.directory);
-        let Instance {
+        let proc_path = fd_path(&source.proc_directory);
+        let ProcessInstance {
             pid,
             started_boot_ns,
         } = source.instance;
-        let root = open(process.join("root"), PATH_ONLY, Mode::empty());
+        let root = open(proc_path.join("root"), PATH_ONLY, Mode::empty());
         let process_details = [
             ("ancestors", source.ancestors.clone().into_bytes()),
-            ("descriptors", list_descriptors(&process).into_bytes()),
-            ("maps", read_details(&process.join("maps"))),
+            ("descriptors", list_descriptors(&proc_path).into_bytes()),
+            ("maps", read_details(&proc_path.join("maps"))),
             (
                 "sockets",
                 join_lines(ip_sockets(ProcessKey {
@@ -255,7 +257,7 @@ impl Evidence {
                 "script",
                 result
                     .map_err(Into::into)
-                    .and_then(|fd| open_script(&fd, source.user)),
+                    .and_then(|fd| open_script(&fd, source.effective_uid)),
             )
         }));
         let sizes = programs
@@ -348,8 +350,8 @@ fn join_lines(lines: impl IntoIterator<Item = String>) -> String {
     lines.into_iter().map(|line| line + "\n").collect()
 }
 
-fn list_descriptors(process: &Path) -> String {
-    let entries = fs::read_dir(process.join("fd"))
+fn list_descriptors(proc_path: &Path) -> String {
+    let entries = fs::read_dir(proc_path.join("fd"))
         .into_iter()
         .flatten()
         .flatten();
@@ -380,11 +382,12 @@ fn open_program(fd: &OwnedFd) -> anyhow::Result<(File, u64)> {
 
 /// Opens a script only if the process's user can read it. Otherwise the process could replace its
 /// script with a link to a secret, leaking the secret's hash into the record.
-fn open_script(fd: &OwnedFd, user: u32) -> anyhow::Result<(File, u64)> {
+fn open_script(fd: &OwnedFd, effective_uid: u32) -> anyhow::Result<(File, u64)> {
     const WORLD_READABLE: u32 = 0o004;
 
     let metadata = fs::metadata(fd_path(fd))?;
-    let may_read = [0, metadata.uid()].contains(&user) || metadata.mode() & WORLD_READABLE != 0;
+    let may_read =
+        [0, metadata.uid()].contains(&effective_uid) || metadata.mode() & WORLD_READABLE != 0;
     ensure!(may_read, "the path now points to another user's file");
     open_program(fd)
 }
@@ -427,7 +430,7 @@ mod tests {
     #[test]
     fn evidence_is_deleted_after_two_weeks() {
         let directory = tempfile::tempdir().unwrap();
-        let mut evidence = Evidence::new(directory.path());
+        let mut evidence = EvidenceStore::new(directory.path());
         let [recent, old] = [13, 15].map(|days| {
             let case = evidence.directory.join(days.to_string());
             fs::create_dir_all(&case).unwrap();

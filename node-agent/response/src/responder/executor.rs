@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use rustix::thread::{CapabilitySet, capabilities};
 use tiercel_agent_capture::{Isolation, Links, ProcessIter, ProcessIterError};
-use tiercel_agent_host::host_files::has_host_pids;
+use tiercel_agent_host::host_files::is_in_host_pid_namespace;
 use tiercel_proto::error::Chain;
 use tiercel_proto::response::{Action, Outcome};
 
@@ -16,12 +16,12 @@ use super::evidence::EvidenceSource;
 use super::processes::{Processes, identify};
 use super::protection::{self, OwnPids};
 use crate::config::{Protect, ResponderSettings};
-use crate::messages::{ActionScope, Instance, Request, Subject, Verdict};
+use crate::messages::{ActionScope, ProcessInstance, Request, Subject, Verdict};
 
 const NO_CGROUP_KILL: &str = "killing a container requires cgroup.kill (Linux 5.14 or later)";
 
-/// Plans and performs actions. Each `Result` holds a kernel facility or the reason that it's
-/// unavailable.
+/// Plans and performs actions. Each `Result` field holds either a kernel facility or the reason why
+/// it's unavailable.
 #[derive(Debug)]
 pub(super) struct Executor {
     processes: Result<Processes, Unavailable>,
@@ -56,7 +56,7 @@ pub(super) enum Plan {
     Pause(Vec<Cgroup>),
     Kill {
         cgroups: Vec<Cgroup>,
-        processes: Vec<Instance>,
+        processes: Vec<ProcessInstance>,
     },
 }
 
@@ -72,7 +72,7 @@ impl Plan {
 #[derive(Debug, Default)]
 pub(super) struct ActionResult {
     pub(super) detail: String,
-    /// Set for an isolation.
+    /// For an isolation, the BPF links that keep it in effect.
     pub(super) links: Option<Links>,
 }
 
@@ -103,7 +103,7 @@ impl Executor {
             is_held.then_some(()).ok_or(Unavailable::Capability(name))
         };
 
-        let processes = if has_host_pids() {
+        let processes = if is_in_host_pid_namespace() {
             ProcessIter::load_standalone()
                 .map(Processes)
                 .map_err(Unavailable::ProcessIter)
@@ -178,8 +178,13 @@ impl Executor {
             ActionScope::Evidence {
                 ancestors,
                 script,
-                user,
-            } => EvidenceSource::open(subject.instance, ancestors, script.as_deref(), *user),
+                effective_uid,
+            } => EvidenceSource::open(
+                subject.instance,
+                ancestors,
+                script.as_deref(),
+                *effective_uid,
+            ),
             ActionScope::Processes(_) | ActionScope::Login { .. } | ActionScope::Container(_) => {
                 None
             }
@@ -201,7 +206,7 @@ impl Executor {
             ActionScope::Processes(_) => self.plan_kill(Vec::new(), alive),
             ActionScope::Container(path) => {
                 let cgroups = self.find_cgroups(std::slice::from_ref(path), is_subject_alive)?;
-                self.check_members(&cgroups, |pid| self.own_pids.protection_for(pid))?;
+                self.check_no_protected_members(&cgroups, |pid| self.own_pids.protection_for(pid))?;
                 if action != Action::Kill {
                     return self.plan_reversible(action, cgroups);
                 }
@@ -224,7 +229,7 @@ impl Executor {
                     let as_list = std::slice::from_ref(cgroup);
                     self.cgroup_root().is_some_and(|root| root.can_kill(cgroup))
                         && self
-                            .check_members(as_list, |pid| {
+                            .check_no_protected_members(as_list, |pid| {
                                 current_protection(pid, self.own_pids, protect)
                             })
                             .is_ok()
@@ -233,7 +238,7 @@ impl Executor {
             }
             ActionScope::Login { cgroups: paths, .. } => {
                 let cgroups = self.login_cgroups(paths, alive)?;
-                self.check_members(&cgroups, |pid| {
+                self.check_no_protected_members(&cgroups, |pid| {
                     current_protection(pid, self.own_pids, protect)
                 })?;
                 self.plan_reversible(action, cgroups)
@@ -241,9 +246,9 @@ impl Executor {
         }
     }
 
-    /// Rejects a request if its process or container is protected. Checks the process both now and
-    /// as of the event, because what was `runc init` then may now be running the container's
-    /// command.
+    /// Rejects a request if its process or container is protected. The process must be unprotected
+    /// both now and at the time of the event. For example, a process that was `runc init` during
+    /// the event may now be running the container's command.
     fn check_subject(
         &self,
         subject: &Subject,
@@ -269,17 +274,20 @@ impl Executor {
         reason.map_or(Ok(()), |reason| Err(Verdict::rejected(reason)))
     }
 
-    /// Returns the populated cgroups among `paths`. If there are none, the target is gone, unless
-    /// `is_running` shows that one of its processes is still alive. In that case, the action is
-    /// unsupported.
-    fn find_cgroups(&self, paths: &[String], is_running: bool) -> Result<Vec<Cgroup>, Verdict> {
+    /// Returns the populated cgroups among `paths`. If there are none, the verdict is `Gone`, or
+    /// `Unsupported` if the target still has a live process.
+    fn find_cgroups(
+        &self,
+        paths: &[String],
+        has_live_process: bool,
+    ) -> Result<Vec<Cgroup>, Verdict> {
         let root = require_facility(self.cgroups.as_ref())?;
         let existing = paths.iter().filter_map(|path| root.cgroup(path));
         let populated = Vec::from_iter(existing.filter(|cgroup| root.is_populated(cgroup)));
 
         if !populated.is_empty() {
             Ok(populated)
-        } else if is_running {
+        } else if has_live_process {
             Err(Verdict::new(
                 Outcome::Unsupported,
                 "it is not in the cgroup v2 hierarchy",
@@ -294,7 +302,7 @@ impl Executor {
     fn login_cgroups(
         &mut self,
         paths: &[String],
-        members: Vec<Instance>,
+        members: Vec<ProcessInstance>,
     ) -> Result<Vec<Cgroup>, Verdict> {
         let root = require_facility(self.cgroups.as_ref())?;
         let cgroups = Vec::from_iter(paths.iter().filter_map(|path| root.cgroup(path)));
@@ -317,7 +325,7 @@ impl Executor {
         self.find_cgroups(paths, false)
     }
 
-    fn check_members(
+    fn check_no_protected_members(
         &self,
         cgroups: &[Cgroup],
         protection: impl Fn(u32) -> Option<&'static str>,
@@ -335,7 +343,11 @@ impl Executor {
         }
     }
 
-    fn plan_kill(&self, cgroups: Vec<Cgroup>, processes: Vec<Instance>) -> Result<Plan, Verdict> {
+    fn plan_kill(
+        &self,
+        cgroups: Vec<Cgroup>,
+        processes: Vec<ProcessInstance>,
+    ) -> Result<Plan, Verdict> {
         require_facility(self.signals.as_ref())?;
         if cgroups.is_empty() && processes.is_empty() {
             return Err(Verdict::gone());
@@ -398,7 +410,7 @@ impl Executor {
     fn kill(
         &mut self,
         cgroups: &[Cgroup],
-        members: Vec<Instance>,
+        members: Vec<ProcessInstance>,
         protect: &Protect,
     ) -> Result<ActionResult, Verdict> {
         for cgroup in cgroups {
@@ -412,7 +424,7 @@ impl Executor {
         let result = require_facility(self.processes.as_mut())?
             .kill(members, is_spared)
             .map_err(Verdict::failed)?;
-        if result.truncated {
+        if result.has_survivors {
             return Err(Verdict::failed(
                 "its processes are forking faster than they can be killed",
             ));

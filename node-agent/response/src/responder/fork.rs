@@ -1,4 +1,4 @@
-//! The syscalls for forking a collector. This is the responder's only unsafe code.
+//! Forks the child processes that collect evidence. This is the responder's only unsafe code.
 
 use std::fs;
 use std::io;
@@ -49,7 +49,7 @@ fn close_all_but(keep_fds: &[RawFd]) -> io::Result<()> {
 
 /// Schedules a SIGALRM, which terminates the process.
 fn terminate_after(seconds: u32) {
-    let limit = libc::itimerval {
+    let timer = libc::itimerval {
         it_interval: libc::timeval {
             tv_sec: 0,
             tv_usec: 0,
@@ -59,12 +59,12 @@ fn terminate_after(seconds: u32) {
             tv_usec: 0,
         },
     };
-    // SAFETY: `limit` is fully initialized, and the old-value pointer may be null.
+    // SAFETY: `timer` is fully initialized, and the old-value pointer may be null.
     unsafe {
         libc::syscall(
             libc::SYS_setitimer,
             libc::ITIMER_REAL,
-            &raw const limit,
+            &raw const timer,
             0_usize,
         )
     };

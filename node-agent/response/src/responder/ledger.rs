@@ -1,5 +1,6 @@
-//! The responder's persistent state: the budget, active actions, origins that raised alerts, and
-//! records that the agent may not have stored.
+//! The ledger is the responder's persistent state: budget usage, active actions, *offenders*
+//! (origins that raised alerts) and *unreported* records. Each record gets a sequence number, its
+//! *receipt*, and counts as unreported until the agent confirms that receipt.
 //!
 //! Actions are written to the ledger before they're performed. A full disk must not block an
 //! action, so each save overwrites a preallocated spare file and then swaps it with the ledger. The
@@ -50,7 +51,7 @@ pub(super) struct ActiveAction {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct LedgerState {
-    /// The timestamps of the actions taken in the last hour.
+    /// The spent part of the hourly budget, with one timestamp per action.
     pub(super) spent: Vec<u64>,
     /// When the ledger was found to be corrupt. Budget usage for the preceding hour is unknown.
     corrupted_at: Option<u64>,
@@ -60,7 +61,7 @@ pub(super) struct LedgerState {
     pub(super) active: Vec<ActiveAction>,
     /// Alert timestamps, keyed by origin digest.
     offenders: BTreeMap<String, u64>,
-    /// Records that the agent hasn't confirmed yet, keyed by receipt.
+    /// Keyed by receipt.
     unreported: BTreeMap<u64, ResponseEntry>,
     last_receipt: u64,
 }
@@ -168,7 +169,7 @@ impl Ledger {
         self.save_best_effort();
     }
 
-    pub(super) fn spent_in_last_hour(&self) -> usize {
+    pub(super) fn actions_in_last_hour(&self) -> usize {
         match self.state.corrupted_at {
             Some(_) => usize::MAX,
             None => self.state.spent.len(),
@@ -223,7 +224,7 @@ impl Ledger {
         Ok(receipt)
     }
 
-    /// Replaces the intent with the result.
+    /// Replaces the placeholder record that [`Self::begin`] stored with the action's result.
     pub(super) fn complete(&mut self, receipt: u64, entry: &ResponseEntry) {
         self.state.unreported.insert(receipt, entry.clone());
         self.save_best_effort();
@@ -236,7 +237,8 @@ impl Ledger {
     }
 
     /// Undoes the active action with `request`'s ID, and returns the receipt and record. If a pause
-    /// can't be undone, it remains active and expires again at `retry_boot_ns`.
+    /// can't be undone, it remains active, and its expiration is moved to `retry_boot_ns` so that
+    /// the undo is retried.
     pub(super) fn undo(
         &mut self,
         request: Record,
@@ -302,7 +304,8 @@ impl Ledger {
         }
     }
 
-    /// Failures are reported through the health component and retried on the next tick.
+    /// Saves the ledger. A failure is reported by [`Self::problem`] and retried by
+    /// [`Self::maintain`].
     fn save_best_effort(&mut self) {
         drop(self.save());
     }
@@ -405,14 +408,14 @@ mod tests {
                 .detail
                 .contains("may have been taken")
         );
-        assert_eq!(ledger.spent_in_last_hour(), 1);
+        assert_eq!(ledger.actions_in_last_hour(), 1);
 
         // Set the clock back a year, then advance it.
         let past = seconds_now() - 365 * OFFENDER_TTL_SECONDS;
         ledger.state.prune(past);
-        assert_eq!(ledger.spent_in_last_hour(), 1);
+        assert_eq!(ledger.actions_in_last_hour(), 1);
         ledger.state.prune(past + HOUR_SECONDS);
-        assert_eq!(ledger.spent_in_last_hour(), 0);
+        assert_eq!(ledger.actions_in_last_hour(), 0);
         assert!(ledger.is_offender(&Origin::new()));
         ledger.state.prune(past + OFFENDER_TTL_SECONDS);
         assert!(!ledger.is_offender(&Origin::new()));
@@ -425,7 +428,7 @@ mod tests {
 
         for _ in 0..2 {
             let ledger = Ledger::open(directory.path()).unwrap();
-            assert_eq!(ledger.spent_in_last_hour(), usize::MAX);
+            assert_eq!(ledger.actions_in_last_hour(), usize::MAX);
             assert!(ledger.problem().is_some());
         }
     }

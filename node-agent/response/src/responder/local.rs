@@ -20,7 +20,8 @@ const REQUEST_FILE: &str = "undo-all";
 
 const UNDO_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A request to undo all actions. Dropping it signals completion to the requester.
+/// A request to undo all actions. Dropping it deletes the request file, which signals completion to
+/// the requester.
 #[derive(Debug)]
 pub(super) struct UndoRequest(PathBuf);
 

@@ -30,7 +30,7 @@ use tiercel_agent_host::{memory, seccomp};
 use tiercel_proto::response::{Action, Outcome, Record};
 
 use self::checks::Checks;
-use self::evidence::{Collection, Evidence};
+use self::evidence::{Collection, EvidenceStore};
 pub use self::executor::preflight_errors;
 use self::executor::{Executor, Plan};
 use self::ledger::{ActiveAction, Ledger};
@@ -44,14 +44,14 @@ use crate::config::ResponderSettings;
 
 pub(super) const PROCESS_NAME: &CStr = c"tiercel-respond";
 
-/// How often to check for expired actions and save minor ledger changes.
+/// How often to check for expired actions and save pending ledger changes.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// If the agent stops reading for this long, we treat it as dead so that it can't prolong a pause.
+/// If the agent doesn't read from its socket for this long, we treat it as dead. Otherwise, a
+/// blocked write could keep a target paused indefinitely.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The delay before retrying a failed undo.
-const UNDO_RETRY_NS: u64 = 60_000_000_000;
+const UNDO_RETRY_DELAY_NS: u64 = 60_000_000_000;
 
 /// The responder's entry point. Runs until the agent stops.
 ///
@@ -72,7 +72,7 @@ pub fn serve() -> anyhow::Result<()> {
     // Never leave anything paused, no matter how the connection ends.
     let result = responder.run();
     responder.undo_all("the agent stopped");
-    // Save any offenders recorded since the last tick.
+    // Save any ledger changes made since the last tick.
     responder.ledger.maintain();
     Ok(result?)
 }
@@ -80,11 +80,11 @@ pub fn serve() -> anyhow::Result<()> {
 #[derive(Debug)]
 struct Responder {
     settings: ResponderSettings,
-    agent: UnixStream,
+    agent_socket: UnixStream,
     checks: Checks,
     executor: Executor,
     ledger: Ledger,
-    evidence: Evidence,
+    evidence: EvidenceStore,
     /// Each isolation's BPF links, by action ID. Closing the links lifts the isolation.
     isolations: Vec<(String, Links)>,
     collections: Vec<(Collection, ResponseEntry, Option<ReplyId>)>,
@@ -101,7 +101,7 @@ enum Progress {
 }
 
 impl Responder {
-    fn start(settings: ResponderSettings, agent: UnixStream) -> anyhow::Result<Self> {
+    fn start(settings: ResponderSettings, agent_socket: UnixStream) -> anyhow::Result<Self> {
         let ledger = Ledger::open(&settings.directory)?;
         memory::raise_locked_memory_limit();
         let executor = Executor::open(&settings);
@@ -114,9 +114,9 @@ impl Responder {
 
         Ok(Self {
             checks: Checks::new(),
-            evidence: Evidence::new(&settings.directory),
+            evidence: EvidenceStore::new(&settings.directory),
             settings,
-            agent,
+            agent_socket,
             executor,
             ledger,
             isolations: Vec::new(),
@@ -132,7 +132,7 @@ impl Responder {
             pid: own_host_pid(),
             status: self.status(),
         };
-        messages::send(&self.agent, &greeting)?;
+        messages::send(&self.agent_socket, &greeting)?;
 
         // The previous run may have exited before its last records reached the spool.
         for (receipt, entry) in self.ledger.unreported() {
@@ -143,9 +143,9 @@ impl Responder {
         let mut ticked_at = Instant::now();
         while !self.is_disconnected {
             if self.wait_for_command()? {
-                match messages::receive(&self.agent)? {
+                match messages::receive(&self.agent_socket)? {
                     Command::Act(request) => self.handle(*request),
-                    Command::Undo { request, reply } => self.undo_for_user(*request, reply),
+                    Command::Undo { request, reply_id } => self.undo_for_user(*request, reply_id),
                     Command::RecordOffender(origin) => self.ledger.record_offender(&origin),
                     Command::Suspend(is_suspended) => self.set_suspended(is_suspended),
                     Command::Confirm(receipt) => self.ledger.confirm(receipt),
@@ -163,14 +163,14 @@ impl Responder {
         Ok(())
     }
 
-    /// Waits for the agent, a collector or the next tick. Returns whether the agent's socket is
-    /// readable.
+    /// Waits for a message from the agent or an evidence collector, for at most one tick. Returns
+    /// whether the agent's socket is readable.
     fn wait_for_command(&self) -> io::Result<bool> {
         let collectors = self
             .collections
             .iter()
             .map(|(collection, _, _)| collection.socket());
-        let sockets = std::iter::once(&self.agent).chain(collectors);
+        let sockets = std::iter::once(&self.agent_socket).chain(collectors);
         let mut poll_fds = Vec::from_iter(sockets.map(|socket| PollFd::new(socket, PollFlags::IN)));
 
         let timeout = Timespec::try_from(TICK_INTERVAL).map_err(io::Error::other)?;
@@ -201,10 +201,12 @@ impl Responder {
     }
 
     fn handle(&mut self, request: Request) {
-        let (reply, is_preview) = match request.cause {
+        let (reply_id, is_preview) = match request.cause {
             Cause::User {
-                reply, is_preview, ..
-            } => (Some(reply), is_preview),
+                reply_id,
+                is_preview,
+                ..
+            } => (Some(reply_id), is_preview),
             Cause::Policy { .. } => (None, false),
         };
 
@@ -214,14 +216,14 @@ impl Responder {
             Ok(Progress::Finished(verdict, receipt)) => {
                 let entry = entry.with_verdict(verdict);
                 self.ledger.complete(receipt, &entry);
-                self.report_decision(entry, reply, Some(receipt));
+                self.report_decision(entry, reply_id, Some(receipt));
             }
             Ok(Progress::Collecting(collection)) => {
-                self.collections.push((collection, entry, reply))
+                self.collections.push((collection, entry, reply_id))
             }
             Err(verdict) => self.send(&Report::Decision(Box::new(Decision {
                 entry: entry.with_verdict(verdict),
-                reply,
+                reply_id,
                 is_preview,
                 receipt: None,
             }))),
@@ -248,11 +250,11 @@ impl Responder {
 
         // Record the intent first, so that the ledger shows what was in progress if the responder
         // crashes.
-        let duration = u64::try_from(self.settings.duration.as_nanos()).unwrap_or(u64::MAX);
+        let duration_ns = u64::try_from(self.settings.duration.as_nanos()).unwrap_or(u64::MAX);
         let active = action.is_reversible().then(|| ActiveAction {
             entry: request.entry.clone(),
             cgroups: plan.cgroups().to_vec(),
-            expires_boot_ns: boot_ns().saturating_add(duration),
+            expires_boot_ns: boot_ns().saturating_add(duration_ns),
         });
         let receipt = self
             .ledger
@@ -288,14 +290,14 @@ impl Responder {
             return Some(reason);
         }
         if let Cause::Policy {
-            dry_run: Some(reason),
+            dry_run_reason: Some(reason),
             ..
         } = &request.cause
         {
             return Some(reason.clone());
         }
 
-        let Some(reason) = self.exhausted_budget(request.action()) else {
+        let Some(reason) = self.budget_exhausted_reason(request.action()) else {
             return is_preview.then(String::new);
         };
         if !is_preview && self.ledger.take_budget_alert() {
@@ -313,13 +315,13 @@ impl Responder {
             .then(|| "response is suspended in the cluster".to_owned())
     }
 
-    fn exhausted_budget(&self, action: Action) -> Option<String> {
+    fn budget_exhausted_reason(&self, action: Action) -> Option<String> {
         let ResponderSettings {
             per_hour_max,
             active_max,
             ..
         } = self.settings;
-        if action != Action::Collect && self.ledger.spent_in_last_hour() >= per_hour_max {
+        if action != Action::Collect && self.ledger.actions_in_last_hour() >= per_hour_max {
             return Some(format!(
                 "the node has exhausted its budget of {per_hour_max} actions per hour"
             ));
@@ -330,10 +332,10 @@ impl Responder {
     }
 
     fn finish_collections(&mut self) {
-        for (collection, entry, reply) in std::mem::take(&mut self.collections) {
+        for (collection, entry, reply_id) in std::mem::take(&mut self.collections) {
             match collection.result() {
-                Some(verdict) => self.report_decision(entry.with_verdict(verdict), reply, None),
-                None => self.collections.push((collection, entry, reply)),
+                Some(verdict) => self.report_decision(entry.with_verdict(verdict), reply_id, None),
+                None => self.collections.push((collection, entry, reply_id)),
             }
         }
     }
@@ -356,18 +358,18 @@ impl Responder {
         }
     }
 
-    fn undo_for_user(&mut self, request: Record, reply: ReplyId) {
-        self.undo(request, Verdict::new(Outcome::Undone, ""), Some(reply));
+    fn undo_for_user(&mut self, request: Record, reply_id: ReplyId) {
+        self.undo(request, Verdict::new(Outcome::Undone, ""), Some(reply_id));
     }
 
     /// Undoes an active action. `request` identifies the action and the requester.
-    fn undo(&mut self, request: Record, verdict: Verdict, reply: Option<ReplyId>) {
+    fn undo(&mut self, request: Record, verdict: Verdict, reply_id: Option<ReplyId>) {
         self.isolations.retain(|(id, _)| *id != request.id);
 
-        let retry_at = boot_ns() + UNDO_RETRY_NS;
+        let retry_at = boot_ns() + UNDO_RETRY_DELAY_NS;
         let root = self.executor.cgroup_root();
         if let Some((receipt, entry)) = self.ledger.undo(request, verdict, root, retry_at) {
-            self.report_decision(entry, reply, Some(receipt));
+            self.report_decision(entry, reply_id, Some(receipt));
         }
     }
 
@@ -377,11 +379,11 @@ impl Responder {
 
         let active = self.ledger.active().iter();
         Status {
-            run: self.checks.run,
+            run_id: self.checks.run_id,
             is_suspended: self.ledger.is_suspended(),
-            dry_run: self
+            dry_run_reason: self
                 .node_dry_run_reason()
-                .or_else(|| self.exhausted_budget(Action::Kill)),
+                .or_else(|| self.budget_exhausted_reason(Action::Kill)),
             problems,
             active: active
                 .map(|action| (action.entry.clone(), action.expires_boot_ns))
@@ -402,13 +404,13 @@ impl Responder {
     fn report_decision(
         &mut self,
         entry: ResponseEntry,
-        reply: Option<ReplyId>,
+        reply_id: Option<ReplyId>,
         receipt: Option<u64>,
     ) {
         self.report_status();
         let decision = Decision {
             entry,
-            reply,
+            reply_id,
             is_preview: false,
             receipt,
         };
@@ -416,7 +418,8 @@ impl Responder {
     }
 
     fn send(&mut self, report: &Report) {
-        self.is_disconnected = self.is_disconnected || messages::send(&self.agent, report).is_err();
+        self.is_disconnected =
+            self.is_disconnected || messages::send(&self.agent_socket, report).is_err();
     }
 }
 

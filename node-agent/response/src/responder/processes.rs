@@ -21,7 +21,7 @@ use tiercel_detection::event::{NANOSECONDS_PER_TICK, ProcessKey};
 use tiercel_ebpf::abi::RunningProcess;
 
 use super::protection::{is_runtime, is_sshd};
-use crate::messages::{Identity, Instance};
+use crate::messages::{Identity, ProcessInstance};
 
 /// The maximum number of open pidfds. Well below the typical file descriptor limit.
 const PIDFDS_MAX: usize = 256;
@@ -30,9 +30,9 @@ const PIDFDS_MAX: usize = 256;
 /// queues their children.
 const ROUNDS_MAX: usize = 256;
 
-/// The maximum depth of the agent's descendants. The agent spawns the supervisor, which spawns
-/// workers, which spawn `getent`.
-const HELPER_DEPTH_MAX: usize = 3;
+/// The maximum depth of the agent's descendants. The agent spawns a supervisor process, which
+/// spawns workers, which spawn `getent`.
+const AGENT_DESCENDANT_DEPTH_MAX: usize = 3;
 
 #[derive(Debug)]
 pub(super) struct Processes(pub(super) ProcessIter);
@@ -41,8 +41,8 @@ pub(super) struct Processes(pub(super) ProcessIter);
 pub(super) struct KillResult {
     pub(super) killed: usize,
     pub(super) spared: usize,
-    /// Whether some processes survived because they forked too quickly.
-    pub(super) truncated: bool,
+    /// Set if the processes forked faster than they could be killed.
+    pub(super) has_survivors: bool,
 }
 
 impl Processes {
@@ -51,11 +51,14 @@ impl Processes {
     }
 
     /// Returns the instances that are still running. Never includes kernel threads.
-    pub(super) fn alive(&mut self, instances: &[Instance]) -> io::Result<Vec<Instance>> {
+    pub(super) fn alive(
+        &mut self,
+        instances: &[ProcessInstance],
+    ) -> io::Result<Vec<ProcessInstance>> {
         let mut running = self.running()?;
         running.sort_unstable_by_key(|process| process.pid);
 
-        let is_alive = |instance: &&Instance| {
+        let is_alive = |instance: &&ProcessInstance| {
             let found = running.binary_search_by_key(&instance.pid, |process| process.pid);
             found.is_ok_and(|index| matches_start_time(instance, running[index].started_boot_ns))
         };
@@ -68,7 +71,7 @@ impl Processes {
     /// Each process is stopped before its children are listed, so that it can't fork again.
     pub(super) fn kill(
         &mut self,
-        roots: Vec<Instance>,
+        roots: Vec<ProcessInstance>,
         is_spared: impl Fn(u32) -> bool,
     ) -> io::Result<KillResult> {
         let mut result = KillResult::default();
@@ -95,7 +98,7 @@ impl Processes {
                 .filter(|process| is_parent(process.parent_pid))
             {
                 if seen.insert(child.pid) {
-                    pending.push(Instance {
+                    pending.push(ProcessInstance {
                         pid: child.pid,
                         started_boot_ns: child.started_boot_ns,
                     });
@@ -103,12 +106,12 @@ impl Processes {
             }
         }
 
-        result.truncated = !pending.is_empty();
+        result.has_survivors = !pending.is_empty();
         Ok(result)
     }
 
     /// Returns the PID and a pidfd for each instance that is still running.
-    fn open_pidfds(&mut self, instances: &[Instance]) -> io::Result<Vec<(u32, OwnedFd)>> {
+    fn open_pidfds(&mut self, instances: &[ProcessInstance]) -> io::Result<Vec<(u32, OwnedFd)>> {
         let mut pidfds = Vec::new();
         for instance in instances {
             let pid = i32::try_from(instance.pid).ok().and_then(Pid::from_raw);
@@ -129,7 +132,7 @@ impl Processes {
 
 /// Returns whether an instance has this start time, either exactly or rounded down to a clock tick.
 /// For processes that predate the agent, we only have the rounded time from `/proc`.
-fn matches_start_time(instance: &Instance, started_boot_ns: u64) -> bool {
+fn matches_start_time(instance: &ProcessInstance, started_boot_ns: u64) -> bool {
     let rounded_ns = started_boot_ns - started_boot_ns % NANOSECONDS_PER_TICK;
     [started_boot_ns, rounded_ns].contains(&instance.started_boot_ns)
 }
@@ -150,19 +153,22 @@ fn signal_all(pidfds: &[(u32, OwnedFd)], signal: Signal) -> io::Result<usize> {
 
 /// Returns the current identities of a process and its parent.
 ///
-/// Reading `/proc/PID/stat` blocks during an exec, which a user-controlled filesystem can stall
-/// forever. We therefore only read it for a runtime's children and for sshd running as root.
+/// Reading `/proc/PID/stat` blocks during an exec, and a user-controlled filesystem can stall an
+/// exec forever. We therefore only read that file for a container runtime's children and for sshd
+/// running as root.
 pub(super) fn identify(pid: u32) -> Option<(Identity, Option<Identity>)> {
     let mut identity = read_identity(pid)?;
     let parent_pid = read_parent_pid(pid)?;
 
-    let agent = std::os::unix::process::parent_id();
+    let agent_pid = std::os::unix::process::parent_id();
     let ancestors = std::iter::successors(Some(parent_pid), |pid| read_parent_pid(*pid));
-    identity.is_agent_descendant = ancestors.take(HELPER_DEPTH_MAX).any(|pid| pid == agent);
+    identity.is_agent_descendant = ancestors
+        .take(AGENT_DESCENDANT_DEPTH_MAX)
+        .any(|pid| pid == agent_pid);
 
     // Inspecting the agent would be reported as tampering.
     let parent = Some(parent_pid)
-        .filter(|pid| *pid != agent)
+        .filter(|pid| *pid != agent_pid)
         .and_then(read_identity);
     if parent.as_ref().is_some_and(is_runtime) {
         let stat = Process::new_with_root(proc_directory(pid)).and_then(|process| process.stat());
@@ -198,7 +204,7 @@ fn read_parent_pid(pid: u32) -> Option<u32> {
 
 fn read_identity(pid: u32) -> Option<Identity> {
     let directory = proc_directory(pid);
-    let effective_user = status_number(pid, "Uid:", 1)?;
+    let effective_uid = status_number(pid, "Uid:", 1)?;
 
     // An upgrade can replace the executable of a running service.
     let exe = fs::read_link(directory.join("exe")).unwrap_or_default();
@@ -217,7 +223,7 @@ fn read_identity(pid: u32) -> Option<Identity> {
         is_on_host: container_id_in_path(&cgroup).is_none()
             && shares_namespace("ns/pid")
             && shares_namespace("ns/user"),
-        is_root: effective_user == 0,
+        is_root: effective_uid == 0,
         cgroup: cgroup.to_string(),
         ..Identity::default()
     })
@@ -256,11 +262,11 @@ mod tests {
         (child > 0).then(|| nix::unistd::Pid::from_raw(child.try_into().unwrap()))
     }
 
-    fn instance(processes: &mut Processes, pid: nix::unistd::Pid) -> Instance {
+    fn instance(processes: &mut Processes, pid: nix::unistd::Pid) -> ProcessInstance {
         let pid = pid.as_raw().unsigned_abs();
         let running = processes.running().unwrap();
         let found = running.iter().find(|process| process.pid == pid).unwrap();
-        Instance {
+        ProcessInstance {
             pid,
             started_boot_ns: found.started_boot_ns,
         }

@@ -91,9 +91,7 @@ pub(crate) fn for_program(
         || is_tiercel && (process.is_root || is_service(process, "tiercel-"))
     {
         Some("part of Tiercel")
-    } else if is_runtime(process)
-        || parent.is_some_and(|parent| is_starting_container(process, parent))
-    {
+    } else if is_runtime(process) || parent.is_some_and(|parent| is_runc_init(process, parent)) {
         Some("a container runtime or the kubelet")
     } else if name.is_some_and(|name| name.starts_with("systemd"))
         && is_service(process, "systemd-")
@@ -161,10 +159,10 @@ pub(super) fn is_sshd(process: &Identity) -> bool {
     process.is_root && installed_name(process) == Some("sshd")
 }
 
-/// Detects `runc init`, a child of the runtime that runs a copy of the runtime's binary from memory
-/// or from a mount with no path. Inside the container, it remains a fork until it executes the
-/// command.
-fn is_starting_container(process: &Identity, parent: &Identity) -> bool {
+/// Returns whether a process is `runc init`: a child of the runtime that runs a copy of the
+/// runtime's binary, either from memory or from a mount with no path. A process inside the
+/// container only qualifies if it hasn't called exec since it was forked.
+fn is_runc_init(process: &Identity, parent: &Identity) -> bool {
     let name = file_name(&process.exe_path);
     let is_oci_runtime =
         name.is_empty() || OCI_RUNTIMES.contains(&name) || process.exe_path.contains("_cloned:");

@@ -9,8 +9,9 @@ use tiercel_read_buffer::{self, ReadBuffer, read_u32_le};
 
 use super::ScapError;
 
-/// A block's framing overhead: the type, plus the length before and after the body.
-const FRAME_BYTES: u32 = 12;
+/// A block's framing overhead: the type and the total length, which is stored both before and after
+/// the body.
+const FRAMING_BYTES: u32 = 12;
 
 /// The maximum block length. Writers keep most blocks under 64 KiB, but process lists and plugin
 /// payloads can reach a few megabytes.
@@ -98,7 +99,7 @@ impl Blocks {
         let (Some(kind), Some(length)) = (read_u32_le(head, 0), read_u32_le(head, 4)) else {
             return Err(malformed("the file is truncated"));
         };
-        if length < FRAME_BYTES || length % 4 != 0 || length > BLOCK_BYTES_MAX {
+        if length < FRAMING_BYTES || length % 4 != 0 || length > BLOCK_BYTES_MAX {
             return Err(malformed("invalid block length"));
         }
 

@@ -4,14 +4,15 @@
 use rustc_hash::FxHashMap;
 use serde_json::json;
 
-use super::conversion::{ConversionRule, Step};
+use super::conversion::{ConversionRule, ParameterSource};
 use super::tables::{self, EventRow};
 use super::{CapturedEvent, Values};
 
 /// The maximum number of enter events waiting for their exit events. Each thread has at most one.
 const ENTER_EVENTS_MAX: usize = 65_536;
 
-/// The maximum number of conversions per event. Must cover the longest chain in the table.
+/// The maximum number of conversions applied to one event. Must cover the longest chain of
+/// conversions in `tables/conversions.rs`.
 const CONVERSIONS_MAX: usize = 16;
 
 /// Backing bytes for numeric parameters that default to zero.
@@ -22,7 +23,7 @@ static ZEROS: [u8; 16] = [0; 16];
 pub(super) struct Converter {
     enter_events: FxHashMap<i64, EnterEvent>,
     /// The most recently removed enter event's buffer, kept for reuse.
-    spare: Values,
+    spare_buffer: Values,
 }
 
 #[derive(Debug)]
@@ -67,8 +68,10 @@ impl Converter {
             match conversion.rule {
                 // Swap in the spare buffer to avoid an allocation.
                 ConversionRule::Store => {
-                    let values =
-                        std::mem::replace(&mut event.values, std::mem::take(&mut self.spare));
+                    let values = std::mem::replace(
+                        &mut event.values,
+                        std::mem::take(&mut self.spare_buffer),
+                    );
                     self.store(event, values);
                     return false;
                 }
@@ -77,13 +80,13 @@ impl Converter {
                     self.store(event, event.values.clone());
                     return true;
                 }
-                ConversionRule::Extend => self.append(event, row, count, conversion.steps),
+                ConversionRule::Extend => self.append(event, row, count, conversion.sources),
                 // Append the new parameters before removing the old ones that they're built from.
                 ConversionRule::Become(code) => {
                     let Some(row) = tables::event(code) else {
                         return false;
                     };
-                    self.append(event, row, 0, conversion.steps);
+                    self.append(event, row, 0, conversion.sources);
                     event.values.remove_first(count);
                     event.code = code;
                 }
@@ -103,38 +106,53 @@ impl Converter {
             values,
         };
         if let Some(replaced) = self.enter_events.insert(event.tid, enter) {
-            self.spare = replaced.values;
+            self.spare_buffer = replaced.values;
         }
     }
 
-    /// Appends one parameter per step. `first` is the index in `row` of the first new parameter.
-    fn append(&mut self, event: &mut CapturedEvent, row: &EventRow, first: usize, steps: &[Step]) {
-        let uses_enter = steps
-            .iter()
-            .any(|step| matches!(step, Step::Enter(_) | Step::EnterOrEmpty(_)));
+    /// Appends one parameter per source. The first new parameter is described by
+    /// `row.parameters[first_position]`.
+    fn append(
+        &mut self,
+        event: &mut CapturedEvent,
+        row: &EventRow,
+        first_position: usize,
+        sources: &[ParameterSource],
+    ) {
+        let uses_enter = sources.iter().any(|source| {
+            matches!(
+                source,
+                ParameterSource::Enter(_) | ParameterSource::EnterOrEmpty(_)
+            )
+        });
         let enter = if uses_enter {
             self.take_enter_event(event)
         } else {
             None
         };
 
-        // If no enter event was stored, this returns `None` and the step falls back to its default.
+        // If no enter event was stored, this returns `None`, and the parameter falls back to zero
+        // or empty.
         let enter_value =
             |index: u8| enter.map(|values| values.get(index.into()).unwrap_or_default());
 
         let values = &mut event.values;
         let original_count = values.len();
-        for (position, step) in (first..).zip(steps) {
+        for (position, source) in (first_position..).zip(sources) {
             let zero = || zero_value(row, position);
-            match *step {
-                Step::Own(index) if usize::from(index) < original_count => {
+            match *source {
+                ParameterSource::Own(index) if usize::from(index) < original_count => {
                     values.push_copy(index.into())
                 }
-                Step::Own(_) | Step::Empty => values.push(&[]),
-                Step::Enter(index) => values.push(enter_value(index).unwrap_or_else(zero)),
-                Step::EnterOrEmpty(index) => values.push(enter_value(index).unwrap_or_default()),
-                Step::Default => values.push(zero()),
-                Step::ContainerJson => values.push(&container_json(values)),
+                ParameterSource::Own(_) | ParameterSource::Empty => values.push(&[]),
+                ParameterSource::Enter(index) => {
+                    values.push(enter_value(index).unwrap_or_else(zero))
+                }
+                ParameterSource::EnterOrEmpty(index) => {
+                    values.push(enter_value(index).unwrap_or_default())
+                }
+                ParameterSource::Zero => values.push(zero()),
+                ParameterSource::ContainerJson => values.push(&container_json(values)),
             }
         }
     }
@@ -145,8 +163,8 @@ impl Converter {
         self.enter_events
             .get(&event.tid)
             .filter(|enter| enter.exit_code == event.code)?;
-        self.spare = self.enter_events.remove(&event.tid)?.values;
-        Some(&self.spare)
+        self.spare_buffer = self.enter_events.remove(&event.tid)?.values;
+        Some(&self.spare_buffer)
     }
 }
 

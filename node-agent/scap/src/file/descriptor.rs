@@ -6,7 +6,7 @@ use super::ScapError;
 use super::cursor::Cursor;
 use super::host::{ENTRY_BYTES_MIN, read_prefixed_entry};
 
-/// Transport protocol.
+/// A socket's transport (layer 4) protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum L4 {
     /// Unknown or none.
@@ -27,14 +27,12 @@ pub enum DescriptorTarget {
         source: (IpAddr, u16),
         /// The endpoint recorded as the destination.
         destination: (IpAddr, u16),
-        /// Transport protocol.
         l4: L4,
     },
     /// A listening IP socket.
     Server {
         /// Local address.
         address: (IpAddr, u16),
-        /// Transport protocol.
         l4: L4,
     },
     /// A Unix socket.
@@ -54,8 +52,8 @@ pub enum DescriptorTarget {
         /// Device number; 0 if it was not recorded.
         device: u32,
     },
-    /// Any other object.
-    Named { name: Vec<u8> },
+    /// Any other object. Only its name is recorded.
+    Other { name: Vec<u8> },
 }
 
 /// A file descriptor at the start of the capture.
@@ -119,11 +117,11 @@ fn read_descriptor(
             },
         },
         // All other known types store only a name.
-        1 | 2 | 7 | 9..=15 | 17..=21 => DescriptorTarget::Named {
+        1 | 2 | 7 | 9..=15 | 17..=21 => DescriptorTarget::Other {
             name: entry.read_length_prefixed()?.to_vec(),
         },
         // A newer, unknown type. The length prefix lets us skip it.
-        _ if length_prefixed => DescriptorTarget::Named { name: Vec::new() },
+        _ if length_prefixed => DescriptorTarget::Other { name: Vec::new() },
         _ => return Err(entry.malformed("unknown file descriptor type")),
     };
     Ok(DescriptorEntry {

@@ -11,7 +11,7 @@ use super::{Metadata, ScapError, Values, tables};
 const CODES_WITH_WRONG_LENGTH: [u16; 3] = [280, 284, 286];
 const EXCESS_BYTES: usize = 3;
 
-/// The flag for an event that only updates state.
+/// The flag bit for [`CapturedEvent::state_only`].
 const STATE_ONLY: u32 = 1;
 
 /// The event header size, without and with the parameter count.
@@ -28,7 +28,8 @@ pub struct CapturedEvent {
     pub cpu: u16,
     /// The event type code. See [`tables::event`].
     pub code: u16,
-    /// Whether the capture tool's filter excluded the event, so that it only updates state.
+    /// Whether the capture tool's filter excluded the event. Such an event is recorded only to keep
+    /// the tracked thread and file descriptor state up to date.
     pub state_only: bool,
     /// The host state, if this event starts a new capture. A file can contain several captures.
     pub new_capture: Option<Arc<Metadata>>,
@@ -43,7 +44,7 @@ pub(super) struct Layout {
     pub(super) has_parameter_count: bool,
     /// The CPU number is followed by flags.
     pub(super) has_flags: bool,
-    /// Events with large payloads have 32-bit lengths.
+    /// Event types with large payloads use 32-bit parameter lengths instead of 16-bit ones.
     pub(super) allows_large_payload: bool,
 }
 
@@ -103,9 +104,9 @@ pub(super) fn read(
         None => Lengths::infer(content, row.parameters.len(), width).ok_or_else(mismatch)?,
     };
 
-    // The values must end exactly where the event does. For types with a wrong length, they only
-    // have to fit in the block, so read them from `rest`.
-    let end = lengths.end();
+    // The values must end exactly where the event does. For the types in `CODES_WITH_WRONG_LENGTH`,
+    // the values only have to fit in the block, so read them from `rest`.
+    let end = lengths.total_bytes();
     if end != content.len() && !has_wrong_length {
         return Err(mismatch());
     }
@@ -138,7 +139,7 @@ impl<'a> Lengths<'a> {
         (0..=count_max)
             .rev()
             .filter_map(|count| Self::new(content, count, width))
-            .find(|lengths| lengths.end() == content.len())
+            .find(|lengths| lengths.total_bytes() == content.len())
     }
 
     fn iter(self) -> impl Iterator<Item = usize> {
@@ -162,7 +163,7 @@ impl<'a> Lengths<'a> {
     }
 
     /// Returns the combined size of the lengths and values.
-    fn end(self) -> usize {
+    fn total_bytes(self) -> usize {
         self.bytes.len() + self.iter().sum::<usize>()
     }
 }

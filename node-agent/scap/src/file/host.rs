@@ -13,7 +13,7 @@ pub(super) const ENTRY_BYTES_MIN: usize = 4;
 
 /// Information about the captured host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct MachineEntry {
+pub struct MachineInfo {
     /// Number of CPUs.
     pub cpu_count: u32,
     /// Total memory in bytes.
@@ -51,7 +51,7 @@ pub struct Interface {
 }
 
 /// Reads the machine info block.
-pub(super) fn read_machine(mut cursor: Cursor<'_>) -> Result<MachineEntry, ScapError> {
+pub(super) fn read_machine(mut cursor: Cursor<'_>) -> Result<MachineInfo, ScapError> {
     let cpu_count = cursor.u32()?;
     let memory_bytes = cursor.u64()?;
     // Skip the maximum PID.
@@ -68,7 +68,7 @@ pub(super) fn read_machine(mut cursor: Cursor<'_>) -> Result<MachineEntry, ScapE
     } else {
         0
     };
-    Ok(MachineEntry {
+    Ok(MachineInfo {
         cpu_count,
         memory_bytes,
         hostname,

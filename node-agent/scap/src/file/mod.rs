@@ -21,7 +21,7 @@ mod values;
 pub use descriptor::{DescriptorEntry, DescriptorTarget, L4};
 pub use error::ScapError;
 pub use event::CapturedEvent;
-pub use host::{GroupEntry, Interface, MachineEntry, UserEntry};
+pub use host::{GroupEntry, Interface, MachineInfo, UserEntry};
 pub use process::ProcessEntry;
 pub use reader::{Metadata, Reader};
 pub use values::Values;

@@ -1,12 +1,12 @@
-//! Process lists in `.scap` files.
+//! Process lists in `.scap` files. A process list has one entry per thread.
 
 use super::ScapError;
 use super::cursor::Cursor;
 use super::host::{ENTRY_BYTES_MIN, read_prefixed_entry};
 
-/// The maximum number of bytes after the `root` field in files that don't store the PID namespace
-/// start time.
-const OLD_TAIL_BYTES: usize = 29;
+/// The maximum size of an entry's tail (everything after the `root` field) in older files, which
+/// don't store the PID namespace start time.
+const OLD_TAIL_BYTES_MAX: usize = 29;
 
 /// A thread at the start of the capture.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub struct ProcessEntry {
     pub uid: u32,
     /// Effective group ID.
     pub gid: u32,
-    /// Memory in KiB: size, resident, swapped.
+    /// Memory in KiB: virtual, resident, swapped.
     pub memory_kib: [u32; 3],
     /// Page faults: major, minor.
     pub page_faults: [u64; 2],
@@ -95,17 +95,21 @@ pub(super) fn read_processes(
 /// defaults, as do the newer fields that `read_tail` fills in.
 fn read_process(entry: &mut Cursor<'_>, version: u8) -> Result<ProcessEntry, ScapError> {
     let bytes = |entry: &mut Cursor<'_>| entry.read_length_prefixed().map(<[u8]>::to_vec);
-    let since = |first: u8| version >= first;
+    let since_version = |first: u8| version >= first;
 
     let tid = entry.i64()?;
     let pid = entry.i64()?;
     let ptid = entry.i64()?;
-    let sid = if since(6) { entry.i64()? } else { -1 };
-    let vpgid = if since(8) { entry.i64()? } else { -1 };
+    let sid = if since_version(6) { entry.i64()? } else { -1 };
+    let vpgid = if since_version(8) { entry.i64()? } else { -1 };
 
     let comm = bytes(entry)?;
     let exe = bytes(entry)?;
-    let exe_path = if since(7) { bytes(entry)? } else { Vec::new() };
+    let exe_path = if since_version(7) {
+        bytes(entry)?
+    } else {
+        Vec::new()
+    };
     let arguments = bytes(entry)?;
     let cwd = bytes(entry)?;
 
@@ -116,21 +120,29 @@ fn read_process(entry: &mut Cursor<'_>, version: u8) -> Result<ProcessEntry, Sca
 
     let mut memory_kib = [0; 3];
     let mut page_faults = [0; 2];
-    if since(2) {
+    if since_version(2) {
         memory_kib = [entry.u32()?, entry.u32()?, entry.u32()?];
         page_faults = [entry.u64()?, entry.u64()?];
     }
 
-    let environment = if since(3) { bytes(entry)? } else { Vec::new() };
+    let environment = if since_version(3) {
+        bytes(entry)?
+    } else {
+        Vec::new()
+    };
     let mut vtid = -1;
     let mut vpid = -1;
     let mut cgroups = Vec::new();
-    if since(4) {
+    if since_version(4) {
         vtid = entry.i64()?;
         vpid = entry.i64()?;
         cgroups = bytes(entry)?;
     }
-    let root = if since(5) { bytes(entry)? } else { Vec::new() };
+    let root = if since_version(5) {
+        bytes(entry)?
+    } else {
+        Vec::new()
+    };
 
     Ok(ProcessEntry {
         tid,
@@ -169,9 +181,9 @@ fn read_process(entry: &mut Cursor<'_>, version: u8) -> Result<ProcessEntry, Sca
 
 /// Reads the fields added after format version 8, if they're present.
 fn read_tail(entry: &mut Cursor<'_>, process: &mut ProcessEntry) -> Result<(), ScapError> {
-    // The PID namespace start time and TTY were inserted before the other fields, so we can only
-    // detect them from the entry's length.
-    if entry.remaining() > OLD_TAIL_BYTES {
+    // A later release inserted the PID namespace start time and TTY ahead of the other tail fields,
+    // without changing the format version. Only the entry's length shows whether they're present.
+    if entry.remaining() > OLD_TAIL_BYTES_MAX {
         process.pid_namespace_started_ns = entry.u64()?;
         process.tty = entry.u32()?;
     }

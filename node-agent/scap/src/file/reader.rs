@@ -12,7 +12,7 @@ use super::event::{self, Layout};
 use super::host::{read_accounts, read_interfaces, read_machine};
 use super::process::read_processes;
 use super::{
-    CapturedEvent, DescriptorEntry, GroupEntry, Interface, MachineEntry, ProcessEntry, ScapError,
+    CapturedEvent, DescriptorEntry, GroupEntry, Interface, MachineInfo, ProcessEntry, ScapError,
     UserEntry,
 };
 
@@ -25,9 +25,9 @@ const MAJOR_VERSION_MAX: u16 = 1;
 /// The host state at the start of a capture.
 #[derive(Debug, Clone, Default)]
 pub struct Metadata {
-    /// The host.
-    pub machine: MachineEntry,
-    /// Threads.
+    /// The host's name, CPU count, memory size and boot time.
+    pub machine: MachineInfo,
+    /// The process list, with one entry per thread.
     pub processes: Vec<ProcessEntry>,
     /// File descriptors by thread ID.
     pub descriptors: Vec<(i64, Vec<DescriptorEntry>)>,

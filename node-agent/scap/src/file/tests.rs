@@ -120,7 +120,7 @@ fn enter_and_exit_events_are_merged() {
     );
     assert_eq!(
         metadata.descriptors[0].1[0].target,
-        DescriptorTarget::Named {
+        DescriptorTarget::Other {
             name: b"/etc/passwd".to_vec()
         }
     );

@@ -1,4 +1,4 @@
-//! Tracks the host and container users and groups in a `.scap` file.
+//! Tracks the users and groups in a `.scap` file, for the host and for each container.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::file::Metadata;
 /// Falco's placeholder name for an unknown ID.
 const UNKNOWN: &str = "<NA>";
 
-/// Users and groups by container (empty for the host) and ID.
+/// Users and groups, keyed by container ID (empty for the host) and UID or GID.
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
     users: FxHashMap<(Text, u32), Arc<User>>,

@@ -51,7 +51,7 @@ pub(super) fn address(bytes: &[u8]) -> Option<Address> {
 }
 
 /// Decodes an endpoint and returns the remaining bytes.
-type ReadEndpoint = fn(&[u8]) -> Option<(Endpoint, &[u8])>;
+type DecodeEndpoint = fn(&[u8]) -> Option<(Endpoint, &[u8])>;
 
 /// Decodes a tuple parameter.
 pub(super) fn tuple(bytes: &[u8]) -> Option<Tuple> {
@@ -73,9 +73,9 @@ pub(super) fn tuple(bytes: &[u8]) -> Option<Tuple> {
 }
 
 /// Decodes the two endpoints of an IP connection.
-fn ip_tuple(bytes: &[u8], read: ReadEndpoint, v6: bool) -> Option<Tuple> {
-    let (source, rest) = read(bytes)?;
-    let (destination, _) = read(rest)?;
+fn ip_tuple(bytes: &[u8], decode: DecodeEndpoint, v6: bool) -> Option<Tuple> {
+    let (source, rest) = decode(bytes)?;
+    let (destination, _) = decode(rest)?;
 
     // As in Falco, an IPv6 connection is treated as IPv4 only if both addresses are IPv4-mapped.
     let is_ipv4 = |endpoint: Endpoint| endpoint.address.to_canonical().is_ipv4();

@@ -6,7 +6,7 @@ use super::event_type::EventType;
 use crate::file::CapturedEvent;
 use crate::file::tables::{self, EventRow, ParameterKind};
 
-/// An event and its type.
+/// A captured event (usually a syscall), together with the definition of its type.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Call<'a> {
     pub(super) event: &'a CapturedEvent,
@@ -55,7 +55,7 @@ impl<'a> Call<'a> {
 
     /// Returns an unsigned integer parameter if it fits in 32 bits.
     #[inline]
-    pub(super) fn word(self, name: &str) -> Option<u32> {
+    pub(super) fn unsigned_32(self, name: &str) -> Option<u32> {
         u32::try_from(self.unsigned(name)?).ok()
     }
 

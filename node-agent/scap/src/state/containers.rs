@@ -84,7 +84,8 @@ impl Containers {
         Some(self.by_id.get(&container.id).unwrap_or(container))
     }
 
-    /// Returns the container that a JSON document refers to, if its metadata is known.
+    /// Returns the container that a container event's JSON document refers to, if its metadata is
+    /// known.
     pub(super) fn for_document(&self, document: &[u8]) -> Option<Arc<Container>> {
         let document = serde_json::from_slice::<Value>(strip_trailing_nul(document)).ok()?;
         self.by_id
@@ -92,7 +93,7 @@ impl Containers {
             .cloned()
     }
 
-    /// Parses a JSON document and stores its container metadata.
+    /// Stores the metadata from a container event's JSON document.
     pub(super) fn add(&mut self, document: &[u8]) {
         let Ok(document) = serde_json::from_slice::<Value>(strip_trailing_nul(document)) else {
             return;

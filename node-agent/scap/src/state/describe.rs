@@ -14,7 +14,7 @@ use super::call::Call;
 use super::descriptor::{Descriptor, Endpoints, LOWER_LAYER, UPPER_LAYER};
 use super::family::Family;
 use super::parameters::{self, polled_descriptors};
-use super::state_update::absolute_name;
+use super::state_update::absolute_path;
 
 /// Builds a rule engine event. `call` must already have been applied to `state`.
 ///
@@ -34,8 +34,8 @@ pub(super) fn build(
         leaders,
     } = state.family(tid);
     let mut details = details(state, call, leaders, previous_ns);
-    if state.requirements.resources.contains(kind) {
-        add_resources(state, tid, &mut details);
+    if state.requirements.on_demand_kinds.contains(kind) {
+        add_on_demand_fields(state, tid, &mut details);
     }
     if let Some(container) = event_container(state, call) {
         Arc::make_mut(&mut process).container = Some(container);
@@ -61,7 +61,7 @@ pub(super) fn build(
         context: EventContext::default(),
         dns: None,
         path_aliases: Vec::new(),
-        details: Some(details),
+        capture_details: Some(details),
     }
 }
 
@@ -101,7 +101,7 @@ fn details(
             call.event.time_ns.wrapping_sub(previous_ns)
         },
         fd_count: table.map_or(0, |table| table.len() as u64),
-        polled: if thread.is_some() {
+        polled_fds: if thread.is_some() {
             polled_fds(state, call)
         } else {
             Vec::new()
@@ -110,16 +110,17 @@ fn details(
     })
 }
 
-/// Adds the fields that the agent reads on demand for live events.
-fn add_resources(state: &CaptureState, tid: i64, details: &mut CaptureDetails) {
+/// Adds the process's thread count, memory usage and file descriptor information. For live events,
+/// the agent reads these fields on demand.
+fn add_on_demand_fields(state: &CaptureState, tid: i64, details: &mut CaptureDetails) {
     let Some(thread) = state.threads.get(tid) else {
         return;
     };
     let main = state.threads.main_thread(thread).unwrap_or(thread);
-    details.threads = state.threads.live_thread_count(thread.pid);
-    details.fd_limit = main.activity.fd_limit;
-    details.memory_kib = main.activity.memory_kib;
-    details.page_faults = thread.activity.page_faults;
+    details.thread_count = state.threads.live_thread_count(thread.pid);
+    details.fd_limit = main.transient.fd_limit;
+    details.memory_kib = main.transient.memory_kib;
+    details.page_faults = thread.transient.page_faults;
 
     let Some(table) = state.threads.descriptors(tid) else {
         return;
@@ -170,7 +171,7 @@ fn descriptor(
     let number = state
         .threads
         .get(tid)
-        .map_or(-1, |thread| thread.activity.last_fd);
+        .map_or(-1, |thread| thread.transient.last_fd);
     let descriptor = state
         .threads
         .descriptors(tid)
@@ -206,7 +207,7 @@ fn requested_file(
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::CREAT | kinds::OPEN_BY_HANDLE_AT => {
             let path = call.text("name").unwrap_or_default();
             (
-                absolute_name(state, call, &path, call.number("dirfd")).into(),
+                absolute_path(state, call, &path, call.number("dirfd")).into(),
                 path.into(),
             )
         }
@@ -221,8 +222,8 @@ fn requested_file(
 
 /// Returns the socket details, or `None` for anything other than an IP or Unix socket.
 ///
-/// As in Falco, the client is the local endpoint if its address belongs to the host. Otherwise, the
-/// server is.
+/// As in Falco, the local endpoint is the client if the client's address belongs to this host or
+/// container, and the server otherwise.
 fn socket(state: &CaptureState, tid: i64, descriptor: &Descriptor) -> Option<Socket> {
     if !descriptor.is_ip() && descriptor.kind != FdKind::Unix {
         return None;

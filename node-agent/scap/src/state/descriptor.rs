@@ -11,7 +11,7 @@ use super::call::text;
 use super::interfaces::Interfaces;
 use crate::file::{DescriptorEntry, DescriptorTarget, L4};
 
-/// Per-process file descriptor limit. Matches Falco's.
+/// Maximum number of file descriptors tracked per process, as in Falco.
 const DESCRIPTORS_MAX: usize = 4096;
 
 /// Falco's open flags that mark a file as being in the upper or lower layer of an overlayfs mount.
@@ -159,7 +159,7 @@ impl Descriptor {
                 descriptor.name = text(name).into();
                 descriptor.device = u64::from(*device);
             }
-            DescriptorTarget::Named { name } => descriptor.name = text(name).into(),
+            DescriptorTarget::Other { name } => descriptor.name = text(name).into(),
         }
         descriptor
     }

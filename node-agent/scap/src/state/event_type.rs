@@ -1,5 +1,5 @@
-//! Event type properties derived from event and parameter names. They're precomputed because
-//! they're needed on the hot path.
+//! Precomputed properties of each event type. Deriving them from event and parameter names up front
+//! keeps that work off the hot path.
 
 use std::sync::LazyLock;
 

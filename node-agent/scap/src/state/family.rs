@@ -1,4 +1,5 @@
-//! Builds an event's process, ancestors and leaders, caching them until the underlying state
+//! Builds the processes that rules can inspect for an event: the calling process, its ancestors,
+//! and its session and process group leaders. The result is cached until the underlying state
 //! changes.
 
 use std::sync::Arc;
@@ -8,14 +9,14 @@ use tiercel_detection::event::Process;
 use super::CaptureState;
 use super::thread::{Thread, process_key};
 
-/// The processes attached to a thread's events.
+/// A thread's process and the processes related to it.
 #[derive(Debug, Clone)]
 pub(super) struct Family {
     pub(super) process: Arc<Process>,
     /// The ancestors, parent first.
     pub(super) lineage: Arc<[Arc<Process>]>,
-    /// The session leader, the process group leader within the PID namespace, and the process group
-    /// leader on the host.
+    /// The leaders of the session, of the process group as seen in the thread's PID namespace, and
+    /// of the process group as seen on the host.
     pub(super) leaders: [Option<Arc<Process>>; 3],
 }
 
@@ -31,15 +32,15 @@ impl CaptureState {
     pub(super) fn family(&mut self, tid: i64) -> Family {
         let versions = [self.threads.version(), self.inventory_version];
         if let Some(thread) = self.threads.get(tid)
-            && let Some((cached, family)) = &thread.activity.cache.family
-            && *cached == versions
+            && let Some((cached_versions, family)) = &thread.transient.cache.family
+            && *cached_versions == versions
         {
             return family.clone();
         }
 
         let family = self.build_family(tid);
-        if let Some(activity) = self.threads.activity_mut(tid) {
-            activity.cache.family = Some((versions, family.clone()));
+        if let Some(transient) = self.threads.transient_mut(tid) {
+            transient.cache.family = Some((versions, family.clone()));
         }
         family
     }
@@ -99,15 +100,15 @@ impl CaptureState {
             main.map(|main| main.version),
             Some(self.inventory_version),
         ];
-        if let Some((cached, process)) = &thread.activity.cache.process
-            && *cached == versions
+        if let Some((cached_versions, process)) = &thread.transient.cache.process
+            && *cached_versions == versions
         {
             return process.clone();
         }
 
         let process = Arc::new(self.build_process(thread, main.unwrap_or(thread)));
-        if let Some(activity) = self.threads.activity_mut(tid) {
-            activity.cache.process = Some((versions, process.clone()));
+        if let Some(transient) = self.threads.transient_mut(tid) {
+            transient.cache.process = Some((versions, process.clone()));
         }
         process
     }

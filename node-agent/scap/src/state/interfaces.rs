@@ -1,4 +1,5 @@
-//! The captured host's network interfaces, used to fill in missing local socket addresses.
+//! The captured host's network interfaces, used to recognize local socket addresses and to fill in
+//! missing ones.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -6,8 +7,7 @@ use tiercel_detection::event::Endpoint;
 
 use crate::file::Metadata;
 
-/// Length of an IPv6 network prefix.
-const IPV6_NETWORK_BYTES: usize = 8;
+const IPV6_PREFIX_BYTES: usize = 8;
 
 /// The address and netmask of each interface.
 #[derive(Debug)]
@@ -99,7 +99,7 @@ fn same_network(a: IpAddr, b: IpAddr, mask: Ipv4Addr) -> bool {
     match (a, b) {
         (IpAddr::V4(a), IpAddr::V4(b)) => a & mask == b & mask,
         (IpAddr::V6(a), IpAddr::V6(b)) => {
-            a.octets()[..IPV6_NETWORK_BYTES] == b.octets()[..IPV6_NETWORK_BYTES]
+            a.octets()[..IPV6_PREFIX_BYTES] == b.octets()[..IPV6_PREFIX_BYTES]
         }
         _ => false,
     }

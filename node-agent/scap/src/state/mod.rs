@@ -44,7 +44,8 @@ pub struct CaptureState {
     /// Host boot time, in nanoseconds since the Unix epoch.
     booted_at_ns: u64,
     requirements: Requirements,
-    /// Whether we're past the initial container, user and group events.
+    /// Whether we're past the inventory events (containers, users and groups) at the start of the
+    /// capture.
     has_started: bool,
     /// Number of events so far, including filtered ones.
     event_count: u64,
@@ -58,10 +59,10 @@ pub struct CaptureState {
 /// The data that the loaded rules depend on.
 #[derive(Debug)]
 struct Requirements {
-    events: KindSet,
-    /// Event kinds for which a rule reads the process's threads or file descriptors, which can
-    /// number in the thousands.
-    resources: KindSet,
+    event_kinds: KindSet,
+    /// Event kinds for which a rule reads the process's threads or file descriptors. These are
+    /// collected only on demand because they can number in the thousands.
+    on_demand_kinds: KindSet,
 }
 
 /// Removals deferred until the next event, because rules still need the objects to evaluate the
@@ -85,8 +86,8 @@ impl CaptureState {
             interfaces: Interfaces::new(metadata),
             booted_at_ns: metadata.machine.booted_at_ns,
             requirements: Requirements {
-                events: KindSet::all(),
-                resources: KindSet::all(),
+                event_kinds: KindSet::all(),
+                on_demand_kinds: KindSet::all(),
             },
             has_started: false,
             event_count: 0,
@@ -99,10 +100,10 @@ impl CaptureState {
     /// Restricts the output to the events and fields that `rules` need. Other events still update
     /// the state.
     pub fn set_rules(&mut self, rules: &RuleSet) {
-        let is_resource = |field: FieldId| field.field().flags.has(FieldFlags::ON_DEMAND);
+        let is_on_demand = |field: FieldId| field.field().flags.has(FieldFlags::ON_DEMAND);
         self.requirements = Requirements {
-            events: rules.required_kinds(),
-            resources: rules.kinds_using_field(is_resource),
+            event_kinds: rules.required_kinds(),
+            on_demand_kinds: rules.kinds_using_field(is_on_demand),
         };
     }
 
@@ -128,17 +129,17 @@ impl CaptureState {
 
         // Enter events, which have even codes, only update state; the exit events contain the same
         // data.
-        if call.row.syscall && event.code.is_multiple_of(2) {
+        if call.row.is_syscall && event.code.is_multiple_of(2) {
             self.store_enter_event(call);
             return None;
         }
 
-        // Hide the initial inventory events (containers and accounts) from rules. Hidden events
-        // have no `kind`, but still update the state.
+        // Hide the initial inventory events from rules. Hidden events have no `kind`, but still
+        // update the state.
         self.has_started |= !call.event_type.is_inventory;
         self.inventory_version += u64::from(call.event_type.is_inventory);
         let kind = kind(call).filter(|kind| {
-            self.has_started && !event.state_only && self.requirements.events.contains(*kind)
+            self.has_started && !event.state_only && self.requirements.event_kinds.contains(*kind)
         });
 
         // Read the file descriptor's name before the update so rules can see whether the syscall
@@ -173,11 +174,11 @@ impl CaptureState {
         if self.threads.get(tid).is_none() {
             self.threads.insert(Thread::unknown(tid));
         }
-        if let Some(activity) = self.threads.activity_mut(tid) {
+        if let Some(transient) = self.threads.transient_mut(tid) {
             let first_value = call.event.values.get(0);
             let has_data =
                 call.row.name == "execveat" || first_value.is_some_and(|value| !value.is_empty());
-            activity.enter_event = has_data.then(|| call.event.clone());
+            transient.enter_event = has_data.then(|| call.event.clone());
         }
     }
 
@@ -188,14 +189,14 @@ impl CaptureState {
         if call.event_type.needs_thread && tid >= 0 && self.threads.get(tid).is_none() {
             self.threads.insert(Thread::unknown(tid));
         }
-        let activity = self.threads.activity_mut(tid)?;
+        let transient = self.threads.transient_mut(tid)?;
         if call.row.has_fd() {
-            activity.last_fd = event_fd(call);
+            transient.last_fd = event_fd(call);
         }
 
         // Only an exit event (odd code) completes the syscall. Intervening meta events have even
         // codes.
-        let enter_event = activity
+        let enter_event = transient
             .enter_event
             .take_if(|_| !call.event.code.is_multiple_of(2))?;
         // A successful `execveat` produces an `execve` exit event.
@@ -205,7 +206,8 @@ impl CaptureState {
     }
 
     /// Returns the name of the event's file descriptor before the event is applied. Returns `None`
-    /// if the event creates a file, even if an earlier file had the same descriptor number.
+    /// if the event creates the descriptor (other than by `dup`), even if its number was already in
+    /// use.
     fn descriptor_name(&self, call: Call<'_>) -> Option<Text> {
         if !call.row.has_fd() || creates_file(call) {
             return None;
@@ -263,7 +265,7 @@ fn event_fd(call: Call<'_>) -> i64 {
 
 /// Returns the event kind that rules see.
 fn kind(call: Call<'_>) -> Option<EventKind> {
-    let code = |name| u16::try_from(call.word(name)?).ok();
+    let code = |name| u16::try_from(call.unsigned_32(name)?).ok();
     match call.event_type.kind? {
         kinds::EXECVEAT if call.result() == Some(0) => Some(kinds::EXECVE),
         kinds::SYSCALL => code("ID")

@@ -6,7 +6,7 @@ use tiercel_detection::event::{L4Protocol, Parameter, ParameterValue, Parameters
 
 use super::call::{self, Call, signed};
 use super::descriptor::Descriptor;
-use super::state_update::absolute_name;
+use super::state_update::absolute_path;
 use super::{CaptureState, address};
 use crate::file::tables::{self, Format, ParameterKind, ParameterRow};
 
@@ -31,7 +31,7 @@ pub(super) fn parameters(state: &CaptureState, call: Call<'_>) -> Parameters {
 fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8]) -> ParameterValue {
     use ParameterKind::*;
     let number = call::unsigned(bytes);
-    let word = || number.and_then(|number| u32::try_from(number).ok());
+    let number_u32 = || number.and_then(|number| u32::try_from(number).ok());
     let converted = match row.kind {
         Bytes if bytes.is_empty() => Some(text(NULL)),
         Tuple => Some(text(&tuple_text(bytes))),
@@ -40,7 +40,7 @@ fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8])
         Text => Some(text(&call::text(bytes))),
         Path => Some(path(state, call, &call::text(bytes), None)),
         RelativePath => {
-            let base = row.base.and_then(|base| call.number_at(base));
+            let base = row.dirfd_index.and_then(|base| call.number_at(base));
             Some(path(state, call, &call::text(bytes), base))
         }
         TextList => Some(text(&call::split_nul_terminated(bytes).join(" "))),
@@ -51,11 +51,11 @@ fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8])
         Errno => signed(row.kind, bytes).map(ParameterValue::Errno),
         Fd | Fd32 => signed(row.kind, bytes).map(|fd| descriptor(state, call, fd)),
         Pid | Pid32 => signed(row.kind, bytes).map(|pid| process(state, pid)),
-        Uid => word().map(|id| ParameterValue::Uid {
+        Uid => number_u32().map(|id| ParameterValue::Uid {
             id,
             name: user_name(state, call, id),
         }),
-        Gid => word().map(|id| ParameterValue::Gid {
+        Gid => number_u32().map(|id| ParameterValue::Gid {
             id,
             name: group_name(state, call, id),
         }),
@@ -63,22 +63,22 @@ fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8])
         SyscallId => number.map(syscall_id),
         Duration => number.map(duration),
         Bool => number.map(|number| text(if number == 0 { "false" } else { "true" })),
-        Flags8 | Flags16 | Flags32 => number.map(|number| match row.names {
+        Flags8 | Flags16 | Flags32 => number.map(|number| match row.value_names {
             Some(names) => ParameterValue::Flags(number, names),
             None => ParameterValue::Unsigned(number),
         }),
-        Enum8 | Enum16 | Enum32 => number.map(|number| match row.names {
+        Enum8 | Enum16 | Enum32 => number.map(|number| match row.value_names {
             Some(names) => ParameterValue::Enum(number, names),
             None => ParameterValue::Unsigned(number),
         }),
-        Mode => word().map(ParameterValue::Mode),
+        Mode => number_u32().map(ParameterValue::Mode),
         I8 | I16 | I32 | I64 | U8 | U16 | U32 | U64 | Time | Port => integer(row, bytes),
         Ipv4 | Ipv6 => ip_address(bytes),
     };
     converted.unwrap_or(ParameterValue::Empty)
 }
 
-/// Formats a tuple parameter, or returns Falco's `NULL`.
+/// Formats a connection's endpoints. Returns [`NULL`] if they can't be decoded.
 pub(super) fn tuple_text(bytes: &[u8]) -> String {
     address::tuple(bytes).map_or_else(|| NULL.to_owned(), |tuple| tuple.to_string())
 }
@@ -110,9 +110,9 @@ fn ip_address(bytes: &[u8]) -> Option<ParameterValue> {
 }
 
 /// Creates a path parameter, including the resolved form if the path is relative.
-fn path(state: &CaptureState, call: Call<'_>, given: &str, base: Option<i64>) -> ParameterValue {
+fn path(state: &CaptureState, call: Call<'_>, given: &str, dirfd: Option<i64>) -> ParameterValue {
     let resolved = (!given.is_empty() && !given.starts_with('/'))
-        .then(|| absolute_name(state, call, given, base));
+        .then(|| absolute_path(state, call, given, dirfd));
     ParameterValue::Path {
         given: given.into(),
         resolved: resolved.map(Text::from),
@@ -216,7 +216,7 @@ fn dynamic(
     bytes: &[u8],
 ) -> Option<ParameterValue> {
     let (choice, bytes) = bytes.split_first()?;
-    row.choices
+    row.dynamic_types
         .get(usize::from(*choice))
         .map(|variant| value(state, call, variant, bytes))
 }

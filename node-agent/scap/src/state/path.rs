@@ -14,7 +14,7 @@ pub(super) fn join<'a>(directory: &str, path: &'a str) -> Cow<'a, str> {
     if directory.len() + path.len() + 1 > PATH_BYTES_MAX {
         return TOO_LONG.into();
     }
-    if tiercel_detection::event::path::is_clean(path) {
+    if tiercel_detection::event::path::is_normalized(path) {
         return path.into();
     }
     if path.starts_with('/') || directory.is_empty() {
@@ -24,7 +24,7 @@ pub(super) fn join<'a>(directory: &str, path: &'a str) -> Cow<'a, str> {
 }
 
 fn clean(path: &str) -> String {
-    let absolute = tiercel_detection::event::path::clean(path);
+    let absolute = tiercel_detection::event::path::normalize(path);
     if path.starts_with('/') {
         absolute
     } else {

@@ -34,8 +34,8 @@ pub(super) struct Thread {
     pub(super) ptid: i64,
     pub(super) vtid: i64,
     pub(super) flags: u32,
-    /// The attributes exposed to rules. The users, group, container, environment and working
-    /// directory are filled in when an event is built.
+    /// The attributes exposed to rules. The user, login user, group, container, environment and
+    /// working directory are filled in when an event is built.
     pub(super) process: Process,
     pub(super) uid: u32,
     pub(super) gid: u32,
@@ -50,12 +50,12 @@ pub(super) struct Thread {
     pub(super) reaper: Option<i64>,
     /// The value of [`super::threads::Threads::version`] when this thread last changed.
     pub(super) version: u64,
-    pub(super) activity: Activity,
+    pub(super) transient: TransientState,
 }
 
 /// Frequently changing thread state that isn't part of the [`Process`].
 #[derive(Debug, Default)]
-pub(super) struct Activity {
+pub(super) struct TransientState {
     /// File descriptor of the latest event.
     pub(super) last_fd: i64,
     pub(super) fd_limit: i64,
@@ -91,9 +91,9 @@ impl Thread {
             has_exited: false,
             reaper: None,
             version: 0,
-            activity: Activity {
+            transient: TransientState {
                 last_fd: -1,
-                ..Activity::default()
+                ..TransientState::default()
             },
         }
     }
@@ -108,9 +108,9 @@ impl Thread {
         thread.uid = entry.uid;
         thread.gid = entry.gid;
         thread.login_uid = entry.login_uid;
-        thread.activity.fd_limit = entry.fd_limit;
-        thread.activity.memory_kib = entry.memory_kib.map(u64::from);
-        thread.activity.page_faults = entry.page_faults;
+        thread.transient.fd_limit = entry.fd_limit;
+        thread.transient.memory_kib = entry.memory_kib.map(u64::from);
+        thread.transient.page_faults = entry.page_faults;
         thread.set_cwd(&text(&entry.cwd));
         thread.cgroups = containers.cgroups(&entry.cgroups);
 

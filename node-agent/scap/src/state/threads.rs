@@ -7,7 +7,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::containers::Containers;
 use super::descriptor::{Descriptor, DescriptorTable};
 use super::interfaces::Interfaces;
-use super::thread::{Activity, Thread, clone};
+use super::thread::{Thread, TransientState, clone};
 use crate::file::Metadata;
 
 /// Maximum number of tracked threads. Matches Falco's limit.
@@ -48,7 +48,7 @@ impl Threads {
             }
         }
 
-        // Inferring socket roles and linking threads both require the complete table.
+        // Inferring socket roles and indexing threads both require the complete table.
         let ids: Vec<i64> = by_tid.keys().copied().collect();
         let mut threads = Self {
             threads: by_tid,
@@ -56,13 +56,14 @@ impl Threads {
         };
         threads.infer_socket_roles();
         for tid in ids {
-            threads.link(tid);
+            threads.add_to_indexes(tid);
         }
         threads
     }
 
-    /// Indexes a thread by process and parent. An unknown parent is reset to 0.
-    fn link(&mut self, tid: i64) {
+    /// Indexes a thread by process and parent. If the parent is unknown, the thread's parent ID is
+    /// set to 0.
+    fn add_to_indexes(&mut self, tid: i64) {
         let Some(thread) = self.get(tid).filter(|thread| !thread.has_unknown_ids()) else {
             return;
         };
@@ -92,8 +93,7 @@ impl Threads {
         }
     }
 
-    /// Removes a thread from the process and parent indexes.
-    fn unlink(&mut self, tid: i64) {
+    fn remove_from_indexes(&mut self, tid: i64) {
         let Some(thread) = self.get(tid) else { return };
         let pid = thread.pid;
         let ptid = thread.ptid;
@@ -109,12 +109,12 @@ impl Threads {
 
     /// Moves a thread to another process and parent.
     pub(super) fn move_to(&mut self, tid: i64, pid: i64, parent: i64) {
-        self.unlink(tid);
+        self.remove_from_indexes(tid);
         if let Some(thread) = self.get_mut(tid) {
             thread.pid = pid;
             thread.ptid = parent;
         }
-        self.link(tid);
+        self.add_to_indexes(tid);
     }
 
     pub(super) fn in_process(&self, pid: i64) -> impl Iterator<Item = &Thread> {
@@ -162,14 +162,14 @@ impl Threads {
         Some(thread)
     }
 
-    pub(super) fn activity_mut(&mut self, tid: i64) -> Option<&mut Activity> {
+    pub(super) fn transient_mut(&mut self, tid: i64) -> Option<&mut TransientState> {
         self.threads
             .get_mut(&tid)
-            .map(|thread| &mut thread.activity)
+            .map(|thread| &mut thread.transient)
     }
 
     /// Returns a counter that is incremented whenever a thread is added, removed or modified.
-    /// Changes to activity and file descriptors don't affect it.
+    /// Changes to a thread's [`TransientState`] or file descriptors don't count.
     pub(super) fn version(&self) -> u64 {
         self.version
     }
@@ -178,11 +178,11 @@ impl Threads {
     pub(super) fn insert(&mut self, mut thread: Thread) {
         if self.threads.len() < THREADS_MAX || self.threads.contains_key(&thread.tid) {
             let tid = thread.tid;
-            self.unlink(tid);
+            self.remove_from_indexes(tid);
             self.version += 1;
             thread.version = self.version;
             self.threads.insert(tid, Box::new(thread));
-            self.link(tid);
+            self.add_to_indexes(tid);
         }
     }
 
@@ -193,7 +193,7 @@ impl Threads {
             return;
         };
 
-        // A thread whose process or parent is unknown was never linked to either.
+        // A thread whose process or parent is unknown was never indexed.
         if thread.has_unknown_ids() {
             self.threads.remove(&tid);
             return;
@@ -208,12 +208,12 @@ impl Threads {
 
         let was_last_thread = self.live_thread_count(pid) == 0;
         if was_last_thread {
-            self.unlink(pid);
+            self.remove_from_indexes(pid);
             self.threads.remove(&pid);
             self.reapers.remove(&pid);
         }
         if !is_main {
-            self.unlink(tid);
+            self.remove_from_indexes(tid);
             self.threads.remove(&tid);
         }
     }
@@ -243,8 +243,9 @@ impl Threads {
         }
     }
 
-    /// Returns another thread in the same process or, failing that, a thread of the nearest reaper
-    /// ancestor in the same PID namespace.
+    /// Returns the thread that should adopt the children of `tid`: another thread in the same
+    /// process or, failing that, a thread of the nearest ancestor that is a reaper in the same PID
+    /// namespace.
     fn find_new_reaper(&self, tid: i64) -> Option<i64> {
         let thread = self.get(tid)?;
         if let Some(sibling) = self.live_thread(thread.pid) {

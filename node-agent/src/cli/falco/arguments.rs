@@ -8,9 +8,9 @@ use clap::{ArgAction, Args, ValueEnum};
 #[derive(Debug, Clone, Args)]
 #[command(
     override_usage = "falco [OPTION...]",
-    after_help = "Supported falco.yaml settings: rules, outputs, JSON and time formats, and the replay and \
-         nodriver values of engine.kind. For any other engine.kind, tiercel-agent uses its own BPF \
-         programs. Other keys are ignored."
+    after_help = "The supported falco.yaml settings include rules, outputs, and JSON and time formats. \
+         Unsupported keys are ignored. Unless engine.kind is replay or nodriver, tiercel-agent \
+         captures events with its own BPF programs."
 )]
 pub(in super::super) struct Arguments {
     /// Configuration file [default: /etc/falco/falco.yaml if it exists]
@@ -43,7 +43,7 @@ pub(in super::super) struct Arguments {
     /// Print the fields available in conditions and outputs, optionally for a single source
     #[arg(long, value_name = "SOURCE", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     pub(super) list: Option<String>,
-    /// Print only field names with --list
+    /// With --list, print only the field names
     #[arg(short = 'N')]
     pub(super) names_only: bool,
     /// Print the event types available in conditions
@@ -55,7 +55,7 @@ pub(in super::super) struct Arguments {
     /// Print the properties of a built-in plugin
     #[arg(long, value_name = "NAME")]
     pub(super) plugin_info: Option<String>,
-    /// Output format for lists
+    /// Output format for --list and --list-events
     #[arg(long, value_enum)]
     pub(super) format: Option<ListFormat>,
     /// Same as --format markdown (deprecated)
@@ -64,7 +64,7 @@ pub(in super::super) struct Arguments {
     /// Stop after this many seconds
     #[arg(short = 'M', value_name = "SECONDS")]
     pub(super) seconds: Option<u64>,
-    /// Set a configuration value: key.subkey[0]=value. Can be repeated
+    /// Set a configuration value, as in key.subkey[0]=value. Can be repeated
     #[arg(short = 'o', long = "option", value_name = "KEY=VAL")]
     pub(super) options: Vec<String>,
     /// Append text to every rule's output (deprecated; use append_output in falco.yaml)
@@ -96,7 +96,7 @@ pub(in super::super) struct Arguments {
     pub(super) page_size: bool,
 }
 
-/// Output format for lists.
+/// Output format for `--list` and `--list-events`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum ListFormat {
     /// Human-readable text.

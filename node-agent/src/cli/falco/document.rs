@@ -1,4 +1,5 @@
-//! Reads `falco.yaml` and the files it includes, expands variables, and applies `-o` options.
+//! Reads `falco.yaml` and the files it includes, expands environment variables, and applies `-o`
+//! options.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -182,7 +183,7 @@ fn expand_string(text: &str, lookup: &impl Fn(&str) -> Option<String>) -> String
     result + rest
 }
 
-/// One component of a `-o` key path.
+/// One step in the key path of a `-o` option.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
     Key(String),
@@ -192,7 +193,7 @@ enum Step {
 }
 
 /// Applies a `-o` option, such as `key.sub[0].other=value`.
-pub(super) fn assign(tree: &mut Value, option: &str) -> anyhow::Result<()> {
+pub(super) fn apply_option(tree: &mut Value, option: &str) -> anyhow::Result<()> {
     let syntax_error = || {
         format!(
             "Error parsing config option \"{option}\". Must be of the form key=val or key.subkey=val"
@@ -210,8 +211,8 @@ pub(super) fn assign(tree: &mut Value, option: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Splits a key such as `a.b[0].c` into its steps. A backslash escapes the next character. Returns
-/// `None` if the key is malformed.
+/// Splits a key path such as `a.b[0].c` into its steps. A backslash escapes the next character.
+/// Returns `None` if the path is malformed.
 fn parse_steps(path: &str) -> Option<Vec<Step>> {
     let mut steps = Vec::new();
     let mut key = String::new();
@@ -293,7 +294,7 @@ mod tests {
             parse("a: {b: [1, 2]}\nappend_output: [{suggested_output: true}]\n").unwrap();
         options
             .iter()
-            .for_each(|option| assign(&mut tree, option).unwrap());
+            .for_each(|option| apply_option(&mut tree, option).unwrap());
         assert_eq!(tree.to_string(), expected);
     }
 
@@ -335,8 +336,8 @@ mod tests {
         );
 
         // An option must contain `=` and start with a key.
-        assert!(assign(&mut Value::Null, "no value").is_err());
-        assert!(assign(&mut Value::Null, "[0]=x").is_err());
+        assert!(apply_option(&mut Value::Null, "no value").is_err());
+        assert!(apply_option(&mut Value::Null, "[0]=x").is_err());
     }
 
     #[test]

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use anyhow::{anyhow, bail};
 use serde_json::Value;
 
-/// Values from Falco's stock `falco.yaml` for keys that the agent may not read, as space-separated
-/// `key=value` pairs. An unread key that still has its default value doesn't trigger a warning,
-/// because the user didn't choose it.
+/// Default values from Falco's stock `falco.yaml`, as space-separated `key=value` pairs. The list
+/// covers keys that the agent might not read. An unread key that still has its default value
+/// doesn't trigger a warning, because the user didn't choose that value.
 pub(super) const DEFAULTS: &str = "base_syscalls.all=false base_syscalls.custom_set= base_syscalls.repair=false \
     buffer_format_base64=false buffered_outputs=false capture.default_duration=5000 capture.enabled=false capture.mode=rules \
     capture.path_prefix=/tmp/falco engine.ebpf.buf_size_preset=4 engine.ebpf.drop_failed_exit=false engine.gvisor.config= \
@@ -37,7 +37,8 @@ pub(super) const DEFAULTS: &str = "base_syscalls.all=false base_syscalls.custom_
     webserver.listen_port=8765 webserver.prometheus_metrics_enabled=false webserver.ssl_certificate=/etc/falco/falco.pem \
     webserver.ssl_enabled=false webserver.threadiness=0";
 
-/// Tracks which values were read, identified by memory address, and collects warnings.
+/// Tracks which values were read, and collects warnings. Values are identified by their memory
+/// address.
 #[derive(Default)]
 pub(super) struct Usage {
     read: RefCell<BTreeSet<usize>>,

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use anyhow::bail;
 use serde_json::{Value, json};
-use tiercel_agent_capture::recorded_kinds;
+use tiercel_agent_capture::capturable_kinds;
 use tiercel_detection::Rule;
 use tiercel_detection::event::{EventKind, EventSource};
 use tiercel_detection::field::{ArgumentRule, Class, Field, FieldFlags, FieldId};
@@ -159,7 +159,7 @@ pub(super) fn print_events(out: &mut impl Write, format: ListFormat) -> io::Resu
 /// Prints the event types that the agent does not capture.
 pub(super) fn print_ignored_events(out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "Ignored syscall(s):")?;
-    recorded_kinds()
+    capturable_kinds()
         .complement()
         .iter()
         .try_for_each(|kind| writeln!(out, "- {}", kind.name()))

@@ -21,8 +21,8 @@ pub(super) fn start(settings: &Settings, verbose: bool) {
         _ => "info",
     };
 
-    // Limit dependencies to warnings and errors, since their other messages have no equivalent in
-    // Falco's log.
+    // Log only warnings and errors from third-party crates, since their other messages have no
+    // equivalent in Falco's log.
     let dependency_level = if level == "off" { "off" } else { "warn" };
     // Targets match by prefix, so `tiercel_agent` covers all agent crates.
     let filter = EnvFilter::new(format!("{dependency_level},tiercel_agent={level}"));

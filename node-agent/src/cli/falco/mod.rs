@@ -212,14 +212,15 @@ fn describe(
 }
 
 /// Runs the agent, or replays files if there is no live source. Returns the statistics and whether
-/// the run completed, which is false if a simulated drop aborted it.
+/// the run completed. A simulated event drop (`syscall_event_drops.simulate_drops`) can abort a
+/// replay.
 fn detect(
     falco: FalcoConfig,
     config: &Config,
     rules: RuleSet,
 ) -> anyhow::Result<(Statistics, bool)> {
     let settings = &falco.settings;
-    match (settings.syscalls, &settings.engine) {
+    match (settings.syscalls_enabled, &settings.engine) {
         (true, EngineKind::Replay(file)) => {
             return replay::run(config, rules, Some(file), settings.simulate_drops);
         }

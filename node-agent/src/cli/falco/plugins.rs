@@ -9,12 +9,12 @@ use tiercel_agent_enrich::containers::Engine;
 use super::keys::Keys;
 
 /// The plugin that reads Kubernetes audit events.
-const AUDIT: &str = "k8saudit";
+const AUDIT_PLUGIN: &str = "k8saudit";
 
-/// The default combined certificate and key file for all servers.
+/// The PEM file (certificate and key) that the web server and the audit webhook use by default.
 pub(super) const DEFAULT_CERTIFICATE: &str = "/etc/falco/falco.pem";
 
-/// The container plugin's engines and their socket protocols.
+/// The container engines that the container plugin can configure, and the API that each one uses.
 const ENGINES: [(&str, Engine); 4] = [
     ("docker", Engine::Docker),
     ("podman", Engine::Podman),
@@ -28,11 +28,12 @@ pub(super) struct Plugins {
     /// The source of Kubernetes audit events, if it is enabled.
     pub(super) audit: Option<AuditInput>,
     pub(super) label_max_len: Option<usize>,
-    /// The configured sockets, which replace the defaults for their protocol.
+    /// The configured sockets for each container engine API. They replace that API's default
+    /// sockets.
     pub(super) sockets: Vec<(Engine, Vec<PathBuf>)>,
     /// The node name, if `k8smeta` is loaded. An empty string means the hostname.
     pub(super) kubernetes_node: Option<String>,
-    pub(super) has_unsupported: bool,
+    pub(super) has_unsupported_plugin: bool,
 }
 
 /// The source of Kubernetes audit events.
@@ -85,7 +86,7 @@ impl Plugins {
                 (_, None) => {
                     bail!("Cannot load plugin '{name}': plugin config not found for given name")
                 }
-                (AUDIT, Some(entry)) => plugins.audit = Some(audit_input(entry)?),
+                (AUDIT_PLUGIN, Some(entry)) => plugins.audit = Some(audit_input(entry)?),
                 ("k8smeta", Some(entry)) => {
                     plugins.kubernetes_node =
                         Some(entry.string("init_config.nodeName").unwrap_or_default());
@@ -96,7 +97,7 @@ impl Plugins {
                     keys.warn(format!(
                         "plugin {name} is not supported: skipping its rules and loading the rest"
                     ));
-                    plugins.has_unsupported = true;
+                    plugins.has_unsupported_plugin = true;
                 }
             }
         }
@@ -131,8 +132,8 @@ impl Plugins {
                 Vec::new()
             };
 
-            // An empty list disables a protocol's default sockets. Don't do that for containerd,
-            // which shares its protocol with the `cri` engine.
+            // An empty list disables an API's default sockets. Don't add one for containerd,
+            // because that would also disable the `cri` engine, which uses the same API.
             let disables_defaults = !is_enabled && name != "containerd";
             if !sockets.is_empty() || disables_defaults {
                 self.sockets
@@ -157,9 +158,9 @@ fn audit_input(entry: Keys<'_>) -> anyhow::Result<AuditInput> {
             )
         }
         Some(("tail", path)) => Ok(AuditInput::Tail(path.into())),
-        Some((scheme, _)) => bail!("plugin {AUDIT}: scheme \"{scheme}\" is not supported"),
+        Some((scheme, _)) => bail!("plugin {AUDIT_PLUGIN}: scheme \"{scheme}\" is not supported"),
         None if parameters.is_empty() => {
-            bail!("plugin {AUDIT}: open_params must be a file path or URL")
+            bail!("plugin {AUDIT_PLUGIN}: open_params must be a file path or URL")
         }
         None => Ok(AuditInput::File(parameters.into())),
     }
@@ -176,7 +177,7 @@ fn webhook(address: &str, certificate: Option<PathBuf>) -> anyhow::Result<AuditI
         None => host.parse().ok(),
     };
     let listen = listen.with_context(|| {
-        format!("plugin {AUDIT}: open_params: expected address:port, found `{host}`")
+        format!("plugin {AUDIT_PLUGIN}: open_params: expected address:port, found `{host}`")
     })?;
     Ok(AuditInput::Webhook {
         listen,

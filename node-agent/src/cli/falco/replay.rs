@@ -25,7 +25,7 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(30);
 const DROP_INTERVAL_NS: u64 = 1_000_000_000;
 
 /// Replays the capture file and then the audit log. Returns the statistics and whether the run
-/// completed, which is false if a simulated drop aborted it.
+/// completed. With `simulate_drops`, a simulated event drop can abort the run.
 pub(super) fn run(
     config: &Config,
     rules: RuleSet,

@@ -22,12 +22,13 @@ use super::plugins::{DEFAULT_CERTIFICATE, Plugins};
 const SYSLOG_SOCKET: &str = "/dev/log";
 
 /// Per-alert timeout for the program output.
-const OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);
+const PROGRAM_OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Minimum interval between metrics snapshots, as in Falco.
 const SNAPSHOT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The key that enables each metric group in snapshots, and that group's name prefixes.
+/// The optional metric groups in a snapshot. Each entry has the key that enables the group and the
+/// prefixes of its metric names.
 const SNAPSHOT_GROUPS: [(&str, &[&str]); 4] = [
     ("metrics.kernel_event_counters_enabled", &["scap."]),
     (
@@ -58,7 +59,7 @@ pub(super) struct Settings {
     pub(super) load: LoadOptions,
     pub(super) engine: EngineKind,
     /// Whether the syscall event source is enabled.
-    pub(super) syscalls: bool,
+    pub(super) syscalls_enabled: bool,
     pub(super) plugins: Plugins,
     pub(super) outputs: OutputsConfig,
     pub(super) json_output: bool,
@@ -102,7 +103,7 @@ impl Settings {
             rules_files: rules_files(keys)?,
             load: load_options(keys, &plugins)?,
             engine: engine(keys)?,
-            syscalls: true,
+            syscalls_enabled: true,
             plugins,
             outputs: outputs(keys, json_output)?,
             json_output,
@@ -183,7 +184,7 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         })?,
     };
 
-    let (has_suggested_output, mut output_additions) = additions(keys)?;
+    let (has_suggested_output, mut output_additions) = parse_append_output(keys)?;
     let static_fields = keys
         .get("static_fields")
         .into_iter()
@@ -192,7 +193,8 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         .map(|(name, value)| (name.into(), value.into()))
         .collect();
 
-    // With `suggested_output`, the static fields are printed before the other additions.
+    // With `suggested_output`, the static fields are printed before any other text from
+    // `append_output`.
     if has_suggested_output {
         let static_additions = static_fields
             .iter()
@@ -211,7 +213,7 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         vec![EventSource::Syscall]
     };
     Ok(LoadOptions {
-        minimum_sigma_level: tiercel_detection::sigma::DEFAULT_LEVEL,
+        minimum_sigma_level: tiercel_detection::sigma::DEFAULT_LEVEL_MIN,
         minimum_priority,
         matching,
         append_output: has_suggested_output,
@@ -219,12 +221,12 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         overrides,
         sources,
         static_fields,
-        plugins_missing: plugins.has_unsupported,
+        plugins_missing: plugins.has_unsupported_plugin,
         ..LoadOptions::default()
     })
 }
 
-/// Returns the addition that appends a static field to every output.
+/// Returns an [`OutputAddition`] that appends a static field to every rule's output.
 fn static_field_addition(name: &str) -> OutputAddition {
     OutputAddition {
         text: format!("static_{}=%static.{name}", name.replace('.', "_")),
@@ -252,8 +254,9 @@ fn rule_override(entry: Keys<'_>) -> anyhow::Result<RuleOverride> {
     Ok(RuleOverride { selector, enabled })
 }
 
-/// Parses `append_output` into the `suggested_output` flag and the remaining additions.
-fn additions(keys: Keys<'_>) -> anyhow::Result<(bool, Vec<OutputAddition>)> {
+/// Parses `append_output`. Returns the `suggested_output` flag, and the extra text and fields to
+/// add to rule outputs.
+fn parse_append_output(keys: Keys<'_>) -> anyhow::Result<(bool, Vec<OutputAddition>)> {
     let mut suggested = false;
     let mut additions = Vec::new();
     for entry in keys.list("append_output") {
@@ -266,7 +269,7 @@ fn additions(keys: Keys<'_>) -> anyhow::Result<(bool, Vec<OutputAddition>)> {
             fields: entry
                 .list("extra_fields")
                 .into_iter()
-                .flat_map(added_fields)
+                .flat_map(extra_fields)
                 .collect(),
         };
         if !addition.text.is_empty() || !addition.fields.is_empty() {
@@ -276,7 +279,7 @@ fn additions(keys: Keys<'_>) -> anyhow::Result<(bool, Vec<OutputAddition>)> {
     Ok((suggested, additions))
 }
 
-fn added_fields(entry: Keys<'_>) -> Vec<AdditionalField> {
+fn extra_fields(entry: Keys<'_>) -> Vec<AdditionalField> {
     let formatted = entry
         .entries()
         .map(|(key, format)| AdditionalField::Formatted {
@@ -313,7 +316,7 @@ fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
         outputs.program = Some(ProgramOutput {
             command: required_string(keys, "program_output.program")?,
             keep_alive: keys.boolean("program_output.keep_alive", false)?,
-            timeout: OUTPUT_TIMEOUT,
+            timeout: PROGRAM_OUTPUT_TIMEOUT,
             format,
         });
     }
@@ -468,10 +471,10 @@ fn snapshots(keys: Keys<'_>) -> anyhow::Result<SnapshotConfig> {
         .or_else(|| humantime::parse_duration(&text).ok());
     let interval = interval.filter(|interval| *interval >= SNAPSHOT_INTERVAL_MIN);
 
-    let mut omitted = Vec::new();
+    let mut omitted_prefixes = Vec::new();
     for (key, prefixes) in SNAPSHOT_GROUPS {
         if !keys.boolean(key, true)? {
-            omitted.extend(prefixes);
+            omitted_prefixes.extend(prefixes);
         }
     }
 
@@ -484,9 +487,9 @@ fn snapshots(keys: Keys<'_>) -> anyhow::Result<SnapshotConfig> {
         })?,
         as_alert: keys.boolean("metrics.output_rule", false)?,
         file: optional_path(keys, "metrics.output_file"),
-        omitted,
+        omitted_prefixes,
         include_zeros: keys.boolean("metrics.include_empty_values", false)?,
-        in_megabytes: keys.boolean("metrics.convert_memory_to_mb", true)?,
+        memory_in_megabytes: keys.boolean("metrics.convert_memory_to_mb", true)?,
     })
 }
 
@@ -552,7 +555,7 @@ mod tests {
     }
 
     /// Returns the JSON pointers of all scalars.
-    fn leaves(tree: &Value) -> Vec<String> {
+    fn scalar_pointers(tree: &Value) -> Vec<String> {
         let children: Vec<(String, &Value)> = match tree {
             Value::Object(entries) => entries
                 .iter()
@@ -570,7 +573,7 @@ mod tests {
         children
             .iter()
             .flat_map(|(key, child)| {
-                leaves(child)
+                scalar_pointers(child)
                     .into_iter()
                     .map(move |suffix| format!("/{key}{suffix}"))
             })
@@ -597,7 +600,7 @@ mod tests {
             .chain(DEFAULTS.split(' '))
             .filter(|option| !option.starts_with("plugins."))
         {
-            document::assign(&mut tree, option).unwrap();
+            document::apply_option(&mut tree, option).unwrap();
         }
         if let Some(file) = std::env::var_os("TIERCEL_FALCO_YAML") {
             tree = document::read(file.as_ref()).unwrap().0;
@@ -608,7 +611,7 @@ mod tests {
 
         // Change one value at a time and look for changes that go unnoticed. The length check keeps
         // the test from passing trivially on a nearly empty tree.
-        let pointers = leaves(&tree);
+        let pointers = scalar_pointers(&tree);
         assert!(pointers.len() > 90, "{pointers:?}");
         let has_no_effect = |pointer: &&String| {
             let mut tree = tree.clone();

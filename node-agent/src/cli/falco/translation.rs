@@ -20,13 +20,13 @@ use super::document;
 use super::plugins::{AuditInput, Plugins};
 use super::settings::{EngineKind, Settings};
 
-const DEFAULT_CONFIG: &str = "/etc/falco/falco.yaml";
+const DEFAULT_CONFIG_PATH: &str = "/etc/falco/falco.yaml";
 
 /// Legacy `-p` presets, which are now ignored.
 const PRINT_PRESETS: [&str; 6] = ["c", "container", "k", "kubernetes", "m", "mesos"];
 
 /// The keys that take effect on reload.
-const RULE_KEYS: [&str; 9] = [
+const RELOADABLE_KEYS: [&str; 9] = [
     "append_output",
     "config_files",
     "priority",
@@ -38,9 +38,9 @@ const RULE_KEYS: [&str; 9] = [
     "watch_config_files",
 ];
 
-/// The `TIERCEL_AGENT__...` environment variables that also apply to this command, because they
-/// have no `falco.yaml` equivalent.
-const ALLOWED_VARIABLES: [&str; 4] = [
+/// Prefixes of the `TIERCEL_AGENT__...` environment variables that the `falco` command accepts.
+/// These settings have no `falco.yaml` equivalent.
+const ALLOWED_VARIABLE_PREFIXES: [&str; 4] = [
     "CAPTURE__RING_BUFFER_SIZE",
     "CAPTURE__SCOPE__",
     "CONTAINERS__",
@@ -97,7 +97,7 @@ impl FalcoConfig {
             // Watch missing rule files along with the configuration files, so that they're loaded
             // when they appear.
             settings_files: [&self.files[..], &missing].concat(),
-            with_audit: self.settings.plugins.audit.is_some(),
+            with_audit_rules: self.settings.plugins.audit.is_some(),
         })
     }
 
@@ -124,13 +124,13 @@ impl FalcoConfig {
         configure_containers(&mut config.containers, &settings.plugins);
         config.capture.event_drops = settings.drops.clone();
 
-        // Match Falco. Its alerts contain only the fields in the rule's output, so don't add
-        // executable hashes. Falco also resolves hostnames in rules, and existing allowlists rely
-        // on that.
+        // Match Falco in two ways. Don't add executable hashes, because Falco's alerts contain only
+        // the fields in the rule's output. Resolve hostnames in rules, because existing allowlists
+        // rely on that.
         config.hash_timeout = Duration::ZERO;
         config.dns.resolve_names_in_rules = true;
 
-        if !settings.syscalls || settings.engine != EngineKind::Live {
+        if !settings.syscalls_enabled || settings.engine != EngineKind::Live {
             config.capture.source = CaptureSource::Disabled;
         }
 
@@ -170,7 +170,7 @@ impl ConfigSource for FalcoConfig {
             .collect();
         for key in changed
             .into_iter()
-            .filter(|key| !RULE_KEYS.contains(&key.as_str()))
+            .filter(|key| !RELOADABLE_KEYS.contains(&key.as_str()))
         {
             warn!("{key} changed, but only rules are reloaded; restart the agent to apply it");
         }
@@ -180,14 +180,14 @@ impl ConfigSource for FalcoConfig {
 
 /// Loads the configuration and applies the `-o` options. Also returns the files that were read.
 fn load_falco_config(arguments: &Arguments) -> anyhow::Result<(Value, Vec<PathBuf>)> {
-    let default = Path::new(DEFAULT_CONFIG);
+    let default = Path::new(DEFAULT_CONFIG_PATH);
     let (mut tree, files) = match &arguments.config {
         Some(path) => document::read(path)?,
         None if default.exists() => document::read(default)?,
         None => (stock_falco_config(), Vec::new()),
     };
     for option in &arguments.options {
-        document::assign(&mut tree, option)?;
+        document::apply_option(&mut tree, option)?;
     }
     document::parse_init_configs(&mut tree);
     Ok((tree, files))
@@ -228,11 +228,11 @@ fn select_sources(arguments: &Arguments, settings: &mut Settings) -> anyhow::Res
         bail!("Attempted to enable or disable unknown event source: {unknown}");
     }
 
-    settings.syscalls = is_enabled(EventSource::Syscall, arguments);
+    settings.syscalls_enabled = is_enabled(EventSource::Syscall, arguments);
     if !is_enabled(EventSource::KubernetesAudit, arguments) {
         settings.plugins.audit = None;
     }
-    if !settings.syscalls && settings.plugins.audit.is_none() {
+    if !settings.syscalls_enabled && settings.plugins.audit.is_none() {
         bail!("All event sources are disabled");
     }
     Ok(())
@@ -301,7 +301,7 @@ fn base_agent_config(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
     for (name, value) in tiercel_config::environment() {
         match name.strip_prefix("TIERCEL_AGENT__") {
             Some(key)
-                if ALLOWED_VARIABLES
+                if ALLOWED_VARIABLE_PREFIXES
                     .iter()
                     .any(|allowed| key.starts_with(allowed)) =>
             {

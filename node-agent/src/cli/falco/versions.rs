@@ -10,7 +10,7 @@ use tiercel_detection::rule::ENGINE_VERSION;
 /// The Falco release that we're compatible with.
 pub(super) const FALCO_VERSION: &str = "0.44.1";
 
-/// The libs version in that Falco release.
+/// The version of falcosecurity/libs in that Falco release.
 const LIBS_VERSION: &str = "0.25.4";
 
 /// Falco's plugin and driver API versions. We implement neither API, but tools expect these values.
@@ -20,10 +20,10 @@ const DRIVER_SCHEMA_VERSION: &str = "4.5.1";
 const DRIVER_VERSION: &str = "10.2.0+driver";
 
 /// The only plugin that we report as loaded. Its features are built in.
-const CONTAINER: &str = "container";
+const CONTAINER_PLUGIN: &str = "container";
 
 /// The plugin version that the built-in fields are compatible with.
-const CONTAINER_VERSION: &str = "0.7.4";
+const CONTAINER_PLUGIN_VERSION: &str = "0.7.4";
 
 /// Prints the output of `--version`.
 pub(super) fn print(out: &mut impl Write, as_json: bool) -> io::Result<()> {
@@ -55,7 +55,7 @@ fn to_json() -> Value {
         "falco_version": FALCO_VERSION,
         "libs_version": LIBS_VERSION,
         "plugin_api_version": PLUGIN_API_VERSION,
-        "plugin_versions": {CONTAINER: CONTAINER_VERSION},
+        "plugin_versions": {CONTAINER_PLUGIN: CONTAINER_PLUGIN_VERSION},
         "tiercel_version": env!("CARGO_PKG_VERSION"),
     })
 }
@@ -63,15 +63,15 @@ fn to_json() -> Value {
 /// Prints the built-in plugins.
 pub(super) fn list_plugins(out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "1 Plugins Loaded:\n")?;
-    describe_container(out)
+    describe_container_plugin(out)
 }
 
 /// Prints the properties of a built-in plugin.
 pub(super) fn plugin_info(out: &mut impl Write, name: &str) -> anyhow::Result<()> {
-    if name != CONTAINER {
-        bail!("Unknown plugin '{name}': only '{CONTAINER}' is built in");
+    if name != CONTAINER_PLUGIN {
+        bail!("Unknown plugin '{name}': only '{CONTAINER_PLUGIN}' is built in");
     }
-    describe_container(out)?;
+    describe_container_plugin(out)?;
     writeln!(out, "Init config schema type: JSON\n{{}}\n")?;
     writeln!(
         out,
@@ -80,14 +80,14 @@ pub(super) fn plugin_info(out: &mut impl Write, name: &str) -> anyhow::Result<()
     Ok(())
 }
 
-fn describe_container(out: &mut impl Write) -> io::Result<()> {
-    writeln!(out, "Name: {CONTAINER}")?;
+fn describe_container_plugin(out: &mut impl Write) -> io::Result<()> {
+    writeln!(out, "Name: {CONTAINER_PLUGIN}")?;
     writeln!(
         out,
         "Description: Container and pod metadata, built into tiercel-agent"
     )?;
     writeln!(out, "Contact: your system administrator")?;
-    writeln!(out, "Version: {CONTAINER_VERSION}")?;
+    writeln!(out, "Version: {CONTAINER_PLUGIN_VERSION}")?;
     writeln!(
         out,
         "Capabilities:\n  - Field Extraction\n  - Event Parsing\n  - Async Events\n"

@@ -47,8 +47,8 @@ fn falco_client_reads_alerts_with_openssl_certificates() {
     .unwrap();
     outputs.try_send(&[alert("one"), alert("two")]);
 
-    // The Python client prints one line per step. It first connects without a certificate, then
-    // uses one to fetch the version and the queued alerts.
+    // The Python client prints one line per step. It first connects without a client certificate,
+    // then reconnects with the certificate to fetch the version and the queued alerts.
     let mut client = Command::new(python)
         .arg(root.join("node-agent/src/outputs/tests/grpc_client.py"))
         .args([

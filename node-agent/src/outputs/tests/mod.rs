@@ -142,7 +142,8 @@ fn reopens_rotated_or_removed_file() {
         outputs.try_send(&[alert("after")]);
         wait_for_completed(&outputs, 2);
 
-        // Every command moves or deletes the first alert, leaving only the second at this path.
+        // Each `change` moves or discards the old file contents, so the file now contains only the
+        // second alert.
         assert_eq!(fs::read_to_string(&path).unwrap(), "after\n", "{change}");
         assert_eq!(
             tick(&mut outputs)
@@ -199,7 +200,8 @@ fn grpc_server_starts_when_its_socket_can_be_created() {
     }
 }
 
-/// In each case, `urgent` maps to a higher lane than `flood`.
+/// In each case, the `urgent` priority uses a higher lane of the output queue than the `flood`
+/// priority.
 #[test]
 fn urgent_alerts_overtake_flood_and_drops_are_reported() {
     use Priority::{Critical, Debug, Emergency, Error, Notice, Warning};
@@ -228,7 +230,7 @@ fn urgent_alerts_overtake_flood_and_drops_are_reported() {
             }]);
         }
 
-        // The drop report goes to the same output. More drops don't trigger a second report yet.
+        // Send the drop report to the same output. More drops don't trigger a second report yet.
         let reports = tick(&mut outputs);
         outputs.try_send(&reports);
         outputs.try_send(&vec![

@@ -1,4 +1,5 @@
-//! Enforces a bundle's limits by comparing usage during its canary period against the baseline.
+//! Enforces a bundle's limits during its canary period, by comparing usage against a baseline
+//! measured under the previous rules.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,13 +10,13 @@ use crate::rules::usage::Usage;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Usage may reach this multiple of the baseline, plus the bundle's limit. The factor allows for
-/// normal variation.
-const TOLERANCE: f64 = 2.0;
+/// Each limit is this multiple of the baseline, plus a fixed allowance such as the bundle's
+/// `max_alerts`. The factor leaves room for normal variation.
+const BASELINE_FACTOR: f64 = 2.0;
 
-/// Allowance for dropped events per minute, on top of the tolerated baseline. Rules that are too
-/// slow cause this many drops every second.
-const DROPPED_MAX: f64 = 1_000.0;
+/// The allowance for dropped events per minute. By comparison, rules that are too slow cause this
+/// many drops every second.
+const DROP_ALLOWANCE: f64 = 1_000.0;
 
 /// A bundle exceeded a limit during its canary period.
 #[derive(Debug, thiserror::Error)]
@@ -49,8 +50,8 @@ impl Window {
         self.0.iter().map(|usage| usage.elapsed).sum()
     }
 
-    /// Checks the window against the bundle's limits. Limits are per minute, but a partial window
-    /// can exceed them too.
+    /// Checks the window against the bundle's per-minute limits. A window that covers less than a
+    /// minute is checked against the same limits, without scaling.
     pub(super) fn check(&self, baseline: &Self, bundle: &Bundle) -> Result<(), LimitExceeded> {
         // Only rules that fired in the latest sample can have just crossed their limit.
         if let Some(latest) = self.0.back() {
@@ -65,12 +66,12 @@ impl Window {
         self.check_limit(baseline, "CPU seconds", cpu_seconds, &|usage| {
             usage.cpu.as_secs_f64()
         })?;
-        self.check_limit(baseline, "dropped events", DROPPED_MAX, &|usage| {
+        self.check_limit(baseline, "dropped events", DROP_ALLOWANCE, &|usage| {
             usage.dropped as f64
         })
     }
 
-    /// Checks that the sum of `value` over this window is at most [`TOLERANCE`] times the
+    /// Checks that the sum of `value` over this window is at most [`BASELINE_FACTOR`] times the
     /// baseline's per-minute rate, plus `allowance`.
     fn check_limit(
         &self,
@@ -81,7 +82,7 @@ impl Window {
     ) -> Result<(), LimitExceeded> {
         let baseline_sum: f64 = baseline.0.iter().map(value).sum();
         let baseline_rate = baseline_sum * MINUTE.div_duration_f64(baseline.elapsed());
-        let limit = baseline_rate * TOLERANCE + allowance;
+        let limit = baseline_rate * BASELINE_FACTOR + allowance;
         let observed: f64 = self.0.iter().map(value).sum();
         if observed <= limit {
             return Ok(());

@@ -1,5 +1,9 @@
 //! Verifies rule bundles from the cluster, runs their canary periods, and persists the last
 //! accepted bundle.
+//!
+//! During a canary period, the new rules' usage (alerts, CPU time and dropped events) is compared
+//! with a baseline measured under the previous rules. A bundle is accepted once it passes its
+//! canary period, or immediately if it doesn't need one.
 
 mod labels;
 mod limits;
@@ -21,19 +25,19 @@ use tracing::{error, info, warn};
 use self::limits::{LimitExceeded, Window};
 use super::files::LoadedRules;
 use super::loader::RuleLoader;
-use super::saved_file::{SavedFile, store};
+use super::saved_file::{SavedFile, write_or_remove};
 use super::usage::Usage;
 use crate::config::BundlesConfig;
 
 /// Stores the accepted [`SignedBundle`].
 const ACCEPTED_FILE: &str = "rule-bundle";
 
-/// Stores a bundle's signature during its canary period. If this file exists at startup, the bundle
-/// may have crashed the agent.
-const CANARY_PERIOD_FILE: &str = "rule-bundle-canary-period";
+/// A marker file that holds a bundle's signature during its canary period. If it exists at startup,
+/// the bundle may have crashed the agent.
+const CANARY_MARKER_FILE: &str = "rule-bundle-canary-period";
 
-/// How much baseline usage must be measured before a canary period can start.
-const BASELINE_MIN: Duration = Duration::from_secs(5);
+/// How long the baseline must be measured before a canary period can start.
+const BASELINE_DURATION_MIN: Duration = Duration::from_secs(5);
 
 /// Decides which bundle is active.
 #[derive(Debug)]
@@ -89,7 +93,7 @@ impl Bundles {
             canary_period: None,
             received_signature: Bytes::new(),
             failure: String::new(),
-            interrupted_signature: fs::read(config.directory.join(CANARY_PERIOD_FILE)).ok(),
+            interrupted_signature: fs::read(config.directory.join(CANARY_MARKER_FILE)).ok(),
             config,
         }
     }
@@ -109,10 +113,10 @@ impl Bundles {
         }
     }
 
-    /// Clears the canary period marker to record that the bundle didn't crash the agent. Must also
-    /// be called on clean shutdown.
-    pub fn end_canary_period(config: &BundlesConfig) {
-        record_canary_period(config, None);
+    /// Clears the canary marker to record that the bundle didn't crash the agent. Must also be
+    /// called on clean shutdown.
+    pub fn clear_canary_marker(config: &BundlesConfig) {
+        set_canary_marker(config, None);
     }
 
     /// Returns the status for heartbeats.
@@ -161,7 +165,7 @@ impl Bundles {
             .unwrap_or_default();
         let is_already_handled = signature == self.received_signature;
         // Postpone the canary period until there is a baseline to compare against.
-        let needs_baseline = needs_canary_period && self.baseline.elapsed() < BASELINE_MIN;
+        let needs_baseline = needs_canary_period && self.baseline.elapsed() < BASELINE_DURATION_MIN;
         if is_already_handled || needs_baseline {
             return Step::default();
         }
@@ -240,7 +244,7 @@ impl Bundles {
         let candidate = self.verify(signed)?;
         for text in &candidate.bundle.selector {
             ensure!(
-                Matcher::parse(text)?.selects(&self.labels.borrow()),
+                Matcher::parse(text)?.matches_node_labels(&self.labels.borrow()),
                 "the bundle is for nodes with {text}"
             );
         }
@@ -258,7 +262,7 @@ impl Bundles {
             self.interrupted_signature.as_deref() != signature,
             "the agent crashed or was killed during the canary period"
         );
-        record_canary_period(&self.config, signature);
+        set_canary_marker(&self.config, signature);
 
         let rules = loader.load_bundle(&candidate.bundle)?;
         info!(version = candidate.bundle.version, duration = ?remaining, "started canary period for rule bundle");
@@ -284,7 +288,7 @@ impl Bundles {
             .as_ref()
             .map(|accepted| accepted.signed.encode_to_vec());
         self.accepted_file.save(bytes);
-        Self::end_canary_period(&self.config);
+        Self::clear_canary_marker(&self.config);
         self.canary_period = None;
         self.accepted = accepted;
         info!(version = self.status().version, "accepted rule bundle");
@@ -301,7 +305,7 @@ impl Bundles {
     /// Cancels the canary period and reloads the accepted rules. Returns `None` if no canary period
     /// is in progress or the rules fail to load.
     fn roll_back(&mut self, loader: &mut RuleLoader) -> Option<LoadedRules> {
-        Self::end_canary_period(&self.config);
+        Self::clear_canary_marker(&self.config);
         self.canary_period.take()?;
         let rules = match &self.accepted {
             Some(accepted) => loader.load_bundle(&accepted.bundle),
@@ -315,11 +319,11 @@ impl Bundles {
     }
 }
 
-/// Writes or clears the canary period marker. Errors are only logged, so bundles keep working on a
-/// full disk.
-fn record_canary_period(config: &BundlesConfig, signature: Option<&[u8]>) {
-    let path = config.directory.join(CANARY_PERIOD_FILE);
-    if let Err(error) = store(&path, signature) {
+/// Writes the canary marker, or clears it if `signature` is `None`. Errors are only logged, so
+/// bundles keep working on a full disk.
+fn set_canary_marker(config: &BundlesConfig, signature: Option<&[u8]>) {
+    let path = config.directory.join(CANARY_MARKER_FILE);
+    if let Err(error) = write_or_remove(&path, signature) {
         warn!(%error, path = %path.display(), "failed to update canary period marker");
     }
 }

@@ -97,7 +97,7 @@ impl Node {
         Self::start(self.dir, self.key)
     }
 
-    /// Returns the failure reason, or an empty string on success.
+    /// Returns the reason if a bundle failed during this step, or an empty string otherwise.
     fn step(&mut self, usage: Usage, request: Option<UseBundle>) -> String {
         let Step { rules, failure } = self.bundles.step(usage, request, &mut self.loader);
         self.loader.save();
@@ -257,7 +257,7 @@ fn invalid_bundle_never_becomes_active() {
 fn retries_canary_period_only_after_clean_shutdown() {
     let mut node = Node::new();
     node.send(bundle(1, ""), true);
-    Bundles::end_canary_period(&node.bundles.config);
+    Bundles::clear_canary_marker(&node.bundles.config);
     node = node.restart();
     assert_eq!(node.send(bundle(1, ""), true), "");
     node = node.restart();

@@ -1,5 +1,5 @@
 //! Rules with path patterns match a file that is opened through an alias, such as a hard link or
-//! bind mount, even outside the host's root filesystem.
+//! bind mount, even if the file isn't on the host's root filesystem.
 
 use crate::harness::script_alert_outputs;
 

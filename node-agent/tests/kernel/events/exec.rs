@@ -72,7 +72,7 @@ fn exec_reports_the_executed_program() {
         (modified, changed)
     );
 
-    // The workload saved its login UID to the `loginuid` file, if the kernel provides one.
+    // The workload saved its login UID to the `loginuid` file, if the kernel tracks login UIDs.
     assert_own_cgroup_and_namespaces(exec);
     if let Ok(loginuid) = std::fs::read_to_string(captured.path("loginuid")) {
         assert_eq!(exec.task.login_uid.to_string(), loginuid.trim());
@@ -183,7 +183,7 @@ fn overlay_layers_are_reported() {
         let path = captured.path(&format!("merged/{name}"));
         let (_, last_open) = captured
             .opens()
-            .filter(|(_, open)| *open.given == *path.to_string_lossy())
+            .filter(|(_, open)| *open.raw_path == *path.to_string_lossy())
             .last()
             .unwrap();
         let file = last_open.file.clone();
@@ -242,8 +242,8 @@ fn threads_and_processes_are_tracked_until_exit() {
         return;
     };
     let pid = captured.pid;
-    let mut thread = None;
-    let mut child = None;
+    let mut thread_id = None;
+    let mut child_pid = None;
     let mut exits = 0;
     for event in &captured.events {
         match &event.data {
@@ -255,7 +255,7 @@ fn threads_and_processes_are_tracked_until_exit() {
                     "{}",
                     fork.syscall
                 );
-                thread = Some(fork.child_tid);
+                thread_id = Some(fork.child_tid);
             }
             // Any other fork creates the child process.
             KernelEventData::Fork(fork) => {
@@ -264,22 +264,22 @@ fn threads_and_processes_are_tracked_until_exit() {
                     (pid, pid, fork.child_pid)
                 );
                 assert!(fork.child_started_boot_ns > event.started_boot_ns);
-                child = Some(fork.child_pid);
+                child_pid = Some(fork.child_pid);
             }
-            KernelEventData::Exit(exit) if Some(event.tid) == thread => {
+            KernelEventData::Exit(exit) if Some(event.tid) == thread_id => {
                 assert!(!exit.last_thread, "the process outlives its thread");
                 exits += 1;
             }
-            KernelEventData::Exit(exit) if Some(event.pid) == child => {
+            KernelEventData::Exit(exit) if Some(event.pid) == child_pid => {
                 // As in a `wait` status, the exit code is in the second byte.
-                assert_eq!((exit.code, exit.last_thread), (3 << 8, true));
+                assert_eq!((exit.status, exit.last_thread), (3 << 8, true));
                 assert!(exit.reaper_pid > 0);
                 exits += 1;
             }
             _ => {}
         }
     }
-    assert!(thread.is_some() && child.is_some());
+    assert!(thread_id.is_some() && child_pid.is_some());
     assert_eq!(exits, 2);
 }
 

@@ -14,7 +14,7 @@ fn format_open(captured: &CapturedRun, open: &Open) -> String {
     let mut line = format!(
         "{} {}",
         call_name(open.syscall),
-        captured.abbreviate(&open.given)
+        captured.abbreviate(&open.raw_path)
     );
     if !open.directory.is_empty() {
         line += &format!(" from {}", captured.abbreviate(&open.directory));
@@ -29,8 +29,8 @@ fn format_open(captured: &CapturedRun, open: &Open) -> String {
     if open.file.as_ref().is_some_and(|file| file.deleted) {
         line += " deleted";
     }
-    if open.resolve != 0 {
-        line += &format!(" resolve {}", open.resolve);
+    if open.resolve_flags != 0 {
+        line += &format!(" resolve {}", open.resolve_flags);
     }
     line
 }
@@ -53,9 +53,9 @@ fn check(captured: &CapturedRun, expected: Expect) {
     );
 }
 
-/// The workload creates `secret`, links to it, and opens files in various ways. Each open must
-/// report both the path that the program passed and the path that the kernel resolved. A hard link
-/// is an independent name, so it resolves to itself.
+/// The workload creates a file named `secret`, adds a symlink and a hard link to it, and opens
+/// files in various ways. Each open must report both the path that the program passed and the path
+/// that the kernel resolved. A hard link is an independent name, so it resolves to itself.
 #[test]
 fn opens_report_the_given_and_the_resolved_path() {
     let Some(captured) = capture("open") else {
@@ -91,14 +91,14 @@ fn opens_report_the_given_and_the_resolved_path() {
     let aliases = ["symlink", "hardlink", "/sub/../secret"];
     for (_, open) in captured
         .opens()
-        .filter(|(_, open)| aliases.iter().any(|alias| open.given.ends_with(alias)))
+        .filter(|(_, open)| aliases.iter().any(|alias| open.raw_path.ends_with(alias)))
     {
         let Some(file) = &open.file else { continue };
         assert_eq!(
             (file.device, file.inode, file.links),
             (secret.dev(), secret.ino(), 2),
             "{}",
-            open.given
+            open.raw_path
         );
         assert_eq!(file.mode, secret.mode());
     }
@@ -111,7 +111,7 @@ fn open_flags_use_x86_64_values_on_every_architecture() {
     };
     let opens = captured
         .opens()
-        .filter(|(_, open)| open.given.ends_with("/absent"));
+        .filter(|(_, open)| open.raw_path.ends_with("/absent"));
     let flags: Vec<u32> = opens.map(|(_, open)| open.flags).collect();
     assert_eq!(
         flags,
@@ -126,7 +126,7 @@ fn deep_paths_are_truncated_and_marked() {
     };
     let (_, open) = captured
         .opens()
-        .find(|(_, open)| open.given.ends_with("/deep-file"))
+        .find(|(_, open)| open.raw_path.ends_with("/deep-file"))
         .unwrap();
     let file = open.file.as_ref().unwrap();
     assert!(file.truncated);
@@ -155,7 +155,7 @@ fn paths_across_mounts_are_resolved() {
         let open = captured
             .opens()
             .map(|(_, open)| open)
-            .filter(|open| open.given.ends_with(name))
+            .filter(|open| open.raw_path.ends_with(name))
             .last();
         open.and_then(|open| open.file.clone()).unwrap()
     };
@@ -175,13 +175,13 @@ fn compat_syscalls_are_translated() {
     let compat: Vec<_> = captured
         .events
         .iter()
-        .filter(|event| event.entry == EntryPoint::Compat)
+        .filter(|event| event.entry_point == EntryPoint::Compat)
         .collect();
     assert_eq!(compat.len(), 2);
 
     let (_, open) = captured
         .opens()
-        .find(|(event, _)| event.entry == EntryPoint::Compat)
+        .find(|(event, _)| event.entry_point == EntryPoint::Compat)
         .unwrap();
     assert_eq!(format_open(&captured, open), "open $D/secret -> $D/secret");
 

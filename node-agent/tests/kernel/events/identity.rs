@@ -125,8 +125,8 @@ fn privileged_syscalls_are_reported_even_if_they_fail() {
 }
 
 /// The workload duplicates a file descriptor for `$D/file` in four ways, three of which target
-/// descriptors 100 to 102. It then duplicates a listening socket and saves its port to the `port`
-/// file.
+/// descriptors 100 to 102. It then duplicates a listening socket and saves the socket's port to the
+/// `port` file.
 #[test]
 fn duplicated_descriptors_report_their_file_or_socket() {
     let Some(captured) = capture("descriptors") else {

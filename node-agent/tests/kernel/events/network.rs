@@ -55,10 +55,10 @@ fn format_call(captured: &CapturedRun, ports: &[&str], call: &Network) -> String
             format_address(captured, ports, remote)
         );
     }
-    if call.given.is_some() {
+    if call.address_argument.is_some() {
         line += &format!(
             " given {}",
-            format_address(captured, ports, call.given.as_ref())
+            format_address(captured, ports, call.address_argument.as_ref())
         );
     }
     if !call.data.is_empty() {
@@ -133,7 +133,7 @@ fn unix_connections_report_both_sockets() {
     let Some(captured) = capture("network") else {
         return;
     };
-    let call = |name: &str| {
+    let unix_socket_for = |name: &str| {
         captured.events.iter().find_map(|event| match &event.data {
             KernelEventData::Network(call) if call_name(call.syscall) == name => call
                 .socket
@@ -143,7 +143,10 @@ fn unix_connections_report_both_sockets() {
             _ => None,
         })
     };
-    let (client, server) = (call("connect").unwrap(), call("accept4").unwrap());
+    let (client, server) = (
+        unix_socket_for("connect").unwrap(),
+        unix_socket_for("accept4").unwrap(),
+    );
     assert_eq!(
         client.unix_pointers,
         [server.unix_pointers[1], server.unix_pointers[0]]
@@ -177,11 +180,11 @@ fn raced_and_interrupted_connects_are_reported() {
         }
     }
 
-    // `fd.name_changed` is always true, because each call gives its socket a peer. The first two
-    // connects complete normally. During the third, another thread swaps the descriptor for a
-    // connection to OTHER, but the event must still report SERVER. The fourth is interrupted by a
-    // signal and continues in the background, so it reports EINPROGRESS. The `sendto` connects with
-    // TCP Fast Open.
+    // `fd.name_changed` is always true, because each call connects a previously unconnected socket.
+    // The first two connects complete normally. During the third, another thread swaps the
+    // descriptor for a connection to OTHER, but the event must still report SERVER. The fourth is
+    // interrupted by a signal and continues in the background, so it reports EINPROGRESS. The
+    // `sendto` connects with TCP Fast Open.
     expect![[r#"
         connect SUCCESS SERVER true
         connect SUCCESS OTHER true
@@ -203,7 +206,7 @@ fn every_sendmmsg_message_is_reported() {
         .iter()
         .filter_map(|event| match &event.data {
             KernelEventData::Network(call) if call_name(call.syscall) == "sendmmsg" => {
-                call.given.clone()
+                call.address_argument.clone()
             }
             _ => None,
         });

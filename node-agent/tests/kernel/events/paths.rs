@@ -10,9 +10,9 @@ const NOT_IMPLEMENTED: i64 = -(libc::ENOSYS as i64);
 
 fn format_path(captured: &CapturedRun, path: &UserPath) -> String {
     if path.directory.is_empty() {
-        return captured.abbreviate(&path.given);
+        return captured.abbreviate(&path.raw);
     }
-    format!("{}+{}", captured.abbreviate(&path.directory), path.given)
+    format!("{}+{}", captured.abbreviate(&path.directory), path.raw)
 }
 
 /// Formats a syscall as `CALL = RESULT: PATHS`, followed by its file and string argument, if any.
@@ -147,7 +147,7 @@ fn directory_changes_report_the_new_directory() {
     let jailed = captured
         .opens()
         .map(|(_, open)| open)
-        .find(|open| &*open.given == "/in-jail")
+        .find(|open| &*open.raw_path == "/in-jail")
         .unwrap();
     assert_eq!(
         captured.abbreviate(&jailed.file.as_ref().unwrap().path),

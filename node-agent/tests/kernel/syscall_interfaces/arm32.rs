@@ -20,7 +20,8 @@ const ACCEPTED: i64 = 0x1000;
 
 /// The size of the ELF header and one program header.
 const HEADERS_BYTES: u32 = 84;
-/// Loops over the list that follows the code, loading the registers for each syscall.
+/// Machine code that loops over the syscall list, which is stored right after the code. Each
+/// iteration loads the registers and makes one syscall.
 const CODE: [u32; 8] = [
     0xe28f_8018, // adr r8, list
     0xe8b8_00ff, // next: ldm r8!, {r0-r7}

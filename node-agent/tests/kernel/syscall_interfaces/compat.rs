@@ -46,7 +46,7 @@ impl Compat {
         }
     }
 
-    fn put(&mut self, bytes: &[u8]) -> u32 {
+    fn store(&mut self, bytes: &[u8]) -> u32 {
         assert!(self.used + bytes.len() < ARENA_BYTES);
         let address = self.arena + self.used;
         // SAFETY: the range is inside the mapping, as checked above, and not in use.
@@ -58,14 +58,14 @@ impl Compat {
     fn place(&mut self, argument: &Argument) -> u32 {
         match argument {
             Argument::Number(number) => u32::try_from(number & 0xffff_ffff).unwrap(),
-            Argument::Text(text) => self.put(&[text.as_bytes(), b"\0"].concat()),
-            Argument::Bytes(bytes) => self.put(bytes),
-            Argument::Buffer(bytes) => self.put(&vec![0; *bytes]),
+            Argument::Text(text) => self.store(&[text.as_bytes(), b"\0"].concat()),
+            Argument::Bytes(bytes) => self.store(bytes),
+            Argument::Buffer(bytes) => self.store(&vec![0; *bytes]),
             Argument::Message(data) => {
                 let length = u32::try_from(data.len()).unwrap();
-                let data = [self.put(data), length].map(u32::to_le_bytes).concat();
-                let iovec = self.put(&data);
-                self.put(&[0, 0, iovec, 1, 0, 0, 0].map(u32::to_le_bytes).concat())
+                let data = [self.store(data), length].map(u32::to_le_bytes).concat();
+                let iovec = self.store(&data);
+                self.store(&[0, 0, iovec, 1, 0, 0, 0].map(u32::to_le_bytes).concat())
             }
         }
     }
@@ -94,7 +94,7 @@ impl Interface for Compat {
 
     #[cfg(target_arch = "aarch64")]
     fn finish(&mut self, directory: &std::path::Path) {
-        // SAFETY: `put` initialized this part of the mapping.
+        // SAFETY: `store` initialized this part of the mapping.
         self.program.execute(
             unsafe { std::slice::from_raw_parts(self.arena as *const u8, self.used) },
             directory,

@@ -30,12 +30,11 @@ impl From<i32> for Argument {
     }
 }
 
-/// A syscall and its arguments. `number` is the native syscall number. `compat` is the 32-bit
-/// number, or 0 if there is no 32-bit equivalent.
+/// A syscall and its arguments. `compat` is 0 if the syscall has no 32-bit equivalent.
 #[derive(Debug, Clone)]
 pub(super) struct Step {
     pub(super) name: &'static str,
-    pub(super) number: i64,
+    pub(super) native_number: i64,
     pub(super) compat: i64,
     pub(super) arguments: Vec<Argument>,
 }
@@ -61,7 +60,7 @@ pub(super) struct Heap {
 }
 
 impl Heap {
-    fn put(&mut self, bytes: &[u8]) -> usize {
+    fn store(&mut self, bytes: &[u8]) -> usize {
         let mut allocation = vec![0u64; bytes.len() / 8 + 1];
         for (word, chunk) in allocation.iter_mut().zip(bytes.chunks(8)) {
             let mut word_bytes = [0; 8];
@@ -73,20 +72,20 @@ impl Heap {
     }
 
     /// Stores the arguments and returns the 64-bit register values.
-    pub(super) fn place(&mut self, arguments: &[Argument]) -> [usize; 6] {
+    pub(super) fn store_arguments(&mut self, arguments: &[Argument]) -> [usize; 6] {
         let mut words = [0; 6];
         for (word, argument) in words.iter_mut().zip(arguments) {
             *word = match argument {
                 Argument::Number(number) => usize::try_from(number.cast_unsigned()).unwrap(),
-                Argument::Text(text) => self.put(&[text.as_bytes(), b"\0"].concat()),
-                Argument::Bytes(bytes) => self.put(bytes),
-                Argument::Buffer(bytes) => self.put(&vec![0; *bytes]),
+                Argument::Text(text) => self.store(&[text.as_bytes(), b"\0"].concat()),
+                Argument::Bytes(bytes) => self.store(bytes),
+                Argument::Buffer(bytes) => self.store(&vec![0; *bytes]),
                 Argument::Message(data) => {
-                    let data = [self.put(data), data.len()]
+                    let data = [self.store(data), data.len()]
                         .map(usize::to_le_bytes)
                         .concat();
-                    let iovec = self.put(&data);
-                    self.put(&[0, 0, iovec, 1, 0, 0, 0].map(usize::to_le_bytes).concat())
+                    let iovec = self.store(&data);
+                    self.store(&[0, 0, iovec, 1, 0, 0, 0].map(usize::to_le_bytes).concat())
                 }
             };
         }
@@ -102,6 +101,9 @@ pub(super) struct Native {
 
 impl Interface for Native {
     fn perform(&mut self, step: &Step) -> Option<i64> {
-        Some(call(step.number, &self.heap.place(&step.arguments)))
+        Some(call(
+            step.native_number,
+            &self.heap.store_arguments(&step.arguments),
+        ))
     }
 }

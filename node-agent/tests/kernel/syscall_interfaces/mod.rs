@@ -1,4 +1,8 @@
-//! Every syscall interface produces identical events, except for `evt.via`.
+//! Tests that every syscall interface (native, 32-bit and `io_uring`) produces identical events,
+//! except for `evt.via`.
+//!
+//! The workload runs the same steps through each interface. A step is one system call with fixed
+//! arguments.
 
 #[cfg(target_arch = "aarch64")]
 mod arm32;
@@ -58,7 +62,7 @@ pub(crate) fn capture_events(scenario: &str) -> Option<(CapturedRun, Vec<(EntryP
     let mut enricher = Enricher::new(&snapshot, Box::new(host), Options::default());
     let source = KernelSource::open(&workload.options()).unwrap();
     let captured = capture_with(workload, source);
-    let enrich = |event: &KernelEvent| Some((event.entry, enricher.handle(event)?));
+    let enrich = |event: &KernelEvent| Some((event.entry_point, enricher.handle(event)?));
     let events = captured.events.iter().filter_map(enrich).collect();
     Some((captured, events))
 }
@@ -98,7 +102,7 @@ fn format_event(event: &Event, captured: &CapturedRun) -> String {
 /// Runs all steps through an interface. Each step is preceded by an open of `step-N`.
 fn run_steps(interface: &str, entry: EntryPoint, via: SyscallInterface) -> Option<StepEvents> {
     let (captured, events) = capture_events(&format!("interface {interface}"))?;
-    let mut table = StepEvents::new();
+    let mut step_events = StepEvents::new();
     let mut step = None;
     for (event_entry, event) in &events {
         let name = event.fd.as_ref().map_or("", |fd| &*fd.name);
@@ -109,24 +113,22 @@ fn run_steps(interface: &str, entry: EntryPoint, via: SyscallInterface) -> Optio
             step = Some(number);
         } else if let (Some(step), true) = (step, *event_entry == entry) {
             assert_eq!(event.via, via, "step {step} via {interface}");
-            table
+            step_events
                 .entry(step)
                 .or_insert_with(|| format_event(event, &captured));
         }
     }
-    Some(table)
+    Some(step_events)
 }
 
-/// A program can make a system call natively, as a 32-bit call, or through `io_uring`. Rules must
-/// see the same event in each case. A step is one system call with fixed arguments.
 #[test]
 fn events_are_identical_across_interfaces() {
     // The native syscall events are the baseline.
-    let tables: Vec<Option<StepEvents>> = INTERFACES
+    let events_by_interface: Vec<Option<StepEvents>> = INTERFACES
         .iter()
         .map(|(interface, entry, via)| run_steps(interface, *entry, *via))
         .collect();
-    let [Some(native), others @ ..] = tables.as_slice() else {
+    let [Some(native), others @ ..] = events_by_interface.as_slice() else {
         return;
     };
 
@@ -179,7 +181,7 @@ fn events_are_identical_across_interfaces() {
         }
     }
 
-    print_uncaptured(&matrix);
+    print_matrix(&matrix);
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
@@ -219,8 +221,9 @@ fn is_legacy_equivalent(name: &str, event: &str, native_event: &str) -> bool {
         })
 }
 
-/// On arm64, executing a 32-bit program returns in 32-bit mode, but with the 64-bit `execve`
-/// number. In the 32-bit table that number is `fcntl64`, which must not be reported.
+/// On arm64, an `execve` of a 32-bit program returns in 32-bit mode, but keeps its 64-bit syscall
+/// number. In the 32-bit syscall table, that number means `fcntl64`. The sensor must not report the
+/// exec as that syscall.
 #[cfg(target_arch = "aarch64")]
 #[test]
 fn exec_of_32_bit_program_is_not_reported_as_compat_syscall() {
@@ -242,7 +245,7 @@ fn exec_of_32_bit_program_is_not_reported_as_compat_syscall() {
     clippy::explicit_write,
     reason = "eprintln is captured and shown only when a test fails"
 )]
-fn print_uncaptured(matrix: &str) {
+fn print_matrix(matrix: &str) {
     writeln!(std::io::stderr(), "{matrix}").unwrap();
 }
 

@@ -7,8 +7,7 @@ use io_uring::{IoUring, Probe, opcode, squeue};
 
 use super::interface::{Heap, Interface, Step};
 
-/// Size of the submission queue.
-const ENTRIES: u32 = 8;
+const SUBMISSION_QUEUE_SIZE: u32 = 8;
 /// Idle time after which the kernel thread sleeps.
 const SQPOLL_IDLE_MS: u32 = 2000;
 
@@ -37,7 +36,7 @@ impl Ring {
         if polled {
             builder.setup_sqpoll(SQPOLL_IDLE_MS);
         }
-        let ring = builder.build(ENTRIES).ok()?;
+        let ring = builder.build(SUBMISSION_QUEUE_SIZE).ok()?;
         let mut supported = Probe::new();
         ring.submitter().register_probe(&mut supported).unwrap();
         Some(Self {
@@ -100,8 +99,8 @@ impl Ring {
 
 impl Interface for Ring {
     fn perform(&mut self, step: &Step) -> Option<i64> {
-        let arguments = self.heap.place(&step.arguments);
-        let entry = request(step.number, arguments).filter(|entry| self.supports(entry))?;
+        let arguments = self.heap.store_arguments(&step.arguments);
+        let entry = request(step.native_number, arguments).filter(|entry| self.supports(entry))?;
         self.push(&entry);
         Some(self.run(1))
     }

@@ -1,4 +1,7 @@
-//! The syscalls to compare across interfaces, and io_uring requests that try to evade the sensor.
+//! The syscalls to compare across the native, 32-bit and io_uring interfaces. Each call, with its
+//! arguments, is a *step*.
+//!
+//! Also contains io_uring requests that try to evade the sensor.
 
 use std::fs;
 use std::os::fd::{AsRawFd, IntoRawFd};
@@ -36,10 +39,10 @@ struct Resources {
     handle: Vec<u8>,
 }
 
-fn step(name: &'static str, number: i64, compat: i64, arguments: Vec<Argument>) -> Step {
+fn step(name: &'static str, native_number: i64, compat: i64, arguments: Vec<Argument>) -> Step {
     Step {
         name,
-        number,
+        native_number,
         compat,
         arguments,
     }
@@ -246,7 +249,7 @@ pub(super) fn list() -> Vec<(usize, &'static str, Vec<&'static str>)> {
     let interfaces = |step: &Step| {
         let mut interfaces = vec!["syscall"];
         interfaces.extend((step.compat != 0).then_some("compat"));
-        let entry = request(step.number, [0; 6]);
+        let entry = request(step.native_number, [0; 6]);
         if entry.is_some_and(|entry| ring.as_ref().is_some_and(|ring| ring.supports(&entry))) {
             interfaces.extend(["io_uring", "io_uring polled"]);
         }
@@ -360,7 +363,7 @@ pub(crate) fn evade(directory: &Path) {
     ring.register_slots();
     let path_ptr = |ring: &mut Ring, name: &str| {
         ring.heap()
-            .place(&[Argument::Text(directory.join(name).display().to_string())])[0]
+            .store_arguments(&[Argument::Text(directory.join(name).display().to_string())])[0]
             as *const libc::c_char
     };
     let cwd = Fd(AT_FDCWD);

@@ -5,17 +5,18 @@ use std::time::{Duration, Instant};
 
 use tiercel_proto::Sequence;
 
-/// The number of samples per timeout period. Sampling keeps memory use independent of the alert
-/// count, at the cost of detecting an overdue alert up to one sample late.
-const SAMPLES: u32 = 60;
+/// Sampling keeps memory use independent of the alert count, at the cost of detecting an overdue
+/// alert up to one sampling interval late.
+const SAMPLES_PER_TIMEOUT: u32 = 60;
 
-/// Finds overdue alerts by periodically sampling the next sequence number.
+/// Finds overdue alerts by periodically sampling the spool's next sequence number. Once a sample is
+/// older than the timeout, every alert with a lower sequence number is overdue.
 #[derive(Debug)]
 pub(super) struct DeadlineTracker {
     timeout: Duration,
     /// The next sequence number at each sample time, oldest first.
     samples: VecDeque<(Instant, Sequence)>,
-    overdue: Option<Sequence>,
+    overdue_before: Option<Sequence>,
 }
 
 impl DeadlineTracker {
@@ -25,21 +26,21 @@ impl DeadlineTracker {
         Self {
             timeout,
             samples: VecDeque::from([(now, Sequence::FIRST)]),
-            overdue: None,
+            overdue_before: None,
         }
     }
 
     /// Returns the sequence number below which all alerts, including those from earlier runs, are
     /// overdue, or `None` if nothing is overdue yet. `next` is the next alert's sequence number.
-    pub(super) fn overdue(&mut self, next: Sequence, now: Instant) -> Option<Sequence> {
+    pub(super) fn overdue_before(&mut self, next: Sequence, now: Instant) -> Option<Sequence> {
         while let Some((sampled_at, before)) = self.samples.front().copied()
             && now >= sampled_at + self.timeout
         {
-            self.overdue = Some(before);
+            self.overdue_before = Some(before);
             self.samples.pop_front();
         }
 
-        let interval = self.timeout / SAMPLES;
+        let interval = self.timeout / SAMPLES_PER_TIMEOUT;
         if self
             .samples
             .back()
@@ -47,7 +48,7 @@ impl DeadlineTracker {
         {
             self.samples.push_back((now, next));
         }
-        self.overdue
+        self.overdue_before
     }
 }
 
@@ -57,18 +58,19 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// Polls the deadline twice a second, as the worker does, and returns the time and value of
-    /// each change in the result. `next` maps a time in milliseconds to the next sequence number.
+    /// Polls a tracker twice a second, as the worker does, and returns the time and value of each
+    /// change in the result. `next` maps a time in milliseconds to the next sequence number.
     fn changes(next: impl Fn(u64) -> u64, until_ms: u64) -> Vec<(u64, u64)> {
         let start = Instant::now();
-        let mut deadline = DeadlineTracker::new(TIMEOUT, start);
+        let mut tracker = DeadlineTracker::new(TIMEOUT, start);
         let mut changes: Vec<(u64, u64)> = Vec::new();
         for ms in (0..until_ms).step_by(500) {
-            let overdue = deadline.overdue(Sequence(next(ms)), start + Duration::from_millis(ms));
+            let overdue =
+                tracker.overdue_before(Sequence(next(ms)), start + Duration::from_millis(ms));
             assert!(
-                deadline.samples.len() <= 62,
+                tracker.samples.len() <= 62,
                 "{} samples at {ms} ms",
-                deadline.samples.len()
+                tracker.samples.len()
             );
             if let Some(Sequence(before)) = overdue
                 && changes.last().is_none_or(|(_, last)| *last != before)

@@ -17,9 +17,9 @@ use super::spool::{FallbackBatch, Spool};
 /// How often alerts are written. The worker calls [`Fallback::tick`] at least this often.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The maximum number of alerts per interval; the rest wait in the spool. This is how many
-/// datagrams the syslog socket can queue with the default `net.unix.max_dgram_qlen`.
-const ALERTS_MAX: usize = 10;
+/// The maximum number of alerts to write per interval; the rest wait in the spool. The limit is the
+/// number of datagrams that the syslog socket can queue with the default `net.unix.max_dgram_qlen`.
+const ALERTS_PER_INTERVAL_MAX: usize = 10;
 
 /// The maximum number of alerts to write at shutdown if the disk is failing. Sized to fit an
 /// output's queue.
@@ -48,7 +48,7 @@ pub trait FallbackOutput: Debug + Send {
 pub struct Fallback {
     ack_timeout: Duration,
     output: Box<dyn FallbackOutput>,
-    deadline: DeadlineTracker,
+    deadlines: DeadlineTracker,
     next_tick_at: Instant,
     /// The number of alerts sent to the output.
     sent: u64,
@@ -62,7 +62,7 @@ impl Fallback {
         Self {
             ack_timeout,
             output: Box::new(output),
-            deadline: DeadlineTracker::new(ack_timeout, now),
+            deadlines: DeadlineTracker::new(ack_timeout, now),
             next_tick_at: now,
             sent: 0,
             is_active: false,
@@ -77,7 +77,7 @@ impl Fallback {
         self.next_tick_at = now + INTERVAL;
 
         let next = spool.next_critical_sequence();
-        let overdue = self.deadline.overdue(next, now);
+        let overdue = self.deadlines.overdue_before(next, now);
         // Alerts that the spool may evict soon are written early.
         let end = if spool.is_half_full(Lane::Critical) {
             Some(next)
@@ -90,16 +90,16 @@ impl Fallback {
         if self.output.completed() >= self.sent {
             spool.confirm_fallback();
             if let Some(end) = end {
-                self.send(spool.next_fallback_batch(end, ALERTS_MAX));
+                self.send(spool.next_fallback_batch(end, ALERTS_PER_INTERVAL_MAX));
             }
         }
     }
 
     /// Waits up to [`FINISH_TIMEOUT`] for the output to write its queued alerts. If the spool's
-    /// disk is failing, first sends the output the remaining critical alerts, which would otherwise
-    /// be lost when the process exits.
+    /// disk is failing, first queues the remaining critical alerts, which would otherwise be lost
+    /// when the process exits.
     pub(super) fn finish(&mut self, spool: &mut Spool, now: Instant) {
-        if spool.counts().is_degraded {
+        if spool.counts().is_disk_failing {
             self.send(
                 spool.next_fallback_batch(spool.next_critical_sequence(), SHUTDOWN_ALERTS_MAX),
             );

@@ -260,11 +260,11 @@ fn backlog_is_written_slowly_and_evicted_alerts_are_counted() {
     assert_eq!(fixture.fallback.sent, 0, "the lane is less than half full");
 
     // The lane overflows and loses its oldest alerts. The fallback writes the rest without waiting
-    // for their deadline, up to `ALERTS_MAX` per interval.
+    // for their deadline, up to `ALERTS_PER_INTERVAL_MAX` at a time.
     fixture.append(40..300, Priority::Critical, 400);
     let lost = fixture.spool.counts().skipped.values().sum::<u64>();
     fixture.advance(INTERVAL);
-    assert_eq!(fixture.fallback.sent, ALERTS_MAX as u64);
+    assert_eq!(fixture.fallback.sent, ALERTS_PER_INTERVAL_MAX as u64);
     fixture.advance(ACK_TIMEOUT / 3);
     assert_eq!(
         numbers(&fixture.written()),

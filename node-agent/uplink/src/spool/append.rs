@@ -23,7 +23,7 @@ const SEGMENTS_PER_LANE_MIN: u64 = 4;
 pub(super) const SEGMENT_BYTES_MIN: u64 = 4 * 1024;
 
 /// The size at which an in-memory segment is rotated.
-const MEMORY_SEGMENT_BYTES: u64 = 1024 * 1024;
+const MEMORY_SEGMENT_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The size at which buffered records are flushed. A segment exceeds its size limit by at most one
 /// such write.
@@ -32,7 +32,7 @@ const WRITE_BYTES_MAX: u64 = 64 * 1024;
 /// How long to wait before retrying a failed disk. Alerts are held in memory until then.
 pub(super) const DISK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-// Every truncated alert must fit in one record.
+// Alerts are truncated to `ALERT_BYTES_MAX`, which must fit in one record.
 const _: () = assert!(ALERT_BYTES_MAX <= record::PAYLOAD_BYTES_MAX);
 
 impl Spool {
@@ -55,7 +55,7 @@ impl Spool {
             self.enforce_limits(lane);
         }
 
-        if self.counts.is_degraded {
+        if self.counts.is_disk_failing {
             // Checkpoint immediately, so that if the agent is killed, the next run can report the
             // alerts that were only in memory.
             self.checkpoint();
@@ -132,7 +132,7 @@ impl Spool {
             return true;
         };
         if newest.is_in_memory() {
-            newest.bytes() >= MEMORY_SEGMENT_BYTES || retry_due
+            newest.bytes() >= MEMORY_SEGMENT_BYTES_MAX || retry_due
         } else {
             newest.bytes() >= bytes_max || newest.is_broken()
         }
@@ -176,8 +176,8 @@ impl Spool {
     fn record_disk_failure(&mut self, operation: &str, error: &io::Error, now: Instant) {
         self.counts.write_errors += 1;
         self.disk_retry_at = Some(now + DISK_RETRY_INTERVAL);
-        if !self.counts.is_degraded {
-            self.counts.is_degraded = true;
+        if !self.counts.is_disk_failing {
+            self.counts.is_disk_failing = true;
             tracing::error!(
                 %error, directory = %self.options.directory.display(), memory_bytes_max = MEMORY_BYTES_MAX,
                 "failed to {operation} spool, keeping alerts in memory"
@@ -189,8 +189,8 @@ impl Spool {
     /// and writing files may succeed on a full or faulty disk.
     fn record_disk_recovery(&mut self) {
         self.disk_retry_at = None;
-        if self.counts.is_degraded {
-            self.counts.is_degraded = false;
+        if self.counts.is_disk_failing {
+            self.counts.is_disk_failing = false;
             tracing::info!(directory = %self.options.directory.display(), "spool disk recovered, writing alerts to disk again");
         }
     }

@@ -1,12 +1,12 @@
 //! The spool checkpoint, which records each stream's ack position and dropped alerts.
 //!
-//! If the checkpoint is missing or older than the segments, some alerts are resent under the same
-//! ID, or a gap is reported without rule names. No alert is lost or counted twice, but some may be
-//! written to the fallback output again.
+//! If the checkpoint is missing or older than the segment files, some alerts are resent under the
+//! same ID, or dropped alerts are reported without their rule names. No alert is lost or counted
+//! twice, but some may be written to the fallback output again.
 //!
-//! While the disk is full, the checkpoint is written to a preallocated reserve file. It lists the
-//! alerts that are only in memory, so that the next run can report them as lost if the agent is
-//! killed.
+//! While the disk is full, the checkpoint is written to a preallocated reserve file. The checkpoint
+//! lists the alerts that are only in memory, so that the next run can report them as lost if the
+//! agent is killed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -35,8 +35,7 @@ pub(super) struct StreamCheckpoint {
     spool: SpoolId,
     generation: Generation,
     lane: Lane,
-    /// The first unacked sequence number.
-    pub(super) unacked: Sequence,
+    pub(super) first_unacked: Sequence,
     /// The next sequence number to assign, as of this checkpoint. More may have been assigned
     /// since.
     pub(super) next: Sequence,
@@ -60,7 +59,7 @@ impl StreamCheckpoint {
             spool,
             generation,
             lane,
-            unacked: stream.unacked,
+            first_unacked: stream.first_unacked,
             next: stream.next,
             skipped: stream.skipped.ranges().cloned().collect(),
             in_memory: in_memory
@@ -81,10 +80,10 @@ impl StreamCheckpoint {
 /// The contents of the checkpoint file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
-    pub(super) entries: Vec<StreamCheckpoint>,
+    pub(super) streams: Vec<StreamCheckpoint>,
     /// The last critical alert that was written to the fallback output. All earlier ones were
     /// written as well.
-    pub(super) fallback: Option<AlertId>,
+    pub(super) fallback_written: Option<AlertId>,
 }
 
 #[derive(Debug)]

@@ -1,7 +1,7 @@
-//! Tracks the agent's current cluster and that cluster's predecessors.
+//! Tracks the agent's current cluster and its ancestors, the clusters that it replaced.
 //!
-//! A recovered or restored cluster has a new ID. Members of the old one may still be running, and
-//! would ack alerts that no user would ever see.
+//! A recovered or restored cluster has a new ID. Members of the old cluster may still be running,
+//! and would ack alerts that no user would ever see.
 
 use std::fs;
 use std::io;
@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use tiercel_disk::{Durability, write_atomically};
 
-/// The IDs reported by the most recent cluster, stored next to the checkpoint.
+/// The cluster IDs that the current cluster reported, stored in the spool directory.
 #[derive(Debug)]
 pub(super) struct ClusterHistory {
     path: PathBuf,
-    /// The current cluster, followed by the ones it replaced. Empty before the first connection.
+    /// The current cluster, followed by its ancestors. Empty before the first connection.
     clusters: Vec<String>,
 }
 

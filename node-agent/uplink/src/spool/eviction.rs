@@ -43,7 +43,7 @@ impl Spool {
                 .iter_mut()
                 .filter(|segment| segment.is_in_memory())
             {
-                match segment.save(&self.options.directory, stream.id) {
+                match segment.persist(&self.options.directory, stream.id) {
                     Ok(()) => self.needs_directory_sync = true,
                     Err(error) => {
                         tracing::warn!(%error, %lane, "failed to write in-memory alerts to disk")
@@ -59,11 +59,11 @@ impl Spool {
         &mut self,
         lane: Lane,
         reason: SkipReason,
-        eligible: fn(&Segment) -> bool,
+        is_eligible: fn(&Segment) -> bool,
     ) -> bool {
         let mut streams = self.lanes[lane.index()].iter_mut();
         let Some((index, stream)) =
-            streams.find_map(|stream| Some((stream.eviction_candidate(eligible)?, stream)))
+            streams.find_map(|stream| Some((stream.eviction_candidate(is_eligible)?, stream)))
         else {
             return false;
         };

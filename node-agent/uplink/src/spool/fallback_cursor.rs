@@ -21,7 +21,7 @@ impl Spool {
         let read_limit = self.critical_read_limit(end);
         self.lanes[Lane::Critical.index()]
             .iter()
-            .any(|stream| stream.unacked < read_limit(stream))
+            .any(|stream| stream.first_unacked < read_limit(stream))
     }
 
     /// Returns the next unacked critical alerts: first from earlier runs, then from this run up to

@@ -1,21 +1,22 @@
 //! Stores alerts on disk until a quorum of the cluster has acked them.
 //!
-//! Each agent run creates one stream per lane and assigns consecutive sequence numbers, starting
-//! at 1. A dropped alert keeps its sequence number and becomes part of a skipped range, which is
-//! reported to the cluster with a reason and a count. This invariant always holds:
+//! Alerts are divided by priority into three *lanes*. Each agent run creates one *stream* per lane,
+//! whose alerts are numbered consecutively from 1 and stored in *segment* files. A dropped alert
+//! keeps its sequence number and becomes part of a *skipped range*, which is reported to the
+//! cluster with a reason and a count. This invariant always holds:
 //!
 //! ```text
 //! recovered + spooled = acked + skipped (by reason) + pending
 //! ```
 //!
-//! Once [`Spool::append`] returns, killing the agent can't lose the alert unless the disk is full,
-//! in which case the next run reports how many alerts were only in memory. A power failure may lose
-//! alerts appended since their lane's last [`Spool::sync`].
+//! Once [`Spool::append`] returns, killing the agent can't lose the alert unless the disk is full
+//! or failing, in which case the next run reports how many alerts were only in memory. A power
+//! failure may lose alerts appended since their lane's last [`Spool::sync`].
 //!
-//! Alert IDs aren't reused after a loss, because each run picks a new spool ID. This also makes it
-//! safe to clone a disk or revert it to a snapshot. Only a snapshot that includes memory can resume
-//! an old run. The cluster then detects that it has different alerts under the same IDs, and the
-//! agent [renames](Spool::rename) the stream.
+//! The IDs of lost alerts aren't reused, because an alert ID includes the spool ID, and each run
+//! picks a new spool ID. This also makes it safe to clone a disk or revert it to a snapshot. Only a
+//! VM snapshot that includes memory can resume an old run. The cluster then detects that it has
+//! different alerts under the same IDs, and the agent [renames](Spool::rename) the stream.
 
 mod append;
 mod checkpoint;
@@ -73,7 +74,7 @@ pub struct SpoolCounts {
     pub spooled: u64,
     /// Alerts that a quorum has stored.
     pub acked: u64,
-    /// Dropped alerts by reason.
+    /// Alerts that were dropped and whose sequence numbers are therefore skipped, by reason.
     pub skipped: BTreeMap<SkipReason, u64>,
     /// Alerts in the spool that are neither acked nor dropped.
     pub pending: u64,
@@ -85,8 +86,8 @@ pub struct SpoolCounts {
     pub torn_bytes: u64,
     /// Failed writes.
     pub write_errors: u64,
-    /// Whether the disk is currently failing.
-    pub is_degraded: bool,
+    /// Whether writes to the disk are currently failing.
+    pub is_disk_failing: bool,
 }
 
 /// An on-disk alert queue. Any method may block on disk I/O.
@@ -109,7 +110,7 @@ pub(crate) struct Spool {
     disk_retry_at: Option<Instant>,
     /// Whether the directory has new entries that may not survive a power failure.
     needs_directory_sync: bool,
-    /// The last critical alert sent to the fallback output, if it is still unconfirmed.
+    /// The last critical alert sent to the fallback output, until the output confirms writing it.
     fallback_sent: Option<AlertId>,
     /// The last critical alert that the fallback output has written.
     fallback_written: Option<AlertId>,
@@ -117,7 +118,8 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    /// Opens the directory, starts a new generation, and recovers alerts from earlier runs.
+    /// Opens the directory, recovers alerts from earlier runs, and increments the generation, which
+    /// counts the runs.
     ///
     /// # Errors
     ///
@@ -182,7 +184,7 @@ impl Spool {
             generation,
             checkpoint_file,
             lanes,
-            pending_deletion: recovery.settled,
+            pending_deletion: recovery.obsolete_segments,
             is_dirty: true,
             is_checkpoint_failing: false,
             disk_retry_at: None,
@@ -213,8 +215,8 @@ impl Spool {
         first.is_some_and(|stream| stream.may_read(now))
     }
 
-    /// Returns the lane's next items, starting with earlier runs. Returns `None` if there are none
-    /// or the disk is failing.
+    /// Returns the lane's next batch of unsent alerts and skipped ranges, starting with earlier
+    /// runs. Returns `None` if there is nothing to send or the disk can't be read.
     pub(crate) fn next_batch(
         &mut self,
         lane: Lane,
@@ -290,8 +292,8 @@ impl Spool {
         self.lanes[lane.index()].iter_mut().for_each(Stream::rewind);
     }
 
-    /// Sets the cluster that receives the alerts. Returns false if `cluster` has been replaced by
-    /// the current one, in which case it must not receive alerts and its acks are ignored.
+    /// Makes `cluster` the cluster that receives the alerts. Returns false instead if a newer
+    /// cluster has replaced it, in which case the caller must not send it alerts or trust its acks.
     pub(crate) fn accept_cluster(&mut self, cluster: &str, ancestors: &[String]) -> bool {
         if self.cluster_history.is_replaced(cluster) {
             return false;
@@ -306,17 +308,18 @@ impl Spool {
         true
     }
 
-    /// Rewinds to the sequence number that the cluster expects, if the cluster has lost its state.
+    /// Rewinds to the sequence number that the cluster expects, if the cluster has lost alerts that
+    /// it acked.
     ///
-    /// An expected sequence number beyond the first unacked one doesn't count as an ack, because
-    /// the cluster may have different alerts under those IDs. Resending the unacked alerts reveals
-    /// any conflict.
+    /// Does nothing if `expected` is past the first unacked alert. Treating `expected` as an ack
+    /// would be unsafe, because the cluster may have different alerts under the same IDs. Resending
+    /// the unacked alerts reveals any such conflict.
     pub(crate) fn rewind_to_expected(&mut self, stream: StreamId, expected: Sequence) {
         if let Some(local) = self.stream_mut(stream)
-            && expected < local.unacked
+            && expected < local.first_unacked
         {
             tracing::warn!(
-                %stream, acked_before = %local.unacked, %expected,
+                %stream, acked_before = %local.first_unacked, %expected,
                 "cluster lost previously acked alerts, reporting them as skipped"
             );
             local.restart_at(expected, SkipReason::AckedByPreviousCluster);
@@ -375,15 +378,15 @@ impl Spool {
     }
 
     fn to_checkpoint(&self) -> Checkpoint {
-        let entries = self
+        let streams = self
             .lanes
             .iter()
             .flatten()
             .map(StreamCheckpoint::new)
             .collect();
         Checkpoint {
-            entries,
-            fallback: self.fallback_written,
+            streams,
+            fallback_written: self.fallback_written,
         }
     }
 

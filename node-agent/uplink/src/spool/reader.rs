@@ -23,7 +23,7 @@ pub(super) enum ReadOutcome {
 /// A record boundary. The next record's sequence number is at least `sequence`.
 #[derive(Debug, Clone, Copy)]
 struct Position {
-    segment: Sequence,
+    segment_first: Sequence,
     offset: u64,
     sequence: Sequence,
 }
@@ -31,7 +31,7 @@ struct Position {
 /// A read-ahead buffer.
 #[derive(Debug)]
 struct Window {
-    segment: Sequence,
+    segment_first: Sequence,
     offset: u64,
     bytes: Vec<u8>,
 }
@@ -101,13 +101,14 @@ impl Reader {
         }
     }
 
-    /// Returns the position after the last alert read, or the start of the segment.
+    /// Returns where to start looking for `sequence`: the position after the last alert read, if it
+    /// is in this segment and not past `sequence`, or else the start of the segment.
     fn start_position(&self, segment: &Segment, sequence: Sequence) -> Position {
-        let cached = self
-            .position
-            .filter(|position| position.segment == segment.first && position.sequence <= sequence);
+        let cached = self.position.filter(|position| {
+            position.segment_first == segment.first && position.sequence <= sequence
+        });
         cached.unwrap_or(Position {
-            segment: segment.first,
+            segment_first: segment.first,
             offset: 0,
             sequence: segment.first,
         })
@@ -115,7 +116,7 @@ impl Reader {
 
     fn set_position(&mut self, segment: &Segment, offset: u64, sequence: Sequence) {
         self.position = Some(Position {
-            segment: segment.first,
+            segment_first: segment.first,
             offset,
             sequence,
         });
@@ -155,7 +156,7 @@ impl Reader {
             (_, _) => {
                 let bytes = segment.read(offset, WINDOW_BYTES)?;
                 let window = Window {
-                    segment: segment.first,
+                    segment_first: segment.first,
                     offset,
                     bytes,
                 };
@@ -169,6 +170,6 @@ impl Reader {
 impl Window {
     fn index_of(&self, segment: &Segment, offset: u64) -> Option<usize> {
         let start = usize::try_from(offset.checked_sub(self.offset)?).ok()?;
-        (self.segment == segment.first && start < self.bytes.len()).then_some(start)
+        (self.segment_first == segment.first && start < self.bytes.len()).then_some(start)
     }
 }

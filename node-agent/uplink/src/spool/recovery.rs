@@ -21,7 +21,7 @@ pub(super) struct Recovery {
     /// The previous run's generation, or 0 if this is the first run.
     pub(super) last_generation: u32,
     /// Segments without unacked alerts, which can be deleted.
-    pub(super) settled: Vec<Segment>,
+    pub(super) obsolete_segments: Vec<Segment>,
     /// Bytes truncated because of torn writes.
     pub(super) torn_bytes: u64,
     /// Alerts that were only in memory when the previous run ended.
@@ -30,11 +30,17 @@ pub(super) struct Recovery {
     pub(super) fallback_written: Option<AlertId>,
 }
 
-/// Reads the directory. Unreadable segments become gaps, which are reported to the cluster in
-/// sequence order.
-pub(super) fn recover(directory: &Path, file: &CheckpointFile) -> Result<Recovery, SpoolError> {
-    let Checkpoint { entries, fallback } = file.read();
-    let mut entries: BTreeMap<StreamId, StreamCheckpoint> = entries
+/// Rebuilds the streams from the checkpoint and the segment files. An unreadable segment leaves a
+/// gap in its stream, which is reported to the cluster when the stream is sent.
+pub(super) fn recover(
+    directory: &Path,
+    checkpoint_file: &CheckpointFile,
+) -> Result<Recovery, SpoolError> {
+    let Checkpoint {
+        streams,
+        fallback_written,
+    } = checkpoint_file.read();
+    let mut entries: BTreeMap<StreamId, StreamCheckpoint> = streams
         .into_iter()
         .map(|entry| (entry.id(), entry))
         .collect();
@@ -46,7 +52,7 @@ pub(super) fn recover(directory: &Path, file: &CheckpointFile) -> Result<Recover
 
     let mut recovery = Recovery {
         last_generation: ids.last().map_or(0, |id| id.generation.0),
-        fallback_written: fallback,
+        fallback_written,
         ..Recovery::default()
     };
     for id in ids {
@@ -56,10 +62,10 @@ pub(super) fn recover(directory: &Path, file: &CheckpointFile) -> Result<Recover
     Ok(recovery)
 }
 
-type Files = BTreeMap<Sequence, PathBuf>;
+type SegmentFiles = BTreeMap<Sequence, PathBuf>;
 
-fn segment_files(directory: &Path) -> io::Result<BTreeMap<StreamId, Files>> {
-    let mut files_by_stream: BTreeMap<StreamId, Files> = BTreeMap::new();
+fn segment_files(directory: &Path) -> io::Result<BTreeMap<StreamId, SegmentFiles>> {
+    let mut files_by_stream: BTreeMap<StreamId, SegmentFiles> = BTreeMap::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str());
@@ -75,7 +81,12 @@ fn segment_files(directory: &Path) -> io::Result<BTreeMap<StreamId, Files>> {
 
 impl Recovery {
     /// Rebuilds a stream from its checkpoint entry and segment files.
-    fn recover_stream(&mut self, id: StreamId, entry: Option<StreamCheckpoint>, files: Files) {
+    fn recover_stream(
+        &mut self,
+        id: StreamId,
+        entry: Option<StreamCheckpoint>,
+        files: SegmentFiles,
+    ) {
         let oldest = files.keys().next().copied();
 
         let mut in_memory = Vec::new();
@@ -84,9 +95,12 @@ impl Recovery {
                 in_memory = entry.in_memory;
                 // An in-memory segment that now has a file was persisted before the run ended.
                 in_memory.retain(|(first, _)| !files.contains_key(first));
-                let mut stream =
-                    Stream::new(id, entry.unacked, SkippedRanges::from_ranges(entry.skipped));
-                stream.next = entry.next.max(entry.unacked);
+                let mut stream = Stream::new(
+                    id,
+                    entry.first_unacked,
+                    SkippedRanges::from_ranges(entry.skipped),
+                );
+                stream.next = entry.next.max(entry.first_unacked);
                 stream
             }
             // With no checkpoint entry, assume that everything before the oldest segment was acked,
@@ -104,8 +118,8 @@ impl Recovery {
             };
             stream.next = stream.next.max(segment.end);
 
-            if is_settled(&stream, &segment) {
-                self.settled.push(segment)
+            if is_obsolete(&stream, &segment) {
+                self.obsolete_segments.push(segment)
             } else {
                 stream.segments.push_back(segment)
             }
@@ -114,7 +128,7 @@ impl Recovery {
         // The alerts that were only in memory when the run ended are lost.
         for (first, end) in in_memory {
             self.lost_in_memory +=
-                stream.skip(first.max(stream.unacked), end, SkipReason::DiskFailed);
+                stream.skip(first.max(stream.first_unacked), end, SkipReason::DiskFailed);
         }
 
         stream.fallback_next = self.fallback_next(&stream);
@@ -124,14 +138,14 @@ impl Recovery {
     }
 
     /// Returns the stream's first sequence number that wasn't written to the fallback output. The
-    /// fallback writes streams in order, so any stream from a run before the last written alert's
-    /// run was written in full.
+    /// fallback writes the oldest streams first, so if it reached a later generation, it wrote all
+    /// of this stream.
     fn fallback_next(&self, stream: &Stream) -> Sequence {
         let written = self.fallback_written.filter(|id| id.lane == stream.id.lane);
         match written {
             Some(written) if written.generation > stream.id.generation => stream.next,
             Some(written) if written.generation == stream.id.generation => written.sequence.plus(1),
-            Some(_) | None => stream.unacked,
+            Some(_) | None => stream.first_unacked,
         }
     }
 
@@ -160,10 +174,10 @@ impl Recovery {
 
 /// Returns whether every alert in the segment was acked or dropped. An evicted segment can still
 /// exist if the agent was killed between writing the checkpoint and deleting the file.
-fn is_settled(stream: &Stream, segment: &Segment) -> bool {
-    segment.end <= stream.unacked
+fn is_obsolete(stream: &Stream, segment: &Segment) -> bool {
+    segment.end <= stream.first_unacked
         || stream
             .skipped
-            .at(segment.first.max(stream.unacked))
+            .at(segment.first.max(stream.first_unacked))
             .is_some_and(|range| range.end() >= segment.end)
 }

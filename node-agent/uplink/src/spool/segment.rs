@@ -1,5 +1,6 @@
-//! A segment is a file of records. Only the newest segment of a stream is appended to, and a
-//! segment is only ever deleted as a whole.
+//! Spool segments. A segment is a file of records, one per alert, or an in-memory buffer if the
+//! disk is failing. Only the newest segment of a stream is appended to, and a segment is only ever
+//! deleted as a whole.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -12,8 +13,8 @@ use tiercel_proto::{Generation, Lane, Sequence, SpoolId};
 
 const EXTENSION: &str = "segment";
 
-/// Each file counts as at least this much toward the limit, so that a crash loop can't fill the
-/// disk with tiny files.
+/// File sizes are rounded up to this block size when they are counted toward the spool's disk
+/// limit, so that a crash loop can't fill the disk with tiny files.
 const BLOCK_BYTES: u64 = 4096;
 
 /// Identifies a stream: one lane's alerts from one agent run.
@@ -154,16 +155,19 @@ impl Segment {
     }
 
     /// Moves the records from memory to a file. On error, the segment is unchanged.
-    pub(super) fn save(&mut self, directory: &Path, stream: StreamId) -> io::Result<()> {
+    pub(super) fn persist(&mut self, directory: &Path, stream: StreamId) -> io::Result<()> {
         let Store::Memory(bytes) = &self.store else {
             return Ok(());
         };
-        let mut saved = Self::create(directory, stream, self.first)?;
-        if let Err(error) = saved.append(bytes, self.end).and_then(|()| saved.sync()) {
-            saved.delete()?;
+        let mut persisted = Self::create(directory, stream, self.first)?;
+        if let Err(error) = persisted
+            .append(bytes, self.end)
+            .and_then(|()| persisted.sync())
+        {
+            persisted.delete()?;
             return Err(error);
         }
-        *self = saved;
+        *self = persisted;
         Ok(())
     }
 
@@ -307,8 +311,8 @@ fn scan(bytes: &[u8], first: Sequence) -> Scan {
             continue;
         }
 
-        // A final record with the right length was fully written and corrupted later, so it counts
-        // as one alert. Anything else is a torn write.
+        // If the final record's length field matches the remaining bytes, the record was fully
+        // written and corrupted later, so it counts as one alert. Anything else is a torn write.
         if record::claimed_length(&bytes[offset..]) == Some(remaining) {
             return Scan {
                 end: end.plus(1),

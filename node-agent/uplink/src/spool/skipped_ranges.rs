@@ -1,4 +1,5 @@
-//! Sequence ranges of dropped alerts, each with a reason and per-rule counts.
+//! Ranges of sequence numbers that a stream skips because their alerts are no longer in the spool.
+//! Each range has a reason and per-rule alert counts.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,7 @@ pub enum SkipReason {
     /// The alert was acked by a cluster that has since lost its state. The agent doesn't count this
     /// as a loss.
     AckedByPreviousCluster,
-    /// The cluster acked the alert before its stream was renamed.
+    /// The cluster acked the alert before its stream was assigned a new spool ID.
     AckedUnderPreviousId,
 }
 
@@ -89,7 +90,7 @@ pub(super) struct SkippedRange {
     /// The length of the range, which is at least 1.
     pub(super) count: u64,
     pub(super) reason: SkipReason,
-    pub(super) rules: RuleCounts,
+    pub(super) alerts_by_rule: RuleCounts,
 }
 
 impl SkippedRange {
@@ -102,7 +103,7 @@ impl SkippedRange {
         v1::SkippedRange {
             count: self.count,
             reason: self.reason.name().to_owned(),
-            alerts_by_rule: self.rules.0.clone(),
+            alerts_by_rule: self.alerts_by_rule.0.clone(),
         }
     }
 }
@@ -152,16 +153,16 @@ impl SkippedRanges {
             let inner = self.0.remove(&first).expect("the key was just read");
             range.count = range.count.max(inner.end().0 - range.first.0);
             if inner.reason == range.reason {
-                range.rules.merge(inner.rules);
+                range.alerts_by_rule.merge(inner.alerts_by_rule);
             }
         }
 
-        self.merge_adjacent(range);
+        self.insert_and_merge(range);
         self.total() - before
     }
 
     /// Inserts a range, merging it with neighbors that have the same reason.
-    fn merge_adjacent(&mut self, mut range: SkippedRange) {
+    fn insert_and_merge(&mut self, mut range: SkippedRange) {
         if let Some(mut after) = self
             .0
             .get(&range.end())
@@ -170,7 +171,9 @@ impl SkippedRanges {
         {
             self.0.remove(&after.first);
             range.count += after.count;
-            range.rules.merge(std::mem::take(&mut after.rules));
+            range
+                .alerts_by_rule
+                .merge(std::mem::take(&mut after.alerts_by_rule));
         }
 
         if let Some((_, before)) = self.0.range_mut(..range.first).next_back()
@@ -178,7 +181,7 @@ impl SkippedRanges {
             && before.reason == range.reason
         {
             before.count += range.count;
-            before.rules.merge(range.rules);
+            before.alerts_by_rule.merge(range.alerts_by_rule);
             return;
         }
         self.0.insert(range.first, range);
@@ -226,13 +229,13 @@ mod tests {
     use super::*;
 
     fn range(first: u64, count: u64, reason: SkipReason) -> SkippedRange {
-        let mut rules = RuleCounts::default();
-        rules.add("r", count);
+        let mut alerts_by_rule = RuleCounts::default();
+        alerts_by_rule.add("r", count);
         SkippedRange {
             first: Sequence(first),
             count,
             reason,
-            rules,
+            alerts_by_rule,
         }
     }
 

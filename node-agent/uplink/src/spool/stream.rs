@@ -21,15 +21,16 @@ pub(super) const READ_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// sent.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Consecutive items from one stream.
+/// Consecutive items (alerts and skipped ranges) from one stream.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Batch {
     pub(crate) stream: StreamId,
     /// The first item's sequence number.
     pub(crate) first: Sequence,
-    /// The timestamp of the alert just before the first item, if the previous batch ended with it.
+    /// The timestamp of the alert just before the first item, if that alert was the last one sent.
     pub(crate) previous_time: Option<Timestamp>,
-    /// The stream's last sequence number, if it belongs to an earlier run.
+    /// The stream's last sequence number. Only set for a stream from an earlier run, which can no
+    /// longer grow.
     pub(crate) final_sequence: Option<Sequence>,
     /// One past the last item's sequence number.
     pub(crate) end: Sequence,
@@ -46,7 +47,7 @@ pub(crate) struct Batch {
 pub(crate) struct FallbackBatch {
     /// The alerts, oldest first.
     pub(crate) alerts: Vec<Envelope>,
-    /// The number of alerts in the same range that are no longer in the spool.
+    /// The number of alerts that were due for this batch but are no longer in the spool.
     pub(crate) missing: u64,
 }
 
@@ -62,7 +63,7 @@ pub(crate) struct BatchLimits {
 #[derive(Debug, Default)]
 pub(super) struct AckResult {
     pub(super) alerts: u64,
-    /// The segments that can be deleted.
+    /// The fully acked segments, which can be deleted.
     pub(super) segments: Vec<Segment>,
 }
 
@@ -86,16 +87,14 @@ struct ReadRetry {
 pub(super) struct Stream {
     pub(super) id: StreamId,
     pub(super) segments: VecDeque<Segment>,
-    /// The first unacked sequence number.
-    pub(super) unacked: Sequence,
+    pub(super) first_unacked: Sequence,
     /// The next sequence number to assign.
     pub(super) next: Sequence,
     pub(super) skipped: SkippedRanges,
-    /// The next sequence number to send. It is rewound to `unacked` after a rejection or
-    /// disconnect.
-    unsent: Sequence,
-    /// The high-water mark for `unsent`. Sending an earlier alert is a retransmission.
-    sent: Sequence,
+    /// Rewound to `first_unacked` after a rejection or disconnect.
+    next_to_send: Sequence,
+    /// The high-water mark for `next_to_send`. Sending an earlier alert is a retransmission.
+    first_never_sent: Sequence,
     /// The sequence number and timestamp of the last alert added to a batch.
     last_read: Option<(Sequence, Timestamp)>,
     reader: Reader,
@@ -106,30 +105,30 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    pub(super) fn new(id: StreamId, unacked: Sequence, skipped: SkippedRanges) -> Self {
+    pub(super) fn new(id: StreamId, first_unacked: Sequence, skipped: SkippedRanges) -> Self {
         Self {
             id,
             segments: VecDeque::new(),
-            unacked,
-            next: unacked,
+            first_unacked,
+            next: first_unacked,
             skipped,
-            unsent: unacked,
-            sent: unacked,
+            next_to_send: first_unacked,
+            first_never_sent: first_unacked,
             last_read: None,
             reader: Reader::default(),
             read_retry: None,
-            fallback_next: unacked,
+            fallback_next: first_unacked,
             fallback_reader: Reader::default(),
         }
     }
 
     /// Returns the number of alerts that are neither acked nor dropped.
     pub(super) fn pending(&self) -> u64 {
-        self.next.0 - self.unacked.0 - self.skipped.total()
+        self.next.0 - self.first_unacked.0 - self.skipped.total()
     }
 
     pub(super) fn has_unsent(&self) -> bool {
-        self.unsent < self.next
+        self.next_to_send < self.next
     }
 
     /// Returns false while waiting to retry a failed read.
@@ -138,12 +137,12 @@ impl Stream {
     }
 
     pub(super) fn is_fully_acked(&self) -> bool {
-        self.unacked == self.next
+        self.first_unacked == self.next
     }
 
     /// Rewinds to the first unacked alert.
     pub(super) fn rewind(&mut self) {
-        self.unsent = self.unacked;
+        self.next_to_send = self.first_unacked;
     }
 
     /// Returns the next batch and the number of corrupt alerts found. The batch may be empty if the
@@ -151,13 +150,13 @@ impl Stream {
     pub(super) fn next_batch(&mut self, limits: BatchLimits, now: Instant) -> (Batch, u64) {
         let previous = self
             .last_read
-            .filter(|(sequence, _)| sequence.plus(1) == self.unsent);
+            .filter(|(sequence, _)| sequence.plus(1) == self.next_to_send);
         let mut batch = Batch {
             stream: self.id,
-            first: self.unsent,
+            first: self.next_to_send,
             previous_time: previous.map(|(_, time)| time),
             final_sequence: None,
-            end: self.unsent,
+            end: self.next_to_send,
             items: Vec::new(),
             alerts: 0,
             retransmitted: 0,
@@ -168,21 +167,21 @@ impl Stream {
 
         while batch.items.len() < limits.items_max && bytes < limits.bytes_max && self.has_unsent()
         {
-            if let Some(range) = self.skipped.at(self.unsent) {
+            if let Some(range) = self.skipped.at(self.next_to_send) {
                 batch.items.push(v1::Item {
                     kind: Some(v1::item::Kind::SkippedRange(range.to_wire())),
                 });
-                self.unsent = range.end();
+                self.next_to_send = range.end();
                 continue;
             }
 
             // On a read error, end the batch if the read will be retried. Otherwise, the unreadable
             // alerts become a gap.
-            let outcome = match self.read_at(self.unsent, &mut reader) {
+            let outcome = match self.read_at(self.next_to_send, &mut reader) {
                 Err(UnreadableSegment { error, .. }) if self.schedule_read_retry(&error, now) => {
                     break;
                 }
-                result => self.error_to_gap(self.unsent, result),
+                result => self.error_to_gap(self.next_to_send, result),
             };
             self.read_retry = None;
             match outcome {
@@ -190,25 +189,25 @@ impl Stream {
                     alert,
                     bytes: length,
                 } => {
-                    self.last_read = Some((self.unsent, Timestamp(alert.time_unix_nanos)));
+                    self.last_read = Some((self.next_to_send, Timestamp(alert.time_unix_nanos)));
                     batch.items.push(v1::Item {
                         kind: Some(v1::item::Kind::Alert(alert)),
                     });
                     batch.alerts += 1;
-                    batch.retransmitted += u64::from(self.unsent < self.sent);
+                    batch.retransmitted += u64::from(self.next_to_send < self.first_never_sent);
                     bytes += length;
-                    self.unsent = self.unsent.plus(1);
+                    self.next_to_send = self.next_to_send.plus(1);
                 }
                 ReadOutcome::GapUntil(until) => {
                     // The next iteration adds the gap to the batch as a skipped range.
-                    corrupt += self.skip(self.unsent, until, SkipReason::Corrupt)
+                    corrupt += self.skip(self.next_to_send, until, SkipReason::Corrupt)
                 }
             }
         }
 
         self.reader = reader;
-        self.sent = self.sent.max(self.unsent);
-        batch.end = self.unsent;
+        self.first_never_sent = self.first_never_sent.max(self.next_to_send);
+        batch.end = self.next_to_send;
         (batch, corrupt)
     }
 
@@ -220,7 +219,7 @@ impl Stream {
         alerts_max: usize,
         batch: &mut FallbackBatch,
     ) {
-        self.fallback_next = self.fallback_next.max(self.unacked);
+        self.fallback_next = self.fallback_next.max(self.first_unacked);
         let mut reader = std::mem::take(&mut self.fallback_reader);
         while self.fallback_next < end && batch.alerts.len() < alerts_max {
             if let Some(range) = self.skipped.at(self.fallback_next) {
@@ -342,7 +341,7 @@ impl Stream {
             first,
             count,
             reason,
-            rules: RuleCounts::default(),
+            alerts_by_rule: RuleCounts::default(),
         })
     }
 
@@ -352,7 +351,8 @@ impl Stream {
         let mut result = Ok(false);
         for (index, segment) in self.segments.iter_mut().enumerate() {
             let synced = segment.sync();
-            result = result.and_then(|before| synced.map(|now| before || now));
+            result = result
+                .and_then(|had_unsynced| synced.map(|was_unsynced| had_unsynced || was_unsynced));
             if index < last {
                 segment.close();
             }
@@ -360,18 +360,18 @@ impl Stream {
         result
     }
 
-    /// Acks everything up to but excluding `before`. `is_current` is true if this stream belongs to
-    /// the current run.
-    pub(super) fn ack(&mut self, before: Sequence, is_current: bool) -> AckResult {
-        let before = before.min(self.next);
-        if before <= self.unacked {
+    /// Acks everything before `end`. `is_current` is true if this stream belongs to the current
+    /// run.
+    pub(super) fn ack(&mut self, end: Sequence, is_current: bool) -> AckResult {
+        let end = end.min(self.next);
+        if end <= self.first_unacked {
             return AckResult::default();
         }
 
-        let skipped = self.skipped.remove_before(before);
-        let alerts = before.0 - self.unacked.0 - skipped;
-        self.unacked = before;
-        self.unsent = self.unsent.max(before);
+        let skipped = self.skipped.remove_before(end);
+        let alerts = end.0 - self.first_unacked.0 - skipped;
+        self.first_unacked = end;
+        self.next_to_send = self.next_to_send.max(end);
 
         let mut segments = Vec::new();
         // Keep the current run's newest segment, which is still being appended to.
@@ -379,60 +379,63 @@ impl Stream {
             && self
                 .segments
                 .front()
-                .is_some_and(|segment| segment.end <= before)
+                .is_some_and(|segment| segment.end <= end)
         {
             segments.extend(self.segments.pop_front());
         }
         AckResult { alerts, segments }
     }
 
-    /// Moves the start of the stream back to an acked sequence number that the cluster has no
-    /// record of. The cluster won't accept new alerts until the missing range is reported as
-    /// skipped.
+    /// Moves the start of the stream back to `first`, and marks the already acked alerts from there
+    /// on as skipped. A cluster that has no record of those alerts won't accept later ones until
+    /// the range is reported.
     pub(super) fn restart_at(&mut self, first: Sequence, reason: SkipReason) {
-        if first >= self.unacked {
+        if first >= self.first_unacked {
             return;
         }
         self.skipped.insert(SkippedRange {
             first,
-            count: self.unacked.0 - first.0,
+            count: self.first_unacked.0 - first.0,
             reason,
-            rules: RuleCounts::default(),
+            alerts_by_rule: RuleCounts::default(),
         });
-        self.unacked = first;
+        self.first_unacked = first;
         self.rewind();
     }
 
     /// Removes the segment at `index`, and returns it along with the number of alerts dropped.
     pub(super) fn evict(&mut self, index: usize, reason: SkipReason) -> Option<(Segment, u64)> {
         let segment = self.segments.remove(index)?;
-        let first = segment.first.max(self.unacked);
+        let first = segment.first.max(self.first_unacked);
         let count = segment.end.0.saturating_sub(first.0);
         if count == 0 {
             return Some((segment, 0));
         }
-        let rules = count_by_rule(&segment, first);
+        let alerts_by_rule = count_by_rule(&segment, first);
         let dropped = self.skipped.insert(SkippedRange {
             first,
             count,
             reason,
-            rules,
+            alerts_by_rule,
         });
         Some((segment, dropped))
     }
 
     /// Returns the index of the oldest eligible segment, preferring one with no alerts in flight.
     /// The newest segment is a last resort.
-    pub(super) fn eviction_candidate(&self, eligible: impl Fn(&Segment) -> bool) -> Option<usize> {
+    pub(super) fn eviction_candidate(
+        &self,
+        is_eligible: impl Fn(&Segment) -> bool,
+    ) -> Option<usize> {
         let last = self.segments.len().saturating_sub(1);
         let mut candidates = self
             .segments
             .iter()
             .enumerate()
-            .filter(|(_, segment)| eligible(segment));
+            .filter(|(_, segment)| is_eligible(segment));
         let unsent = candidates
             .clone()
-            .find(|(index, segment)| *index != last && segment.first >= self.unsent);
+            .find(|(index, segment)| *index != last && segment.first >= self.next_to_send);
         unsent.or_else(|| candidates.next()).map(|(index, _)| index)
     }
 }

@@ -1,5 +1,5 @@
-//! Sends alerts over a real connection to a fake cluster, and checks that each one is counted
-//! exactly once.
+//! End-to-end uplink tests that use a real connection to a fake cluster. They cover alert delivery,
+//! failover, heartbeats and certificates.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -33,7 +33,7 @@ impl Setup {
         }
     }
 
-    fn aggregator(&self, name: &str, mode: ResponseMode) -> FakeAggregator {
+    fn start_aggregator(&self, name: &str, mode: ResponseMode) -> FakeAggregator {
         FakeAggregator::start(&self.pki, name, &self.cluster, mode)
     }
 
@@ -56,7 +56,7 @@ impl Setup {
         }
     }
 
-    fn agent(&self, aggregators: &[&str]) -> UplinkHandle {
+    fn start_agent(&self, aggregators: &[&str]) -> UplinkHandle {
         start(self.config(aggregators), None).unwrap()
     }
 
@@ -143,8 +143,8 @@ fn assert_counters_balance(agent: &UplinkHandle, produced: u64) {
 #[actix::test]
 async fn delivers_alerts_under_certificate_identity() {
     let setup = Setup::new();
-    let aggregator = setup.aggregator("a1", ResponseMode::AlwaysAcks);
-    let agent = setup.agent(&[&aggregator.address]);
+    let aggregator = setup.start_aggregator("a1", ResponseMode::AlwaysAcks);
+    let agent = setup.start_agent(&[&aggregator.address]);
     let report = NodeReport {
         events_total: 42,
         rules_sha256: "abc".to_owned(),
@@ -184,13 +184,13 @@ async fn delivers_alerts_under_certificate_identity() {
 #[actix::test]
 async fn new_rules_are_announced_before_the_next_regular_heartbeat() {
     let setup = Setup::new();
-    let aggregator = setup.aggregator("a1", ResponseMode::AlwaysAcks);
-    let agent = setup.agent(&[&aggregator.address]);
+    let aggregator = setup.start_aggregator("a1", ResponseMode::AlwaysAcks);
+    let agent = setup.start_agent(&[&aggregator.address]);
     let heartbeats = || setup.cluster.read(|state| state.heartbeats.clone());
     wait_until("the first heartbeat", || !heartbeats().is_empty()).await;
 
     assert!(agent.try_report(NodeReport {
-        rules: "description".into(),
+        rules_description: "description".into(),
         ..NodeReport::default()
     }));
     let with_rules = || {
@@ -207,8 +207,8 @@ async fn new_rules_are_announced_before_the_next_regular_heartbeat() {
 #[actix::test]
 async fn certificate_is_renewed_before_it_expires() {
     let setup = Setup::new();
-    let aggregator = setup.aggregator("a1", ResponseMode::AlwaysAcks);
-    let tls = setup.pki.join("web-7");
+    let aggregator = setup.start_aggregator("a1", ResponseMode::AlwaysAcks);
+    let tls = setup.pki.issue_renewable("web-7");
     let agent = start(
         UplinkConfig {
             tls: tls.clone(),
@@ -232,8 +232,8 @@ async fn certificate_is_renewed_before_it_expires() {
 #[actix::test]
 async fn agent_sends_nothing_after_the_goodbye() {
     let setup = Setup::new();
-    let aggregator = setup.aggregator("a1", ResponseMode::AlwaysAcks);
-    let agent = setup.agent(&[&aggregator.address]);
+    let aggregator = setup.start_aggregator("a1", ResponseMode::AlwaysAcks);
+    let agent = setup.start_agent(&[&aggregator.address]);
     send(&agent, 0..10).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     agent.send_goodbye().await;
@@ -263,7 +263,10 @@ async fn agent_sends_nothing_after_the_goodbye() {
 
     // `send_goodbye` must not hang when no aggregator is reachable.
     let disconnected = Setup::new();
-    disconnected.agent(&["127.0.0.1:1"]).send_goodbye().await;
+    disconnected
+        .start_agent(&["127.0.0.1:1"])
+        .send_goodbye()
+        .await;
 }
 
 #[actix::test]
@@ -271,15 +274,15 @@ async fn replaced_cluster_receives_no_alerts() {
     let setup = Setup::new();
 
     // `new` lists `old` as an ancestor, which marks `old` as replaced.
-    let old = Cluster::named("old", &[]);
-    let new = Cluster::named("new", &["older", "old"]);
+    let old = Cluster::with_id("old", &[]);
+    let new = Cluster::with_id("new", &["older", "old"]);
     let replaced = FakeAggregator::start(&setup.pki, "a1", &old, ResponseMode::AlwaysAcks);
-    let agent = setup.agent(&[&replaced.address]);
+    let agent = setup.start_agent(&[&replaced.address]);
     send(&agent, 0..10).await;
     assert_eq!(
         agent.flush(TIMEOUT).await,
         Some(0),
-        "the cluster hasn't been replaced yet"
+        "the old cluster should receive alerts until it is replaced"
     );
 
     // By connecting to the new cluster, the agent discovers that the old one was replaced.
@@ -310,8 +313,8 @@ async fn replaced_cluster_receives_no_alerts() {
 #[actix::test]
 async fn alerts_are_counted_once_despite_lost_acks_and_closed_streams() {
     let setup = Setup::new();
-    let aggregator = setup.aggregator("a1", ResponseMode::ClosesStreams);
-    let agent = setup.agent(&[&aggregator.address]);
+    let aggregator = setup.start_aggregator("a1", ResponseMode::ClosesStreams);
+    let agent = setup.start_agent(&[&aggregator.address]);
     send(&agent, 0..3000).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     setup.assert_counted_once(3000);
@@ -324,21 +327,21 @@ async fn alerts_are_counted_once_despite_lost_acks_and_closed_streams() {
 #[actix::test]
 async fn busy_aggregator_receives_all_alerts() {
     let setup = Setup::new();
-    let aggregator = setup.aggregator("a1", ResponseMode::Busy);
-    let agent = setup.agent(&[&aggregator.address]);
+    let aggregator = setup.start_aggregator("a1", ResponseMode::Busy);
+    let agent = setup.start_agent(&[&aggregator.address]);
     send(&agent, 0..3000).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     setup.assert_counted_once(3000);
-    assert!(agent.status().rejected > 0);
+    assert!(agent.status().rejected_batches > 0);
     assert_eq!(agent.status().reconnects, 0);
 }
 
 #[actix::test]
 async fn agent_fails_over_to_the_next_address() {
     let setup = Setup::new();
-    let first = setup.aggregator("a1", ResponseMode::AlwaysAcks);
-    let second = setup.aggregator("a2", ResponseMode::AlwaysAcks);
-    let agent = setup.agent(&[&first.address, &second.address]);
+    let first = setup.start_aggregator("a1", ResponseMode::AlwaysAcks);
+    let second = setup.start_aggregator("a2", ResponseMode::AlwaysAcks);
+    let agent = setup.start_agent(&[&first.address, &second.address]);
     send(&agent, 0..500).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     drop(first);
@@ -362,8 +365,8 @@ async fn agent_fails_over_to_the_next_address() {
 #[actix::test]
 async fn killed_agent_sends_pending_alerts_after_the_restart() {
     let setup = Setup::new();
-    let silent = setup.aggregator("a1", ResponseMode::NeverAcks);
-    let agent = setup.agent(&[&silent.address]);
+    let silent = setup.start_aggregator("a1", ResponseMode::NeverAcks);
+    let agent = setup.start_agent(&[&silent.address]);
     send(&agent, 0..2000).await;
     wait_until("some batches to arrive", || {
         setup.cluster.read(|state| state.batches >= 4)
@@ -373,7 +376,7 @@ async fn killed_agent_sends_pending_alerts_after_the_restart() {
         agent.status().spool.spooled == 2000
     })
     .await;
-    let healthy = setup.aggregator("a2", ResponseMode::AlwaysAcks);
+    let healthy = setup.start_aggregator("a2", ResponseMode::AlwaysAcks);
     let agent = restart(agent, &setup, &[&healthy.address]).await;
     assert_eq!(agent.status().spool.recovered, 2000);
     send(&agent, 2000..2500).await;
@@ -389,7 +392,7 @@ async fn killed_agent_sends_pending_alerts_after_the_restart() {
 #[actix::test]
 async fn alerts_stay_in_the_spool_without_an_aggregator() {
     let setup = Setup::new();
-    let agent = setup.agent(&["127.0.0.1:1"]);
+    let agent = setup.start_agent(&["127.0.0.1:1"]);
     send(&agent, 0..100).await;
     assert_eq!(agent.flush(Duration::from_millis(50)).await, Some(100));
     wait_until("a disconnect reason", || {
@@ -417,8 +420,8 @@ async fn untrusted_aggregator_receives_nothing() {
     // Each `Setup` has its own CA, so the agent doesn't trust `other`'s aggregator.
     let setup = Setup::new();
     let other = Setup::new();
-    let untrusted = other.aggregator("a1", ResponseMode::AlwaysAcks);
-    let agent = setup.agent(&[&untrusted.address]);
+    let untrusted = other.start_aggregator("a1", ResponseMode::AlwaysAcks);
+    let agent = setup.start_agent(&[&untrusted.address]);
     send(&agent, 0..10).await;
     wait_until("a disconnect reason", || {
         matches!(
@@ -444,7 +447,7 @@ async fn untrusted_aggregator_receives_nothing() {
 #[actix::test]
 async fn renewed_certificate_is_used_for_the_next_connection() {
     let setup = Setup::new();
-    let aggregator = setup.aggregator("a1", ResponseMode::ClosesStreams);
+    let aggregator = setup.start_aggregator("a1", ResponseMode::ClosesStreams);
     let config = setup.config(&[&aggregator.address]);
     let agent = start(config.clone(), None).unwrap();
     wait_until("a connection", || {

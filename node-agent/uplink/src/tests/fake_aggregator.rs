@@ -21,7 +21,7 @@ use tonic::{Response, Status, Streaming};
 /// The CAs and certificates for one test.
 pub(super) struct Pki {
     dir: TempDir,
-    authority: Ca,
+    root_ca: Ca,
     agent_ca: Arc<Ca>,
 }
 
@@ -29,19 +29,19 @@ impl Pki {
     pub(super) fn new() -> Self {
         let dir = TempDir::new().unwrap();
         let validity = Validity::days(SystemTime::now(), 1);
-        let authority = Ca::create("tiercel", validity).unwrap();
-        authority.save(dir.path()).unwrap();
+        let root_ca = Ca::create("tiercel", validity).unwrap();
+        root_ca.save(dir.path()).unwrap();
         let agent_ca =
-            Arc::new(Ca::read(&authority.create_agent_ca(dir.path(), validity).unwrap()).unwrap());
+            Arc::new(Ca::read(&root_ca.create_agent_ca(dir.path(), validity).unwrap()).unwrap());
         Self {
             dir,
-            authority,
+            root_ca,
             agent_ca,
         }
     }
 
     /// Issues a one-day certificate that aggregators can renew.
-    pub(super) fn join(&self, name: &str) -> TlsFiles {
+    pub(super) fn issue_renewable(&self, name: &str) -> TlsFiles {
         let path = self.dir.path().join(name);
         let files = TlsFiles {
             ca: self.dir.path().join("ca.pem"),
@@ -67,7 +67,7 @@ impl Pki {
                 addresses: vec![],
                 validity,
             };
-            self.authority
+            self.root_ca
                 .issue(&request)
                 .unwrap()
                 .save(self.dir.path(), role, name)
@@ -128,7 +128,7 @@ pub(super) struct ClusterState {
 
 impl Cluster {
     /// Creates a cluster that announces its ID and ancestors to agents.
-    pub(super) fn named(id: &str, ancestors: &[&str]) -> Self {
+    pub(super) fn with_id(id: &str, ancestors: &[&str]) -> Self {
         let ancestors = ancestors.iter().map(ToString::to_string).collect();
         let members = v1::Members {
             addresses: Vec::new(),
@@ -350,10 +350,10 @@ async fn serve(
     }
 }
 
-/// Picks half of the batches by hashing the batch number. Rejecting every other batch could hit the
+/// Picks half of the batches by hashing the batch number. Strictly alternating could reject the
 /// same alerts on every retransmission.
-fn should_reject(batch: u64) -> bool {
-    batch.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 63 == 1
+fn should_reject(batch_number: u64) -> bool {
+    batch_number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 63 == 1
 }
 
 /// Builds an ack for `Ok(last stored sequence)`, or a rejection for `Err(expected sequence)`.

@@ -1,7 +1,8 @@
 //! Scripted state machine tests.
 //!
 //! Each script line has the form `TIME EVENT`, and the snapshot lists the resulting commands. The
-//! configured aggregators are `a:1` and `b:1`, and each lane can have four batches in flight.
+//! configured aggregators are `a:1` and `b:1`. Each lane (`critical`, `important` and `rest`) can
+//! have four batches in flight.
 
 use std::time::{Duration, Instant};
 
@@ -13,11 +14,11 @@ use crate::state_machine::{Command, Input, Jitter, StateMachine};
 
 /// The state machine with a fake spool that supplies endless batches of ten alerts for the `unsent`
 /// lanes.
-struct Setup {
+struct Harness {
     machine: StateMachine,
     start: Instant,
     unsent: [bool; 3],
-    next: [u64; 3],
+    next_sequences: [u64; 3],
     output: String,
 }
 
@@ -36,14 +37,14 @@ fn parse_lane(word: &str) -> Lane {
         .unwrap()
 }
 
-impl Setup {
+impl Harness {
     /// Runs one script line. These events take arguments:
     ///
     /// - `unsent LANE...`: sets the lanes that have alerts to send
     /// - `disconnected JITTER_PERCENT`: 0 selects the shortest backoff
     /// - `ack LANE SEQUENCE`
     /// - `members ADDRESS...`
-    /// - `rejected LANE DELAY_MS [EXPECTED_SEQUENCE]`
+    /// - `rejected LANE PAUSE_MS [EXPECTED_SEQUENCE]`
     fn run(&mut self, line: &str) {
         let words: Vec<_> = line.split_whitespace().collect();
         let milliseconds: u64 = words[0].strip_suffix("ms").unwrap().parse().unwrap();
@@ -110,12 +111,12 @@ impl Setup {
                     format!("expect {} {sequence}", stream.lane)
                 }
                 Command::Rewind(lane) => {
-                    self.next[lane.index()] = 1;
+                    self.next_sequences[lane.index()] = 1;
                     format!("rewind {lane}")
                 }
                 Command::Send(lane) => {
-                    let first = self.next[lane.index()];
-                    self.next[lane.index()] = first + 10;
+                    let first = self.next_sequences[lane.index()];
+                    self.next_sequences[lane.index()] = first + 10;
                     let sent = Input::Sent {
                         stream: stream(lane),
                         end: Sequence(first + 10),
@@ -133,19 +134,19 @@ impl Setup {
 fn check(script: &str, expected: Expect) {
     let start = Instant::now();
     let machine = StateMachine::new(vec!["a:1".to_owned(), "b:1".to_owned()], start);
-    let mut setup = Setup {
+    let mut harness = Harness {
         machine,
         start,
         unsent: [false; 3],
-        next: [1; 3],
+        next_sequences: [1; 3],
         output: String::new(),
     };
     script
         .lines()
         .map(str::trim)
         .filter(|line| !line.is_empty())
-        .for_each(|line| setup.run(line));
-    expected.assert_eq(&setup.output);
+        .for_each(|line| harness.run(line));
+    expected.assert_eq(&harness.output);
 }
 
 #[test]
@@ -310,8 +311,8 @@ fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
         now = machine.next_tick(now);
     };
 
-    // The maximum backoff starts at 3 × 250ms and triples with each failure, up to 30s. An ack
-    // resets it.
+    // With maximum jitter, the backoff starts at 3 × 250ms and triples with each failure, up to
+    // 30s. An ack resets it.
     for _ in 0..7 {
         fail(&mut machine, false);
     }
@@ -452,7 +453,7 @@ fn disconnects_after_ack_timeout() {
 
 #[test]
 fn aggregator_that_only_rejects_is_disconnected() {
-    // The agent caps the requested 60s delay at 10s. Rejections don't count as progress, so the ack
+    // The agent caps the requested 60s pause at 10s. Rejections don't count as progress, so the ack
     // timeout still fires after 20s.
     check(
         "0ms tick

@@ -57,7 +57,7 @@ pub struct DecisionResult {
 }
 
 /// Requests a suggested silence for incidents caused by expected activity. The incidents' origins
-/// may differ only by host.
+/// must be identical except for the host.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewSilenceProposal {

@@ -33,7 +33,8 @@ pub struct Incidents {
 pub struct Incident {
     /// ID of the incident. The condition `incident = ID` finds all of its alerts.
     pub id: String,
-    /// Increases with each new finding. A decision specifies the revision that its author saw.
+    /// A counter that increases with each new finding. A triage decision specifies the revision
+    /// that its author saw.
     pub revision: u64,
     /// The origin's display name, such as `www-2, service nginx`.
     pub name: String,
@@ -189,7 +190,7 @@ pub struct LogEntry {
     /// A description of what happened, such as `ada resolved it as an attack`. Doesn't include the
     /// note.
     pub text: String,
-    /// Who made the decision. Absent if the entry is not a decision.
+    /// Who made the triage decision. Absent if the entry doesn't record a decision.
     pub author: Option<String>,
     /// The verdict, if the kind is `resolved`.
     pub classification: Option<Classification>,
@@ -255,7 +256,7 @@ pub struct TimelineEntry {
     pub alerts: u64,
     /// Event time of the latest alert.
     pub last_time: String,
-    /// What happened: the command, and the file or address.
+    /// What happened: the command, and the file or address that it accessed.
     pub activity: String,
     /// The file or address in the first alert.
     pub object: Option<String>,

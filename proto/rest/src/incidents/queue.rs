@@ -1,4 +1,4 @@
-//! The queue of incidents awaiting a decision.
+//! The queue of incidents awaiting a triage decision.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,9 +10,9 @@ use crate::incidents::IncidentStatus;
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Queue {
-    /// Open groups, followed by acknowledged groups. Each set is sorted by priority, then by number
-    /// of tactics, then by latest alert. If there are too many to list, the senders with the most
-    /// groups are truncated first.
+    /// Open groups, followed by acknowledged groups. Each section is sorted by priority, then by
+    /// number of tactics, then by latest alert. If there are too many to list, groups are omitted
+    /// first from the senders that have the most.
     pub groups: Vec<IncidentGroup>,
     /// Totals for open incidents, including omitted groups.
     pub open: QueueCounts,
@@ -65,8 +65,8 @@ pub struct IncidentGroup {
     pub rules: Vec<QueueRule>,
     /// Total number of rules, including any omitted from `rules`.
     pub rules_total: usize,
-    /// The command, and the file or address, that started the group's first incident. Empty if the
-    /// alert is not in the history.
+    /// The command that triggered the group's first incident, and the file or address that it
+    /// accessed. Empty if the triggering alert is not in the history.
     pub activity: String,
     /// The first five users assigned to incidents in the group.
     pub assignees: Vec<String>,
@@ -80,8 +80,8 @@ pub struct IncidentGroup {
     pub findings: u64,
     /// Receivers with a pending or failed notification for the group.
     pub undelivered: Vec<String>,
-    /// The incidents, starting with the most severe and those that matched additional rules. A
-    /// response lists about 600 incidents across all groups, so large groups are truncated.
+    /// The incidents. The most severe ones and those with `additional_rules` come first. A response
+    /// lists at most about 600 incidents across all groups, so large groups are truncated.
     pub incidents: Vec<QueueIncident>,
     /// Total number of incidents, including any omitted from `incidents`.
     pub total: usize,

@@ -24,7 +24,8 @@ const TOPIC: &str = "falco";
 /// partitions.
 const PARTITIONS: i32 = 64;
 
-/// Size of a JSON-encoded alert.
+/// Size of each message that [`Kafka::produce`] sends, which is about the size of a JSON-encoded
+/// alert.
 const MESSAGE_BYTES: usize = 1_000;
 
 /// How long to wait for the broker to accept connections.
@@ -130,12 +131,13 @@ impl Kafka {
         Ok(values)
     }
 
-    /// Produces messages sequentially on each connection, and returns the throughput in messages
+    /// Sends `message_count` messages, split evenly across `connection_count` concurrent
+    /// connections. Each connection sends one message at a time. Returns the throughput in messages
     /// per second.
     ///
     /// # Errors
     /// Fails if the broker rejects a message.
-    pub fn produce(&self, messages: u64, connections: u64) -> anyhow::Result<f64> {
+    pub fn produce(&self, message_count: u64, connection_count: u64) -> anyhow::Result<f64> {
         let message = Record {
             key: None,
             value: Some(vec![b'-'; MESSAGE_BYTES]),
@@ -144,10 +146,10 @@ impl Kafka {
         };
         self.runtime.block_on(async {
             let partitions =
-                try_join_all((0..connections).map(|_| connect(self.address, 1))).await?;
+                try_join_all((0..connection_count).map(|_| connect(self.address, 1))).await?;
 
             let started_at = Instant::now();
-            let count = messages / connections;
+            let count = message_count / connection_count;
             try_join_all(
                 partitions
                     .iter()
@@ -155,17 +157,20 @@ impl Kafka {
                     .map(|partition| produce(partition, &message, count)),
             )
             .await?;
-            Ok((count * connections) as f64 / started_at.elapsed().as_secs_f64())
+            Ok((count * connection_count) as f64 / started_at.elapsed().as_secs_f64())
         })
     }
 }
 
-/// Opens one connection, and returns a client for each of the first `partitions` partitions.
-async fn connect(address: SocketAddr, partitions: i32) -> anyhow::Result<Vec<PartitionClient>> {
+/// Opens one connection, and returns a client for each of the first `partition_count` partitions.
+async fn connect(
+    address: SocketAddr,
+    partition_count: i32,
+) -> anyhow::Result<Vec<PartitionClient>> {
     let client = ClientBuilder::new(vec![address.to_string()])
         .build()
         .await?;
-    let clients = (0..partitions)
+    let clients = (0..partition_count)
         .map(|partition| client.partition_client(TOPIC, partition, UnknownTopicHandling::Retry));
     Ok(try_join_all(clients).await?)
 }

@@ -33,7 +33,7 @@ pub struct Postgresql {
     bin_dir: PathBuf,
     /// Holds the data and the socket. Owned by the user that the server runs as.
     directory: tempfile::TempDir,
-    logs: tempfile::TempDir,
+    log_dir: tempfile::TempDir,
     address: SocketAddr,
     daemon: Option<Daemon>,
 }
@@ -52,11 +52,11 @@ impl Postgresql {
 
         let directory =
             tempfile::tempdir().context("failed to create a directory for PostgreSQL")?;
-        let logs = tempfile::tempdir().context("failed to create a directory for logs")?;
+        let log_dir = tempfile::tempdir().context("failed to create a directory for logs")?;
         let mut server = Self {
             bin_dir,
             directory,
-            logs,
+            log_dir,
             address: free_address()?,
             daemon: None,
         };
@@ -106,7 +106,7 @@ impl Postgresql {
             .map_or(Ok(()), |mut daemon| daemon.kill())
     }
 
-    /// Restarts the server and waits until it responds.
+    /// Starts the stopped server and waits until it responds.
     ///
     /// # Errors
     /// Fails if the server does not respond in time.
@@ -126,13 +126,13 @@ impl Postgresql {
         ];
 
         let command = self.command("postgres");
-        let program = command.get_args().filter_map(|argument| argument.to_str());
-        let arguments: Vec<&str> = program.chain(options).collect();
+        let leading_arguments = command.get_args().filter_map(|argument| argument.to_str());
+        let arguments: Vec<&str> = leading_arguments.chain(options).collect();
         self.daemon = Some(Daemon::start(
             "postgresql",
             Path::new(command.get_program()),
             &arguments,
-            self.logs.path(),
+            self.log_dir.path(),
         )?);
 
         wait_for("PostgreSQL", TIMEOUT, || self.query("SELECT 1").ok())?;
@@ -160,7 +160,7 @@ impl Postgresql {
     ///
     /// # Errors
     /// Fails if any statement fails.
-    pub fn execute(&self, file: &Path) -> anyhow::Result<()> {
+    pub fn execute_file(&self, file: &Path) -> anyhow::Result<()> {
         self.run(
             self.client()
                 .args(["-v", "ON_ERROR_STOP=1", "-o", "/dev/null", "-f"])

@@ -1,7 +1,8 @@
 //! Runs scripted attack steps and attributes alerts to them.
 //!
-//! After each step, the script opens a marker file named after the step. A harness rule, loaded
-//! before all others, alerts on these opens, which splits the alert stream by step.
+//! The steps are combined into one shell script. After each step, the script opens a marker file
+//! named after the step. An extra rule, loaded before all others, raises an alert for each marker,
+//! and these alerts separate one step's alerts from the next.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -63,7 +64,7 @@ pub struct AttackStep {
 impl AttackStep {
     /// Returns the step's name and script.
     #[must_use]
-    pub fn script(&self) -> (&str, &str) {
+    pub fn name_and_script(&self) -> (&str, &str) {
         (&self.name, &self.script)
     }
 }
@@ -106,7 +107,7 @@ impl AttackTest {
     pub fn start(
         name: &str,
         files: Vec<PathBuf>,
-        rules: &str,
+        inline_rules: &str,
         matching: &str,
     ) -> anyhow::Result<Self> {
         let scratch = Scratch::new(name)?;
@@ -114,13 +115,13 @@ impl AttackTest {
 
         let mut rule_files = vec![scratch.write("00-mark.yaml", MARKER_RULE)?];
         rule_files.extend(files);
-        if !rules.is_empty() {
-            rule_files.push(scratch.write("99-test.yaml", rules)?);
+        if !inline_rules.is_empty() {
+            rule_files.push(scratch.write("99-test.yaml", inline_rules)?);
         }
 
         let setup = AgentSetup {
             rules: rule_files,
-            scope: scope.section(),
+            scope: scope.config_section(),
             uplink: None,
         };
         // Steps can add indicator lists to `../indicators`.
@@ -195,10 +196,10 @@ impl AttackTest {
     }
 
     fn wait_for_alerts(&self) -> anyhow::Result<Vec<Value>> {
-        let complete = wait_for("the last marker", ALERTS_TIMEOUT, || {
+        let wait_result = wait_for("the last marker", ALERTS_TIMEOUT, || {
             is_complete(&self.agent.alerts()).then_some(())
         });
-        complete.with_context(|| self.agent.daemon().log_tail())?;
+        wait_result.with_context(|| self.agent.daemon().log_tail())?;
 
         std::thread::sleep(HASH_GRACE_PERIOD);
         Ok(self.agent.alerts())
@@ -215,7 +216,7 @@ pub fn print_stderr(output: &Output) {
 
 /// Defines the shell function `named PROGRAM NAME ARGUMENT...`, which runs a program under another
 /// name, for example to trigger an `nmap` rule without running a scan.
-const NAMED: &str =
+const NAMED_FUNCTION: &str =
     r#"named() { local name=$2; cp -f "$(type -P "$1")" "$T/$name"; shift 2; "$T/$name" "$@"; }"#;
 
 /// Combines (name, script) steps into one Bash script. The script takes a temporary directory as
@@ -227,11 +228,11 @@ pub fn write_script<'a>(
     path: &Path,
     steps: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> anyhow::Result<()> {
-    let first = free_address()?.port();
-    let second = free_address()?.port();
+    let first_port = free_address()?.port();
+    let second_port = free_address()?.port();
     let mut script = format!(
-        "#!/bin/bash\nexport PATH=/usr/sbin:/usr/bin:/sbin:/bin\nT=$1 P1={first} P2={second}\nmkdir -p \"$T/{MARKER_DIRECTORY}\"\n\
-         mark() {{ sleep ${{SETTLE:-{SETTLE_SECONDS}}}; : > \"$T/{MARKER_DIRECTORY}/$1\"; }}\n{NAMED}\ncd \"$T\"\nmark start\n"
+        "#!/bin/bash\nexport PATH=/usr/sbin:/usr/bin:/sbin:/bin\nT=$1 P1={first_port} P2={second_port}\nmkdir -p \"$T/{MARKER_DIRECTORY}\"\n\
+         mark() {{ sleep ${{SETTLE:-{SETTLE_SECONDS}}}; : > \"$T/{MARKER_DIRECTORY}/$1\"; }}\n{NAMED_FUNCTION}\ncd \"$T\"\nmark start\n"
     );
 
     for (name, step) in steps {

@@ -10,8 +10,7 @@ use std::path::Path;
 use anyhow::Context;
 use nix::libc;
 
-/// Load address.
-const BASE: u64 = 0x40_0000;
+const LOAD_ADDRESS: u64 = 0x40_0000;
 /// Size of the ELF header plus one program header.
 const HEADER_BYTES: u64 = 64 + 56;
 /// Prefix and opcode of `mov register, immediate` for each syscall argument register: rdi, rsi,
@@ -39,7 +38,7 @@ struct Code(Vec<u8>);
 impl StaticProgram {
     /// Adds bytes to the program's data and returns their 8-byte-aligned address.
     pub fn add_bytes(&mut self, bytes: &[u8]) -> u64 {
-        let address = BASE + HEADER_BYTES + self.data.len() as u64;
+        let address = LOAD_ADDRESS + HEADER_BYTES + self.data.len() as u64;
         self.data.extend(bytes);
         self.data.resize(self.data.len().next_multiple_of(8), 0);
         address
@@ -60,7 +59,7 @@ impl StaticProgram {
     }
 
     /// Emits a syscall.
-    pub fn call(&mut self, number: libc::c_long, arguments: &[u64]) {
+    pub fn syscall(&mut self, number: libc::c_long, arguments: &[u64]) {
         for (move_argument, value) in MOVE_ARGUMENT.iter().zip(arguments) {
             self.code.move_immediate(*move_argument, *value);
         }
@@ -73,7 +72,7 @@ impl StaticProgram {
     /// Emits code that waits for a byte on standard input.
     pub fn wait_for_start(&mut self) {
         let buffer = self.add_bytes(&[0; 8]);
-        self.call(libc::SYS_read, &[0, buffer, 1]);
+        self.syscall(libc::SYS_read, &[0, buffer, 1]);
     }
 
     /// Emits a loop that runs `body` the given number of times.
@@ -89,9 +88,9 @@ impl StaticProgram {
     }
 
     /// Emits a fork whose child executes `body` and exits.
-    pub fn child(&mut self, body: impl FnOnce(&mut Self)) {
+    pub fn fork(&mut self, body: impl FnOnce(&mut Self)) {
         // 57 is fork on x86-64. libc has no constant for it when this crate is built for arm64.
-        self.call(57, &[]);
+        self.syscall(57, &[]);
 
         // test rax, rax; jnz past the child. The displacement is patched below.
         self.code
@@ -100,7 +99,7 @@ impl StaticProgram {
         let child_start = self.code.0.len();
 
         body(self);
-        self.call(libc::SYS_exit_group, &[0]);
+        self.syscall(libc::SYS_exit_group, &[0]);
 
         let child_length =
             u32::try_from(self.code.0.len() - child_start).expect("child code is short");
@@ -110,7 +109,7 @@ impl StaticProgram {
     /// Emits code that waits for one child to exit. With `WNOHANG`, it only reaps a child that has
     /// already exited.
     pub fn wait_for_child(&mut self, options: libc::c_int) {
-        self.call(
+        self.syscall(
             libc::SYS_wait4,
             &[u64::MAX, 0, u64::from(options.unsigned_abs()), 0],
         );
@@ -121,10 +120,10 @@ impl StaticProgram {
     /// # Errors
     /// Fails if the file cannot be written.
     pub fn write(mut self, path: &Path) -> anyhow::Result<()> {
-        self.call(libc::SYS_exit_group, &[0]);
-        let entry = BASE + HEADER_BYTES + self.data.len() as u64;
-        let bytes = HEADER_BYTES + (self.data.len() + self.code.0.len()) as u64;
-        let file = [header(entry, bytes), self.data, self.code.0].concat();
+        self.syscall(libc::SYS_exit_group, &[0]);
+        let entry = LOAD_ADDRESS + HEADER_BYTES + self.data.len() as u64;
+        let file_size = HEADER_BYTES + (self.data.len() + self.code.0.len()) as u64;
+        let file = [header(entry, file_size), self.data, self.code.0].concat();
         fs::write(path, file).with_context(|| format!("failed to write {}", path.display()))?;
         fs::set_permissions(path, fs::Permissions::from_mode(0o755))
             .context("failed to make the program executable")
@@ -145,7 +144,7 @@ impl Code {
 }
 
 /// Returns the ELF header and the program header for a single RWX segment.
-fn header(entry: u64, bytes: u64) -> Vec<u8> {
+fn header(entry: u64, file_size: u64) -> Vec<u8> {
     let mut header = vec![0x7f, b'E', b'L', b'F', 2, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     // An executable for x86-64, version 1.
     header.extend([2, 0, 0x3e, 0, 1, 0, 0, 0]);
@@ -157,7 +156,7 @@ fn header(entry: u64, bytes: u64) -> Vec<u8> {
     header.extend([0, 0, 0, 0, 64, 0, 56, 0, 1, 0, 0, 0, 0, 0, 0, 0]);
     // PT_LOAD; readable, writable, executable.
     header.extend([1, 0, 0, 0, 7, 0, 0, 0]);
-    [0, BASE, BASE, bytes, bytes, 0x1000]
+    [0, LOAD_ADDRESS, LOAD_ADDRESS, file_size, file_size, 0x1000]
         .iter()
         .for_each(|word| header.extend(word.to_le_bytes()));
     header
@@ -177,8 +176,10 @@ mod tests {
         let parent = program.add_string("p");
         let child = program.add_string("c");
         program.repeat(2, |program| {
-            program.repeat(3, |program| program.call(libc::SYS_write, &[1, parent, 1]));
-            program.child(|program| program.call(libc::SYS_write, &[1, child, 1]));
+            program.repeat(3, |program| {
+                program.syscall(libc::SYS_write, &[1, parent, 1])
+            });
+            program.fork(|program| program.syscall(libc::SYS_write, &[1, child, 1]));
             program.wait_for_child(0);
         });
         program.write(&path).unwrap();

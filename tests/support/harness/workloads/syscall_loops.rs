@@ -17,8 +17,8 @@ pub fn open_loop(count: u64, path: &str) -> StaticProgram {
     let path = program.add_string(path);
     program.wait_for_start();
     program.repeat(count, |program| {
-        program.call(libc::SYS_openat, &[AT_FDCWD, path, 0, 0]);
-        program.call(libc::SYS_close, &[3]);
+        program.syscall(libc::SYS_openat, &[AT_FDCWD, path, 0, 0]);
+        program.syscall(libc::SYS_close, &[3]);
     });
     program
 }
@@ -36,7 +36,7 @@ pub fn exec_loop(count: u64, path: &Path) -> anyhow::Result<StaticProgram> {
     let environment = program.add_pointer_array(&[]);
     program.wait_for_start();
     program.repeat(count, |program| {
-        program.child(|program| program.call(libc::SYS_execve, &[path, arguments, environment]));
+        program.fork(|program| program.syscall(libc::SYS_execve, &[path, arguments, environment]));
         program.wait_for_child(0);
     });
     Ok(program)
@@ -69,29 +69,29 @@ pub fn connect_loop(count: u64) -> anyhow::Result<StaticProgram> {
     // integer 1.
     let address =
         program.add_bytes(&[2, 0, port[0], port[1], 127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0]);
-    let reset = program.add_bytes(&[1, 0, 0, 0, 0, 0, 0, 0]);
+    let zero_linger = program.add_bytes(&[1, 0, 0, 0, 0, 0, 0, 0]);
     let yes = program.add_bytes(&[1, 0, 0, 0]);
 
     program.wait_for_start();
-    program.call(libc::SYS_socket, &[AF_INET, SOCK_STREAM, 0]);
+    program.syscall(libc::SYS_socket, &[AF_INET, SOCK_STREAM, 0]);
     // A port from `free_address` can be bound only with SO_REUSEADDR.
-    program.call(
+    program.syscall(
         libc::SYS_setsockopt,
         &[LISTENER, SOL_SOCKET, SO_REUSEADDR, yes, 4],
     );
-    program.call(libc::SYS_bind, &[LISTENER, address, ADDRESS_BYTES]);
-    program.call(libc::SYS_listen, &[LISTENER, BACKLOG]);
+    program.syscall(libc::SYS_bind, &[LISTENER, address, ADDRESS_BYTES]);
+    program.syscall(libc::SYS_listen, &[LISTENER, BACKLOG]);
 
     program.repeat(count, |program| {
-        program.call(libc::SYS_socket, &[AF_INET, SOCK_STREAM, 0]);
-        program.call(
+        program.syscall(libc::SYS_socket, &[AF_INET, SOCK_STREAM, 0]);
+        program.syscall(
             libc::SYS_setsockopt,
-            &[CLIENT, SOL_SOCKET, SO_LINGER, reset, 8],
+            &[CLIENT, SOL_SOCKET, SO_LINGER, zero_linger, 8],
         );
-        program.call(libc::SYS_connect, &[CLIENT, address, ADDRESS_BYTES]);
-        program.call(libc::SYS_accept4, &[LISTENER, 0, 0, 0]);
-        program.call(libc::SYS_close, &[CLIENT]);
-        program.call(libc::SYS_close, &[SERVER]);
+        program.syscall(libc::SYS_connect, &[CLIENT, address, ADDRESS_BYTES]);
+        program.syscall(libc::SYS_accept4, &[LISTENER, 0, 0, 0]);
+        program.syscall(libc::SYS_close, &[CLIENT]);
+        program.syscall(libc::SYS_close, &[SERVER]);
     });
     Ok(program)
 }
@@ -101,9 +101,9 @@ pub fn connect_loop(count: u64) -> anyhow::Result<StaticProgram> {
 pub fn idle_processes(count: u64) -> StaticProgram {
     let mut program = StaticProgram::default();
     let buffer = program.add_bytes(&[0; 8]);
-    let wait = |program: &mut StaticProgram| program.call(libc::SYS_read, &[0, buffer, 1]);
-    program.repeat(count, |program| program.child(wait));
-    program.call(libc::SYS_write, &[1, buffer, 1]);
+    let wait = |program: &mut StaticProgram| program.syscall(libc::SYS_read, &[0, buffer, 1]);
+    program.repeat(count, |program| program.fork(wait));
+    program.syscall(libc::SYS_write, &[1, buffer, 1]);
     wait(&mut program);
     program.repeat(count, |program| program.wait_for_child(0));
     program

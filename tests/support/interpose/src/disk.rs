@@ -35,8 +35,9 @@ impl Change {
         }
     }
 
-    /// Returns a random subset of a write's sectors.
-    fn torn(self, rng: &mut impl Rng) -> Vec<Self> {
+    /// Simulates a torn write by returning a random subset of the write's sectors. A resize is
+    /// returned unchanged.
+    fn tear(self, rng: &mut impl Rng) -> Vec<Self> {
         let Self::Write { offset, data } = self else {
             return vec![self];
         };
@@ -107,7 +108,7 @@ impl Disk {
             match rng.random_range(0..3) {
                 0 => {}
                 1 => persisted.push(change.clone()),
-                _ => persisted.extend(change.clone().torn(rng)),
+                _ => persisted.extend(change.clone().tear(rng)),
             }
         }
 

@@ -1,5 +1,8 @@
 //! Records every change to the files in a directory, and reconstructs the directory as it might
 //! look after a power cut at any point.
+//!
+//! The recording is made by overriding libc's file functions. Each recorded operation, such as a
+//! write, rename or sync, is called a step.
 
 use std::collections::BTreeMap;
 use std::ffi::CStr;
@@ -30,7 +33,7 @@ struct Recording {
     names: BTreeMap<String, FileId>,
     /// The length of each file, used for appends.
     lengths: Vec<usize>,
-    open: BTreeMap<c_int, Handle>,
+    open_handles: BTreeMap<c_int, Handle>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -103,18 +106,24 @@ impl Journal {
     }
 
     /// Returns the number of steps.
-    pub fn steps(&self) -> usize {
+    pub fn step_count(&self) -> usize {
         self.steps.len()
     }
 
-    /// Simulates a power cut after `steps` recorded steps, and writes the surviving files to the
-    /// empty directory `into`. Directory entries are durable only after the directory is synced.
-    pub fn replay(&self, steps: usize, into: &Path, rng: &mut impl Rng) -> io::Result<()> {
+    /// Simulates a power cut after the first `step_count` steps, and writes the surviving files to
+    /// `target_dir`, which must be empty. Directory entries are durable only after the directory is
+    /// synced.
+    pub fn replay(
+        &self,
+        step_count: usize,
+        target_dir: &Path,
+        rng: &mut impl Rng,
+    ) -> io::Result<()> {
         let mut files: Vec<Disk> = Vec::new();
         let mut names = BTreeMap::new();
         // Directory entry changes since the last directory sync.
         let mut unsynced = Vec::new();
-        for step in &self.steps[..steps] {
+        for step in &self.steps[..step_count] {
             match step {
                 Step::Write { file, offset, data } => files[*file].write(*offset, data),
                 Step::Resize { file, length } => files[*file].resize(*length),
@@ -139,7 +148,7 @@ impl Journal {
         }
 
         for (name, file) in names {
-            fs::write(into.join(name), files[file].after_power_cut(rng))?;
+            fs::write(target_dir.join(name), files[file].after_power_cut(rng))?;
         }
         Ok(())
     }
@@ -188,7 +197,7 @@ impl Recording {
     /// an unknown name is recorded as creating a file.
     fn on_open(&mut self, descriptor: c_int, path: &Path, flags: c_int) {
         if path == self.directory {
-            self.open.insert(descriptor, Handle::Directory);
+            self.open_handles.insert(descriptor, Handle::Directory);
         }
         let Some(name) = self.entry_name(path) else {
             return;
@@ -208,7 +217,7 @@ impl Recording {
         if flags & libc::O_TRUNC != 0 {
             self.resize(file, 0);
         }
-        self.open.insert(
+        self.open_handles.insert(
             descriptor,
             Handle::File {
                 file,
@@ -225,7 +234,7 @@ impl Recording {
             file,
             position,
             appends,
-        }) = self.open.get_mut(&descriptor)
+        }) = self.open_handles.get_mut(&descriptor)
         else {
             return;
         };
@@ -254,7 +263,7 @@ impl Recording {
     }
 
     fn on_sync(&mut self, descriptor: c_int) {
-        match self.open.get(&descriptor) {
+        match self.open_handles.get(&descriptor) {
             Some(Handle::Directory) => self.steps.push(Step::SyncDirectory),
             Some(Handle::File { file, .. }) => self.steps.push(Step::Sync { file: *file }),
             None => {}
@@ -293,9 +302,9 @@ unsafe fn path_from_ptr(path: *const c_char) -> PathBuf {
     Path::new(std::ffi::OsStr::from_bytes(text.to_bytes())).to_owned()
 }
 
-/// Makes a raw syscall, bypassing these overrides, and converts the result to the caller's integer
-/// type.
-macro_rules! kernel {
+/// Makes a syscall without going through this module's overrides, and converts the result to the
+/// caller's integer type.
+macro_rules! raw_syscall {
     ($call:ident $(, $argument:expr)*) => {{
         // SAFETY: this call has the same requirements as the surrounding function.
         let result = unsafe { libc::syscall(libc::$call $(, $argument)*) };
@@ -310,7 +319,7 @@ macro_rules! kernel {
 /// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
-    let descriptor = kernel!(SYS_openat, libc::AT_FDCWD, path, flags, mode);
+    let descriptor = raw_syscall!(SYS_openat, libc::AT_FDCWD, path, flags, mode);
     if descriptor >= 0 {
         with_recording(|recording| {
             // SAFETY: the kernel has just read the same string.
@@ -329,9 +338,9 @@ pub(crate) unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: 
 pub(crate) unsafe extern "C" fn close(descriptor: c_int) -> c_int {
     // Remove the file descriptor first, because another thread can reuse it as soon as it's closed.
     with_recording(|recording| {
-        recording.open.remove(&descriptor);
+        recording.open_handles.remove(&descriptor);
     });
-    kernel!(SYS_close, descriptor)
+    raw_syscall!(SYS_close, descriptor)
 }
 
 /// Writes at the current position.
@@ -345,7 +354,7 @@ pub(crate) unsafe extern "C" fn write(
     data: *const c_void,
     length: size_t,
 ) -> ssize_t {
-    let written: ssize_t = kernel!(SYS_write, descriptor, data, length);
+    let written: ssize_t = raw_syscall!(SYS_write, descriptor, data, length);
     if let Ok(length @ 1..) = usize::try_from(written) {
         // SAFETY: the kernel just read `length` bytes from this buffer.
         let data = || unsafe { std::slice::from_raw_parts(data.cast::<u8>(), length) };
@@ -366,7 +375,7 @@ pub(crate) unsafe extern "C" fn pwrite64(
     length: size_t,
     offset: off64_t,
 ) -> ssize_t {
-    let written: ssize_t = kernel!(SYS_pwrite64, descriptor, data, length, offset);
+    let written: ssize_t = raw_syscall!(SYS_pwrite64, descriptor, data, length, offset);
     if let (Ok(length @ 1..), Ok(offset)) = (usize::try_from(written), usize::try_from(offset)) {
         // SAFETY: the kernel just read `length` bytes from this buffer.
         let data = || unsafe { std::slice::from_raw_parts(data.cast::<u8>(), length) };
@@ -382,10 +391,12 @@ pub(crate) unsafe extern "C" fn pwrite64(
 /// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn ftruncate64(descriptor: c_int, length: off64_t) -> c_int {
-    let result = kernel!(SYS_ftruncate, descriptor, length);
+    let result = raw_syscall!(SYS_ftruncate, descriptor, length);
     if let (0, Ok(length)) = (result, usize::try_from(length)) {
         with_recording(|recording| {
-            if let Some(Handle::File { file, .. }) = recording.open.get(&descriptor).copied() {
+            if let Some(Handle::File { file, .. }) =
+                recording.open_handles.get(&descriptor).copied()
+            {
                 recording.resize(file, length);
             }
         });
@@ -400,7 +411,7 @@ pub(crate) unsafe extern "C" fn ftruncate64(descriptor: c_int, length: off64_t) 
 /// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn fsync(descriptor: c_int) -> c_int {
-    let result = kernel!(SYS_fsync, descriptor);
+    let result = raw_syscall!(SYS_fsync, descriptor);
     with_recording(|recording| recording.on_sync(descriptor));
     result
 }
@@ -412,7 +423,7 @@ pub(crate) unsafe extern "C" fn fsync(descriptor: c_int) -> c_int {
 /// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn fdatasync(descriptor: c_int) -> c_int {
-    let result = kernel!(SYS_fdatasync, descriptor);
+    let result = raw_syscall!(SYS_fdatasync, descriptor);
     with_recording(|recording| recording.on_sync(descriptor));
     result
 }
@@ -424,7 +435,7 @@ pub(crate) unsafe extern "C" fn fdatasync(descriptor: c_int) -> c_int {
 /// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
-    let result = kernel!(SYS_renameat2, libc::AT_FDCWD, from, libc::AT_FDCWD, to, 0);
+    let result = raw_syscall!(SYS_renameat2, libc::AT_FDCWD, from, libc::AT_FDCWD, to, 0);
     if result == 0 {
         // SAFETY: the kernel has just read the same strings.
         with_recording(|recording| unsafe {
@@ -441,7 +452,7 @@ pub(crate) unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -
 /// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn unlink(path: *const c_char) -> c_int {
-    let result = kernel!(SYS_unlinkat, libc::AT_FDCWD, path, 0);
+    let result = raw_syscall!(SYS_unlinkat, libc::AT_FDCWD, path, 0);
     if result == 0 {
         // SAFETY: the kernel has just read the same string.
         with_recording(|recording| recording.on_unlink(&unsafe { path_from_ptr(path) }));

@@ -30,6 +30,6 @@ pub fn simulate(seed: u64, unix_time: Duration) {
 }
 
 /// Sets the wall clock ahead; timers are not affected.
-pub fn set_wall_clock_ahead(by: Duration) {
-    time::set_ahead(by);
+pub fn set_wall_clock_ahead(offset: Duration) {
+    time::set_ahead(offset);
 }

@@ -9,7 +9,7 @@ use libc::{c_long, c_uint, c_void, size_t, ssize_t};
 static STATE: AtomicU64 = AtomicU64::new(0);
 
 /// The SplitMix64 increment (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators).
-const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+const INCREMENT: u64 = 0x9e37_79b9_7f4a_7c15;
 
 pub(super) fn init(seed: u64) {
     STATE.store(mix(seed) | 1, Ordering::Relaxed);
@@ -44,7 +44,7 @@ pub(crate) unsafe extern "C" fn getrandom(
     // SAFETY: the buffer is `length` bytes long, and `u8` has no alignment requirement.
     let bytes = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), length) };
     for chunk in bytes.chunks_mut(8) {
-        let number = mix(STATE.fetch_add(STEP, Ordering::Relaxed)).to_le_bytes();
+        let number = mix(STATE.fetch_add(INCREMENT, Ordering::Relaxed)).to_le_bytes();
         chunk.copy_from_slice(&number[..chunk.len()]);
     }
     ssize_t::try_from(length).expect("no buffer is larger than half of the address space")

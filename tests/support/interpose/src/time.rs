@@ -6,22 +6,22 @@ use std::time::Duration;
 use libc::{c_int, c_long, clockid_t, epoll_event, time_t, timespec};
 
 /// The simulated monotonic time in nanoseconds, or 0 when no simulation is active.
-static NOW: AtomicU64 = AtomicU64::new(0);
+static MONOTONIC_NS: AtomicU64 = AtomicU64::new(0);
 /// The wall clock's offset from the monotonic clock.
-static WALL_OFFSET: AtomicU64 = AtomicU64::new(0);
+static WALL_OFFSET_NS: AtomicU64 = AtomicU64::new(0);
 /// An additional wall clock offset in nanoseconds, set by [`set_ahead`].
-static AHEAD: AtomicU64 = AtomicU64::new(0);
+static EXTRA_WALL_OFFSET_NS: AtomicU64 = AtomicU64::new(0);
 
 /// The monotonic clock's initial value: one day after boot.
 const INITIAL_UPTIME_NS: u64 = 86_400_000_000_000;
 
 pub(super) fn init(unix_time: Duration) {
-    WALL_OFFSET.store(nanos(unix_time) - INITIAL_UPTIME_NS, Ordering::Relaxed);
-    NOW.store(INITIAL_UPTIME_NS, Ordering::Relaxed);
+    WALL_OFFSET_NS.store(nanos(unix_time) - INITIAL_UPTIME_NS, Ordering::Relaxed);
+    MONOTONIC_NS.store(INITIAL_UPTIME_NS, Ordering::Relaxed);
 }
 
-pub(super) fn set_ahead(by: Duration) {
-    AHEAD.store(nanos(by), Ordering::Relaxed);
+pub(super) fn set_ahead(offset: Duration) {
+    EXTRA_WALL_OFFSET_NS.store(nanos(offset), Ordering::Relaxed);
 }
 
 fn nanos(duration: Duration) -> u64 {
@@ -35,12 +35,13 @@ fn nanos(duration: Duration) -> u64 {
 /// `time` must be a valid pointer.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
-    let now = NOW.load(Ordering::Relaxed);
+    let now = MONOTONIC_NS.load(Ordering::Relaxed);
     let simulated = match clock {
         _ if now == 0 => None,
-        libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => {
-            Some(now + WALL_OFFSET.load(Ordering::Relaxed) + AHEAD.load(Ordering::Relaxed))
-        }
+        libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => Some(
+            now + WALL_OFFSET_NS.load(Ordering::Relaxed)
+                + EXTRA_WALL_OFFSET_NS.load(Ordering::Relaxed),
+        ),
         libc::CLOCK_MONOTONIC
         | libc::CLOCK_MONOTONIC_RAW
         | libc::CLOCK_MONOTONIC_COARSE
@@ -82,7 +83,7 @@ pub(crate) unsafe extern "C" fn epoll_wait(
     // SAFETY: the call has the same requirements as this function, which the caller upholds.
     let wait = |timeout_ms| unsafe { wait_in_kernel(epoll, events, events_max, timeout_ms) };
 
-    if NOW.load(Ordering::Relaxed) == 0 {
+    if MONOTONIC_NS.load(Ordering::Relaxed) == 0 {
         return wait(timeout_ms);
     }
 
@@ -97,7 +98,7 @@ pub(crate) unsafe extern "C" fn epoll_wait(
         timeout_ms > 0,
         "simulation deadlock: all tasks are waiting and no timer is set"
     );
-    NOW.fetch_add(
+    MONOTONIC_NS.fetch_add(
         u64::from(timeout_ms.unsigned_abs()) * 1_000_000,
         Ordering::Relaxed,
     );

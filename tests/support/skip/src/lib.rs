@@ -6,8 +6,8 @@ use std::env;
 use std::fmt::Display;
 use std::io::{Write as _, stderr};
 
-/// Skip reasons that are allowed in CI.
-const EXPECTED_IN_CI: [&str; 3] = [
+/// CI allows a skip only if the reason contains one of these strings.
+const ALLOWED_IN_CI: [&str; 3] = [
     // We don't control CI's kernel. `make test-kernels SCENARIOS=rust-tests` runs the skipped test
     // on Debian's kernel.
     "this kernel doesn't support BPF LSM",
@@ -26,10 +26,8 @@ const EXPECTED_IN_CI: [&str; 3] = [
 pub fn skip(reason: impl Display) {
     let reason = reason.to_string();
     let is_ci = env::var_os("CI").is_some_and(|value| !value.is_empty());
-    let is_expected = EXPECTED_IN_CI
-        .iter()
-        .any(|expected| reason.contains(expected));
-    assert!(!is_ci || is_expected, "CI must not skip a test: {reason}");
+    let is_allowed = ALLOWED_IN_CI.iter().any(|allowed| reason.contains(allowed));
+    assert!(!is_ci || is_allowed, "CI must not skip a test: {reason}");
     drop(writeln!(stderr(), "SKIPPED: {reason}"));
 }
 

@@ -1,11 +1,11 @@
-//! The "routine administration" category of rules.
+//! The "routine administration" rules, which can be silenced as a group for a login.
 
 /// The built-in rules that administrators and deployment accounts trigger in everyday work.
 ///
-/// An attacker with the same account and address can trigger any of these rules unnoticed. Never
-/// add a rule that is strong evidence of an attack, such as a reverse shell, a downloaded program,
-/// a search for credentials or a cleared log. Silences store the rule names, so extending the list
-/// doesn't widen existing silences.
+/// Once these rules are silenced for a login, an attacker with the same account and address can
+/// trigger any of them unnoticed. Never add a rule that is strong evidence of an attack, such as a
+/// reverse shell, a downloaded program, a search for credentials or a cleared log. Silences store
+/// the rule names, so extending the list doesn't widen existing silences.
 ///
 /// Keep the list sorted bytewise, because it's compared with a silence's sorted rule names.
 pub(super) const RULES: [&str; 11] = [

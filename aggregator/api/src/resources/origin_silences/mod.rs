@@ -1,9 +1,10 @@
 //! Derives silences from incidents. A silence covers the incidents' rules, but only for their
 //! origin: silencing a nightly backup must not hide the same command in a login session.
 //!
-//! The matchers are built from the alert fields in the history. The strings in an [`Origin`] aren't
-//! suitable, because they are truncated and combine several fields. When matchers can't express an
-//! origin exactly, they err on the side of matching too little.
+//! The matchers are built from the incidents' variants, which are the distinct combinations of
+//! alert field values in the history. The strings in an [`Origin`] aren't suitable, because they
+//! are truncated and combine several fields. When matchers can't express an origin exactly, they
+//! err on the side of matching too little.
 
 mod administration;
 mod rule_file;
@@ -103,7 +104,7 @@ struct Selection {
 #[derive(Debug)]
 struct Activity {
     selector: Selector,
-    /// The union of the hosts, but only the rules and programs that alerted on every host.
+    /// Contains every host, but only the rules and programs that alerted on all of the hosts.
     /// Otherwise, an attack on one host would be silenced on the others.
     selection: Selection,
     /// The rules that alerted on any host.
@@ -113,11 +114,12 @@ struct Activity {
     has_other_selectors: bool,
 }
 
-/// Returns a matcher for alerts severe enough for the user to have seen. The threshold is notice or
-/// `displayed_priority`, whichever is less severe.
+/// Returns a matcher for the alerts that the user can be assumed to have seen: those at or above
+/// notice priority or `displayed_priority`, whichever is less severe.
 ///
-/// Alerts below notice don't bump an incident's revision. Without this filter, another sender in
-/// the same workload could use them to sneak a rule or user into a silence.
+/// Alerts below notice priority don't bump an incident's revision, so they can arrive unnoticed.
+/// Without this matcher, another sender in the same workload could use them to sneak a rule or user
+/// into a silence.
 pub(crate) fn visible_priority_matcher(displayed_priority: Priority) -> Matcher {
     let threshold = if displayed_priority.is_at_least(Priority::Notice) {
         Priority::Notice
@@ -209,7 +211,7 @@ fn derive_proposal(
     let is_administration = request.administration.unwrap_or(looks_like_administration);
     if is_administration && !is_login {
         let reason = "the origin is not a login";
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "administration",
             reason,
             "omit this parameter",
@@ -239,7 +241,8 @@ fn derive_proposal(
         description: describe(&matchers),
         matchers: matchers.iter().map(ToString::to_string).collect(),
         warnings: activity.warnings(origin, &rules, &matchers),
-        // The rule file appends to each rule's condition, which correlation rules don't have.
+        // The generated rule file appends to each rule's condition, but correlation rules have no
+        // top-level condition.
         rule_file: rule_file::generate(&rules, &predicates)
             .filter(|_| rules.is_disjoint(correlations)),
         rules: rules.into_iter().collect(),
@@ -331,8 +334,8 @@ async fn read_variants(
     Ok(by_incident)
 }
 
-/// Groups an incident's alerts by selector. Most incidents have only one. Fails if the incident
-/// can't be silenced.
+/// Groups an incident's alerts by selector. Most incidents need only one selector. Fails if the
+/// incident can't be silenced.
 fn group_by_selector(
     incident: &Incident,
     variants: &[Variant],
@@ -395,9 +398,9 @@ impl Selector {
             .find(|predicate| predicate.field == field)
     }
 
-    /// Builds the selector for an alert, mirroring how [`Alert::identity`] derives the origin.
-    /// Missing fields must be matched too, because an alert that has them belongs to a different
-    /// origin.
+    /// Builds the selector for an alert, mirroring how [`Alert::identity`] derives the origin. If
+    /// the alert is missing an identifying field, the selector requires that field to be empty,
+    /// because an alert that has it belongs to a different origin.
     fn new(kind: OriginKind, variant: &Variant) -> Option<Self> {
         let alert = variant.to_alert();
         let is_audit = &*alert.source == "k8s_audit";
@@ -477,8 +480,8 @@ fn through_first_present(
 }
 
 /// Returns the fields to match for an audit event that doesn't target a pod: the user, the resource
-/// type and the pod name fields. Including the pod name fields excludes events that target a pod,
-/// whose origin is the pod's workload.
+/// type and the pod name fields. The pod name fields are empty here, so matching on them excludes
+/// events that do target a pod. The origin of those events is the pod's workload.
 fn audit_fields(alert: &Alert) -> Vec<&'static str> {
     let may_name_pod = matches!(alert.text("ka.target.resource"), None | Some("pods"));
     let names = if may_name_pod {
@@ -499,8 +502,9 @@ fn pod_predicates(field: &'static str, alert: &Alert) -> Option<Vec<Predicate>> 
 }
 
 fn workload_predicates(field: &'static str, name: &str) -> Vec<Predicate> {
-    // If the workload name itself looks like a pod name, some forms belong to a different workload.
-    // For example, pod `db-1` belongs to `db`, but `db-1-0` belongs to `db-1`.
+    // If the workload name itself looks like a pod name, some of the pod names derived from it
+    // belong to a different workload. For example, pod `db-1-0` belongs to workload `db-1`, but pod
+    // `db-1` belongs to workload `db`.
     let mut suffixes = vec![
         format!("{GENERATION_SUFFIX}{RANDOM_SUFFIX}"),
         ORDINAL_SUFFIX.to_owned(),
@@ -536,7 +540,7 @@ fn belongs_to_workload(pod: &str, workload: &str) -> bool {
 }
 
 impl Activity {
-    /// Combines the incidents. `variants` holds their alerts by incident ID.
+    /// Returns the activity that the incidents have in common. `variants` is keyed by incident ID.
     fn from_incidents(
         incidents: &[Arc<Incident>],
         mut variants: BTreeMap<String, Vec<Variant>>,
@@ -626,7 +630,7 @@ impl Activity {
             let predicate = predicate
                 .filter(|_| is_remote_login(origin))
                 .ok_or_else(|| {
-                    ApiError::parameter(
+                    ApiError::invalid_parameter(
                         "addresses",
                         "the origin is not an SSH login",
                         "omit this parameter",
@@ -710,8 +714,8 @@ fn any_of(field: &'static str, values: &BTreeSet<String>) -> Predicate {
     }
 }
 
-/// Rejects hostnames, which would never match, and a lone `*`, which would also match logins
-/// without an address, such as the console.
+/// Checks that `pattern` looks like an IP address with optional wildcards. A hostname would never
+/// match, and a lone `*` would also match logins without an address, such as console logins.
 fn check_address_pattern(pattern: &str) -> Result<(), ApiError> {
     let is_allowed = |c: char| c.is_ascii_hexdigit() || ".:*".contains(c);
     if pattern.contains(['.', ':']) && pattern.trim().chars().all(is_allowed) {
@@ -719,7 +723,7 @@ fn check_address_pattern(pattern: &str) -> Result<(), ApiError> {
     }
 
     let hint = "use IP addresses with optional * wildcards, such as 192.0.2.*";
-    Err(ApiError::parameter(
+    Err(ApiError::invalid_parameter(
         "addresses",
         format!("invalid address `{pattern}`"),
         hint,
@@ -740,7 +744,11 @@ fn any_pattern(
     {
         let hint =
             "specify one or more values with optional * wildcards, such as web-* or 192.0.2.*";
-        return Err(ApiError::parameter(parameter, "empty or invalid", hint));
+        return Err(ApiError::invalid_parameter(
+            parameter,
+            "empty or invalid",
+            hint,
+        ));
     }
 
     let to_regex = |pattern: &str| Vec::from_iter(pattern.split('*').map(escape)).join(".*");
@@ -751,8 +759,8 @@ fn any_pattern(
     })
 }
 
-/// Escapes regex metacharacters. Senders control these strings and must not be able to use them to
-/// widen a silence.
+/// Escapes regex metacharacters. Senders control alert field values and must not be able to use
+/// them to widen a silence.
 fn escape(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars() {

@@ -11,8 +11,8 @@ use uuid::Uuid;
 
 use super::Predicate;
 
-/// Returns a rule file that exempts events matching all `predicates` from `rules`. Returns `None`
-/// if the alerts don't come from rule files.
+/// Returns a rule file that changes `rules` to exclude the events that match all `predicates`.
+/// Returns `None` unless the predicates select an event source that rule files apply to.
 pub(super) fn generate(rules: &BTreeSet<String>, predicates: &[Predicate]) -> Option<String> {
     let source = predicates
         .iter()
@@ -96,9 +96,9 @@ mod tests {
         - {list: shells, items: [sh, '"a b"']}
         - {rule: "It's: #1", desc: d, condition: evt.type = execve, output: o, priority: INFO}"#;
 
-    /// Generates and loads a rule file that exempts the `exempt` origin names, and returns the
+    /// Generates and loads a rule file that excludes the origin names in `exclusions`. Returns the
     /// `names` that no longer alert.
-    fn excluded(exempt: &[&str], names: &[Value]) -> Vec<Value> {
+    fn excluded(exclusions: &[&str], names: &[Value]) -> Vec<Value> {
         let predicate = |field, values: &[&str]| {
             any_of(
                 field,
@@ -107,7 +107,7 @@ mod tests {
         };
         let predicates = [
             predicate("source", &["syscall"]),
-            predicate("origin.name", exempt),
+            predicate("origin.name", exclusions),
         ];
         let file = generate(&["It's: #1".to_owned()].into(), &predicates).unwrap();
 
@@ -116,7 +116,7 @@ mod tests {
             text,
         });
         let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
-        assert_eq!(rules.rules().len(), 1, "{exempt:?}: {report:?}");
+        assert_eq!(rules.rules().len(), 1, "{exclusions:?}: {report:?}");
         let context = OutputContext::new("".into(), jiff::tz::TimeZone::UTC);
         let mut engine = Engine::new(rules, context);
 

@@ -11,29 +11,32 @@ const LISTED_MAX: usize = 3;
 
 /// Returns a sentence such as `Silences "Shell copied" from the service nginx, on web-1.`
 pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> String {
-    let mut rest = RemainingMatchers(matchers.into_iter().collect());
+    let mut remaining = RemainingMatchers(matchers.into_iter().collect());
 
-    let rules = rest.take_rules();
-    let origin = rest.take_origin().or_else(|| rest.take_workload());
-    let hosts = match rest.take_values("hostname") {
+    let rules = remaining.take_rules();
+    let origin = remaining
+        .take_origin()
+        .or_else(|| remaining.take_workload());
+    let hosts = match remaining.take_values("hostname") {
         Some(hosts) => format!(", on {}", format_list(&hosts, "and")),
-        None if rest.has_field("hostname") => String::new(),
+        None if remaining.has_field("hostname") => String::new(),
         None => ", on all hosts".to_owned(),
     };
 
     // Omit the matchers on `source` and on empty fields, which only rule out other kinds of origin.
     if origin.is_some()
-        || rest
+        || remaining
             .0
             .iter()
             .any(|matcher| matcher.parts() == ("origin.kind", "=", ""))
     {
-        rest.0
+        remaining
+            .0
             .retain(|matcher| !matches!(matcher.parts(), (_, "=", "") | ("source", "=", _)));
     }
 
     let origin = origin.map(|origin| format!(" {origin}"));
-    let conditions = Vec::from_iter(rest.0.iter().map(ToString::to_string)).join(" and ");
+    let conditions = Vec::from_iter(remaining.0.iter().map(ToString::to_string)).join(" and ");
     let separator = if conditions.is_empty() { "" } else { " where " };
     format!(
         "Silences {rules}{}{separator}{conditions}{hosts}.",
@@ -57,7 +60,7 @@ impl RemainingMatchers<'_> {
             .position(|matcher| matcher.parts().0 == field)?;
         let values = match self.0[index].parts() {
             (_, "=", value) => vec![value.to_owned()],
-            (_, "=~", pattern) => alternatives(pattern)?,
+            (_, "=~", pattern) => split_alternatives(pattern)?,
             _ => return None,
         };
         self.0.remove(index);
@@ -86,10 +89,10 @@ impl RemainingMatchers<'_> {
             .into_iter()
             .find(|kind| self.0.iter().any(|matcher| is_kind(matcher, *kind)))?;
 
-        // All three fields need a matcher. Otherwise, the silence isn't limited to specific
-        // origins.
-        let mut rest = Self(self.0.clone());
-        let mut take = |field| Some(format_list(&rest.take_values(field)?, "or").into());
+        // The user, address and name each need a matcher. Otherwise, the silence isn't limited to
+        // specific origins.
+        let mut remaining = Self(self.0.clone());
+        let mut take = |field| Some(format_list(&remaining.take_values(field)?, "or").into());
         let origin = Origin {
             key: OriginKey(0),
             kind,
@@ -99,8 +102,8 @@ impl RemainingMatchers<'_> {
             name: take("origin.name")?,
         };
 
-        rest.0.retain(|matcher| !is_kind(matcher, kind));
-        *self = rest;
+        remaining.0.retain(|matcher| !is_kind(matcher, kind));
+        *self = remaining;
         let preposition = if kind == OriginKind::Login {
             "during any"
         } else {
@@ -117,7 +120,7 @@ impl RemainingMatchers<'_> {
         let (name, predicates) = POD.into_iter().chain(AUDIT_POD).find_map(|field| {
             let matcher = self.0.iter().find(|matcher| matcher.parts().0 == field)?;
             let (prefix, _) = matcher.parts().2.split_once('(')?;
-            let name = alternatives(prefix)?.pop()?;
+            let name = split_alternatives(prefix)?.pop()?;
             let predicates = workload_predicates(field, &name);
             is_same(matcher, predicates.first()?).then_some((name, predicates))
         })?;
@@ -133,7 +136,7 @@ impl RemainingMatchers<'_> {
 
 /// Splits a pattern such as `db\.1|web-.*` into `db.1` and `web-*`. Returns `None` if it uses any
 /// other regular expression syntax.
-fn alternatives(pattern: &str) -> Option<Vec<String>> {
+fn split_alternatives(pattern: &str) -> Option<Vec<String>> {
     let mut values = Vec::new();
     let mut value = String::new();
 

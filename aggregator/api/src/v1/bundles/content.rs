@@ -12,12 +12,12 @@ use tiercel_proto::v1::Bundle;
 use tiercel_rest::RuleBundleAdded;
 
 /// The rules built into this release's agent.
-static BUILTIN: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../detection/rules");
+static BUILTIN_RULES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../detection/rules");
 
 /// Timeout for diffing two files. If it expires, the diff is still correct but may not be minimal.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A bundle whose rules load and pass their examples.
+/// A bundle whose rules load and whose rule examples pass.
 pub(super) struct ValidatedBundle {
     /// Rule and example counts, plus any warnings.
     pub(super) results: RuleBundleAdded,
@@ -26,7 +26,7 @@ pub(super) struct ValidatedBundle {
 }
 
 /// Loads the rules and runs their examples, as the agents will. Returns all errors if that fails.
-pub(super) fn check(bundle: &Bundle) -> Result<ValidatedBundle, Vec<String>> {
+pub(super) fn validate(bundle: &Bundle) -> Result<ValidatedBundle, Vec<String>> {
     let mut names = BTreeSet::new();
     if let Some(file) = bundle.files.iter().find(|file| !names.insert(&file.name)) {
         return Err(vec![format!("duplicate file name {}", file.name)]);
@@ -76,7 +76,7 @@ pub(super) fn check(bundle: &Bundle) -> Result<ValidatedBundle, Vec<String>> {
 }
 
 fn builtin_files() -> Vec<RuleFile> {
-    let files = BUILTIN.files().filter(|file| {
+    let files = BUILTIN_RULES.files().filter(|file| {
         file.path()
             .extension()
             .is_some_and(|extension| extension == "yaml")

@@ -27,7 +27,8 @@ use crate::{Api, ApiError};
 /// Maximum number of failed agents listed per bundle.
 const LISTED_FAILURES_MAX: usize = 10;
 
-/// Maximum size of a comment or a whole selector. Every member keeps both in memory.
+/// Maximum size of a bundle's comment, and of each of its selectors. Every member keeps them in
+/// memory.
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
 const STATUS_HINT: &str = "run `tiercelctl rules status` to list bundles";
@@ -35,9 +36,9 @@ const STATUS_HINT: &str = "run `tiercelctl rules status` to list bundles";
 /// Lists the bundles.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
-    UrlQuery(query): UrlQuery<Consistency>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Json<rest::RuleBundles>, ApiError> {
-    query.wait(&api).await?;
+    consistency.wait(&api).await?;
     let now = api.view.now();
     let mut response = rest::RuleBundles::default();
     api.view.read(&mut |state| {
@@ -46,7 +47,7 @@ pub(crate) async fn list(
         response.bundles.extend(
             bundles
                 .iter()
-                .map(|rollout| describe(rollout, bundles, &reports, now)),
+                .map(|rollout| to_rest_bundle(rollout, bundles, &reports, now)),
         );
     });
     Ok(Json(response))
@@ -59,7 +60,9 @@ pub(crate) async fn diff(
 ) -> Result<Json<rest::RuleBundleDiff>, ApiError> {
     let compare = move || {
         let bundle = stored_content(&api, |bundles| bundles.get(version)).ok_or_else(not_found)?;
-        let before = stored_content(&api, |bundles| bundles.get(bundles.get(version)?.previous?));
+        let before = stored_content(&api, |bundles| {
+            bundles.get(bundles.get(version)?.previous_version?)
+        });
         let previous = before.as_ref().map(|before| before.version);
         Ok(rest::RuleBundleDiff {
             version,
@@ -83,8 +86,8 @@ pub(crate) async fn push(
     api.operations.catch_up().await?;
 
     let dry_run = body.dry_run;
-    let reader = api.clone();
-    let (bundle, response) = spawn_blocking(move || validate(&reader, &body))
+    let task_api = api.clone();
+    let (bundle, response) = spawn_blocking(move || validate(&task_api, &body))
         .await
         .map_err(|_| SHUTTING_DOWN)??;
 
@@ -123,7 +126,7 @@ pub(crate) async fn rollback(
 ) -> Result<Json<rest::Empty>, ApiError> {
     let change = BundleChange::RollBack {
         version,
-        pool: body.pool,
+        entire_pool: body.pool,
     };
     apply(
         &api,
@@ -135,7 +138,8 @@ pub(crate) async fn rollback(
     .map(Json)
 }
 
-/// Commits a change. Fails with `conflict_message` if the rollout's state no longer allows it.
+/// Commits a change. Fails with `conflict_message` if the rollout's state no longer allows the
+/// change.
 async fn apply(
     api: &Api,
     principal: &Principal,
@@ -181,16 +185,18 @@ fn stored_content(
 }
 
 /// Checks that a new bundle can be rolled out to its pool. Returns the bundle to store and a
-/// response with the test results and diff. This function blocks.
+/// response with the rule test results and the diff. This function blocks.
 fn validate(
     api: &Api,
     request: &rest::NewRuleBundle,
 ) -> Result<(Bundle, rest::RuleBundleAdded), ApiError> {
     let (bundle, content) = parse(request)?;
-    let mut validated = content::check(&content).map_err(|errors| ApiError::InvalidParameter {
+    let mut validated = content::validate(&content).map_err(|errors| {
+        ApiError::InvalidParameter {
         message: format!("invalid bundle:\n{}", errors.join("\n")),
         hint: "no agent rules were changed; pass --builtin if your files extend the built-in rules"
             .to_owned(),
+    }
     })?;
 
     // Skip the rollout if the pool's latest bundle is identical apart from its version.
@@ -226,7 +232,7 @@ fn parse(request: &rest::NewRuleBundle) -> Result<(Bundle, v1::Bundle), ApiError
     let decode = |name, text| {
         BASE64_STANDARD
             .decode(text)
-            .map_err(|error| ApiError::parameter(name, error, "expected Base64"))
+            .map_err(|error| ApiError::invalid_parameter(name, error, "expected Base64"))
     };
     let signed = v1::SignedBundle {
         content: decode("content", &request.content)?.into(),
@@ -234,9 +240,9 @@ fn parse(request: &rest::NewRuleBundle) -> Result<(Bundle, v1::Bundle), ApiError
     };
 
     // This only verifies the signature. Agents decide whether to trust the signer.
-    let (content, _signer) = signed
-        .open()
-        .map_err(|error| ApiError::parameter("content", error, "use `tiercelctl rules push`"))?;
+    let (content, _signer) = signed.open().map_err(|error| {
+        ApiError::invalid_parameter("content", error, "use `tiercelctl rules push`")
+    })?;
 
     check_length("comment", &request.comment)?;
     let bundle = Bundle {
@@ -251,19 +257,21 @@ fn parse(request: &rest::NewRuleBundle) -> Result<(Bundle, v1::Bundle), ApiError
     Ok((bundle, content))
 }
 
-/// Parses a selector, sorting its matchers so that any order identifies the same pool.
+/// Parses a selector. Sorts its matchers so that their order doesn't affect which pool the selector
+/// identifies.
 fn parse_selector(name: &str, inputs: &[String]) -> Result<Matchers, ApiError> {
     check_length(name, &inputs.concat())?;
     let matchers: Result<Vec<_>, _> = inputs.iter().map(|text| Matcher::parse(text)).collect();
-    let mut matchers = matchers
-        .map_err(|error| ApiError::parameter(name, error, "expected a matcher such as pool=gpu"))?;
+    let mut matchers = matchers.map_err(|error| {
+        ApiError::invalid_parameter(name, error, "expected a matcher such as pool=gpu")
+    })?;
     matchers.sort_by(|left, right| left.parts().cmp(&right.parts()));
     Ok(Matchers::new(matchers))
 }
 
 fn check_length(name: &str, text: &str) -> Result<(), ApiError> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             name,
             "too long",
             format!("use at most {TEXT_BYTES_MAX} bytes"),
@@ -272,8 +280,7 @@ fn check_length(name: &str, text: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Converts a rollout to its REST representation.
-fn describe(
+fn to_rest_bundle(
     rollout: &Rollout,
     bundles: &RuleBundles,
     reports: &[(&Text, &BundleReport)],
@@ -319,7 +326,7 @@ fn describe(
         canary: canary.to_string(),
         state,
         message,
-        at: rfc3339(rollout.at),
+        at: rfc3339(rollout.pushed_at),
         author: rollout.author.to_string(),
         comment: comment.to_string(),
         agents: reports

@@ -7,11 +7,11 @@ use tiercel_detection::rule::{BUILTIN_DIRECTORY, BUNDLE_DIRECTORY};
 use tiercel_state::{AgentState, Bundle, RuleBundles};
 
 use super::{content, stored_content};
-use crate::resources::fleet_rules::Fleet;
+use crate::resources::fleet_rules::FleetRules;
 use crate::{Api, ApiError};
 
 /// Maximum number of rules or agents listed in a message.
-const NAMES_MAX: usize = 10;
+const LISTED_NAMES_MAX: usize = 10;
 
 const HINT: &str = "include the files that define these rules (pass --builtin for built-in rules), or confirm \
      the removal with --remove-rules";
@@ -21,9 +21,9 @@ const HINT: &str = "include the files that define these rules (pass --builtin fo
 pub(super) struct Removals {
     /// Enabled rules that are missing from the bundle.
     rules: BTreeSet<String>,
-    agents: BTreeSet<String>,
-    /// Agents whose rules are unknown to the cluster, for example because the rules just changed.
-    unknown_agents: BTreeSet<String>,
+    affected_agents: BTreeSet<String>,
+    /// The cluster may not know an agent's rules, for example because they just changed.
+    agents_with_unknown_rules: BTreeSet<String>,
 }
 
 impl Removals {
@@ -36,33 +36,35 @@ impl Removals {
         keeps_builtin: bool,
         bundle_rules: &BTreeSet<String>,
     ) -> Self {
-        // Every recipient starts out as unknown and is removed below once its rule set is found.
+        // Start by treating the rules of every agent that may receive the bundle as unknown. The
+        // loop below removes an agent from this set when it finds the agent's rules.
         let mut removals = Self::default();
         api.view.read(&mut |state| {
             let recipients = state.agents().iter().filter(|(name, agent)| {
                 matches!(agent.state, AgentState::Connected | AgentState::Offline)
                     && may_receive(name, bundle, state.rule_bundles())
             });
-            removals.unknown_agents = recipients.map(|(name, _)| name.to_string()).collect();
+            removals.agents_with_unknown_rules =
+                recipients.map(|(name, _)| name.to_string()).collect();
         });
 
         let is_kept = |name: &str, file: &str| {
             bundle_rules.contains(name) || (keeps_builtin && file.starts_with(BUILTIN_DIRECTORY))
         };
-        let mut active_bundles = ActiveBundles::default();
-        for set in Fleet::read(api).sets {
+        let mut cache = RuleNameCache::default();
+        for set in FleetRules::read(api).sets {
             let enabled = set.enabled_rules();
             let missing = Vec::from_iter(enabled.filter(|(name, file)| !is_kept(name, file)));
 
             for agent in &set.agents {
-                let Some(agent) = removals.unknown_agents.take(&**agent) else {
+                let Some(agent) = removals.agents_with_unknown_rules.take(&**agent) else {
                     continue;
                 };
 
                 for (name, file) in &missing {
-                    if active_bundles.still_runs(api, &agent, name, file) {
+                    if cache.may_still_run(api, &agent, name, file) {
                         removals.rules.insert((*name).to_owned());
-                        removals.agents.insert(agent.clone());
+                        removals.affected_agents.insert(agent.clone());
                     }
                 }
             }
@@ -75,7 +77,10 @@ impl Removals {
     pub(super) fn check(&self, is_confirmed: bool) -> Result<Vec<String>, ApiError> {
         let mut warnings = Vec::new();
         if !self.rules.is_empty() {
-            let (rules, agents) = (join_truncated(&self.rules), join_truncated(&self.agents));
+            let (rules, agents) = (
+                join_truncated(&self.rules),
+                join_truncated(&self.affected_agents),
+            );
             let message = format!(
                 "the bundle removes rules that are currently in use\n  rules: {rules}\n  nodes: \
                  {agents}"
@@ -87,8 +92,8 @@ impl Removals {
             warnings.push(message);
         }
 
-        if !self.unknown_agents.is_empty() {
-            let agents = join_truncated(&self.unknown_agents);
+        if !self.agents_with_unknown_rules.is_empty() {
+            let agents = join_truncated(&self.agents_with_unknown_rules);
             warnings.push(format!(
                 "these nodes may lose rules because their current rules are unknown: {agents}"
             ));
@@ -100,14 +105,14 @@ impl Removals {
 /// Caches the rule names in each active bundle, by version. The value is `None` if the bundle is no
 /// longer stored or this release can't load it.
 #[derive(Debug, Default)]
-struct ActiveBundles(BTreeMap<u64, Option<BTreeSet<String>>>);
+struct RuleNameCache(BTreeMap<u64, Option<BTreeSet<String>>>);
 
-impl ActiveBundles {
+impl RuleNameCache {
     /// Returns whether an agent may still be running a rule that it reported as coming from `file`.
     ///
     /// When an agent switches bundles, its reported rules are stale for a few seconds. Rules that
     /// the switch already removed must not count as lost.
-    fn still_runs(&mut self, api: &Api, agent: &str, rule: &str, file: &str) -> bool {
+    fn may_still_run(&mut self, api: &Api, agent: &str, rule: &str, file: &str) -> bool {
         let mut version = 0;
         api.view
             .read(&mut |state| version = state.rule_bundles().agent_report(agent).active);
@@ -117,7 +122,7 @@ impl ActiveBundles {
 
         let names = self.0.entry(version).or_insert_with(|| {
             let bundle = stored_content(api, |bundles| bundles.get(version))?;
-            Some(content::check(&bundle).ok()?.rule_names)
+            Some(content::validate(&bundle).ok()?.rule_names)
         });
         names.as_ref().is_none_or(|names| names.contains(rule))
     }
@@ -125,9 +130,9 @@ impl ActiveBundles {
 
 /// Returns whether an agent may receive the bundle.
 ///
-/// If the selector already has a current bundle, only that pool's agents qualify. For a new
-/// selector, this is a heuristic because the cluster doesn't store agent labels: any agent
-/// qualifies unless its assigned bundle's selector has more matchers.
+/// If the bundle's pool already has a current bundle, only the agents in that pool qualify. For a
+/// new pool, the result is an estimate because the cluster doesn't store agent labels: an agent
+/// qualifies unless it is assigned a bundle with a more specific selector (one with more matchers).
 fn may_receive(agent: &Text, bundle: &Bundle, bundles: &RuleBundles) -> bool {
     let assigned = bundles.get(bundles.agent_report(agent).assigned);
     let selector = assigned.map(|rollout| &rollout.bundle.selector);
@@ -142,8 +147,8 @@ fn may_receive(agent: &Text, bundle: &Bundle, bundles: &RuleBundles) -> bool {
 }
 
 fn join_truncated(names: &BTreeSet<String>) -> String {
-    let shown = Vec::from_iter(names.iter().map(String::as_str).take(NAMES_MAX)).join(", ");
-    match names.len().saturating_sub(NAMES_MAX) {
+    let shown = Vec::from_iter(names.iter().map(String::as_str).take(LISTED_NAMES_MAX)).join(", ");
+    match names.len().saturating_sub(LISTED_NAMES_MAX) {
         0 => shown,
         more => format!("{shown}, and {more} more"),
     }

@@ -1,6 +1,8 @@
-//! Loads an incident's activity and reports any gaps in it.
+//! Loads an incident's activity (the journal entries that agents sent for the incident) and reports
+//! any gaps in it.
 //!
-//! Activity is stored as messages, each containing a batch of journal entries from one host.
+//! The history stores activity as messages in the same format as alerts. Each message contains a
+//! batch of journal entries from one host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -35,10 +37,11 @@ const PAGE_SIZE: usize = 100;
 struct StoredActivity {
     /// Sorted by time and deduplicated.
     entries: Vec<JournalRecord>,
-    /// For each host that exceeded the limits, the arrival time of its first unread message.
+    /// For each host that exceeded the read limits, the arrival time of the first message that was
+    /// left out.
     truncated_at: BTreeMap<Text, UnixMillis>,
-    /// Whether this member's history has a gap in the time range.
-    has_gap: bool,
+    /// Whether this member's history has a gap in the incident's time range.
+    has_history_gap: bool,
 }
 
 /// Returns the incident activity that the user is allowed to see.
@@ -93,11 +96,12 @@ async fn read_stored(
     };
     let has_deleted_activity = api.history.has_removed_activity(&query);
 
-    let hosts = host_conditions(incident);
-    let stored = search::run_in(api, api.history.activity(), query, move |history, query| {
-        StoredActivity::read(history, query, &hosts)
-    })
-    .await?;
+    let partitions = host_conditions(incident);
+    let stored =
+        search::run_with_backend(api, api.history.activity(), query, move |history, query| {
+            StoredActivity::read(history, query, &partitions)
+        })
+        .await?;
 
     let mut gaps = describe_gaps(api, incident, alerts, &stored);
     if has_deleted_activity {
@@ -118,7 +122,8 @@ fn host_conditions(incident: &Incident) -> Vec<Option<SearchCondition>> {
         return vec![None];
     }
 
-    // With `agents.honor_hostnames`, the hostname can differ from the agent name.
+    // Add a catch-all partition, because with `agents.honor_hostnames` the hostname can differ from
+    // the agent name.
     let others = format!("not hostname in ({})", names.join(","));
     let conditions = names
         .iter()
@@ -133,13 +138,13 @@ impl StoredActivity {
     fn read(
         history: &dyn Backend,
         query: &Query,
-        hosts: &[Option<SearchCondition>],
+        partitions: &[Option<SearchCondition>],
     ) -> Result<Self, HistoryError> {
         let mut stored = Self::default();
-        for host in hosts {
+        for condition in partitions {
             let mut query = query.clone();
-            query.filter.conditions.extend(host.clone());
-            stored.read_partition(history, query, hosts.len())?;
+            query.filter.conditions.extend(condition.clone());
+            stored.read_partition(history, query, partitions.len())?;
         }
 
         stored.entries.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
@@ -148,24 +153,24 @@ impl StoredActivity {
     }
 
     /// Appends matching entries until a message, entry or byte limit is reached. Each limit is
-    /// divided by the number of `partitions`.
+    /// divided by `partition_count`.
     fn read_partition(
         &mut self,
         history: &dyn Backend,
         mut query: Query,
-        partitions: usize,
+        partition_count: usize,
     ) -> Result<(), HistoryError> {
-        let entries_max = self.entries.len() + ENTRIES_MAX / partitions;
+        let entries_max = self.entries.len() + ENTRIES_MAX / partition_count;
         let mut messages = 0;
         let mut bytes = 0;
 
         loop {
             let page = history.query(&query)?;
-            self.has_gap |= page.missing.is_some();
+            self.has_history_gap |= page.missing.is_some();
             for message in &page.alerts {
-                let (hostname, entries) = parse(&message.alert_json);
-                let is_full = messages >= MESSAGES_MAX / partitions
-                    || bytes >= BYTES_MAX / partitions
+                let (hostname, entries) = parse_message(&message.alert_json);
+                let is_full = messages >= MESSAGES_MAX / partition_count
+                    || bytes >= BYTES_MAX / partition_count
                     || self.entries.len() >= entries_max;
                 if is_full {
                     self.truncated_at
@@ -194,7 +199,7 @@ impl StoredActivity {
 }
 
 /// Parses a stored message into its hostname and entries.
-fn parse(json: &str) -> (Text, Vec<JournalEntry>) {
+fn parse_message(json: &str) -> (Text, Vec<JournalEntry>) {
     let Ok(message) = Alert::from_falco_json(json) else {
         return Default::default();
     };
@@ -214,7 +219,8 @@ fn sort_key(record: &JournalRecord) -> (u64, &str, u32, i32, &str) {
     (*time_unix_micros, &record.hostname, *pid, *kind, target)
 }
 
-/// Returns an explanation for each reason that commands may be missing.
+/// Explains why some of the incident's activity may be missing, with one description per possible
+/// gap.
 fn describe_gaps(
     api: &Api,
     incident: &Incident,
@@ -244,12 +250,12 @@ fn describe_gaps(
             gaps.push(format!("Later activity on {host} is unknown: {downtime}."));
         }
         if !hosts_with_activity.contains(host) {
-            gaps.push(no_activity_message(host, incident));
+            gaps.push(describe_no_activity(host, incident));
         }
     }
 
-    gaps.extend(reported_gaps(&stored.entries));
-    if stored.has_gap {
+    gaps.extend(describe_reported_gaps(&stored.entries));
+    if stored.has_history_gap {
         gaps.push("This member is missing some activity from this period.".to_owned());
     }
     for (host, time) in &stored.truncated_at {
@@ -262,7 +268,7 @@ fn describe_gaps(
     gaps
 }
 
-fn no_activity_message(host: &str, incident: &Incident) -> String {
+fn describe_no_activity(host: &str, incident: &Incident) -> String {
     if !incident.needs_decision() {
         return format!(
             "{host} only sends additional activity after an alert with warning priority or higher."
@@ -274,12 +280,13 @@ fn no_activity_message(host: &str, incident: &Incident) -> String {
     )
 }
 
-/// Describes agent-reported gaps, with one message per host and cause.
-fn reported_gaps(entries: &[JournalRecord]) -> Vec<String> {
-    /// The agent controls the reason strings, so cap the number of distinct messages.
+/// Describes the gaps that agents reported, with one description per host and cause.
+fn describe_reported_gaps(entries: &[JournalRecord]) -> Vec<String> {
+    /// The agent controls the reason strings, so cap the number of descriptions.
     const GAPS_PER_HOST_MAX: usize = 6;
 
-    // Reasons with the same cause differ only in their numbers.
+    // A gap entry's `target` holds the reason. Strip its digits so that reasons that differ only in
+    // their numbers count as the same cause.
     let mut by_cause: BTreeMap<(&Text, String), Vec<&JournalEntry>> = BTreeMap::new();
     for JournalRecord { hostname, entry } in entries
         .iter()
@@ -290,7 +297,7 @@ fn reported_gaps(entries: &[JournalRecord]) -> Vec<String> {
     }
 
     let mut counts: BTreeMap<&Text, usize> = BTreeMap::new();
-    let mut messages = Vec::new();
+    let mut descriptions = Vec::new();
     for ((host, _), gaps) in by_cause {
         let count = counts.entry(host).or_default();
         *count += 1;
@@ -304,9 +311,9 @@ fn reported_gaps(entries: &[JournalRecord]) -> Vec<String> {
             times => format!(" This happened {times} times."),
         };
         let reason = &gaps[0].target;
-        messages.push(format!(
+        descriptions.push(format!(
             "Activity on {host} may be missing before {time}: {reason}.{suffix}"
         ));
     }
-    messages
+    descriptions
 }

@@ -11,16 +11,16 @@ use crate::resources::rule_sets::advice_by_rule;
 use crate::resources::search::SHUTTING_DOWN;
 use crate::{Api, ApiError};
 
-/// Returns each rule's advice, most severe first. Advice comes from the sending agent's current
-/// rule set, so it isn't available for Falco alerts.
+/// Returns the advice for each of the incident's rules, highest priority first. Advice comes from
+/// the sending agent's current rule set, so it isn't available for Falco alerts.
 pub(super) async fn find(api: &Api, incident: &Incident) -> Result<Vec<rest::Advice>, ApiError> {
-    let mut by_severity: Vec<_> = incident.rules.iter().collect();
-    by_severity.retain(|rule| rule.sender.kind == SenderKind::Agent);
-    by_severity.sort_by_key(|rule| rule.priority);
+    let mut by_priority: Vec<_> = incident.rules.iter().collect();
+    by_priority.retain(|rule| rule.sender.kind == SenderKind::Agent);
+    by_priority.sort_by_key(|rule| rule.priority);
 
     let mut rules: Vec<(Text, RuleSet)> = Vec::new();
     api.view.read(&mut |state| {
-        for rule in &by_severity {
+        for rule in &by_priority {
             let agent = state.agents().get(&rule.sender.name);
             let set = agent.and_then(|agent| {
                 state
@@ -30,13 +30,12 @@ pub(super) async fn find(api: &Api, incident: &Incident) -> Result<Vec<rest::Adv
             rules.extend(set.map(|set| (rule.name.clone(), set.clone())));
         }
     });
-    spawn_blocking(move || read(&rules))
+    spawn_blocking(move || look_up_advice(&rules))
         .await
         .map_err(|_| SHUTTING_DOWN)
 }
 
-/// Looks up each rule's advice in its rule set.
-fn read(rules: &[(Text, RuleSet)]) -> Vec<rest::Advice> {
+fn look_up_advice(rules: &[(Text, RuleSet)]) -> Vec<rest::Advice> {
     let mut by_set = BTreeMap::new();
     let advice = rules.iter().filter_map(|(name, set)| {
         let by_rule = by_set

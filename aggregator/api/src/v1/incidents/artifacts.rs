@@ -17,7 +17,7 @@ use crate::resources::search;
 use crate::{Api, ApiError};
 
 /// All alert fields that can contain an artifact.
-const FIELDS: &[&str] = &[
+const ARTIFACT_FIELDS: &[&str] = &[
     "proc.exepath",
     "proc.script",
     "fd.name",
@@ -41,10 +41,11 @@ const ARTIFACTS_PER_KIND_MAX: usize = 20;
 /// limit.
 const VALUE_BYTES_MAX: usize = 512;
 /// Maximum number of other hosts or workloads listed by name for an artifact.
-const NAMES_MAX: usize = 3;
+const LISTED_NAMES_MAX: usize = 3;
 
-/// An artifact seen only on the incident's hosts still counts as new if it first appeared up to
-/// this long before the incident, since the early stages of an attack may not trigger a warning.
+/// How long before the incident an artifact can first appear and still count as new, if it wasn't
+/// seen on other hosts or workloads. The margin exists because the early stages of an attack may
+/// not trigger a warning.
 const NEW_MARGIN_MS: u64 = 3_600_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, JsonSchema)]
@@ -62,7 +63,7 @@ struct Artifact {
     kind: Kind,
     value: String,
     /// Whether any alert shows that the file was written or removed.
-    is_written: bool,
+    is_modified: bool,
 }
 
 /// Returns an incident's artifacts and their occurrences among the alerts that match `filter`.
@@ -86,8 +87,9 @@ pub(super) async fn find(
     }
 
     if api.backend.is_remote() {
-        // Push the filter down so that the database doesn't return values for every alert. If the
-        // condition is too long to parse, the search is slower but still correct.
+        // Filter by artifact in the remote database, so that it doesn't return field values for
+        // every alert. If the combined condition is too long to parse, it is omitted, and the
+        // search is slower but still correct.
         let conditions: Vec<String> = artifacts.iter().map(Artifact::condition).collect();
         let any_artifact = SearchCondition::parse(&conditions.join(" or "));
         filter.conditions.extend(any_artifact.ok());
@@ -108,10 +110,10 @@ pub(super) async fn find(
         let fields = if only_kind == Some(Kind::Program) {
             PROGRAM_FIELDS
         } else {
-            FIELDS
+            ARTIFACT_FIELDS
         };
         history.occurrences(query, fields, &|field, value| {
-            indexes.get(&classify(field, value)?).copied()
+            indexes.get(&extract_artifact(field, value)?).copied()
         })
     })
     .await?;
@@ -119,7 +121,7 @@ pub(super) async fn find(
     let mut results = Vec::new();
     for (index, artifact) in artifacts.into_iter().enumerate() {
         if let Some(found) = occurrences.remove(&index) {
-            results.extend(artifact.describe(found, &report.incident, complete));
+            results.extend(artifact.into_rest(found, &report.incident, complete));
         }
     }
     Ok(rest::Artifacts {
@@ -130,14 +132,14 @@ pub(super) async fn find(
 
 /// Adds an alert's artifacts to the list, skipping duplicates, up to [`ARTIFACTS_PER_KIND_MAX`].
 fn add_artifacts(alert: &Alert, artifacts: &mut Vec<Artifact>) {
-    for &field in FIELDS {
+    for &field in ARTIFACT_FIELDS {
         let text = alert
             .text(field)
             .filter(|text| text.len() <= VALUE_BYTES_MAX);
-        let Some((kind, value)) = text.and_then(|text| classify(field, text)) else {
+        let Some((kind, value)) = text.and_then(|text| extract_artifact(field, text)) else {
             continue;
         };
-        let is_written = matches!(field, "fs.path.written" | "fs.path.removed");
+        let is_modified = matches!(field, "fs.path.written" | "fs.path.removed");
 
         let has_room =
             artifacts.iter().filter(|known| known.kind == kind).count() < ARTIFACTS_PER_KIND_MAX;
@@ -145,19 +147,18 @@ fn add_artifacts(alert: &Alert, artifacts: &mut Vec<Artifact>) {
             .iter_mut()
             .find(|known| known.kind == kind && known.value == value);
         if let Some(existing) = existing {
-            existing.is_written |= is_written;
+            existing.is_modified |= is_modified;
         } else if has_room {
             artifacts.push(Artifact {
                 kind,
                 value: value.to_owned(),
-                is_written,
+                is_modified,
             });
         }
     }
 }
 
-/// Extracts the artifact, if any, from a field value.
-fn classify<'v>(field: &str, value: &'v str) -> Option<(Kind, &'v str)> {
+fn extract_artifact<'v>(field: &str, value: &'v str) -> Option<(Kind, &'v str)> {
     let is_path = value.starts_with('/');
     match field {
         "proc.exepath" | "proc.script" => is_path.then_some((Kind::Program, value)),
@@ -190,15 +191,15 @@ impl Artifact {
         }
     }
 
-    /// Converts the artifact to its REST representation. It is only reported as new if the entire
-    /// history was searched.
-    fn describe(
+    /// Converts the artifact to its REST representation. An artifact is reported as new only if the
+    /// entire history was searched.
+    fn into_rest(
         self,
         mut occurrences: Occurrences,
         incident: &Incident,
-        is_complete: bool,
+        is_search_complete: bool,
     ) -> Option<rest::Artifact> {
-        let [first_at, _] = occurrences.times?;
+        let [first_at, _] = occurrences.time_range?;
 
         // Only report hosts and workloads outside the incident.
         for location in &incident.locations {
@@ -222,14 +223,22 @@ impl Artifact {
             },
             condition: self.condition(),
             value: self.value,
-            written: self.is_written,
+            written: self.is_modified,
             alerts: occurrences.alerts,
             first_seen: rfc3339(first_at),
-            new: is_complete && first_at.plus_ms(margin_ms) >= incident.first_at,
+            new: is_search_complete && first_at.plus_ms(margin_ms) >= incident.first_at,
             other_hosts: occurrences.hostnames.len(),
-            other_hostnames: occurrences.hostnames.into_iter().take(NAMES_MAX).collect(),
+            other_hostnames: occurrences
+                .hostnames
+                .into_iter()
+                .take(LISTED_NAMES_MAX)
+                .collect(),
             other_workloads: occurrences.workloads.len(),
-            other_workload_names: occurrences.workloads.into_iter().take(NAMES_MAX).collect(),
+            other_workload_names: occurrences
+                .workloads
+                .into_iter()
+                .take(LISTED_NAMES_MAX)
+                .collect(),
         })
     }
 }

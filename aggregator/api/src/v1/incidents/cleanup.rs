@@ -1,5 +1,5 @@
-//! Builds an incident's cleanup list: persistence mechanisms, dropped programs, and secrets that
-//! were read or copied.
+//! Builds an incident's cleanup list: persistence mechanisms, programs that the attacker planted,
+//! and secrets that were read or copied.
 
 use std::collections::HashSet;
 
@@ -102,8 +102,8 @@ pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<r
         classify_written_file(path).or(is_program.then_some(CleanupKind::Program))
     };
 
-    // Find the processes that copy secrets in a separate pass. A process's write can precede its
-    // read, because the shell opens redirected output before the exec.
+    // Use a separate pass to find the processes that copy secrets. A process's write can precede
+    // its read, because the shell opens redirected output before the exec.
     let copying_processes: HashSet<_> = entries
         .iter()
         .filter(|record| record.entry.kind() == Kind::ReadSecret)
@@ -130,7 +130,7 @@ pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<r
             | Kind::Listen
             | Kind::Dns => None,
         };
-        add(
+        add_file(
             &mut files,
             kind,
             &entry.target,
@@ -153,7 +153,7 @@ pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<r
         ]);
 
         if let Some(path) = changed_path.filter(|_| is_setuid) {
-            add(
+            add_file(
                 &mut files,
                 Some(CleanupKind::Program),
                 path,
@@ -161,7 +161,7 @@ pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<r
                 command,
             );
         } else if let Some(path) = alert.text("fs.path.written") {
-            add(
+            add_file(
                 &mut files,
                 written_kind(path),
                 path,
@@ -169,7 +169,7 @@ pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<r
                 command,
             );
         } else if let Some(path) = alert.text("fd.name").filter(|path| is_secret_file(path)) {
-            add(
+            add_file(
                 &mut files,
                 Some(CleanupKind::Secret),
                 path,
@@ -187,7 +187,7 @@ pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<r
     files
 }
 
-fn add(
+fn add_file(
     files: &mut Vec<rest::CleanupItem>,
     kind: Option<CleanupKind>,
     path: &str,
@@ -198,9 +198,9 @@ fn add(
         return;
     };
     let same_kind = || files.iter().filter(|file| file.kind == kind);
-    let is_known = same_kind().any(|file| file.path == path && file.hostname == host);
+    let is_duplicate = same_kind().any(|file| file.path == path && file.hostname == host);
 
-    if !is_known && same_kind().count() < FILES_PER_KIND_MAX {
+    if !is_duplicate && same_kind().count() < FILES_PER_KIND_MAX {
         files.push(rest::CleanupItem {
             kind,
             path: path.to_owned(),

@@ -1,8 +1,9 @@
 //! Reconstructs an incident's commands from its journal entries and alerts.
 //!
-//! A command starts at an exec and includes everything that its process does afterward. Shells need
-//! special handling for two reasons: they open redirection targets before the exec, and they write
-//! files themselves between commands, long after they started.
+//! A command starts at an exec and includes everything that its process does afterward. Each
+//! command is one row of the result. Shells need special handling for two reasons: they open
+//! redirection targets before the exec, and they write files themselves between commands, long
+//! after they started.
 
 use std::collections::HashMap;
 
@@ -14,8 +15,8 @@ use tiercel_state::{Sender, SenderKind};
 
 use crate::resources::activity::format_time;
 
-/// Maximum number of commands without an alert. The earliest and latest are kept.
-const QUIET_COMMANDS_MAX: usize = 1_000;
+/// When this limit is exceeded, only the earliest and latest commands without alerts are kept.
+const COMMANDS_WITHOUT_ALERTS_MAX: usize = 1_000;
 
 /// Maximum length of each per-command list, such as connections or written files.
 const LIST_MAX: usize = 20;
@@ -32,16 +33,15 @@ pub(super) struct JournalRecord {
     pub(super) entry: JournalEntry,
 }
 
-/// An alert and its position in the incident's timeline.
+/// An alert that belongs to the incident.
 #[derive(Debug, Clone)]
 pub(super) struct IncidentAlert {
     /// The alert with its processes.
     pub(super) alert: Alert,
     pub(super) sender: Sender,
-    /// The timeline index of the alert's finding.
-    pub(super) finding: usize,
-    /// Whether this is the finding's first alert.
-    pub(super) is_first: bool,
+    /// The position of the alert's finding in the timeline.
+    pub(super) finding_index: usize,
+    pub(super) is_first_in_finding: bool,
 }
 
 impl IncidentAlert {
@@ -60,7 +60,7 @@ struct Row {
     /// Whether the process has spawned a child since this row was created.
     has_children: bool,
     /// Whether the row was merged into a later exec by the same process.
-    is_replaced: bool,
+    is_merged: bool,
 }
 
 #[derive(Debug, Default)]
@@ -92,7 +92,7 @@ pub(super) fn build(
     alerts.for_each(|item| rows.add_alert(item));
 
     let mut rows = rows.rows;
-    rows.retain(|row| !row.is_replaced);
+    rows.retain(|row| !row.is_merged);
     rows.sort_by_key(|row| row.time_micros);
     truncate_middle(fold(rows.into_iter().map(|row| row.command)))
 }
@@ -127,7 +127,7 @@ impl<'a> Rows<'a> {
             time_micros,
             started_millis: started_millis.unwrap_or_default(),
             has_children: false,
-            is_replaced: false,
+            is_merged: false,
         });
         &mut row.command
     }
@@ -141,7 +141,7 @@ impl<'a> Rows<'a> {
                 if let Some(index) =
                     latest_row.filter(|index| !self.rows[*index].command.started_earlier)
                 {
-                    self.rows[index].command.failure = failure(entry.exit_status);
+                    self.rows[index].command.failure = describe_failure(entry.exit_status);
                 }
                 return;
             }
@@ -172,8 +172,9 @@ impl<'a> Rows<'a> {
             self.rows[*parent].has_children = true;
         }
 
-        // Absorb the previous row if it is a shell that merely set up this command, either by
-        // opening redirection targets or as the `sh -c` wrapper used by SSH and cron.
+        // Merge the previous row into the new one if it is a shell that merely set up this command,
+        // either by opening redirection targets or by acting as the `sh -c` wrapper for SSH or
+        // cron.
         let setup_row = latest_row.map(|index| &mut self.rows[index]).filter(|row| {
             let shell = &row.command;
             let is_wrapper = shell
@@ -183,7 +184,7 @@ impl<'a> Rows<'a> {
             !row.has_children && (shell.started_earlier || is_wrapper)
         });
         let setup = setup_row.map(|row| {
-            row.is_replaced = true;
+            row.is_merged = true;
             std::mem::take(&mut row.command)
         });
 
@@ -206,13 +207,13 @@ impl<'a> Rows<'a> {
         let latest_row =
             process.and_then(|(pid, started)| self.find(&alert.hostname, pid, started));
         if let Some(index) = latest_row.filter(|index| !self.rows[*index].has_children) {
-            add_findings(&mut self.rows[index].command.findings, [item.finding]);
+            add_findings(&mut self.rows[index].command.findings, [item.finding_index]);
             return;
         }
 
         // If the process has no row, for example on a host without a journal, only a finding's
         // first alert creates one. The finding's alert count covers the rest.
-        if !item.is_first && latest_row.is_none() {
+        if !item.is_first_in_finding && latest_row.is_none() {
             return;
         }
         let command = self.push(&alert.hostname, process, alert.time.0 / 1_000);
@@ -221,7 +222,7 @@ impl<'a> Rows<'a> {
             .command()
             .map_or_else(|| alert.activity(), str::to_owned);
         command.started_earlier = latest_row.is_some();
-        command.findings.push(item.finding);
+        command.findings.push(item.finding_index);
     }
 }
 
@@ -239,7 +240,7 @@ fn is_same_command(argument: &str, exec: &JournalEntry) -> bool {
 }
 
 /// Describes a wait(2) status, or returns `None` on success.
-fn failure(status: i32) -> Option<String> {
+fn describe_failure(status: i32) -> Option<String> {
     match (status & 0x7f, status >> 8 & 0xff) {
         (0, 0) => None,
         (0, code) => Some(format!("exit status {code}")),
@@ -284,7 +285,7 @@ fn add_findings(findings: &mut Vec<usize>, more: impl IntoIterator<Item = usize>
     }
 }
 
-/// Collapses repeated runs of the same command.
+/// Folds repeated runs of the same command into one row.
 fn fold(commands: impl Iterator<Item = rest::Command>) -> Vec<rest::Command> {
     let mut folded: Vec<rest::Command> = Vec::new();
     let mut rows_by_command: HashMap<[String; 4], Vec<usize>> = HashMap::new();
@@ -329,18 +330,18 @@ fn fold(commands: impl Iterator<Item = rest::Command>) -> Vec<rest::Command> {
 /// Drops excess commands without alerts from the middle of the list. Also returns how many were
 /// dropped.
 fn truncate_middle(mut commands: Vec<rest::Command>) -> (Vec<rest::Command>, usize) {
-    let quiet = commands
+    let count_without_alerts = commands
         .iter()
         .filter(|command| command.findings.is_empty())
         .count();
-    let omitted = quiet.saturating_sub(QUIET_COMMANDS_MAX);
-    let middle = QUIET_COMMANDS_MAX / 2..QUIET_COMMANDS_MAX / 2 + omitted;
+    let omitted = count_without_alerts.saturating_sub(COMMANDS_WITHOUT_ALERTS_MAX);
+    let middle = COMMANDS_WITHOUT_ALERTS_MAX / 2..COMMANDS_WITHOUT_ALERTS_MAX / 2 + omitted;
 
     let mut position = 0;
     commands.retain(|command| {
-        let is_quiet = command.findings.is_empty();
-        let is_omitted = is_quiet && middle.contains(&position);
-        position += usize::from(is_quiet);
+        let has_no_alerts = command.findings.is_empty();
+        let is_omitted = has_no_alerts && middle.contains(&position);
+        position += usize::from(has_no_alerts);
         !is_omitted
     });
     (commands, omitted)
@@ -368,7 +369,7 @@ mod tests {
 
             if verb == "alert" {
                 let finding = target.parse().unwrap();
-                let is_first = alerts.iter().all(|alert| alert.finding != finding);
+                let is_first = alerts.iter().all(|alert| alert.finding_index != finding);
                 alerts.push(incident_alert(millis, pid, command, finding, is_first));
                 continue;
             }
@@ -412,8 +413,8 @@ mod tests {
         millis: u64,
         pid: u32,
         command: &str,
-        finding: usize,
-        is_first: bool,
+        finding_index: usize,
+        is_first_in_finding: bool,
     ) -> IncidentAlert {
         let fields = [("proc.cmdline".to_owned(), command.to_owned())].into();
         let process = ProcessSummary {
@@ -431,8 +432,8 @@ mod tests {
                 ..OriginFields { fields }.to_alert("web-1")
             },
             sender: Sender::cluster(),
-            finding,
-            is_first,
+            finding_index,
+            is_first_in_finding,
         }
     }
 

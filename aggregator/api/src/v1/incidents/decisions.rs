@@ -124,13 +124,11 @@ fn parse_decision(body: &rest::NewDecision) -> Result<Decision, ApiError> {
             let name = bounded_text("assignee", name.to_owned())?;
             Ok(Decision::Assign((!name.is_empty()).then(|| name.into())))
         }
-        rest::DecisionAction::Comment if body.note.trim().is_empty() => Err(ApiError::parameter(
-            "note",
-            "must not be empty",
-            "provide the comment text",
-        )),
+        rest::DecisionAction::Comment if body.note.trim().is_empty() => Err(
+            ApiError::invalid_parameter("note", "must not be empty", "provide the comment text"),
+        ),
         rest::DecisionAction::Comment => Ok(Decision::Comment),
-        rest::DecisionAction::Unknown(action) => Err(ApiError::parameter(
+        rest::DecisionAction::Unknown(action) => Err(ApiError::invalid_parameter(
             "action",
             format!("unknown value `{action}`"),
             "expected acknowledge, resolve, reopen, assign or comment",

@@ -52,8 +52,9 @@ pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
     parts.join(", ")
 }
 
-/// Returns the name of the process's nearest non-shell ancestor, falling back to the oldest known
-/// process. Falco alerts have no process list, so their output fields are used instead.
+/// Returns the name of the nearest non-shell ancestor of the alert's process. Falls back to the
+/// most distant known ancestor, then to the process itself. Falco alerts have no process list, so
+/// their output fields are used instead.
 fn launcher(alert: &Alert) -> Option<&str> {
     let from_processes = alert.processes.iter().skip(1).filter_map(|ancestor| {
         let mut words = ancestor.command_line.split(' ');

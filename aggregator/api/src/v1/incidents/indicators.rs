@@ -1,4 +1,7 @@
 //! Extracts an incident's indicators: hashes, URLs, domains and addresses to hunt for elsewhere.
+//!
+//! Indicators that are expected on any host, such as a loopback address or a system binary's hash,
+//! are marked as routine.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
@@ -26,8 +29,8 @@ struct Collector<'a> {
     written_paths: HashSet<&'a str>,
 }
 
-/// Returns the indicators sorted by kind and then by first use. Alerts are processed first so that
-/// journal entries can't crowd out their indicators.
+/// Returns the indicators sorted by kind, with the routine ones last. Alerts are processed before
+/// journal entries so that indicators from alerts aren't crowded out.
 pub(super) fn find(
     origin: &Origin,
     entries: &[JournalRecord],

@@ -66,8 +66,8 @@ struct IncidentFilter<'a> {
     group: Option<IncidentGroupKey>,
 }
 
-/// Lists incidents. A condition selects incidents with at least one matching alert, but each result
-/// still reflects all of its alerts.
+/// Lists incidents. A search condition selects the incidents that have at least one matching alert.
+/// Each incident's counts still include its non-matching alerts.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -142,13 +142,13 @@ fn non_empty(parameter: &Option<String>) -> Option<&str> {
     parameter.as_deref().filter(|text| !text.is_empty())
 }
 
-fn sort(found: &mut [Arc<Incident>], order: Option<&str>) -> Result<(), ApiError> {
+fn sort(results: &mut [Arc<Incident>], order: Option<&str>) -> Result<(), ApiError> {
     match order.unwrap_or("last_seen") {
-        "last_seen" => found.sort_by_key(|incident| (Reverse(incident.last_at), incident.id)),
-        "priority" => incidents::sort_by_urgency(found),
+        "last_seen" => results.sort_by_key(|incident| (Reverse(incident.last_at), incident.id)),
+        "priority" => incidents::sort_by_urgency(results),
         unknown => {
             let reason = format!("unknown value `{unknown}`");
-            return Err(ApiError::parameter(
+            return Err(ApiError::invalid_parameter(
                 "sort",
                 reason,
                 "expected last_seen or priority",
@@ -160,8 +160,8 @@ fn sort(found: &mut [Arc<Incident>], order: Option<&str>) -> Result<(), ApiError
 
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct ShowQuery {
-    /// Whether to include the incident's activity and the related incidents derived from it.
-    /// Default: true.
+    /// Whether to include the incident's activity, along with any related incidents found through
+    /// that activity. Default: true.
     activity: Option<bool>,
 }
 
@@ -201,7 +201,7 @@ pub(crate) async fn list_artifacts(
     Ok(Json(artifacts))
 }
 
-/// Queries an incident's agents for processes from its origin that are still running.
+/// Lists the processes from an incident's origin that are still running, by querying the agents.
 pub(crate) async fn list_processes(
     State(api): State<Arc<Api>>,
     principal: Principal,

@@ -21,7 +21,8 @@ use crate::{Api, ApiError};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Maximum time between incidents that are related by a login or by their group.
+/// Maximum time between incidents that are linked by a login from one node to the other, or by
+/// belonging to the same incident group.
 const LINK_WINDOW_MS: u64 = HOUR_MS;
 /// Maximum time between related logins from the same address. Without this limit, everything an
 /// administrator does would be related.
@@ -37,7 +38,7 @@ const RELATED_MAX: usize = 50;
 
 #[derive(Debug, Default)]
 pub(super) struct RelatedIncidents {
-    /// Up to [`RELATED_MAX`] incidents, with same-group incidents last.
+    /// Up to [`RELATED_MAX`] incidents. Those that only share the incident group come last.
     pub(super) incidents: Vec<rest::RelatedIncident>,
     pub(super) total: usize,
 }
@@ -61,7 +62,7 @@ enum Link {
 }
 
 /// Nodes indexed by the IP addresses that their agents report.
-struct Nodes<'a>(BTreeMap<IpAddr, BTreeSet<&'a Text>>);
+struct NodesByAddress<'a>(BTreeMap<IpAddr, BTreeSet<&'a Text>>);
 
 /// Returns the related incidents that are visible to the user.
 pub(super) async fn find(
@@ -74,10 +75,10 @@ pub(super) async fn find(
     let mut links: HashMap<AlertId, Link> = HashMap::new();
     let mut candidates = Vec::new();
     api.view.read(&mut |state| {
-        let nodes = Nodes::from_state(state);
+        let nodes = NodesByAddress::from_state(state);
         for other in state.incidents().filter(|other| other.id != incident.id) {
             // Any other link takes precedence over a shared group.
-            let link = link(incident, other, &nodes);
+            let link = strongest_link(incident, other, &nodes);
             let strong = link.clone().filter(|link| *link != Link::SameGroup);
             let same_indicator = shared.remove(&other.id).map(Link::SameIndicator);
             if let Some(link) = strong.or(same_indicator).or(link) {
@@ -108,15 +109,15 @@ pub(super) async fn find(
     })
 }
 
-/// Finds other incidents that share a rare hash or URL with this one, and maps each to the first
-/// shared indicator.
+/// Finds other incidents that share a rare hash or URL with `incident`. Maps each incident's ID to
+/// the first indicator that it shares.
 async fn find_by_indicators(
     api: &Api,
     principal: &Principal,
     incident: &Incident,
     indicators: &[rest::Indicator],
 ) -> Result<HashMap<AlertId, rest::Indicator>, ApiError> {
-    let is_tagged = |indicator: &&rest::Indicator| {
+    let is_searchable = |indicator: &&rest::Indicator| {
         !indicator.routine
             && matches!(
                 indicator.kind,
@@ -126,7 +127,7 @@ async fn find_by_indicators(
     let candidates = Vec::from_iter(
         indicators
             .iter()
-            .filter(is_tagged)
+            .filter(is_searchable)
             .take(LOOKUPS_MAX)
             .cloned(),
     );
@@ -139,7 +140,7 @@ async fn find_by_indicators(
         filter: principal.filter()?,
         ..Query::default()
     };
-    search::run_in(api, api.history.activity(), query, move |history, query| {
+    search::run_with_backend(api, api.history.activity(), query, move |history, query| {
         // Stored activity is tagged with its hashes and URLs.
         let find_other_incidents = |indicators: &[rest::Indicator]| {
             let tags = Vec::from_iter(indicators.iter().map(|indicator| quote(&indicator.value)))
@@ -175,7 +176,7 @@ async fn find_by_indicators(
 }
 
 /// Returns the strongest link between two incidents, if any.
-fn link(this: &Incident, other: &Incident, nodes: &Nodes<'_>) -> Option<Link> {
+fn strongest_link(this: &Incident, other: &Incident, nodes: &NodesByAddress<'_>) -> Option<Link> {
     // Incidents that overlap in time have no gap.
     let gap_ms = u64::max(
         this.first_at.0.saturating_sub(other.last_at.0),
@@ -193,8 +194,8 @@ fn link(this: &Incident, other: &Incident, nodes: &Nodes<'_>) -> Option<Link> {
         return Some(Link::LoginTarget { node, address });
     }
 
-    let shared =
-        addresses(this).find(|candidate| addresses(other).any(|address| address == *candidate));
+    let shared = login_addresses(this)
+        .find(|candidate| login_addresses(other).any(|address| address == *candidate));
     let same_group = (is_within_window && this.incident_group == other.incident_group)
         .then_some(Link::SameGroup);
     shared.map(Link::SameAddress).or(same_group)
@@ -202,7 +203,7 @@ fn link(this: &Incident, other: &Incident, nodes: &Nodes<'_>) -> Option<Link> {
 
 /// Returns the source addresses of an incident's login. Loopback addresses are skipped because they
 /// refer to a different machine on every host.
-fn addresses(incident: &Incident) -> impl Iterator<Item = IpAddr> {
+fn login_addresses(incident: &Incident) -> impl Iterator<Item = IpAddr> {
     incident.origin.addresses().filter_map(parse_address)
 }
 
@@ -219,7 +220,7 @@ fn agents(incident: &Incident) -> impl Iterator<Item = &Text> {
     senders.filter(is_agent).map(|sender| &sender.name)
 }
 
-impl<'a> Nodes<'a> {
+impl<'a> NodesByAddress<'a> {
     fn from_state(state: &'a State) -> Self {
         let mut by_address: BTreeMap<IpAddr, BTreeSet<&Text>> = BTreeMap::new();
         for (name, agent) in state.agents().iter() {
@@ -235,9 +236,10 @@ impl<'a> Nodes<'a> {
         Self(by_address)
     }
 
-    /// If `login` came from one of the nodes in `source`, returns that node and its address.
+    /// If the `login` incident came from a node that reported the `source` incident, returns that
+    /// node and its address.
     fn login_source(&self, login: &Incident, source: &Incident) -> Option<(Text, IpAddr)> {
-        addresses(login).find_map(|address| {
+        login_addresses(login).find_map(|address| {
             let nodes = self.0.get(&address)?;
 
             // Many nodes share the same container bridge address. If the login's own node has the

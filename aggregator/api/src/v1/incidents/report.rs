@@ -17,9 +17,10 @@ use crate::resources::{alerts, incidents, process_tree, search};
 use crate::{Api, ApiError};
 
 /// Maximum number of findings in a timeline. Anything longer would be unreadable.
-const ENTRIES_MAX: usize = 200;
+const TIMELINE_ENTRIES_MAX: usize = 200;
 
-/// Maximum number of repeat alerts that contribute to the process tree and command list.
+/// Maximum number of alerts to load when looking for repeats (a finding's alerts after its first).
+/// Repeats add to the process tree and command list.
 const REPEATS_MAX: usize = 200;
 
 /// An incident and the alerts that are visible to the user.
@@ -29,8 +30,8 @@ pub(super) struct Report {
     pub(super) entries: Vec<TimelineEntry>,
     /// Matches all of the incident's alerts that are visible to the user.
     query: Query,
-    /// Why the timeline is incomplete, or `None` if it is complete.
-    missing: Option<String>,
+    /// `None` if the timeline is complete.
+    incomplete_reason: Option<String>,
 }
 
 /// A finding and its first alert in the incident.
@@ -60,7 +61,7 @@ impl Report {
 
         // The replicated incident can include alerts outside the user's scope.
         let incident = if has_scope {
-            let visible = stored.visible.as_ref();
+            let visible = stored.visible_counts.as_ref();
             let narrowed = visible.and_then(|counts| incidents::narrow(&incident, counts));
             Arc::new(narrowed.ok_or_else(|| incidents::not_found(incident.id))?)
         } else {
@@ -68,7 +69,7 @@ impl Report {
         };
 
         let mut report = Self {
-            missing: stored.incomplete_reason(incident.alerts),
+            incomplete_reason: stored.incomplete_reason(incident.alerts),
             entries: stored.timeline(),
             incident,
             query,
@@ -104,8 +105,8 @@ impl Report {
         self.entries
             .sort_by_key(|entry| (entry.alert.time, entry.stored.cursor));
 
-        if self.missing.is_none() {
-            self.missing = stored
+        if self.incomplete_reason.is_none() {
+            self.incomplete_reason = stored
                 .incomplete_reason(0)
                 .map(|gap| format!("among the silenced alerts, {gap}"));
         }
@@ -144,7 +145,7 @@ impl Report {
                 .collect(),
             activity,
             tree,
-            missing: self.missing,
+            missing: self.incomplete_reason,
         })
     }
 
@@ -156,7 +157,7 @@ impl Report {
     ) -> Result<rest::RunningProcesses, ApiError> {
         let repeats = self.read_repeats(api).await?;
         Ok(rest::RunningProcesses {
-            alerts_complete: self.missing.is_none() && repeats.next_cursor.is_none(),
+            alerts_complete: self.incomplete_reason.is_none() && repeats.next_cursor.is_none(),
             ..running::find(api, principal, &self.known_alerts(&repeats)).await?
         })
     }
@@ -166,9 +167,9 @@ impl Report {
         Ok(self.known_alerts(&self.read_repeats(api).await?))
     }
 
-    /// Loads the incident's oldest alerts, since repeats of a finding can come from different
-    /// processes. Skips the search unless some finding has both multiple alerts and process
-    /// details.
+    /// Loads the incident's oldest [`REPEATS_MAX`] alerts, because each repeat of a finding can
+    /// come from a different process. Skips the search unless some finding has both multiple alerts
+    /// and process details.
     async fn read_repeats(&self, api: &Api) -> Result<Page, ApiError> {
         let has_repeats = self
             .entries
@@ -189,7 +190,7 @@ impl Report {
     /// Returns each finding's first and latest alert, plus the repeats.
     fn known_alerts(&self, repeats: &Page) -> Vec<IncidentAlert> {
         let mut known = Vec::new();
-        for (finding, entry) in self.entries.iter().enumerate() {
+        for (finding_index, entry) in self.entries.iter().enumerate() {
             let in_finding = |other: &&HistoryAlert| {
                 other.fingerprint == entry.stored.fingerprint
                     && other.incident == entry.stored.incident
@@ -205,8 +206,8 @@ impl Report {
                 known.extend(alert.flatten().map(|alert| IncidentAlert {
                     alert,
                     sender: stored.sender.clone(),
-                    finding,
-                    is_first: stored.cursor == entry.stored.cursor,
+                    finding_index,
+                    is_first_in_finding: stored.cursor == entry.stored.cursor,
                 }));
             }
         }
@@ -224,13 +225,13 @@ impl Report {
         let tree = rest::ProcessTree {
             processes,
             alerted: None,
-            complete: self.missing.is_none() && repeats.next_cursor.is_none(),
+            complete: self.incomplete_reason.is_none() && repeats.next_cursor.is_none(),
         };
         (tree, indexes)
     }
 
     fn entry_point(&self) -> String {
-        // Notices that precede the first warning may be unrelated to the attack.
+        // Lower-priority alerts that precede the first warning may be unrelated to the attack.
         let first_warning = self
             .entries
             .iter()
@@ -261,12 +262,12 @@ impl TimelineEntry {
 /// An incident's findings, as stored in the history.
 struct StoredFindings {
     counts: HashMap<Fingerprint, FindingCounts>,
-    /// The first and latest alert for each of the [`ENTRIES_MAX`] most severe findings.
+    /// The first and latest alert for each of the [`TIMELINE_ENTRIES_MAX`] most severe findings.
     alerts: Vec<HistoryAlert>,
     /// Counts for the part of the incident that is within the user's scope.
-    visible: Option<IncidentCounts>,
-    /// Describes any gap in the history during this time range.
-    missing: Option<String>,
+    visible_counts: Option<IncidentCounts>,
+    /// Describes any part of the query's time range that the history doesn't cover.
+    history_gap: Option<String>,
     /// Whether the search finished before its timeout.
     is_complete: bool,
 }
@@ -289,13 +290,13 @@ impl StoredFindings {
             .sort_unstable_by_key(|finding| (finding.priority, finding.oldest, finding.newest));
         let cursors: BTreeSet<_> = by_severity
             .iter()
-            .take(ENTRIES_MAX)
+            .take(TIMELINE_ENTRIES_MAX)
             .flat_map(|finding| [finding.oldest, finding.newest])
             .collect();
         let alerts = history.alerts_at(&Vec::from_iter(cursors))?;
 
         // The query covers a single incident, so there is at most one result.
-        let visible = if count_visible {
+        let visible_counts = if count_visible {
             let (incidents, _) = history.incidents(query)?;
             incidents.into_values().next()
         } else {
@@ -305,8 +306,8 @@ impl StoredFindings {
         Ok(Self {
             counts,
             alerts,
-            visible,
-            missing: history.missing(query),
+            visible_counts,
+            history_gap: history.describe_missing(query),
             is_complete,
         })
     }
@@ -320,13 +321,13 @@ impl StoredFindings {
         let findings = self.counts.len();
         let stored = self.count_alerts();
 
-        if self.missing.is_some() {
-            self.missing.clone()
+        if self.history_gap.is_some() {
+            self.history_gap.clone()
         } else if !self.is_complete {
             Some("the search timed out".to_owned())
-        } else if findings > ENTRIES_MAX {
+        } else if findings > TIMELINE_ENTRIES_MAX {
             Some(format!(
-                "only the {ENTRIES_MAX} most severe of {findings} findings are shown"
+                "only the {TIMELINE_ENTRIES_MAX} most severe of {findings} findings are shown"
             ))
         } else if stored < expected_alerts {
             Some(format!(

@@ -20,13 +20,14 @@ use crate::resources::audit::apply_user_action;
 use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
-/// Agent request timeout. The agent waits half this long for its responder.
+/// Agent request timeout. The agent waits half this long for its responder, the helper process that
+/// performs the action.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Limits on client-supplied strings. The reason and the target description must fit in a single
+/// Maximum length of the user's reason. The reason and the target description must fit in a single
 /// audit log entry.
 const REASON_BYTES_MAX: usize = 400;
-const ID_BYTES_MAX: usize = 64;
+const REQUEST_ID_BYTES_MAX: usize = 64;
 
 /// Maximum number of command lines accepted from an agent.
 const COMMANDS_MAX: usize = 10;
@@ -39,20 +40,18 @@ pub(crate) async fn respond(
     Path(incident): Path<String>,
     Json(body): Json<rest::NewResponse>,
 ) -> Result<Json<rest::ResponseResult>, ApiError> {
-    let action =
-        body.action.as_str().parse::<Action>().map_err(|_| {
-            ApiError::parameter("action", "unknown value", Action::NAMES.join(", "))
-        })?;
-    let target =
-        body.target.as_str().parse::<Target>().map_err(|_| {
-            ApiError::parameter("target", "unknown value", Target::NAMES.join(", "))
-        })?;
+    let action = body.action.as_str().parse::<Action>().map_err(|_| {
+        ApiError::invalid_parameter("action", "unknown value", Action::NAMES.join(", "))
+    })?;
+    let target = body.target.as_str().parse::<Target>().map_err(|_| {
+        ApiError::invalid_parameter("target", "unknown value", Target::NAMES.join(", "))
+    })?;
     let (pid, started_boot_nanos) = running::parse_process_id(&body.process).ok_or_else(|| {
-        ApiError::parameter("process", "invalid ID", "use the `id` of a running process")
+        ApiError::invalid_parameter("process", "invalid ID", "use the `id` of a running process")
     })?;
     let id = request_id(body.request_id)?;
     if !body.preview && body.reason.trim().is_empty() {
-        return Err(ApiError::parameter(
+        return Err(ApiError::invalid_parameter(
             "reason",
             "must not be empty",
             "explain why you are taking this action",
@@ -74,14 +73,14 @@ pub(crate) async fn respond(
 
     if !body.preview {
         let object = format!("{target} of PID {pid} on {}, request {id}", host.name);
-        let before = format!("incident {}: {}", host.incident, process.command_line);
+        let before = format!("incident {}: {}", host.incident_id, process.command_line);
         let change = Change::new(
             &format!("respond with {action}"),
             object,
             before,
             &requester.note,
         );
-        apply_user_action(&api, &principal, UserAction::RecordOnce(change)).await?;
+        apply_user_action(&api, &principal, UserAction::AuditOnce(change)).await?;
     }
 
     let request = v1::Respond {
@@ -127,12 +126,12 @@ pub(crate) async fn undo(
     let object = format!("request {} on {}", body.id, host.name);
     let before = format!(
         "incident {}: {} {}",
-        host.incident,
+        host.incident_id,
         running::enum_name::<Action>(active.action),
         active.target_description
     );
     let change = Change::new("undo response", object, before, &requester.note);
-    apply_user_action(&api, &principal, UserAction::RecordOnce(change)).await?;
+    apply_user_action(&api, &principal, UserAction::AuditOnce(change)).await?;
 
     let request = v1::Undo {
         id: body.id,
@@ -146,9 +145,13 @@ fn request_id(provided: Option<String>) -> Result<String, ApiError> {
     let has_valid_characters = id
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-    if !has_valid_characters || !(1..=ID_BYTES_MAX).contains(&id.len()) {
-        let hint = format!("expected 1 to {ID_BYTES_MAX} letters, digits and dashes");
-        return Err(ApiError::parameter("request_id", "invalid ID", hint));
+    if !has_valid_characters || !(1..=REQUEST_ID_BYTES_MAX).contains(&id.len()) {
+        let hint = format!("expected 1 to {REQUEST_ID_BYTES_MAX} letters, digits and dashes");
+        return Err(ApiError::invalid_parameter(
+            "request_id",
+            "invalid ID",
+            hint,
+        ));
     }
     Ok(id)
 }
@@ -156,14 +159,14 @@ fn request_id(provided: Option<String>) -> Result<String, ApiError> {
 /// One of an incident's hosts and the running processes that the user can see there.
 struct Host {
     name: String,
-    incident: String,
+    incident_id: String,
     running: v1::RunningProcesses,
     has_scope: bool,
 }
 
 impl Host {
-    /// Queries an agent for the incident's running processes. The list may be truncated, but
-    /// truncation never drops `pid`.
+    /// Queries an agent for the incident's running processes. The agent may truncate the list, but
+    /// never drops the process with the given `pid`.
     async fn query(
         api: &Api,
         principal: &Principal,
@@ -187,7 +190,7 @@ impl Host {
             .filter(|alert| alert.has_journaled_process() && *alert.sender.name == *name);
         let host_alerts = Vec::from_iter(host_alerts);
         if host_alerts.is_empty() {
-            return Err(ApiError::parameter(
+            return Err(ApiError::invalid_parameter(
                 "hostname",
                 "the incident has no alerts from this host",
                 "specify one of the incident's agents",
@@ -205,7 +208,7 @@ impl Host {
         };
         Ok(Self {
             name: name.to_owned(),
-            incident: report.incident.id.to_string(),
+            incident_id: report.incident.id.to_string(),
             running,
             has_scope: !principal.access.scope.is_empty(),
         })
@@ -214,12 +217,12 @@ impl Host {
     fn requester(&self, principal: &Principal, reason: String) -> Result<v1::Requester, ApiError> {
         if reason.len() > REASON_BYTES_MAX {
             let hint = format!("use at most {REASON_BYTES_MAX} bytes");
-            return Err(ApiError::parameter("reason", "too long", hint));
+            return Err(ApiError::invalid_parameter("reason", "too long", hint));
         }
         Ok(v1::Requester {
             author: principal.author.to_string(),
             note: reason,
-            incident: self.incident.clone(),
+            incident: self.incident_id.clone(),
         })
     }
 

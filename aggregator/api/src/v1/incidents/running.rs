@@ -1,4 +1,4 @@
-//! Queries agents for processes from an incident's origin that are still running.
+//! Queries agents for the running processes that share an incident's origin.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -89,8 +89,8 @@ pub(super) async fn query_agent(
     alerts: &[&IncidentAlert],
     preferred_pid: Option<u32>,
 ) -> Option<agent_response::Kind> {
-    // There can be multiple origins: a workload's pods share an incident, but each has its own
-    // origin fields.
+    // One incident can have several sets of origin fields: a workload's pods share an incident, but
+    // each pod has its own fields.
     let mut query = v1::ListProcesses::default();
     for IncidentAlert { alert, .. } in alerts {
         let origin = OriginFields::from_alert(alert);

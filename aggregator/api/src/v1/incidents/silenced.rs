@@ -1,5 +1,6 @@
-//! Finds the silenced alerts that belong in an incident's timeline. They aren't part of any
-//! incident, but an attacker's first steps often look like the routine work that was silenced.
+//! Finds the silenced alerts that belong in an incident's timeline. Silenced alerts aren't part of
+//! any incident, but the timeline shows them because an attacker's first steps often look like the
+//! routine work that was silenced.
 
 use tiercel_alert::Alert;
 use tiercel_detection::search::SearchCondition;

@@ -34,10 +34,11 @@ pub(super) struct AwsOptions {
     /// AWS region. Defaults to the region in the ARN or queue URL, then to the `AWS_REGION`
     /// environment variable.
     pub(super) region: Option<String>,
-    /// Path to a credentials file in `~/.aws/credentials` format. By default, credentials come from
-    /// the same sources as for the AWS CLI, such as the environment, pod or instance.
+    /// Path to a credentials file in `~/.aws/credentials` format. By default, credentials are
+    /// looked up the same way as in the AWS CLI, for example in environment variables or from the
+    /// pod's or instance's IAM role.
     pub(super) credentials_file: Option<PathBuf>,
-    /// ARN of a role to assume with these credentials.
+    /// ARN of an IAM role to assume.
     pub(super) role_arn: Option<String>,
     /// External ID to use when assuming the role.
     pub(super) external_id: Option<String>,
@@ -49,7 +50,8 @@ pub(super) struct AwsClient {
     http: HttpClient,
     /// The service endpoint, without a trailing slash.
     url: String,
-    /// The configured headers. They are signed too, because AWS rejects unsigned `x-amz-` headers.
+    /// The user-configured headers. They are included in the signature because AWS rejects unsigned
+    /// `x-amz-` headers.
     headers: BTreeMap<String, String>,
     service: &'static str,
     signer: RequestSigner,
@@ -71,15 +73,15 @@ pub(super) fn region_from_arn(arn: &str) -> Option<&str> {
 
 impl AwsOptions {
     /// Resolves the region and returns a credential source for it. `resource_region` comes from the
-    /// resource's ARN or URL, if available. `is_aws` is `false` when a custom `url` is configured,
-    /// which is the only case where the region is optional.
+    /// resource's ARN or URL, if available. A region is required unless a custom `url` is
+    /// configured.
     pub(super) fn credentials(
         self,
         environment: Environment,
         resource_region: Option<&str>,
-        is_aws: bool,
+        uses_default_endpoint: bool,
     ) -> Result<CredentialSource, OptionError> {
-        // The `region` option overrides the resource's region. Non-AWS services get a fallback
+        // The `region` option overrides the resource's region. Custom endpoints get a fallback
         // because every signature requires a region.
         let region = self
             .region
@@ -87,7 +89,7 @@ impl AwsOptions {
             .or(resource_region)
             .or(environment.variable("AWS_REGION"))
             .or(environment.variable("AWS_DEFAULT_REGION"))
-            .or((!is_aws).then_some(FALLBACK_REGION))
+            .or((!uses_default_endpoint).then_some(FALLBACK_REGION))
             .map(str::to_owned);
         let region = region.ok_or_else(|| OptionError {
             key: "region",
@@ -120,7 +122,7 @@ impl AwsOptions {
     pub(super) fn client(
         self,
         service: &'static str,
-        region: Option<&str>,
+        resource_region: Option<&str>,
         bucket: Option<&str>,
         mut http: HttpOptions,
     ) -> Result<AwsClient, OptionError> {
@@ -136,11 +138,15 @@ impl AwsOptions {
             }
         }
 
-        let is_aws = http.url.is_none() && http.url_file.is_none();
-        let credentials = self.credentials(Environment::for_receiver(&http), region, is_aws)?;
+        let uses_default_endpoint = http.url.is_none() && http.url_file.is_none();
+        let credentials = self.credentials(
+            Environment::for_receiver(&http),
+            resource_region,
+            uses_default_endpoint,
+        )?;
         let region = &credentials.region;
 
-        if is_aws {
+        if uses_default_endpoint {
             http.url = Some(endpoint(service, region));
         }
         let mut url = http.url()?;

@@ -140,8 +140,8 @@ impl CredentialSource {
         environment.load(provider).await.context("instance role")
     }
 
-    /// If credentials come from a profile in the shared AWS files, returns a description of it for
-    /// error messages.
+    /// If credentials come from a profile in the shared AWS files, returns a description of that
+    /// profile for error messages.
     async fn describe_profile(&self) -> anyhow::Result<Option<String>> {
         let context = self.environment.context();
         let credentials_file = shared_file(
@@ -213,7 +213,8 @@ impl CredentialSource {
     }
 }
 
-/// Returns the path from `variable`, falling back to `default` if that file exists.
+/// Returns the path that the environment variable `variable` specifies. If it isn't set, returns
+/// `default`, provided that the file exists.
 fn shared_file(context: &Context, variable: &str, default: &str) -> Option<String> {
     context.env_var(variable).or_else(|| {
         context

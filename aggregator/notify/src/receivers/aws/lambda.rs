@@ -15,15 +15,15 @@ use crate::receivers::batches::{
 };
 use crate::{Batching, DeliveryError};
 
-/// Invokes an AWS Lambda function synchronously. The event is an array of alerts, or a notification
-/// with `mode: notify`. Failed invocations are retried.
+/// Invokes an AWS Lambda function synchronously. The function receives an array of alerts or, if
+/// `mode` is `notify`, a single notification. Failed invocations are retried.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LambdaConfig {
     /// Function name or ARN.
     function_name: String,
-    /// Maximum number of alerts per event, up to 1000. If set to 1, the event is a single alert
-    /// instead of an array. Default: 1000.
+    /// Maximum number of alerts per invocation, up to 1000. If set to 1, the function receives a
+    /// single alert instead of an array. Default: 1000.
     batch_size: Option<NonZeroUsize>,
     #[serde(flatten)]
     aws: AwsOptions,

@@ -31,7 +31,7 @@ pub(crate) struct MskTokenSource(CredentialSource);
 impl MskOptions {
     /// Creates the token source. The region defaults to the one in the `broker` hostname, such as
     /// `b-1.alerts.a1b2c3.c2.kafka.eu-central-1.amazonaws.com`.
-    pub(crate) fn source(self, broker: &str) -> Result<MskTokenSource, OptionError> {
+    pub(crate) fn token_source(self, broker: &str) -> Result<MskTokenSource, OptionError> {
         let region = broker
             .split_once(".amazonaws.com")
             .and_then(|(prefix, _)| prefix.rsplit('.').next());

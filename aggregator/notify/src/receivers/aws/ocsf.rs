@@ -38,10 +38,11 @@ const SCHEMA: &str = "message detection_finding {
 const ACTIVITY_CREATE: i32 = 1;
 const CATEGORY_FINDINGS: i32 = 2;
 const CLASS_DETECTION_FINDING: i32 = 2004;
-const UNKNOWN_DEVICE: i32 = 0;
+const DEVICE_TYPE_UNKNOWN: i32 = 0;
 
-/// An alert's timestamp is trusted only if it is this close to the arrival time. Objects are
-/// partitioned by day, so a sender could otherwise force one object per alert.
+/// An alert's timestamp is trusted only if it is at most this far from the arrival time. Security
+/// Lake partitions its S3 objects by day, so a sender could otherwise forge timestamps to force one
+/// object per alert.
 const CLOCK_SKEW_MAX_MS: u64 = 30 * 24 * 3_600_000;
 
 pub(super) fn event_time_ms(item: &Item) -> i64 {
@@ -99,7 +100,7 @@ pub(super) fn encode_parquet(items: &[&Item]) -> Result<Vec<u8>> {
         let column: Vec<_> = items.iter().map(|item| getter(item).into()).collect();
         write_column::<ByteArrayType>(&mut row_group, &column, None)?;
     }
-    write_column::<Int32Type>(&mut row_group, &constant_column(UNKNOWN_DEVICE), None)?;
+    write_column::<Int32Type>(&mut row_group, &constant_column(DEVICE_TYPE_UNKNOWN), None)?;
 
     // The `unmapped` map is stored as a key column and a value column.
     let mut repetitions = Vec::new();

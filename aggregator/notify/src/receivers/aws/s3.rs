@@ -31,7 +31,7 @@ pub(crate) struct S3Config {
     #[serde(default)]
     prefix: String,
     /// Whether to put the bucket name in the path instead of the hostname. Default: true if `url`
-    /// is set, otherwise false.
+    /// is set or the bucket name contains a dot, otherwise false.
     force_path_style: Option<bool>,
     /// Maximum number of alerts per object. Very large alerts result in smaller batches. Default:
     /// 10000.
@@ -89,9 +89,9 @@ impl Bucket {
         aws: AwsOptions,
         http: HttpOptions,
     ) -> Result<Self, OptionError> {
-        let is_aws = http.url.is_none() && http.url_file.is_none();
+        let uses_default_endpoint = http.url.is_none() && http.url_file.is_none();
         // S3's wildcard certificate doesn't cover bucket names that contain dots.
-        let path_style = force_path_style.unwrap_or(!is_aws || name.contains('.'));
+        let path_style = force_path_style.unwrap_or(!uses_default_endpoint || name.contains('.'));
         let client = aws.client("s3", None, (!path_style).then_some(name), http)?;
         Ok(Self {
             client,

@@ -22,9 +22,9 @@ use crate::{Batching, DeliveryError};
 /// The minimum write interval that AWS recommends.
 const INTERVAL_DEFAULT: Duration = Duration::from_mins(5);
 
-/// Stores alerts in Amazon Security Lake as Parquet files. Create a custom source with the OCSF
-/// event class Detection Finding (2004). The source's page shows the bucket, prefix, role and
-/// external ID.
+/// Stores alerts in Amazon Security Lake as Parquet files. First, create a custom source with the
+/// OCSF event class Detection Finding (2004). The source's page in the AWS console shows the
+/// bucket, prefix, role and external ID to configure here.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SecurityLakeConfig {
@@ -46,8 +46,9 @@ pub(crate) struct SecurityLakeConfig {
 #[derive(Debug)]
 struct CustomSource {
     bucket: Bucket,
-    /// The part of the object key before the day: prefix, region and account.
-    partition: String,
+    /// The part of the object key before the day: the configured prefix, the region and the
+    /// account.
+    key_prefix: String,
     batching: Batching,
 }
 
@@ -60,7 +61,7 @@ impl ReceiverConfig for SecurityLakeConfig {
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let bucket = Bucket::new(&self.bucket, None, self.aws, http)?;
         let prefix = self.prefix.trim_matches('/');
-        let partition = format!(
+        let key_prefix = format!(
             "{prefix}/region={}/accountId={}",
             bucket.client.region(),
             self.account_id
@@ -74,7 +75,7 @@ impl ReceiverConfig for SecurityLakeConfig {
         Ok(BatchReceiver::build(
             CustomSource {
                 bucket,
-                partition,
+                key_prefix,
                 batching,
             },
             context.mode,
@@ -109,10 +110,10 @@ impl Service for CustomSource {
             }
 
             for (day, mut items) in days {
-                // Name the object after its first item so that a retry overwrites it.
+                // Name the object after its first item so that a retry overwrites the same object.
                 let key = format!(
                     "{}/eventDay={day}/{}.parquet",
-                    self.partition,
+                    self.key_prefix,
                     items[0].object_name()
                 );
                 items.sort_by_key(|item| ocsf::event_time_ms(item));

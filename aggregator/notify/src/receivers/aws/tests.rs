@@ -145,8 +145,8 @@ impl AwsServer {
         assert_eq!(archive.store(&alerts).await.unwrap(), [], "{kind}");
         assert_eq!(archive.store(&alerts).await.unwrap(), [], "{kind}");
         if deduplicates {
-            // A fresh receiver, like one on a new leader, has no record of what was sent, so the
-            // service has to deduplicate.
+            // A new receiver instance, as after a leader change, has no record of what was sent, so
+            // the service has to deduplicate.
             assert_eq!(
                 self.archive(kind, options).store(&alerts).await.unwrap(),
                 [],
@@ -234,7 +234,7 @@ async fn each_service_stores_alerts_once_with_server() {
         return;
     };
 
-    // S3 deduplicates because a retried batch has the same key.
+    // S3 deduplicates because a retried batch has the same object key.
     let s3 = aws.client("s3");
     let create = async || {
         drop(
@@ -473,7 +473,7 @@ async fn outages_and_bad_credentials_are_retryable_with_server() {
     let archive = aws.archive("s3", json!({"bucket": "alerts", "prefix": "a b"}));
     let alerts = [examples::archived(1)];
 
-    // A wrong secret key or key ID is retryable.
+    // An error caused by a wrong secret key or key ID is retryable.
     let credentials = fs::read_to_string(aws.directory.path().join("credentials")).unwrap();
     for invalid in [
         credentials.replace("access_key=", "access_key=x"),
@@ -598,7 +598,7 @@ async fn assumes_role_using_external_id_via_proxy_with_server() {
     )
     .await;
 
-    // External ID from a profile. Each profile is named after its ID.
+    // External ID from a profile. Each profile is named after the external ID that it uses.
     let home = aws.directory.path();
     fs::create_dir(home.join(".aws")).unwrap();
     fs::copy(home.join("credentials"), home.join(".aws/credentials")).unwrap();
@@ -638,9 +638,9 @@ async fn assumes_role_using_external_id_via_proxy_with_server() {
             ..environment(&[])
         };
         let options: AwsOptions = serde_json::from_value(options).unwrap();
-        let is_aws = true;
+        let uses_default_endpoint = true;
         options
-            .credentials(environment, Some("eu-central-1"), is_aws)
+            .credentials(environment, Some("eu-central-1"), uses_default_endpoint)
             .unwrap()
     };
     assert_temporary_credentials(with_option("agreed")).await;
@@ -702,8 +702,8 @@ async fn caches_temporary_credentials_until_near_expiry() {
     );
 }
 
-/// The last source, the instance role, is always available, so each error in the snapshot proves
-/// that a failing source doesn't fall back to it.
+/// The instance role is the last source in the lookup order and is available in every case, so each
+/// error in the snapshot proves that there is no fallback when an earlier source fails.
 #[tokio::test]
 async fn uses_only_first_configured_credential_source() {
     let (url, directory) = (serve_metadata(), tempfile::tempdir().unwrap());
@@ -913,7 +913,8 @@ async fn writes_one_parquet_file_per_day_with_server() {
     let options =
         json!({"bucket": "lake", "prefix": "/ext/tiercel/", "account_id": "012345678901"});
 
-    // A second archive, like one on a new leader, retries the batch and must not add objects.
+    // A second archive instance retries the batch, as after a leader change. The retry must not add
+    // objects.
     for _ in 0..2 {
         assert_eq!(
             aws.archive("security_lake", options.clone())
@@ -1069,7 +1070,7 @@ async fn msk_token_matches_botocore_signature() {
     let options: super::MskOptions =
         serde_json::from_value(json!({"credentials_file": file.path()})).unwrap();
     let token = options
-        .source("b-1.alerts.a1b2c3.c2.kafka.eu-west-3.amazonaws.com")
+        .token_source("b-1.alerts.a1b2c3.c2.kafka.eu-west-3.amazonaws.com")
         .unwrap()
         .get()
         .await

@@ -25,10 +25,10 @@ pub(crate) struct ElasticsearchConfig {
     /// File that contains the API key (the `encoded` value from Elasticsearch). Reread for each
     /// request.
     api_key_file: Option<PathBuf>,
-    /// Whether to create an index template if the server has no template or index for these alerts.
-    /// Without a template, fields such as `container.image` and `container.image.tag` cause mapping
-    /// conflicts. Requires the `manage_index_templates` and `view_index_metadata` privileges.
-    /// Default: true.
+    /// Whether to create an index template if the server doesn't already have a matching template
+    /// or index. Without a template, fields such as `container.image` and `container.image.tag`
+    /// cause mapping conflicts. Requires the `manage_index_templates` and `view_index_metadata`
+    /// privileges. Default: true.
     create_index_template: Option<bool>,
 }
 

@@ -14,8 +14,8 @@ const INDEXED_CHARS_MAX: u32 = 8191;
 /// An index or data stream.
 #[derive(Debug)]
 pub(super) struct Index {
-    /// The name, as a `strftime` format string.
-    name: String,
+    /// A `strftime` format string.
+    name_format: String,
     is_data_stream: bool,
 }
 
@@ -30,7 +30,7 @@ impl Index {
             reason,
         })?;
         Ok(Self {
-            name: name.to_owned(),
+            name_format: name.to_owned(),
             is_data_stream: false,
         })
     }
@@ -41,14 +41,15 @@ impl Index {
             reason,
         })?;
         Ok(Self {
-            name: name.replace('%', "%%"),
+            name_format: name.replace('%', "%%"),
             is_data_stream: true,
         })
     }
 
     /// Returns the index name for an alert with this timestamp.
     pub(super) fn name(&self, time: Timestamp) -> String {
-        strtime::format(&self.name, time).expect("format was validated when the receiver was built")
+        strtime::format(&self.name_format, time)
+            .expect("format was validated when the receiver was built")
     }
 
     pub(super) fn template_name(&self) -> String {
@@ -60,15 +61,15 @@ impl Index {
 
     /// Returns the part of the name before the date.
     fn prefix(&self) -> &str {
-        self.name.split('%').next().unwrap_or_default()
+        self.name_format.split('%').next().unwrap_or_default()
     }
 
     /// Returns a wildcard pattern that matches the indices for all dates.
     pub(super) fn pattern(&self) -> String {
-        if self.name.contains('%') {
+        if self.name_format.contains('%') {
             format!("{}*", self.prefix())
         } else {
-            self.name.clone()
+            self.name_format.clone()
         }
     }
 
@@ -76,18 +77,20 @@ impl Index {
     /// For example, `falco-audit-2026.01.31` matches `falco-*` but isn't ours.
     pub(super) fn owns(&self, index: &str) -> bool {
         let date = index.strip_prefix(self.prefix());
-        !self.name.contains('%')
+        !self.name_format.contains('%')
             || date.is_some_and(|date| date.starts_with(|next: char| next.is_ascii_digit()))
     }
 
-    /// Whether our template could shadow an existing template with this pattern. Two Tiercel
-    /// templates can coexist because the longer prefix wins.
-    pub(super) fn conflicts_with(&self, template: &str, pattern: &str) -> bool {
+    /// Returns whether our template could shadow an existing template with this name and index
+    /// pattern. A Tiercel template with a narrower pattern isn't a conflict, because its longer
+    /// prefix gives it a higher priority.
+    pub(super) fn conflicts_with(&self, template_name: &str, pattern: &str) -> bool {
         let pattern_prefix = pattern.split('*').next().unwrap_or_default();
         let is_wider = self.prefix().starts_with(pattern_prefix)
-            && (pattern.contains('*') || pattern == self.name);
-        let is_narrower = self.name.contains('%') && pattern_prefix.starts_with(self.prefix());
-        is_wider || (is_narrower && !template.starts_with("tiercel-"))
+            && (pattern.contains('*') || pattern == self.name_format);
+        let is_narrower =
+            self.name_format.contains('%') && pattern_prefix.starts_with(self.prefix());
+        is_wider || (is_narrower && !template_name.starts_with("tiercel-"))
     }
 
     /// Returns the index template. `object_type` is the mapping type of `output_fields`, and must

@@ -33,9 +33,10 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 /// other's type.
 const OBJECT_TYPES: [&str; 2] = ["flattened", "flat_object"];
 
-/// The length to truncate output fields to after a rejection. OpenSearch rejects the whole alert if
-/// a field's name and value exceed Lucene's 32,766-byte term limit, so an attacker could otherwise
-/// use a long command line to keep alerts out of the archive.
+/// If the server rejects an alert, its output fields are truncated to this length and it is sent
+/// again. OpenSearch rejects the whole alert if a field's name and value exceed Lucene's
+/// 32,766-byte term limit, so without truncation an attacker could use a long command line to keep
+/// alerts out of the archive.
 const FIELD_BYTES_MAX: usize = 30_000;
 
 /// Stores alerts with the bulk API.
@@ -46,7 +47,7 @@ pub(super) struct ElasticsearchArchive {
     api_key_file: Option<PathBuf>,
     index: Index,
     /// Set once the index template exists, or up front if template creation is disabled.
-    template: OnceCell<()>,
+    template_ready: OnceCell<()>,
 }
 
 impl ElasticsearchArchive {
@@ -57,7 +58,7 @@ impl ElasticsearchArchive {
         index: Index,
         creates_template: bool,
     ) -> Self {
-        let template = if creates_template {
+        let template_ready = if creates_template {
             OnceCell::new()
         } else {
             OnceCell::new_with(Some(()))
@@ -67,7 +68,7 @@ impl ElasticsearchArchive {
             bulk_url,
             api_key_file,
             index,
-            template,
+            template_ready,
         }
     }
 
@@ -100,7 +101,8 @@ impl ElasticsearchArchive {
             .any(|pattern| self.index.conflicts_with(name, pattern))
     }
 
-    /// Returns the name of an existing template or index for these alerts.
+    /// Returns the name of an existing template that ours could shadow, or of an existing index
+    /// that this receiver writes to.
     async fn find_existing(&self) -> Result<Option<String>, RequestError> {
         let filter =
             "filter_path=index_templates.name,index_templates.index_template.index_patterns";
@@ -131,9 +133,9 @@ impl ElasticsearchArchive {
         Ok(indices.keys().find(|name| self.index.owns(name)).cloned())
     }
 
-    /// Creates the index template, unless the server already has a template or an index for these
-    /// alerts. Overriding an existing setup would make the next index lose the aliases, settings
-    /// and fields that dashboards use.
+    /// Creates the index template, unless the server already has a matching template or index.
+    /// Overriding an existing setup would make the next index lose the aliases, settings and fields
+    /// that dashboards use.
     async fn create_template(&self) -> Result<(), RequestError> {
         if let Some(existing) = self.find_existing().await? {
             tracing::info!(
@@ -233,7 +235,7 @@ impl ElasticsearchArchive {
 
         // The index template is created once, before the first alerts are sent.
         let template = self
-            .template
+            .template_ready
             .get_or_try_init(|| self.create_template())
             .await;
         template.map_err(|error| {

@@ -22,8 +22,7 @@ struct MockState {
     documents: BTreeMap<(String, String), Value>,
     /// Errors (status, type and reason) to inject into upcoming attempts, by alert ID.
     errors: BTreeMap<String, VecDeque<(u16, &'static str, &'static str)>>,
-    /// Number of alerts in each request.
-    requests: Vec<usize>,
+    alerts_per_request: Vec<usize>,
 }
 
 type SharedState = Arc<Mutex<MockState>>;
@@ -77,7 +76,7 @@ impl MockState {
             .lines()
             .map(|line| serde_json::from_str(line).unwrap())
             .collect();
-        self.requests.push(lines.len() / 2);
+        self.alerts_per_request.push(lines.len() / 2);
         let items = lines.chunks(2).map(|lines| {
             let [action, document] = lines else { panic!("action has no document") };
             let [index, id] = ["_index", "_id"].map(|key| action["create"][key].as_str().unwrap().to_owned());
@@ -217,7 +216,7 @@ async fn retries_only_transient_failures() {
     // Three alerts are stored. The requests carried all four alerts, then 1 and 4, then only 1.
     let state = state.lock().unwrap();
     assert_eq!(
-        (state.documents.len(), &*state.requests),
+        (state.documents.len(), &*state.alerts_per_request),
         (3, &[4, 2, 1][..])
     );
 }
@@ -323,8 +322,8 @@ async fn opensearch_stores_each_alert_once_with_server() {
     };
     let url = format!("http://127.0.0.1:{port}");
 
-    // These fields are hard to index. `container.image` is a prefix of the other field's name, its
-    // values have mixed types, and one of them exceeds Lucene's term limit.
+    // These fields are hard to index: `container.image` is a prefix of `container.image.tag`, its
+    // values have mixed types, and one value exceeds Lucene's term limit.
     let values = [
         FieldValue::Unsigned(1),
         FieldValue::Missing,

@@ -27,8 +27,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(crate) struct LineFile {
     path: Arc<Path>,
-    /// Serializes writers. A failed write truncates the file, which must not remove another
-    /// writer's lines.
+    /// Serializes writes. A failed write is rolled back by truncating the file, which could
+    /// otherwise remove a concurrent writer's lines.
     write_lock: Arc<Mutex<()>>,
 }
 

@@ -61,14 +61,14 @@ pub(super) enum CredentialsFile {
 }
 
 impl GoogleOptions {
-    /// Builds a client for the service at `url`, unless `http` overrides the URL.
+    /// Builds a client for the service at `default_url`, unless `http` sets a URL.
     pub(super) fn client(
         self,
-        url: &str,
+        default_url: &str,
         mut http: HttpOptions,
     ) -> Result<GoogleClient, OptionError> {
         if http.url_file.is_none() {
-            http.url.get_or_insert_with(|| url.to_owned());
+            http.url.get_or_insert_with(|| default_url.to_owned());
         }
 
         let tokens = TokenSource::new(Environment::for_receiver(&http), self.credentials_file);
@@ -104,7 +104,7 @@ impl GoogleClient {
             .header("content-type", content_type)
             .body(body.into());
 
-        // Only send the token over HTTPS. Plain HTTP is for emulators, which don't need one.
+        // Only send the token over HTTPS. Plain HTTP is for emulators, which don't need a token.
         if self.url.scheme() == "https" {
             request = request.bearer_auth(self.tokens.get().await.map_err(not_sent)?);
         }

@@ -27,10 +27,10 @@ const CACHE_TTL: Duration = Duration::from_mins(3);
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct IdTokenOptions {
-    /// Token audience. Default: the URL without its query string.
+    /// Token audience. Default: the receiver's URL without its query string.
     audience: Option<String>,
-    /// Same as for `gcp_storage`. With Workload Identity Federation, the file must specify a
-    /// service account to impersonate.
+    /// Google credentials file, as for the `gcp_storage` receiver. With Workload Identity
+    /// Federation, the file must specify a service account to impersonate.
     credentials_file: Option<PathBuf>,
 }
 
@@ -149,11 +149,15 @@ impl IdTokenSource {
         self.request_token(request, "token").await
     }
 
-    /// Sends a request and returns the `key` field of the JSON response.
-    async fn request_token(&self, request: Request<Bytes>, key: &str) -> anyhow::Result<String> {
+    /// Sends a request and returns the token from the JSON response.
+    async fn request_token(
+        &self,
+        request: Request<Bytes>,
+        token_field: &str,
+    ) -> anyhow::Result<String> {
         let response = self.access_tokens.environment.send(request).await?;
         let response: Value = serde_json::from_str(&response).unwrap_or_default();
-        response[key]
+        response[token_field]
             .as_str()
             .map(str::to_owned)
             .context("no token in response")

@@ -273,7 +273,8 @@ async fn stores_each_batch_once_with_server() {
         "{error:?}"
     );
 
-    // Create the bucket. A second archive, like one on a new leader, retries the batch.
+    // Create the bucket and store the batch. Then store it again through a second archive, as a new
+    // leader would.
     let url = format!("http://127.0.0.1:{port}");
     let client = HttpOptions {
         url: Some(url.clone()),
@@ -420,8 +421,8 @@ async fn loads_id_token_from_each_credential_source() {
     }
 
     // One server mocks the webhook (`/alerts`), both steps of the workload token exchange, and the
-    // metadata server. The webhook requires an ID token for its own URL, which here is the string
-    // `for-URL`.
+    // metadata server. The webhook requires an ID token whose audience is the webhook's URL. Mock
+    // ID tokens have the form `for-AUDIENCE`.
     let url = testing::serve(0, |request, body| {
         let header = |name| {
             request
@@ -429,9 +430,9 @@ async fn loads_id_token_from_each_credential_source() {
                 .get(name)
                 .map_or("", |value| value.to_str().unwrap())
         };
-        let service = format!("http://{}/alerts", header("host"));
+        let webhook_url = format!("http://{}/alerts", header("host"));
         match (request.uri.path(), header("authorization")) {
-            ("/alerts", token) if token == format!("Bearer for-{service}") => {
+            ("/alerts", token) if token == format!("Bearer for-{webhook_url}") => {
                 StatusCode::OK.into_response()
             }
             ("/v1/token", "") => {
@@ -452,9 +453,10 @@ async fn loads_id_token_from_each_credential_source() {
         }
     });
     let directory = tempfile::tempdir().unwrap();
-    let [key, workload] = ["account.json", "workload.json"].map(|name| directory.path().join(name));
+    let [key_file, workload_config_file] =
+        ["account.json", "workload.json"].map(|name| directory.path().join(name));
 
-    mock_service_account(&key);
+    mock_service_account(&key_file);
 
     // The server accepts any workload token, so any non-empty file works as the source.
     let account = json!({
@@ -463,10 +465,10 @@ async fn loads_id_token_from_each_credential_source() {
         "subject_token_type": "urn:ietf:params:oauth:token-type:jwt",
         "service_account_impersonation_url": format!("{url}/v1/alerts:generateAccessToken"),
     });
-    fs::write(&workload, account.to_string()).unwrap();
+    fs::write(&workload_config_file, account.to_string()).unwrap();
 
     // Both a key file and a workload identity can authenticate to the webhook.
-    for file in [key, workload] {
+    for file in [key_file, workload_config_file] {
         let options = format!(
             "url: '{url}/alerts?a=b', google_id_token: {{credentials_file: {}}}",
             file.display()

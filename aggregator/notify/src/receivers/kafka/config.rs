@@ -17,13 +17,13 @@ use crate::receivers::broker::{BrokerArchive, BrokerOptions, Brokers};
 use crate::receivers::oauth::OAuthOptions;
 
 /// Produces alerts to a topic on Kafka 0.11+ or a compatible broker. Writes are acknowledged by all
-/// in-sync replicas. Retries don't create duplicates as long as the user can read the topic and is
-/// its only producer. For Azure Event Hubs, connect to the namespace on port 9093 with `tls: true`,
-/// the username `$ConnectionString`, and the connection string as the password.
+/// in-sync replicas. Retries don't create duplicates as long as Tiercel has permission to read the
+/// topic and is its only producer. For Azure Event Hubs, connect to the namespace on port 9093 with
+/// `tls: true`, the username `$ConnectionString`, and the connection string as the password.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct KafkaConfig {
-    /// Bootstrap brokers, as `host:port`. The rest are discovered automatically.
+    /// Bootstrap brokers, as `host:port`. The cluster's other brokers are discovered automatically.
     brokers: Vec<String>,
     /// Topic name. The topic must already exist. Default: `falco`.
     topic: Option<String>,
@@ -85,7 +85,7 @@ impl ReceiverConfig for KafkaConfig {
         _: &Context<'_>,
     ) -> Result<BuiltReceiver, OptionError> {
         let key = self.key.as_deref().unwrap_or("{{ tiercel.alert_id }}");
-        let key = Template::alert(key).map_err(|error| OptionError::new("key", error))?;
+        let key = Template::alert_text(key).map_err(|error| OptionError::new("key", error))?;
         let brokers = options.brokers("brokers", &self.brokers)?;
         let kafka = Kafka {
             login: self.login(&brokers)?,
@@ -146,7 +146,9 @@ impl KafkaConfig {
                 })))
             }
             (Some(AwsMskIam), false, None, aws) => {
-                let source = aws.unwrap_or_default().source(&brokers.addresses[0].host)?;
+                let source = aws
+                    .unwrap_or_default()
+                    .token_source(&brokers.addresses[0].host)?;
                 let get_token = token_callback(source, |source| Box::pin(source.get()));
                 Ok(token_login(get_token))
             }

@@ -113,9 +113,10 @@ impl Broker for Kafka {
         } = producer;
 
         // A batch may be a retry in two cases:
-        // - It's the first batch on this connection, so it may follow an error or a leader change.
-        // - It starts with the same alert as the previous batch, which means that the archive
-        //   position wasn't committed.
+        // - It's the first batch on this connection, so it may follow an error or a Raft leader
+        //   change.
+        // - It starts with the same alert as the previous batch, which means that the archive's
+        //   progress wasn't committed to the Raft log.
         let first_id = messages.first().map(|message| message.alert_id.clone());
         let may_be_retry = previous_first_id.is_none() || *previous_first_id == first_id;
         *previous_first_id = first_id;
@@ -192,8 +193,8 @@ async fn drop_already_stored(partition: &PartitionClient, messages: &mut Vec<Mes
     }
     match last_values(partition, messages.len()).await {
         Ok(stored) => messages.retain(|message| !stored.contains(message.document.as_bytes())),
-        // The read fails if the user doesn't have permission or another producer uses an
-        // unsupported codec. Send everything, since duplicates are better than lost alerts.
+        // The read fails if we don't have read permission or another producer uses an unsupported
+        // codec. Send everything, since duplicates are better than lost alerts.
         Err(error) => tracing::debug!(%error, "failed to read partition tail"),
     }
 }

@@ -93,9 +93,9 @@ async fn retried_alerts_are_produced_once_with_server() {
         )
     });
 
-    // Store the same batch twice. It is large enough to need several requests per partition. The
-    // next leader then resends alerts 3,001 to 3,010 in a longer batch. Each alert must be stored
-    // once.
+    // Store the same batch twice. It is large enough to need several requests per partition. Then
+    // store alerts 3,001 to 3,010, which the next leader resends as part of a longer batch. Each
+    // alert must be stored once.
     for _ in 0..2 {
         store_examples(&*archive, 1..=3_000).await.unwrap();
     }

@@ -19,7 +19,7 @@ use crate::RejectedAlert;
 use crate::receivers::broker::{Broker, Brokers, IDLE_MAX, Message};
 use crate::receivers::endpoint::Connection;
 
-/// Maximum number of messages in flight. The broker may set a lower limit, such as Mosquitto's
+/// Maximum number of unacked messages. The broker may set a lower limit, such as Mosquitto's
 /// default of 20.
 const UNACKED_MAX: u16 = 100;
 
@@ -42,10 +42,9 @@ pub(super) struct MqttConnection {
     packets: Packets,
     /// The size of the largest packet that the broker accepts.
     packet_bytes_max: usize,
-    /// The negotiated limit on in-flight messages.
+    /// The lower of [`UNACKED_MAX`] and the broker's limit.
     unacked_max: u16,
-    /// Packet IDs of the in-flight messages.
-    unacked: BTreeSet<u16>,
+    unacked_packet_ids: BTreeSet<u16>,
 }
 
 type Packets = Framed<Box<dyn Connection>, Codec>;
@@ -80,7 +79,7 @@ impl Broker for Mqtt {
             }
         }
 
-        while !connection.unacked.is_empty() {
+        while !connection.unacked_packet_ids.is_empty() {
             connection.receive_ack().await?;
         }
         Ok(rejected)
@@ -130,29 +129,29 @@ impl MqttConnection {
             packets,
             packet_bytes_max,
             unacked_max,
-            unacked: BTreeSet::new(),
+            unacked_packet_ids: BTreeSet::new(),
         })
     }
 
-    /// Sends a message with QoS 1. Waits for an ack first if too many messages are in flight.
+    /// Sends a message with QoS 1. Waits for an ack first if too many messages are unacked.
     async fn send(&mut self, message: Message) -> anyhow::Result<()> {
         let topic = message.subject;
         ensure!(valid_topic(&topic), "topic `{topic}` contains a wildcard");
 
         let packet_id = loop {
-            match (1..=self.unacked_max).find(|id| !self.unacked.contains(id)) {
+            match (1..=self.unacked_max).find(|id| !self.unacked_packet_ids.contains(id)) {
                 Some(unused_id) => break unused_id,
                 None => self.receive_ack().await?,
             }
         };
-        self.unacked.insert(packet_id);
+        self.unacked_packet_ids.insert(packet_id);
 
         let mut publish = Publish::new(topic, QoS::AtLeastOnce, message.document, None);
         publish.pkid = packet_id;
         Ok(self.packets.send(Packet::Publish(publish)).await?)
     }
 
-    /// Waits for the next ack. Fails unless it confirms an in-flight message.
+    /// Waits for the next ack. Fails if the ack is for an unknown message or reports a rejection.
     async fn receive_ack(&mut self) -> anyhow::Result<()> {
         let ack = loop {
             if let Packet::PubAck(ack) = receive(&mut self.packets).await? {
@@ -161,7 +160,7 @@ impl MqttConnection {
         };
 
         ensure!(
-            self.unacked.remove(&ack.pkid),
+            self.unacked_packet_ids.remove(&ack.pkid),
             "the broker acknowledged an unknown message"
         );
         ensure!(

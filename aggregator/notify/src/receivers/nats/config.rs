@@ -16,7 +16,7 @@ use crate::receivers::broker::{BrokerArchive, BrokerOptions};
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NatsConfig {
-    /// Seed servers, as `host:port`. The rest are discovered automatically.
+    /// Seed servers, as `host:port`. The cluster's other servers are discovered automatically.
     servers: Vec<String>,
     /// Subject template. A stream that matches the subject must already exist. Default:
     /// `falco.{{ priority }}.{{ rule }}`, for example `falco.warning.read_sensitive_file`.

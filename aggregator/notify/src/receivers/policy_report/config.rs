@@ -13,11 +13,11 @@ use crate::receivers::batches::BatchReceiver;
 
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Records each finding's latest alert in the `falco-policy-report` PolicyReport in the alert's
-/// namespace, falling back to the `falco-cluster-policy-report` ClusterPolicyReport. The
-/// `wgpolicyk8s.io/v1alpha2` CRDs must be installed. If `url` is not set, the receiver uses the
-/// in-cluster API server and the pod's service account, which needs permission to get, create and
-/// update both resources.
+/// Records each finding's latest alert in a PolicyReport named `falco-policy-report` in the alert's
+/// namespace. Alerts without a usable namespace go to a ClusterPolicyReport named
+/// `falco-cluster-policy-report`. The `wgpolicyk8s.io/v1alpha2` CRDs must be installed. If `url` is
+/// not set, the receiver uses the in-cluster API server and the pod's service account, which needs
+/// permission to get, create and update both kinds of report.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PolicyReportConfig {

@@ -1,4 +1,5 @@
-//! Builds report contents. Names, results and severities match falcosidekick's.
+//! Builds the contents of a policy report, in which each alert is an entry in `results`. Names,
+//! `result` values and severities match falcosidekick's.
 
 use serde_json::{Map, Value, json};
 use tiercel_alert::{Alert, Priority};

@@ -15,8 +15,9 @@ use crate::{Batching, DeliveryError};
 
 const API_VERSION: &str = "wgpolicyk8s.io/v1alpha2";
 
-/// After this long, the remaining namespaces are deferred to the next attempt. Letting the attempt
-/// time out would restart it from the first namespace.
+/// How long one delivery attempt may spend updating namespace reports before it defers the
+/// remaining namespaces to the next attempt. If the whole attempt timed out instead, the retry
+/// would start over from the first namespace.
 const NAMESPACES_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]

@@ -38,7 +38,7 @@ fn start(directory: &Path, port: u16) -> Option<[Server; 2]> {
     ])
 }
 
-/// Returns a schemaless CRD. The official CRDs have a schema, but they aren't ours to copy.
+/// Returns a schemaless CRD. The official CRDs have a schema, but we don't vendor them.
 fn crd(kind: &str, scope: &str) -> Value {
     let plural = format!("{}s", kind.to_lowercase());
     let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});

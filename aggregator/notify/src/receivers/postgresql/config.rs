@@ -56,7 +56,7 @@ impl ReceiverConfig for PostgresqlConfig {
             user: self.user,
             password_file: self.password_file,
             database: self.database.unwrap_or_else(|| "falco".to_owned()),
-            table: parts.collect::<Vec<_>>().join("."),
+            quoted_table: parts.collect::<Vec<_>>().join("."),
             client: Mutex::default(),
         })))
     }

@@ -19,8 +19,8 @@ use tokio_postgres::{Client, Config, NoTls};
 use crate::receivers::endpoint::Endpoint;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 
-/// Timeout for a batch, including connection setup.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// Includes connection setup.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The `SSLRequest` message: its length and its code (PostgreSQL documentation, "Message Formats").
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
@@ -35,8 +35,7 @@ pub(super) struct PostgresqlArchive {
     pub(super) user: String,
     pub(super) password_file: Option<PathBuf>,
     pub(super) database: String,
-    /// The quoted table name.
-    pub(super) table: String,
+    pub(super) quoted_table: String,
     /// The connection from the last successful batch.
     pub(super) client: Mutex<Option<Client>>,
 }
@@ -68,7 +67,11 @@ impl PostgresqlArchive {
         Ok(client)
     }
 
-    async fn insert(&self, client: &Client, alerts: &str) -> Result<(), tokio_postgres::Error> {
+    async fn insert(
+        &self,
+        client: &Client,
+        alerts_json: &str,
+    ) -> Result<(), tokio_postgres::Error> {
         // The columns before `alert_id` match falcosidekick's.
         let statement = format!(
             "INSERT INTO {} (time, rule, priority, source, output, tags, hostname, alert_id, alert)
@@ -77,10 +80,10 @@ impl PostgresqlArchive {
                 alert->>'hostname', alert->'tiercel'->>'alert_id', alert
             FROM jsonb_array_elements($1::jsonb) AS alert
             ON CONFLICT DO NOTHING",
-            self.table
+            self.quoted_table
         );
         client
-            .execute_typed(&statement, &[(&alerts, Type::TEXT)])
+            .execute_typed(&statement, &[(&alerts_json, Type::TEXT)])
             .await
             .map(drop)
     }
@@ -91,7 +94,7 @@ impl PostgresqlArchive {
                 time timestamptz, rule text, priority text, source text, output text, tags text, hostname text,
                 alert_id text, alert jsonb, PRIMARY KEY (time, alert_id)
             )",
-            self.table
+            self.quoted_table
         );
         client.batch_execute(&statement).await
     }
@@ -109,16 +112,16 @@ impl PostgresqlArchive {
             .iter()
             .map(|alert| replace_nul(&alert.to_json()))
             .collect();
-        let alerts = format!("[{}]", alerts.join(","));
+        let alerts_json = format!("[{}]", alerts.join(","));
 
-        match self.insert(&client, &alerts).await {
+        match self.insert(&client, &alerts_json).await {
             // Create the table only after an insert fails, because a user without the CREATE
             // privilege can still insert into an existing table.
             Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
                 self.create_table(&client)
                     .await
-                    .with_context(|| format!("failed to create table {}", self.table))?;
-                self.insert(&client, &alerts).await?;
+                    .with_context(|| format!("failed to create table {}", self.quoted_table))?;
+                self.insert(&client, &alerts_json).await?;
             }
             result => result?,
         }
@@ -162,7 +165,7 @@ impl Receiver for PostgresqlArchive {
     }
 
     fn timeout(&self) -> Duration {
-        TIMEOUT
+        BATCH_TIMEOUT
     }
 }
 

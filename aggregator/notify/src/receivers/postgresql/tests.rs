@@ -37,7 +37,7 @@ impl Cluster {
             port: free_port(),
         };
         write_self_signed_cert(cluster.path());
-        // The server rejects a key that others can read.
+        // The server rejects a key file that other users can read.
         let private = fs::Permissions::from_mode(0o600);
         fs::set_permissions(cluster.path().join("server.key"), private).unwrap();
         fs::write(cluster.path().join("password"), "right\n").unwrap();
@@ -72,9 +72,13 @@ impl Cluster {
     /// Returns the command line for a PostgreSQL binary. The server refuses to run as root, so the
     /// command switches to the `postgres` user if necessary.
     fn command_line(&self, program: &str) -> Vec<String> {
-        let user = "setpriv --reuid=postgres --regid=postgres --clear-groups";
-        let user = user.split(' ').filter(|_| is_root()).map(str::to_owned);
-        user.chain([self.bin_dir.join(program).display().to_string()])
+        let switch_user = "setpriv --reuid=postgres --regid=postgres --clear-groups";
+        let switch_user = switch_user
+            .split(' ')
+            .filter(|_| is_root())
+            .map(str::to_owned);
+        switch_user
+            .chain([self.bin_dir.join(program).display().to_string()])
             .collect()
     }
 

@@ -69,7 +69,8 @@ impl Broker for Rabbitmq {
         }
 
         // On bad credentials, RabbitMQ closes the connection without giving a reason.
-        let hint = "failed to open the connection; if it was closed, check username, password_file and vhost";
+        let hint = "failed to open the connection; if the broker closed it, check username, \
+             password_file and vhost";
         let connection = Connection::open(&arguments).await.context(hint)?;
 
         let channel = connection.open_channel(None).await?;
@@ -155,15 +156,16 @@ impl Broker for Rabbitmq {
     }
 }
 
-/// Response channel capacity. A whole batch is published before any response is read, and each
-/// alert can produce two responses.
+/// The capacity of the `responses` queue. A whole batch is published before any response is read,
+/// and each alert can produce two responses.
 const RESPONSES_MAX: usize = 2_048;
 
 struct ResponseForwarder(mpsc::Sender<Response>);
 
 impl ResponseForwarder {
     async fn forward(&self, response: Response) {
-        // This fails only if the batch has already failed and the channel is closed.
+        // This fails only if the receiving half was dropped, which means that the batch has already
+        // failed.
         drop(self.0.send(response).await);
     }
 }

@@ -67,7 +67,7 @@ async fn alerts_are_confirmed_by_the_broker_with_server() {
     // Warm up the broker. Its first connection is slow, and the archive could time out.
     let (_connection, channel) = open_channel(port).await;
 
-    // Delivery fails first because the password is wrong, then because there is no queue.
+    // Delivery first fails because the password is wrong, and then because there is no queue.
     let error = store_examples(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("check username, password_file"), "{error}");
     std::fs::write(&password_file, "guest").unwrap();

@@ -14,8 +14,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use crate::receivers::endpoint::{Connection, Endpoint};
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 
-/// Timeout for a batch, including connection setup.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// Includes connection setup.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum response size. Responses contain only a status or an error.
 const RESPONSE_BYTES_MAX: u64 = 4096;
@@ -83,17 +83,17 @@ impl RedisArchive {
             None => self.connect().await?,
         };
 
-        let documents = alerts
+        let alert_arguments = alerts
             .iter()
             .flat_map(|alert| [alert.alert_id.to_string(), alert.to_json()]);
-        let documents: Vec<String> = documents.collect();
+        let alert_arguments: Vec<String> = alert_arguments.collect();
         // In Redis Cluster, the hash tag puts the ID set on the same node as the stream.
         let ids_key = format!("{{{}}}:last_batch", self.key);
         let max_length = self.max_length.to_string();
 
         // The script takes two keys, the maximum length, and then each alert's ID and JSON.
         let mut command = vec!["EVAL", ADD_ALERTS, "2", &self.key, &ids_key, &max_length];
-        command.extend(documents.iter().map(String::as_str));
+        command.extend(alert_arguments.iter().map(String::as_str));
         send(&mut connection, &command).await?;
 
         *self.connection.lock() = Some(connection);
@@ -137,7 +137,7 @@ impl Receiver for RedisArchive {
     }
 
     fn timeout(&self) -> Duration {
-        TIMEOUT
+        BATCH_TIMEOUT
     }
 }
 

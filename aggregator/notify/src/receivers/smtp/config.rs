@@ -41,8 +41,8 @@ pub(crate) struct SmtpConfig {
     pub(super) oauth2: Option<OAuthOptions>,
     /// TLS mode. Default: `implicit` for port 465, `starttls` for other ports.
     pub(super) tls: Option<Encryption>,
-    /// Subject template. Default: the priority, rule and host. These are the same in every
-    /// notification for a finding, so email clients thread them together.
+    /// Subject template. Default: the priority, rule and host. The default subject is the same for
+    /// every email about a finding, so email clients show those emails as one thread.
     pub(super) subject: Option<String>,
 }
 
@@ -125,8 +125,9 @@ impl SmtpConfig {
     }
 }
 
-/// Validates the authentication options: either none, or a username with a password file or OAuth.
-/// The password file is checked here and reread for each login.
+/// Validates the authentication options. Either all must be unset, or the username must be set
+/// along with a password file or an OAuth client. The password file is checked here and reread for
+/// each login.
 fn credentials(
     username: Option<String>,
     password_file: Option<PathBuf>,

@@ -22,8 +22,8 @@ use crate::{DeliveryError, Notifier, Receiver};
 /// delivered. If the attempt times out any later, the outcome is unknown.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Timeout for a whole attempt. Some servers scan the content before replying.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer than [`PREPARE_TIMEOUT`], because some servers scan the message body before replying.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How connections are encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -54,24 +54,29 @@ impl SmtpNotifier {
     async fn connect(&self) -> anyhow::Result<Session<Box<dyn Connection>>> {
         let stream = self.server.connect().await?;
         let address = stream.local_addr()?.ip();
-        let hello = match &self.hello {
+        let ehlo_command = match &self.hello {
             Some(name) => format!("EHLO {name}"),
             None if address.is_ipv4() => format!("EHLO [{address}]"),
             None => format!("EHLO [IPv6:{address}]"),
         };
 
         let mut session = if self.encryption == Encryption::Starttls {
-            let stream = Session::start(stream).await?.starttls(&hello).await?;
+            let stream = Session::start(stream)
+                .await?
+                .starttls(&ehlo_command)
+                .await?;
             Session::resume(self.server.maybe_start_tls(stream).await?)
         } else {
             Session::start(self.server.maybe_start_tls(stream).await?).await?
         };
-        session.log_in(&hello, self.credentials.as_ref()).await?;
+        session
+            .log_in(&ehlo_command, self.credentials.as_ref())
+            .await?;
         Ok(session)
     }
 
-    /// Opens a connection and sends the commands that precede the content: `MAIL FROM`, `RCPT TO`
-    /// and `DATA`.
+    /// Opens a connection and sends the commands that precede the message body: `MAIL FROM`,
+    /// `RCPT TO` and `DATA`.
     async fn prepare(
         &self,
         envelope: &Envelope,
@@ -143,7 +148,7 @@ impl Receiver for SmtpNotifier {
     }
 
     fn timeout(&self) -> Duration {
-        TIMEOUT
+        ATTEMPT_TIMEOUT
     }
 }
 

@@ -15,8 +15,8 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 use crate::receivers::endpoint::Connection;
 use crate::receivers::oauth::OAuthTokenSource;
 
-/// Maximum reply size. RFC 5321 limits a line to 512 bytes, and servers advertise about 15
-/// extensions.
+/// Maximum reply size. RFC 5321 limits a line to 512 bytes. The EHLO reply has one line per
+/// extension, and servers advertise about 15 extensions.
 const REPLY_BYTES_MAX: u64 = 16 * 1024;
 
 /// SMTP AUTH credentials.
@@ -64,8 +64,8 @@ impl<S: Connection> Session<S> {
 
     /// Sends STARTTLS and returns the stream for the handshake. Any buffered plaintext from the
     /// server is discarded.
-    pub(super) async fn starttls(mut self, hello: &str) -> anyhow::Result<S> {
-        self.command(hello).await?.require_ok("EHLO")?;
+    pub(super) async fn starttls(mut self, ehlo_command: &str) -> anyhow::Result<S> {
+        self.command(ehlo_command).await?.require_ok("EHLO")?;
         self.command("STARTTLS").await?.require_ok("STARTTLS")?;
         Ok(self.stream.into_inner())
     }
@@ -80,10 +80,10 @@ impl<S: Connection> Session<S> {
     /// Sends EHLO, then authenticates if there are credentials.
     pub(super) async fn log_in(
         &mut self,
-        hello: &str,
+        ehlo_command: &str,
         credentials: Option<&Credentials>,
     ) -> anyhow::Result<()> {
-        let extensions = self.command(hello).await?.require_ok("EHLO")?;
+        let extensions = self.command(ehlo_command).await?.require_ok("EHLO")?;
         let Some(Credentials { username, secret }) = credentials else {
             return Ok(());
         };
@@ -145,7 +145,7 @@ impl<S: Connection> Session<S> {
         self.read_reply().await
     }
 
-    /// Sends the dot-stuffed message after `DATA`.
+    /// Sends the message, applying dot-stuffing. Call this after `DATA`.
     pub(super) async fn send_message(&mut self, mail: &[u8]) -> io::Result<Reply> {
         for line in mail.split_inclusive(|byte| *byte == b'\n') {
             if line.starts_with(b".") {

@@ -106,8 +106,8 @@ async fn threads_emails_by_finding_with_server() {
         line.trim_start_matches(": ").to_owned()
     };
 
-    // The threading headers match, but each email has its own ID: the notification key, 0x1234 in
-    // the example.
+    // The threading headers match, but each email has its own `Message-ID`, which is built from the
+    // notification key (0x1234 for the first email).
     for name in ["Subject", "In-Reply-To", "References"] {
         assert!(!header(&first, name).is_empty(), "{first}");
         assert_eq!(header(&first, name), header(&second, name));
@@ -221,7 +221,8 @@ async fn reply_code_determines_retry_with_server() {
         return;
     };
 
-    // The test server rejects `reject@` and messages that contain `TOO LARGE`, and defers `defer@`.
+    // The test server rejects the recipient `reject@` and defers `defer@`. It also rejects any
+    // message that contains `TOO LARGE`.
     for (name, to, notification) in [
         (
             "some rejected",
@@ -427,8 +428,8 @@ async fn caches_and_refreshes_oauth_token_with_server() {
     };
     let last_login = || fs::read_to_string(directory.path().join("xoauth2")).unwrap();
 
-    // A token consists of the grant type, the `send` scope and a counter. Both emails use token 0,
-    // so it was cached.
+    // A mock token consists of the grant type, the `send` scope and a counter. Both emails use the
+    // token with counter 0, which shows that it was cached.
     let mut oauth = crate::testing::serve_oauth(directory.path());
     let app_notifier = notifier(&oauth);
     for _ in 0..2 {
@@ -441,9 +442,9 @@ async fn caches_and_refreshes_oauth_token_with_server() {
 
     // With a refresh token, the mock token server issues an access token that contains the refresh
     // token's text. The mail server rejects any token that contains `expired`.
-    let refresh_token = directory.path().join("refresh-token");
-    fs::write(&refresh_token, "expired").unwrap();
-    oauth["refresh_token_file"] = refresh_token.to_str().into();
+    let refresh_token_file = directory.path().join("refresh-token");
+    fs::write(&refresh_token_file, "expired").unwrap();
+    oauth["refresh_token_file"] = refresh_token_file.to_str().into();
     let error = async || {
         notifier(&oauth)
             .deliver(&examples::finding())

@@ -44,8 +44,8 @@ impl Archive for SplunkArchive {
             let lines = alerts.iter().map(|alert| self.event_line(alert)).collect();
             let response = self.post(&self.event_url, lines).await?;
 
-            if let Some(id) = response["ackId"].as_u64() {
-                self.wait_until_indexed(id)
+            if let Some(ack_id) = response["ackId"].as_u64() {
+                self.wait_until_indexed(ack_id)
                     .await
                     .map_err(|error| DeliveryError::retryable(true, error))?;
             }
@@ -72,12 +72,12 @@ impl SplunkArchive {
     }
 
     /// Polls until Splunk has indexed the batch. The caller enforces [`Receiver::timeout`].
-    async fn wait_until_indexed(&self, id: u64) -> Result<(), RequestError> {
+    async fn wait_until_indexed(&self, ack_id: u64) -> Result<(), RequestError> {
         loop {
             tokio::time::sleep(ACK_POLL_INTERVAL).await;
-            let query = json!({"acks": [id]}).to_string();
+            let query = json!({"acks": [ack_id]}).to_string();
             let response = self.post(&self.ack_url, query).await?;
-            if response["acks"][id.to_string()] == true {
+            if response["acks"][ack_id.to_string()] == true {
                 return Ok(());
             }
         }

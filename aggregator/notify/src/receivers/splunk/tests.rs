@@ -11,8 +11,8 @@ use crate::testing::{archive, serve, store_examples};
 
 #[tokio::test]
 async fn waits_for_indexer_ack() {
-    // Responses to ack polls, popped from the end: server restarted (`None`), not yet indexed,
-    // indexed.
+    // Responses to ack polls, popped from the end: first the error that a restarted server returns
+    // (`None`), then "not yet indexed", then "indexed".
     let responses = Arc::new(Mutex::new(vec![Some(true), Some(false), None]));
     let remaining = responses.clone();
     let url = serve(0, move |request, body| {
@@ -45,11 +45,11 @@ async fn waits_for_indexer_ack() {
                 .into_response(),
         }
     });
-    let token = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&token, "secret").unwrap();
+    let token_file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&token_file, "secret").unwrap();
     let options = format!(
         "url: {url}/splunk/services/collector, index: soc, token_file: {}",
-        token.path().display()
+        token_file.path().display()
     );
     let archive = archive("splunk", &options);
 

@@ -11,8 +11,7 @@ use crate::message::slugify;
 use crate::receivers::endpoint::Endpoint;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 
-/// Timeout for a batch.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Counts alerts in one metric.
 #[derive(Debug)]
@@ -48,7 +47,7 @@ impl Receiver for StatsdArchive {
     }
 
     fn timeout(&self) -> Duration {
-        TIMEOUT
+        BATCH_TIMEOUT
     }
 }
 

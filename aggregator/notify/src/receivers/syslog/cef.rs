@@ -4,7 +4,7 @@ use tiercel_alert::{Alert, FieldValue, Priority};
 
 /// Output fields that map to CEF dictionary keys. Other fields keep their names, with
 /// non-alphanumeric characters replaced by `_`.
-const KEYS: [(&str, &str); 6] = [
+const DICTIONARY_KEYS: [(&str, &str); 6] = [
     ("fd.cip", "src"),
     ("fd.sip", "dst"),
     ("proc.name", "sproc"),
@@ -24,13 +24,13 @@ pub(super) fn render(alert: &Alert, id: &str) -> String {
     // severity.
     let mut line = format!(
         "CEF:0|Tiercel|Tiercel|{version}|{rule}|{rule}|{severity}|externalId={} start={milliseconds} cat={}",
-        escape(id),
-        escape(&alert.source)
+        escape_extension(id),
+        escape_extension(&alert.source)
     );
 
     let mut push = |key: &str, value: &str| {
         if !value.is_empty() {
-            line += &format!(" {key}={}", escape(value));
+            line += &format!(" {key}={}", escape_extension(value));
         }
     };
     push("dvchost", &alert.hostname);
@@ -48,7 +48,7 @@ pub(super) fn render(alert: &Alert, id: &str) -> String {
 }
 
 fn extension_key(name: &str) -> String {
-    match KEYS.iter().find(|(field, _)| *field == name) {
+    match DICTIONARY_KEYS.iter().find(|(field, _)| *field == name) {
         Some((_, key)) => (*key).to_owned(),
         None => name.replace(|c: char| !c.is_ascii_alphanumeric(), "_"),
     }
@@ -74,7 +74,7 @@ fn escape_header(text: &str) -> String {
         .replace(char::is_control, " ")
 }
 
-fn escape(text: &str) -> String {
+fn escape_extension(text: &str) -> String {
     let text = text
         .replace('\\', "\\\\")
         .replace('=', "\\=")

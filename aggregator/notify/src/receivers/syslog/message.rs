@@ -15,7 +15,7 @@ const HOSTNAME_CHARS_MAX: usize = 255;
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
 pub(super) enum Format {
-    /// The JSON document.
+    /// The same JSON document that `webhook` and `file` use.
     #[default]
     Json,
     /// ArcSight Common Event Format.
@@ -50,7 +50,8 @@ pub(super) struct MessageFormatter {
 }
 
 impl MessageFormatter {
-    /// Renders a message. `id` identifies the alert or notification, and `json` is its document.
+    /// Renders a message. `id` identifies the alert or notification. `json` is the body if the
+    /// format is [`Format::Json`].
     pub(super) fn render(&self, alert: &Alert, id: &str, json: String) -> String {
         let priority = self.facility as u8 * 8 + alert.priority.number();
         let content = match self.format {

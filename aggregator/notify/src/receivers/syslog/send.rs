@@ -15,8 +15,7 @@ use crate::message::document;
 use crate::receivers::endpoint::Endpoint;
 use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
 
-/// Timeout for a batch.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum UDP payload over IPv4.
 const DATAGRAM_BYTES_MAX: usize = 65_507;
@@ -77,7 +76,8 @@ impl Syslog {
 
         let frame = |message: &String| match self.framing {
             Framing::OctetCounting => format!("{} {message}", message.len()),
-            // A newline in a command line could otherwise be used to forge a message.
+            // Replace newlines, or an attacker could forge a message by putting a newline in a
+            // command line.
             Framing::LineBreak => message.replace(['\n', '\r'], " ") + "\n",
         };
         let frames: String = messages.iter().map(frame).collect();
@@ -109,7 +109,7 @@ impl Receiver for Syslog {
     }
 
     fn timeout(&self) -> Duration {
-        TIMEOUT
+        BATCH_TIMEOUT
     }
 }
 

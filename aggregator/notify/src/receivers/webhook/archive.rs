@@ -7,14 +7,15 @@ use futures::future::BoxFuture;
 use super::destination::Destination;
 use super::message::{Request, Signer};
 use crate::DeliveryError;
-use crate::message::{Template, parse};
+use crate::message::{Template, parse_document};
 use crate::receivers::batches::{Item, ItemError, Service, join_documents, stable_uuid};
 
 #[derive(Debug)]
 pub(crate) struct AlertWebhook {
     pub(crate) destination: Destination,
     pub(crate) signer: Option<Signer>,
-    /// A template that replaces each alert's JSON document.
+    /// If set, each alert is rendered with this template instead of being sent as the default JSON
+    /// document.
     pub(crate) body: Option<Template>,
     /// Alerts per request. If greater than 1, the body is always an array.
     pub(crate) batch_size: usize,
@@ -41,7 +42,7 @@ impl Service for AlertWebhook {
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
             let render = |item: &Item| match &self.body {
-                Some(body) => body.render(&parse(&item.json)),
+                Some(body) => body.render(&parse_document(&item.json)),
                 None => Ok(item.json_with_uuid()),
             };
             let bodies = items.iter().map(render).collect::<Result<Vec<_>, _>>();

@@ -35,18 +35,20 @@ pub(crate) struct WebhookConfig {
     /// File that contains the Standard Webhooks signing secret. To rotate the secret, put the new
     /// and old values on separate lines.
     pub(super) secret_file: Option<PathBuf>,
-    /// JSON body template, such as `{"text": {{ text }}}`. Default: the alert in Falco's format,
-    /// plus a `tiercel` object. Each key in that document is available as a variable. In `notify`
-    /// mode, you can also use `title`, `text`, `fields`, `color`, `link`, `links`, `alert` (the
-    /// whole document) and `alerts` (one document per finding in the group).
+    /// JSON body template, such as `{"text": {{ text }}}`. Default: a document that contains the
+    /// alert in Falco's format, plus a `tiercel` object. Each key in the default document is
+    /// available as a template variable. In `notify` mode, you can also use `title`, `text`,
+    /// `fields`, `color`, `link`, `links`, `alert` (the whole document) and `alerts` (one document
+    /// per finding in a grouped notification).
     pub(super) body: Option<String>,
     /// Template for the `title` variable in `body`.
     pub(super) title: Option<String>,
     /// Template for the `text` variable in `body`.
     pub(super) text: Option<String>,
-    /// Markup language that the service renders. The `title`, `text`, `fields`, `output`,
-    /// `output_fields` and `hostname` variables in `body` are escaped accordingly, so a command
-    /// line can't inject links. `alert` and `alerts` are not escaped. Default: `plain`.
+    /// Markup language that the receiving service renders. The `title`, `text`, `fields`, `output`,
+    /// `output_fields` and `hostname` variables in `body` are escaped accordingly, so an attacker
+    /// can't inject links through a command line. `alert` and `alerts` are not escaped. Default:
+    /// `plain`.
     pub(super) markup: Option<Markup>,
     /// Maximum number of alerts per request in `archive` mode, up to 1000. If greater than 1, the
     /// body is an array. Default: 1.
@@ -86,7 +88,7 @@ impl ReceiverConfig for WebhookConfig {
         let body = self
             .body
             .as_deref()
-            .map(|source| Template::archive_one(source, &Globals::default()));
+            .map(|source| Template::alert_json(source, &Globals::default()));
         let body = body
             .transpose()
             .map_err(|error| OptionError::new("body", error))?;
@@ -128,7 +130,7 @@ impl WebhookConfig {
             client,
             content_type: "application/json".to_owned(),
             id_tokens,
-            error: None,
+            error_template: None,
         })
     }
 

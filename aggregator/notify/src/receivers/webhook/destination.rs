@@ -1,4 +1,5 @@
-//! Sends webhook and preset requests and interprets the responses.
+//! Sends HTTP requests and interprets the responses. Used by `webhook` and by presets, the receiver
+//! types that are defined by templates.
 
 use anyhow::anyhow;
 use serde_json::{Value, json};
@@ -17,9 +18,9 @@ pub(crate) struct Destination {
     pub(crate) client: HttpClient,
     pub(crate) content_type: String,
     pub(crate) id_tokens: Option<IdTokenSource>,
-    /// A template that extracts the error from a 2xx response. Empty output means success. If
-    /// `None`, the API is unknown and response bodies are ignored.
-    pub(crate) error: Option<Template>,
+    /// Extracts the error message from a 2xx response. Empty output means success. If `None`, the
+    /// response format is unknown and response bodies are ignored.
+    pub(crate) error_template: Option<Template>,
 }
 
 impl Destination {
@@ -36,7 +37,7 @@ impl Destination {
             .send(request.header(CONTENT_TYPE, &self.content_type))
             .await?;
 
-        let Some(error_template) = &self.error else {
+        let Some(error_template) = &self.error_template else {
             return Ok(Value::Null);
         };
         let text = read_text(response).await?;

@@ -76,7 +76,7 @@ pub(crate) struct Signer {
 
 /// An error parsing the signing secrets. Never contains a secret.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum SigningKeyError {
+pub(super) enum SigningSecretError {
     #[error("expected one secret, or two during a rotation; found {0}")]
     Count(usize),
     #[error("the secret after `whsec_` is not valid base64")]
@@ -87,11 +87,11 @@ pub(super) enum SigningKeyError {
 
 impl Signer {
     /// Parses one secret per line, either as plain text or as `whsec_` followed by base64.
-    pub(super) fn parse(text: &str) -> Result<Self, SigningKeyError> {
+    pub(super) fn parse(text: &str) -> Result<Self, SigningSecretError> {
         let secrets = text.lines().map(str::trim).filter(|line| !line.is_empty());
-        let keys = secrets.map(parse_key).collect::<Result<Vec<_>, _>>()?;
+        let keys = secrets.map(parse_secret).collect::<Result<Vec<_>, _>>()?;
         if keys.is_empty() || keys.len() > SECRETS_MAX {
-            return Err(SigningKeyError::Count(keys.len()));
+            return Err(SigningSecretError::Count(keys.len()));
         }
         Ok(Self { keys })
     }
@@ -102,15 +102,15 @@ impl Signer {
     }
 }
 
-fn parse_key(line: &str) -> Result<hmac::Key, SigningKeyError> {
+fn parse_secret(line: &str) -> Result<hmac::Key, SigningSecretError> {
     let secret = match line.strip_prefix(ENCODED_SECRET_PREFIX) {
         Some(encoded) => STANDARD
             .decode(encoded)
-            .map_err(|_| SigningKeyError::NotBase64)?,
+            .map_err(|_| SigningSecretError::NotBase64)?,
         None => line.as_bytes().to_vec(),
     };
     if secret.len() < SECRET_BYTES_MIN {
-        return Err(SigningKeyError::TooShort(secret.len()));
+        return Err(SigningSecretError::TooShort(secret.len()));
     }
     Ok(hmac::Key::new(hmac::HMAC_SHA256, &secret))
 }

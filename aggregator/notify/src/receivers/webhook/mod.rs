@@ -1,5 +1,5 @@
-//! Posts notifications or, in archive mode, alerts to a URL as JSON. Headers carry the ID, the
-//! optional signature and a notification's attempt number.
+//! Posts JSON to a URL: notifications by default, or alerts in archive mode. Headers carry the
+//! request ID, an optional signature and, for notifications, the attempt number.
 
 mod archive;
 mod config;

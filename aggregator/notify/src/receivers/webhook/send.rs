@@ -1,4 +1,7 @@
 //! Makes a single attempt to post a notification, a message update or a batch of archived alerts.
+//!
+//! Some services respond to a new message with a *reference*, an identifier that is needed to
+//! update the message or reply to it later.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -23,8 +26,8 @@ pub(crate) struct Webhook<B> {
     pub(crate) body: B,
 }
 
-/// How notifications are rendered, signed and updated, plus the key that verifies the service's
-/// callbacks.
+/// Settings for rendering, signing and updating notifications. `webhook_key` verifies the service's
+/// incoming webhooks.
 #[derive(Debug)]
 pub(crate) struct NotificationBody {
     pub(crate) signer: Option<Signer>,
@@ -114,8 +117,8 @@ fn without_thread(notification: &Notification) -> Notification {
 
 impl Notifier for Webhook<NotificationBody> {
     /// Updates the existing message, replies in its thread, or sends a new message. Returns the
-    /// reference for later notifications about the finding. After a reply, the reference still
-    /// points to the thread's first message.
+    /// reference that later notifications about the finding should use. After a reply, the
+    /// reference still points to the thread's first message.
     fn deliver<'a>(
         &'a self,
         notification: &'a Notification,

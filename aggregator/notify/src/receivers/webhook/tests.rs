@@ -50,13 +50,13 @@ fn serve(respond: fn() -> Response) -> (String, RequestLog) {
 #[tokio::test]
 async fn sends_body_and_headers() {
     let directory = tempfile::tempdir().unwrap();
-    let secret = directory.path().join("secret");
-    fs::write(&secret, "0123456789abcdef\n").unwrap();
+    let secret_path = directory.path().join("secret");
+    fs::write(&secret_path, "0123456789abcdef\n").unwrap();
     let (url, requests) = serve(|| StatusCode::NO_CONTENT.into_response());
     let mut http = http(&url);
     http.headers.insert("X-Team".to_owned(), "blue".to_owned());
     let notifier = WebhookConfig {
-        secret_file: Some(secret),
+        secret_file: Some(secret_path),
         ..WebhookConfig::default()
     }
     .notifier(&http, None)
@@ -155,14 +155,14 @@ async fn action_links_are_optional_and_updates_are_skipped() {
         };
         let notifier = Box::new(config.notifier(&http(&url), Some("https://ui")).unwrap());
         let mut receivers = Receivers::default();
-        receivers.insert_with(
+        receivers.insert_notifier_with(
             "test".to_owned(),
             notifier,
             DeliveryGuarantee::AtLeastOnce,
             action_links,
         );
         receivers
-            .get("test")
+            .notifier("test")
             .unwrap()
             .deliver(&notification)
             .await
@@ -181,7 +181,7 @@ async fn action_links_are_optional_and_updates_are_skipped() {
             ..notification.clone()
         };
         receivers
-            .get("test")
+            .notifier("test")
             .unwrap()
             .deliver(&update)
             .await

@@ -21,14 +21,16 @@ pub(crate) struct UpdateOptions {
     /// The events that trigger an update: `alert` when the finding recurs, and the status changes
     /// `open`, `acknowledged`, `resolved` and `expired`.
     on: Vec<String>,
-    /// The update URL, relative to the URL for new messages. Defaults to the same URL.
+    /// The URL for updates, relative to the URL for new messages. By default, both use the same
+    /// URL.
     #[serde(default)]
     url: String,
-    /// The fields that identify a message, as JSON pointers into the first response.
+    /// The fields that identify a message, as JSON pointers into the response that the service
+    /// returns when the message is created.
     #[serde(default)]
     reference: BTreeMap<String, String>,
     /// Whether the service supports threads. If so, updates that need attention are posted as
-    /// replies to the first message.
+    /// replies to the original message.
     #[serde(default)]
     threads: bool,
 }

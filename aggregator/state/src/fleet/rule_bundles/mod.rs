@@ -23,7 +23,7 @@ const NEEDED_PER_POOL: usize = 3;
 
 /// Time allowed for a promoted bundle to reach the agents and for their results to come back (three
 /// heartbeats).
-const DELIVERY_MS: u64 = 30_000;
+const REPORT_DELAY_MS: u64 = 30_000;
 
 /// A signed bundle and the metadata that drives its rollout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,14 +43,14 @@ pub struct Bundle {
     pub signature: Bytes,
 }
 
-/// A stored bundle.
+/// A stored bundle and the state of its rollout.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Rollout {
     pub bundle: Bundle,
     /// The pool's current version at the time of the push.
-    pub previous: Option<u64>,
+    pub previous_version: Option<u64>,
     /// When the bundle was pushed.
-    pub at: UnixMillis,
+    pub pushed_at: UnixMillis,
     /// Who pushed the bundle.
     pub author: Author,
     /// Which nodes get the bundle.
@@ -101,7 +101,7 @@ pub enum BundleChange {
     RollBack {
         version: u64,
         /// Whether to also roll back all other bundles in the pool.
-        pool: bool,
+        entire_pool: bool,
     },
     /// Stores an agent's report. The action's author identifies the agent.
     Report(BundleReport),
@@ -125,14 +125,15 @@ impl Bundle {
 }
 
 impl Rollout {
-    /// Returns whether a failure on one node still rolls the bundle back. The window is limited so
-    /// that an attacker on one node can't remove established rules from all the others.
+    /// Returns whether the bundle is still in its canary period, during which a failure on one node
+    /// rolls it back everywhere. The period is limited so that an attacker on one node can't remove
+    /// established rules from all the other nodes.
     pub fn is_in_canary_period(&self, now: UnixMillis) -> bool {
         let canary_period_ms = self.bundle.canary_period_ms;
         match self.stage {
             Stage::Canary => true,
             Stage::Promoted(at) => {
-                canary_period_ms > 0 && now < at.plus_ms(canary_period_ms).plus_ms(DELIVERY_MS)
+                canary_period_ms > 0 && now < at.plus_ms(canary_period_ms).plus_ms(REPORT_DELAY_MS)
             }
             Stage::RolledBack(_) => false,
         }
@@ -143,7 +144,11 @@ impl Rollout {
     }
 
     fn applies_to(&self, labels: &Labels) -> bool {
-        let select = |matchers: &Matchers| matchers.iter().all(|matcher| matcher.selects(labels));
+        let select = |matchers: &Matchers| {
+            matchers
+                .iter()
+                .all(|matcher| matcher.matches_node_labels(labels))
+        };
         match self.stage {
             Stage::Canary => select(&self.bundle.selector) && select(&self.bundle.canary),
             Stage::Promoted(_) => select(&self.bundle.selector),
@@ -178,8 +183,8 @@ impl RuleBundles {
     /// Returns the bundle that a node should run, which is the latest in its pool.
     ///
     /// If several pools select the node, the one with the most matchers wins, with ties broken
-    /// alphabetically. Versions are ignored, so pushing a new version never moves nodes to another
-    /// pool.
+    /// alphabetically. Version numbers don't affect which pool wins, so pushing a new version never
+    /// moves nodes to another pool.
     pub fn assigned_to(&self, labels: &Labels) -> Option<&Rollout> {
         self.iter()
             .filter(|rollout| rollout.applies_to(labels))
@@ -229,19 +234,22 @@ impl RuleBundles {
                 rollout.stage = Stage::Promoted(now);
                 Ok(Some(audit_change("promote", version, "")))
             }
-            BundleChange::RollBack { version, pool } => {
+            BundleChange::RollBack {
+                version,
+                entire_pool,
+            } => {
                 let rollout = self.get(version).ok_or(UserActionError::NotFound)?;
                 let selector = rollout.bundle.selector.clone();
 
                 let is_selected = |Rollout { bundle, .. }: &Rollout| {
-                    bundle.version == version || (pool && bundle.selector == selector)
+                    bundle.version == version || (entire_pool && bundle.selector == selector)
                 };
                 let rolled_back = self.roll_back(is_selected, &format!("rolled back by {author}"));
                 if rolled_back == 0 {
                     return Err(UserActionError::Outdated);
                 }
 
-                let details = if pool {
+                let details = if entire_pool {
                     "including all bundles in its pool"
                 } else {
                     ""
@@ -257,7 +265,7 @@ impl RuleBundles {
         let passed: Vec<u64> = self
             .iter()
             .filter(|rollout| rollout.stage == Stage::Canary)
-            .filter(|rollout| now >= rollout.at.plus_ms(rollout.bundle.canary_period_ms))
+            .filter(|rollout| now >= rollout.pushed_at.plus_ms(rollout.bundle.canary_period_ms))
             .map(|rollout| rollout.bundle.version)
             .filter(|version| self.has_passed(*version, agents))
             .collect();
@@ -316,7 +324,7 @@ impl RuleBundles {
             &format!("version {version} was pushed before this version was promoted"),
         );
 
-        let previous = self
+        let previous_version = self
             .current(&bundle.selector)
             .map(|rollout| rollout.bundle.version);
         let stage = if bundle.canary.iter().next().is_some() {
@@ -329,8 +337,8 @@ impl RuleBundles {
             version,
             Rollout {
                 bundle,
-                previous,
-                at: now,
+                previous_version,
+                pushed_at: now,
                 author: author.clone(),
                 stage,
             },

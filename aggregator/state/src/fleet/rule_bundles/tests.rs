@@ -46,7 +46,7 @@ pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
             ada(),
             BundleChange::RollBack {
                 version: number(0),
-                pool: words.contains(&"pool"),
+                entire_pool: words.contains(&"pool"),
             },
         ),
         "trying" => report(BundleResult::Pending),

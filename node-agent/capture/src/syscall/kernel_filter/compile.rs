@@ -1,9 +1,10 @@
 //! Compiles an event type's filter into the lookup tables that the BPF programs use to filter a
 //! syscall.
 //!
-//! A filter is a list of alternatives, and a syscall passes if it satisfies every test in at least
-//! one of them. Each alternative owns some bits in a mask. A table maps each argument or result
-//! value to the mask of alternatives that can still match.
+//! A filter is a list of alternatives, each of which is a list of tests. A syscall passes the
+//! filter if it passes every test in at least one alternative. Each alternative is assigned one or
+//! more bits in a mask. Each table is indexed by one property of the syscall, such as its errno or
+//! an argument, and yields the mask of the alternatives that can still match.
 //!
 //! Tests that the tables can't express are omitted, which only lets more events through.
 
@@ -21,7 +22,7 @@ use super::trigrams::{self, Trigram};
 use crate::kernel_event::CONNECT_INTERRUPTED;
 use crate::syscall::call::Call;
 
-/// `EINPROGRESS`. The socket table treats an in-progress connection as established.
+/// `EINPROGRESS`. The agent tracks an in-progress connection as if it were established.
 const IN_PROGRESS: usize = 115;
 
 /// Number of mask bits to divide among a filter's alternatives. A filter always has fewer
@@ -32,22 +33,22 @@ const BITS_MAX: usize = 31;
 const ACCESS_MODES: u32 = 4;
 
 /// The read and write bits in Falco's open flags.
-const READ_WRITE: u64 = 3;
+const FALCO_READ_WRITE: u64 = 3;
 /// Falco's flag for an open that created the file, which is known only on syscall exit.
-const CREATED: u64 = 0x4000;
+const FALCO_CREATED: u64 = 0x4000;
 /// Falco's overlay layer flags, which don't depend on the call's arguments.
-const LAYERS: u64 = 0x1_8000;
+const FALCO_LAYERS: u64 = 0x1_8000;
 /// `O_CREAT` and the `O_TMPFILE` bit. Creating a file requires one of them.
 const CREATE_FLAGS: u32 = 0o20_000_100;
 
-/// Builds one syscall's filter. Every value starts out allowing all alternatives, and each test
-/// clears its alternative's bits for the values that fail it.
+/// Builds one syscall's filter. Initially, the tables allow every alternative for every value.
+/// Adding a test to an alternative clears the alternative's bits for the values that fail the test.
 pub(super) struct FilterBuilder<'a> {
     call: &'a Call,
     /// Whether successful calls change state that the agent tracks, and so must not be filtered.
     updates_state: bool,
     /// A mask covering every alternative.
-    all: u32,
+    all_alternatives: u32,
     filter: ValueFilter,
     /// Number of used entries in `filter.bits`.
     bit_test_count: usize,
@@ -55,7 +56,7 @@ pub(super) struct FilterBuilder<'a> {
     port_range_count: usize,
     /// Alternatives that require a port.
     port_alternatives: u32,
-    paths: PathTrigrams,
+    trigram_table: PathTrigrams,
     /// Alternatives that require a path that can be tested with trigrams.
     path_alternatives: u32,
 }
@@ -114,8 +115,9 @@ fn path_trigrams(call: &Call, tests: &[KernelTest]) -> Vec<[Trigram; 2]> {
         .unwrap_or_default()
 }
 
-/// Allocates mask bits to alternatives based on their path pattern counts. Each gets one bit, and
-/// each remaining bit goes to the alternative with the most patterns per bit.
+/// Returns how many mask bits each alternative gets, given its number of path patterns. Every
+/// alternative gets one bit, and each remaining bit goes to the alternative with the most patterns
+/// per bit.
 fn allocate_bits(pattern_counts: &[usize]) -> Vec<usize> {
     let mut widths = vec![1; pattern_counts.len()];
     for _ in widths.len()..BITS_MAX {
@@ -129,45 +131,45 @@ fn allocate_bits(pattern_counts: &[usize]) -> Vec<usize> {
 }
 
 impl<'a> FilterBuilder<'a> {
-    /// Creates a filter that passes every call. `bits` is the total number of mask bits allocated
-    /// to the alternatives.
+    /// Creates a filter that passes every call. `bit_count` is the total number of mask bits
+    /// allocated to the alternatives.
     ///
-    /// The port and path tables start empty because no alternative requires a port or path yet.
+    /// The port and trigram tables start empty because no alternative requires a port or path yet.
     /// Table sizes are fixed by the BPF programs.
-    fn new(call: &'a Call, bits: usize, updates_state: bool) -> Self {
-        let all = (1 << bits) - 1;
+    fn new(call: &'a Call, bit_count: usize, updates_state: bool) -> Self {
+        let all_alternatives = (1 << bit_count) - 1;
         let filter = ValueFilter {
-            by_errno: [all; 160],
-            by_choice: [all; 64],
+            by_errno: [all_alternatives; 160],
+            by_choice: [all_alternatives; 64],
             bits: [BitTest {
                 any: u32::MAX,
-                otherwise: all,
+                otherwise: all_alternatives,
             }; 4],
             ports: [PortRange {
                 first: 0,
                 last: 0,
                 alternatives: 0,
             }; 16],
-            without_port: all,
+            without_port: all_alternatives,
             in_containers: 0,
-            without_path: all,
+            without_path: all_alternatives,
             choice: ARGUMENT_NONE,
             bits_argument: ARGUMENT_NONE,
             trigrams: 0,
         };
-        let paths = PathTrigrams {
+        let trigram_table = PathTrigrams {
             alternatives: [0; 4096],
         };
 
         Self {
             call,
             updates_state,
-            all,
+            all_alternatives,
             filter,
             bit_test_count: 0,
             port_range_count: 0,
             port_alternatives: 0,
-            paths,
+            trigram_table,
             path_alternatives: 0,
         }
     }
@@ -197,7 +199,7 @@ impl<'a> FilterBuilder<'a> {
                 self.restrict_descriptor(alternative, ranges);
             }
             KernelTest::Number(Quantity::DescriptorKind, ranges) if is_open(self.call) => {
-                self.restrict_kind(alternative, ranges);
+                self.restrict_file_type(alternative, ranges);
             }
             KernelTest::Number(Quantity::InContainer, ranges) if !ranges.contains(0) => {
                 self.filter.in_containers |= alternative;
@@ -208,16 +210,16 @@ impl<'a> FilterBuilder<'a> {
             KernelTest::Bits {
                 parameter: "flags",
                 table,
-                any,
+                mask,
             } if is_open(self.call) && table.is_none_or(|table| table == FILE_FLAGS) => {
-                if let Some(bits) = open_bits(*any) {
-                    self.require_bits(alternative, self.call.open_flags(), bits);
+                if let Some(bits) = open_bits(*mask) {
+                    self.require_bits(alternative, self.call.open_flags_position(), bits);
                 }
             }
             KernelTest::Bits {
                 parameter: "mode",
                 table: Some(table),
-                any,
+                mask,
             } if *table == CHMOD_MODE => {
                 // The mode is the third argument to fchmodat, and the second otherwise.
                 let position = if self.call.kind == kinds::FCHMODAT {
@@ -225,7 +227,7 @@ impl<'a> FilterBuilder<'a> {
                 } else {
                     1
                 };
-                if let Ok(any) = u32::try_from(*any) {
+                if let Ok(any) = u32::try_from(*mask) {
                     self.require_bits(alternative, position, any);
                 }
             }
@@ -247,8 +249,9 @@ impl<'a> FilterBuilder<'a> {
             }
         }
 
-        // `by_errno` has only one row for success. `by_choice` can distinguish successful results,
-        // unless it is already used for an argument.
+        // `by_errno` has a single entry for all successful results. `by_choice`, which is indexed
+        // by either the result or one argument, can tell them apart unless it is already used for
+        // an argument.
         if !self.updates_state && [ARGUMENT_NONE, CHOICE_RESULT].contains(&self.filter.choice) {
             self.filter.choice = CHOICE_RESULT;
             self.restrict_choices(alternative, |result| ranges.contains(result));
@@ -271,14 +274,16 @@ impl<'a> FilterBuilder<'a> {
 
     /// Restricts an alternative to opens of the file types in `ranges`. Failed opens still pass
     /// because their file type is unknown.
-    fn restrict_kind(&mut self, alternative: u32, ranges: &Ranges) {
+    fn restrict_file_type(&mut self, alternative: u32, ranges: &Ranges) {
         let allows_files = contains_kind(ranges, FdKind::File);
         let allows_directories = contains_kind(ranges, FdKind::Directory);
         match (allows_files, allows_directories) {
             (false, false) => self.filter.by_errno[0] &= !alternative,
-            (true, false) => {
-                self.require_bits(alternative, self.call.open_flags(), BIT_NOT_DIRECTORY)
-            }
+            (true, false) => self.require_bits(
+                alternative,
+                self.call.open_flags_position(),
+                BIT_NOT_DIRECTORY,
+            ),
             (_, true) => {}
         }
     }
@@ -293,10 +298,10 @@ impl<'a> FilterBuilder<'a> {
             _ => return,
         };
 
-        // `by_choice` can test only one value. An argument is more selective than the result, so it
-        // takes precedence.
+        // `by_choice` can't be indexed by both the result and an argument. The argument is more
+        // selective, so it takes precedence.
         if self.filter.choice == CHOICE_RESULT {
-            self.filter.by_choice = [self.all; 64];
+            self.filter.by_choice = [self.all_alternatives; 64];
         }
         self.filter.choice = 0;
 
@@ -306,12 +311,12 @@ impl<'a> FilterBuilder<'a> {
         });
     }
 
-    /// Clears an alternative from each `by_choice` row whose value fails `contains`. The last row
-    /// is a catch-all, so it keeps every alternative.
-    fn restrict_choices(&mut self, alternative: u32, contains: impl Fn(i64) -> bool) {
+    /// Clears an alternative from each `by_choice` entry whose index fails `is_allowed`. The last
+    /// entry is a catch-all, so it keeps every alternative.
+    fn restrict_choices(&mut self, alternative: u32, is_allowed: impl Fn(i64) -> bool) {
         let last = self.filter.by_choice.len() - 1;
         for (value, passing) in (0..).zip(&mut self.filter.by_choice[..last]) {
-            if !contains(value) {
+            if !is_allowed(value) {
                 *passing &= !alternative;
             }
         }
@@ -334,7 +339,7 @@ impl<'a> FilterBuilder<'a> {
         } else if let Some(free) = self.filter.bits.get_mut(self.bit_test_count) {
             *free = BitTest {
                 any,
-                otherwise: self.all & !alternative,
+                otherwise: self.all_alternatives & !alternative,
             };
             self.bit_test_count += 1;
         }
@@ -344,7 +349,7 @@ impl<'a> FilterBuilder<'a> {
     /// address changes neither the name nor the state of its socket.
     fn require_address(&mut self, alternative: u32) {
         let position = match self.call.kind {
-            kinds::SENDTO | kinds::RECVFROM => self.call.address(),
+            kinds::SENDTO | kinds::RECVFROM => self.call.address_position(),
             kinds::SENDMSG | kinds::RECVMSG => CHOICE_MESSAGE_ADDRESS,
             _ => return,
         };
@@ -401,7 +406,7 @@ impl<'a> FilterBuilder<'a> {
             .filter(|bit| bit & alternative != 0)
             .cycle();
         for (pair, bit) in pairs.into_iter().zip(bits) {
-            trigrams::add(&mut self.paths, pair, bit);
+            trigrams::add(&mut self.trigram_table, pair, bit);
         }
     }
 
@@ -410,12 +415,12 @@ impl<'a> FilterBuilder<'a> {
     fn finish(mut self) -> Option<(ValueFilter, Option<Box<PathTrigrams>>)> {
         // A call that updates state always passes if it succeeded (errno 0) or is in progress.
         if self.updates_state {
-            self.filter.by_errno[0] = self.all;
-            self.filter.by_errno[IN_PROGRESS] = self.all;
+            self.filter.by_errno[0] = self.all_alternatives;
+            self.filter.by_errno[IN_PROGRESS] = self.all_alternatives;
         }
         if self.call.kind == kinds::CONNECT {
-            // Events report these errors as a connection in progress, so they pass wherever
-            // EINPROGRESS passes.
+            // An interrupted `connect` is reported as in progress, so its errors must pass wherever
+            // `EINPROGRESS` passes.
             let in_progress = self.filter.by_errno[IN_PROGRESS];
             for (errno, passing) in (0_i64..).zip(&mut self.filter.by_errno) {
                 if CONNECT_INTERRUPTED.contains(&-errno) {
@@ -425,13 +430,13 @@ impl<'a> FilterBuilder<'a> {
         }
 
         // A call without a path or port can match only the alternatives that do not require one.
-        self.filter.without_path = self.all & !self.path_alternatives;
-        self.filter.without_port = self.all & !self.port_alternatives;
+        self.filter.without_path = self.all_alternatives & !self.path_alternatives;
+        self.filter.without_port = self.all_alternatives & !self.port_alternatives;
         let tests_choice = self
             .filter
             .by_choice
             .iter()
-            .any(|passing| *passing != self.all);
+            .any(|passing| *passing != self.all_alternatives);
         if !tests_choice {
             self.filter.choice = ARGUMENT_NONE;
         }
@@ -447,7 +452,7 @@ impl<'a> FilterBuilder<'a> {
             return None;
         }
 
-        let trigrams = (self.path_alternatives != 0).then(|| Box::new(self.paths));
+        let trigrams = (self.path_alternatives != 0).then(|| Box::new(self.trigram_table));
         Some((self.filter, trigrams))
     }
 }
@@ -503,7 +508,7 @@ fn has_value_at_least(ranges: &Ranges, minimum: i64) -> bool {
 /// of the Falco flags in `any`, and an open can match only if it has one of the returned bits.
 /// Returns `None` if a flag in `any` doesn't depend on the call's arguments.
 fn open_bits(any: u64) -> Option<u32> {
-    if any & LAYERS != 0 {
+    if any & FALCO_LAYERS != 0 {
         return None;
     }
 
@@ -514,7 +519,7 @@ fn open_bits(any: u64) -> Option<u32> {
 
     // The BPF program encodes access mode `n` (such as `O_RDWR`) as bit `n`.
     for mode in 0..ACCESS_MODES {
-        if tested_flags(mode) & READ_WRITE != 0 {
+        if tested_flags(mode) & FALCO_READ_WRITE != 0 {
             bits |= 1 << mode;
         }
     }
@@ -522,7 +527,7 @@ fn open_bits(any: u64) -> Option<u32> {
     // Check the remaining kernel flags one bit at a time. A bit matters if it sets a tested flag on
     // its own, or if clearing it removes one. The second case catches multi-bit flags such as
     // `O_TMPFILE`.
-    let tested_non_mode_flags = |flags: u32| tested_flags(flags) & !READ_WRITE;
+    let tested_non_mode_flags = |flags: u32| tested_flags(flags) & !FALCO_READ_WRITE;
     let all_non_mode_bits = !(ACCESS_MODES - 1);
     // Skip the bit after the access modes, which is `BIT_NOT_DIRECTORY`.
     for position in ACCESS_MODES + 1..u32::BITS {
@@ -536,7 +541,7 @@ fn open_bits(any: u64) -> Option<u32> {
     }
 
     // File creation is known only after the call, but it requires one of `CREATE_FLAGS`.
-    if any & CREATED != 0 {
+    if any & FALCO_CREATED != 0 {
         bits |= CREATE_FLAGS;
     }
     Some(bits)
@@ -562,7 +567,7 @@ mod tests {
             (Some(0o100), Some(0o20_200_000))
         );
         assert_eq!(
-            (open_bits(CREATED), open_bits(LAYERS)),
+            (open_bits(FALCO_CREATED), open_bits(FALCO_LAYERS)),
             (Some(CREATE_FLAGS), None)
         );
     }

@@ -1,10 +1,12 @@
 //! Kernel filters, which discard syscalls that no rule can match before an event is captured.
 //!
-//! Detection derives a filter for each event type from the rules
-//! ([`tiercel_detection::kernel_filter`]). This module compiles those filters into lookup tables
-//! for the BPF programs (`value_filter.h`, `path_filter.h`). The tables have one entry per argument
-//! or result value, with bits for each alternative in the condition. A syscall is discarded only if
-//! it can't match any rule and doesn't change state that the agent tracks.
+//! [`tiercel_detection::kernel_filter`] derives a filter for each event type from the rules. This
+//! module compiles those filters into lookup tables, in which the BPF programs (`value_filter.h`,
+//! `path_filter.h`) look up a syscall's arguments and result. Paths are looked up by their trigrams
+//! (three-byte substrings). See the `compile` module for the table format.
+//!
+//! A syscall is discarded only if it can't match any rule and doesn't change state that the agent
+//! tracks.
 
 mod compile;
 mod trigrams;
@@ -19,30 +21,30 @@ use super::call::Call;
 /// The filters for the captured syscalls.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SyscallFilters {
-    /// The system call numbers, in the same order as `filters`.
-    numbers: Vec<u16>,
+    /// The syscall that each entry in `filters` applies to.
+    syscall_numbers: Vec<u16>,
     filters: Vec<ValueFilter>,
     /// Deduplicated trigram tables. Related syscalls usually share one.
-    trigrams: Vec<Box<PathTrigrams>>,
+    trigram_tables: Vec<Box<PathTrigrams>>,
     /// Literal paths from the rules. The files at these paths must be recognized even when accessed
     /// under another name.
-    paths: Vec<Text>,
+    literal_paths: Vec<Text>,
 }
 
 impl SyscallFilters {
-    /// Builds filters for the given syscalls. Once the maps are full, the remaining syscalls are
-    /// left unfiltered.
+    /// Builds filters for the given syscalls. If the filters don't all fit in the BPF maps, the
+    /// remaining syscalls are left unfiltered.
     pub(crate) fn new<'a>(calls: impl Iterator<Item = &'a Call>, rules: &RuleSet) -> Self {
         let kind_filters = rules.value_filters();
         let calls: Vec<&Call> = calls.collect();
 
-        // If a rule tests whether a socket's name changed, `connect` events depend on earlier calls
-        // on that socket.
+        // The agent must track socket state if any of these syscalls' events depend on it, or if a
+        // rule uses `fd.name_changed`, which makes `connect` events depend on it too.
         let tracks_sockets = calls.iter().any(|call| compile::uses_socket_state(call))
             || rules.uses_field(|field| field == FieldId::FdNameChanged);
 
         let mut result = Self {
-            paths: rules.literal_paths().into_iter().collect(),
+            literal_paths: rules.literal_paths().into_iter().collect(),
             ..Self::default()
         };
         for call in calls {
@@ -55,37 +57,40 @@ impl SyscallFilters {
         result
     }
 
-    /// Returns a copy with only the paths. They are needed even without filtering, because events
-    /// for their files get reserved ring buffer space.
-    pub(crate) fn only_paths(&self) -> Self {
+    /// Returns a copy that keeps the literal paths but has no filters. The paths are needed even
+    /// without filtering, because ring buffer space is reserved for events on those files.
+    pub(crate) fn without_filters(&self) -> Self {
         Self {
-            paths: self.paths.clone(),
+            literal_paths: self.literal_paths.clone(),
             ..Self::default()
         }
     }
 
     fn add(&mut self, number: u16, mut filter: ValueFilter, trigrams: Option<Box<PathTrigrams>>) {
         if let Some(trigrams) = trigrams {
-            let existing = self.trigrams.iter().position(|known| *known == trigrams);
+            let existing = self
+                .trigram_tables
+                .iter()
+                .position(|known| *known == trigrams);
             let index = existing.unwrap_or_else(|| {
-                self.trigrams.push(trigrams);
-                self.trigrams.len() - 1
+                self.trigram_tables.push(trigrams);
+                self.trigram_tables.len() - 1
             });
             filter.trigrams = u16::try_from(index + 1).unwrap_or_default();
         }
 
         // The filters must fit into half of each BPF map. The other half is for the next reload.
         if self.filters.len() < VALUE_FILTERS_MAX as usize / 2
-            && self.trigrams.len() <= TRIGRAMS_MAX as usize / 2
+            && self.trigram_tables.len() <= TRIGRAMS_MAX as usize / 2
         {
-            self.numbers.push(number);
+            self.syscall_numbers.push(number);
             self.filters.push(filter);
         }
     }
 
     /// Returns the index of a syscall's filter.
     pub(crate) fn index_of(&self, number: u16) -> Option<u16> {
-        self.numbers
+        self.syscall_numbers
             .iter()
             .position(|candidate| *candidate == number)
             .and_then(|index| u16::try_from(index).ok())
@@ -102,12 +107,12 @@ impl SyscallFilters {
         })
     }
 
-    pub(crate) fn trigrams(&self) -> &[Box<PathTrigrams>] {
-        &self.trigrams
+    pub(crate) fn trigram_tables(&self) -> &[Box<PathTrigrams>] {
+        &self.trigram_tables
     }
 
     /// Returns the literal paths from the rules.
-    pub(crate) fn paths(&self) -> &[Text] {
-        &self.paths
+    pub(crate) fn literal_paths(&self) -> &[Text] {
+        &self.literal_paths
     }
 }

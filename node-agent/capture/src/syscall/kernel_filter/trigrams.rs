@@ -1,5 +1,5 @@
-//! Extracts trigrams from the rules' path patterns, so that a BPF program can test many patterns in
-//! one pass over a path.
+//! Extracts trigrams (three-byte substrings) from the rules' path patterns, so that a BPF program
+//! can test many patterns in one pass over a path.
 
 use std::sync::LazyLock;
 
@@ -39,8 +39,8 @@ const HASH_BITS: u32 = 12;
 /// components from leaf to root, so a trigram can't span two components.
 pub(super) type Trigram = [u8; 3];
 
-/// Returns two trigrams per pattern that every matching path must contain. Returns `None` if any
-/// pattern is too short or isn't a string comparison.
+/// For each pattern, returns two trigrams that a path must contain to match it. Returns `None` if
+/// any pattern is too short or isn't a string comparison.
 pub(super) fn for_patterns(patterns: &PathPatterns) -> Option<Vec<[Trigram; 2]>> {
     if patterns.has_top_level() {
         return None;
@@ -92,8 +92,9 @@ fn frequency(trigram: &[u8]) -> (usize, usize) {
     (occurrences, byte_occurrences)
 }
 
-/// Adds an alternative that requires both trigrams.
-pub(super) fn add(table: &mut PathTrigrams, trigrams: [Trigram; 2], alternative: u32) {
+/// Adds a pattern to the table by setting the bits of `mask` in the entries for both of its
+/// trigrams.
+pub(super) fn add(table: &mut PathTrigrams, trigrams: [Trigram; 2], mask: u32) {
     // The BPF program sees a NUL instead of a slash at both ends of a user-supplied path, and
     // between components when it walks a path from leaf to root. Add both forms.
     let forms = |byte| [byte, if byte == b'/' { 0 } else { byte }];
@@ -102,7 +103,7 @@ pub(super) fn add(table: &mut PathTrigrams, trigrams: [Trigram; 2], alternative:
     for ([first, second, third], shift) in trigrams.into_iter().zip([0, u32::BITS]) {
         for first in forms(first) {
             for third in forms(third) {
-                table.alternatives[hash([first, second, third])] |= u64::from(alternative) << shift;
+                table.alternatives[hash([first, second, third])] |= u64::from(mask) << shift;
             }
         }
     }

@@ -1,7 +1,8 @@
-//! Runs `getent` in a worker that is chrooted into the host's root directory.
+//! Runs `getent` in a worker process (`tiercel-names`) that is chrooted into the host's root
+//! directory.
 //!
 //! The agent doesn't load the host's NSS modules itself, because they can hang or crash, and
-//! because a containerized agent uses a different C library than they were built for.
+//! because they were built for the host's C library, which a containerized agent doesn't use.
 
 use std::io;
 use std::process::Stdio;

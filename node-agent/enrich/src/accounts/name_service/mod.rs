@@ -1,8 +1,8 @@
 //! Resolves host users and groups from non-file NSS sources, such as LDAP, SSSD and OS Login.
 //!
-//! A lookup can take seconds, so callers only read a cache, which a background thread fills by
-//! running `getent`. Overflow policy: IDs that don't fit in the queue are counted and left
-//! unresolved.
+//! A lookup can take seconds, so callers only read a cache. Cache misses are queued for a
+//! background thread that runs `getent`. Overflow policy: IDs that don't fit in the queue are
+//! counted and left unresolved.
 
 pub(crate) mod getent;
 
@@ -57,8 +57,8 @@ struct CacheEntry {
 }
 
 impl NameService {
-    /// Starts the lookup thread. On failure, logs a warning and leaves the agent with only the
-    /// host's account files.
+    /// Starts the lookup thread. If that fails, a warning is logged and names are resolved only
+    /// from the host's account files.
     pub fn start() {
         let (requests, receiver) = sync_channel(REQUESTS_MAX);
         let service = INSTANCE.get_or_init(|| Self {
@@ -125,10 +125,10 @@ impl NameService {
     /// The lookup thread's main loop. Handles one request at a time.
     fn run(&self, receiver: &Receiver<AccountId>) {
         let mut worker = Worker::start(Role::Names);
-        let mut failed = None;
-        while let Some(id) = next_request(receiver, failed) {
+        let mut failed_id = None;
+        while let Some(id) = next_request(receiver, failed_id) {
             let response = getent::look_up(&mut worker, id);
-            failed = response.is_err().then_some(id);
+            failed_id = response.is_err().then_some(id);
 
             let error = response.as_ref().err();
             let problem = error.map(|error| format!("user names may be missing: {error}"));
@@ -175,11 +175,11 @@ impl NameService {
     }
 }
 
-/// Waits for the next ID to look up. Retries `failed` if no request arrives within
+/// Waits for the next ID to look up. Retries `failed_id` if no request arrives within
 /// [`RETRY_INTERVAL`].
-fn next_request(receiver: &Receiver<AccountId>, failed: Option<AccountId>) -> Option<AccountId> {
-    match failed {
-        Some(failed) => Some(receiver.recv_timeout(RETRY_INTERVAL).unwrap_or(failed)),
+fn next_request(receiver: &Receiver<AccountId>, failed_id: Option<AccountId>) -> Option<AccountId> {
+    match failed_id {
+        Some(id) => Some(receiver.recv_timeout(RETRY_INTERVAL).unwrap_or(id)),
         None => receiver.recv().ok(),
     }
 }

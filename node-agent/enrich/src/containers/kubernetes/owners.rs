@@ -21,8 +21,8 @@ use crate::containers::describe::convert_labels;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often to request the server's version as a health check. The watch alone would take minutes
-/// to detect a hung server.
+/// How often to request the server's version as a health check. The pod watch alone would take
+/// minutes to detect a hung server.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How long an object is cached, before jitter.
@@ -41,8 +41,8 @@ struct OwnerKind {
     resource: &'static str,
 }
 
-/// Owner kinds that must be fetched because rules can read their labels or their own owners. For
-/// all other kinds, the owner reference is enough.
+/// Owner kinds that must be fetched, because rules can read their labels or because they can have
+/// an owner of their own. For all other kinds, the owner reference is enough.
 const FETCHED_KINDS: [OwnerKind; 4] = [
     OwnerKind {
         api_version: "apps/v1",
@@ -71,7 +71,7 @@ const FETCHED_KINDS: [OwnerKind; 4] = [
 const OWNER_DEPTH_MAX: usize = 2;
 
 /// An object's URL path segments and, if known, its UID.
-type Key = (Vec<String>, String);
+type ObjectKey = (Vec<String>, String);
 
 /// The result of the latest request for one object.
 struct CachedObject {
@@ -86,10 +86,10 @@ struct Owners {
     server: ApiServer,
     /// `None` while the server is unresponsive.
     client: Option<HttpClient>,
-    cache: FxHashMap<Key, CachedObject>,
+    cache: FxHashMap<ObjectKey, CachedObject>,
     /// Entries that no pod has used since `update` last started. Any that remain at the next
     /// `update` are evicted.
-    unused: FxHashMap<Key, CachedObject>,
+    unused: FxHashMap<ObjectKey, CachedObject>,
 }
 
 /// Keeps pod namespaces and owners up to date until the Tokio runtime shuts down.
@@ -185,9 +185,9 @@ impl Owners {
             .get(&["api", "v1", "namespaces", &pod.namespace], unknown_uid)
             .await;
         if let Some(namespace) = &namespace.metadata {
-            objects.push(object("Namespace", namespace));
+            objects.push(convert_object("Namespace", namespace));
         }
-        objects.push(object("Pod", pod));
+        objects.push(convert_object("Pod", pod));
 
         let mut next_owner = controller(pod);
         for depth in 1..=OWNER_DEPTH_MAX {
@@ -195,8 +195,8 @@ impl Owners {
                 break;
             };
 
-            let (owner, is_missing) = self.resolve(&reference, &pod.namespace).await;
-            objects.push(object(&reference.kind, &owner));
+            let (owner, is_missing) = self.resolve_owner(&reference, &pod.namespace).await;
+            objects.push(convert_object(&reference.kind, &owner));
             if is_missing && depth < OWNER_DEPTH_MAX {
                 // The missing owner may have its own owner, so the workload is unknown. This
                 // doesn't matter at the maximum depth, where higher owners are ignored anyway.
@@ -211,9 +211,14 @@ impl Owners {
         objects
     }
 
-    /// Returns an owner's metadata and whether fetching it failed. Falls back to the name and UID
-    /// in `reference` if the owner is unavailable or its kind isn't in `FETCHED_KINDS`.
-    async fn resolve(&mut self, reference: &OwnerReference, namespace: &str) -> (Metadata, bool) {
+    /// Returns an owner's metadata, and whether the owner is missing (it doesn't exist or couldn't
+    /// be fetched). Falls back to the name and UID in `reference` if the owner is missing or its
+    /// kind isn't in `FETCHED_KINDS`.
+    async fn resolve_owner(
+        &mut self,
+        reference: &OwnerReference,
+        namespace: &str,
+    ) -> (Metadata, bool) {
         let from_reference = Metadata {
             name: reference.name.clone(),
             uid: reference.uid.clone(),
@@ -246,7 +251,7 @@ impl Owners {
     /// metadata if the request fails or finds nothing.
     async fn get(&mut self, path: &[&str], uid: &str) -> &CachedObject {
         let segments = path.iter().map(|segment| (*segment).to_owned()).collect();
-        let key: Key = (segments, uid.to_owned());
+        let key: ObjectKey = (segments, uid.to_owned());
         // Reuse the entry from the previous update, if any. New entries start out expired.
         let cached = self.cache.entry(key).or_insert_with_key(|key| {
             self.unused.remove(key).unwrap_or_else(|| CachedObject {
@@ -314,7 +319,7 @@ fn controller(object: &Metadata) -> Option<OwnerReference> {
         .cloned()
 }
 
-fn object(kind: &str, metadata: &Metadata) -> KubernetesObject {
+fn convert_object(kind: &str, metadata: &Metadata) -> KubernetesObject {
     let Metadata {
         name, uid, labels, ..
     } = metadata;

@@ -11,15 +11,15 @@ use super::types::{Pod, PodList, WatchEvent};
 use crate::containers::describe::{ContainerDetails, Labels, convert_labels};
 use crate::containers::image;
 
-/// Maximum number of cached pods; additional pods are ignored. A node runs up to 110 by default,
-/// and about 500 at most.
+/// Maximum number of cached pods; additional pods are ignored. Kubernetes allows 110 pods per node
+/// by default, and the largest nodes run about 500.
 const PODS_MAX: usize = 2_048;
 
 /// The pod cache, written by the watcher and read by container lookups.
 #[derive(Debug, Clone, Default)]
 pub(in crate::containers) struct SharedPods {
     pods: Arc<Mutex<Pods>>,
-    /// Signaled by the watcher on every pod change, to trigger an owner update.
+    /// Signaled by the watcher on every pod change, so that the pods' owners are resolved again.
     pub(super) changed: Arc<Notify>,
 }
 

@@ -13,10 +13,10 @@ pub(super) const COMPONENT: &str = "kubernetes_api";
 pub struct ApiServer {
     /// `https://host[:port]`.
     pub url: Url,
-    pub ca: PathBuf,
+    pub ca_file: PathBuf,
     /// The token file for a service account that can list and watch pods. It is reread before each
     /// request because the token is rotated hourly.
-    pub token: PathBuf,
+    pub token_file: PathBuf,
     /// This node's name in Kubernetes.
-    pub node: String,
+    pub node_name: String,
 }

@@ -134,13 +134,13 @@ fn reads_node_labels_and_watches_pods() {
         tls,
         vec![node, (path(""), list), (path(watch_query), changes)],
     );
-    let token = directory.path().join("token");
-    std::fs::write(&token, "secret\n").unwrap();
+    let token_file = directory.path().join("token");
+    std::fs::write(&token_file, "secret\n").unwrap();
     let server = ApiServer {
         url,
-        ca: directory.path().join("ca.pem"),
-        token,
-        node: "node-7".to_owned(),
+        ca_file: directory.path().join("ca.pem"),
+        token_file,
+        node_name: "node-7".to_owned(),
     };
 
     let pods = SharedPods::default();

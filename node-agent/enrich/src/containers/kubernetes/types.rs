@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-/// Any object, such as a node or an owner.
+/// Any object for which only the metadata is needed, such as a node or a pod's owner.
 #[derive(Debug, Deserialize)]
 pub(super) struct Object {
     pub(super) metadata: Metadata,
@@ -48,7 +48,7 @@ pub(super) struct Status {
 #[serde(default)]
 pub(super) struct Pod {
     pub(super) metadata: Metadata,
-    pub(super) spec: Spec,
+    pub(super) spec: PodSpec,
     pub(super) status: PodStatus,
 }
 
@@ -76,7 +76,7 @@ pub(super) struct OwnerReference {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Spec {
+pub(super) struct PodSpec {
     pub(super) host_network: bool,
     #[serde(rename = "hostPID")]
     pub(super) host_pid: bool,

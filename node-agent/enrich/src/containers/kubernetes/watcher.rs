@@ -26,7 +26,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// Size limits for a pod list and a single watch event. A pod is typically 10 KiB and at most 1.5
 /// MiB.
 const LIST_BYTES_MAX: usize = 64 << 20;
-const LINE_BYTES_MAX: usize = 4 << 20;
+const WATCH_EVENT_BYTES_MAX: usize = 4 << 20;
 
 /// Keeps the pod cache up to date until the Tokio runtime shuts down.
 pub(in crate::containers) async fn watch(server: ApiServer, pods: SharedPods) {
@@ -59,9 +59,10 @@ pub(in crate::containers) async fn watch(server: ApiServer, pods: SharedPods) {
 pub async fn node_labels(server: &ApiServer) -> anyhow::Result<BTreeMap<String, String>> {
     let client = client(server)?;
     // With `resourceVersion=0`, the server responds from its cache.
-    let url = server
-        .url
-        .join(&format!("/api/v1/nodes/{}?resourceVersion=0", server.node))?;
+    let url = server.url.join(&format!(
+        "/api/v1/nodes/{}?resourceVersion=0",
+        server.node_name
+    ))?;
 
     let response = client.send(client.get(url)).await?;
     let node: Object = serde_json::from_str(&read_text(response).await?)?;
@@ -83,7 +84,7 @@ async fn list_and_watch(
     let mut version = list.metadata.resource_version.clone();
     info!(
         pods = list.items.len(),
-        node = server.node,
+        node = server.node_name,
         "watching pods on this node"
     );
     pods.lock().replace(list);
@@ -129,8 +130,8 @@ async fn apply_watch_events(
             pods.changed.notify_one();
         }
 
-        if buffer.len() > LINE_BYTES_MAX {
-            bail!("pod watch event exceeds {LINE_BYTES_MAX} bytes");
+        if buffer.len() > WATCH_EVENT_BYTES_MAX {
+            bail!("pod watch event exceeds {WATCH_EVENT_BYTES_MAX} bytes");
         }
     }
     Ok(version)
@@ -139,8 +140,8 @@ async fn apply_watch_events(
 pub(super) fn client(server: &ApiServer) -> anyhow::Result<HttpClient> {
     let options = HttpOptions {
         url: Some(server.url.to_string()),
-        ca_file: Some(server.ca.clone()),
-        bearer_token_file: Some(server.token.clone()),
+        ca_file: Some(server.ca_file.clone()),
+        bearer_token_file: Some(server.token_file.clone()),
         timeout: Some(humantime::format_duration(RESPONSE_TIMEOUT).to_string()),
         ..HttpOptions::default()
     };
@@ -160,7 +161,10 @@ async fn get_pods(
         .join("/api/v1/pods")
         .context("failed to build the request URL")?;
     url.query_pairs_mut()
-        .append_pair("fieldSelector", &format!("spec.nodeName={}", server.node))
+        .append_pair(
+            "fieldSelector",
+            &format!("spec.nodeName={}", server.node_name),
+        )
         .extend_pairs(query);
 
     // The server closes each watch after `WATCH_SECONDS`, so a connection that lasts longer is

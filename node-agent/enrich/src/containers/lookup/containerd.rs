@@ -16,7 +16,7 @@ use crate::containers::oci_spec::OciSpec;
 const NAMESPACES_MAX: usize = 32;
 
 /// The label where nerdctl stores the container name.
-const NERDCTL_NAME: &str = "nerdctl/name";
+const NERDCTL_NAME_LABEL: &str = "nerdctl/name";
 
 /// Searches all namespaces for a container.
 pub(super) async fn inspect(rpc: &mut Rpc, id: &str) -> anyhow::Result<Option<ContainerDetails>> {
@@ -53,7 +53,7 @@ pub(super) async fn inspect(rpc: &mut Rpc, id: &str) -> anyhow::Result<Option<Co
             .and_then(|found| found.image?.target)
             .map(|target| target.digest)
             .unwrap_or_default();
-        return Ok(Some(describe(container, &digest)));
+        return Ok(Some(container_details(container, &digest)));
     }
     Ok(None)
 }
@@ -66,13 +66,13 @@ pub(super) async fn version(rpc: &mut Rpc) -> anyhow::Result<Option<String>> {
     Ok(version.map(|version| version.version))
 }
 
-fn describe(container: Container, digest: &str) -> ContainerDetails {
+fn container_details(container: Container, digest: &str) -> ContainerDetails {
     let spec = container.spec.unwrap_or_default().value;
     let spec: OciSpec = serde_json::from_slice(&spec).unwrap_or_default();
     let reference = image::parse(&container.image);
     let name = container
         .labels
-        .get(NERDCTL_NAME)
+        .get(NERDCTL_NAME_LABEL)
         .cloned()
         .unwrap_or_else(|| short_id(&container.id).to_owned());
 

@@ -38,16 +38,17 @@ pub(super) async fn inspect(
     )))
 }
 
-/// Caches each Docker daemon's data directory, keyed by socket.
+/// Caches each Docker daemon's data root directory, keyed by socket.
 ///
 /// The directory comes from `/info`, which is slow because Docker runs several subprocesses to
-/// serve it. On a busy host, the request can take longer than the metadata timeout.
+/// serve it. On a busy host, the request can take longer than events are allowed to wait for
+/// container metadata.
 #[derive(Debug, Default)]
 pub(super) struct DataRoots(Mutex<HashMap<PathBuf, PathBuf>>);
 
 impl DataRoots {
     /// Reads a starting container's metadata from the daemon's state files. See [`docker_state`].
-    pub(super) async fn inspect_files(
+    pub(super) async fn inspect_state_files(
         &self,
         socket: &Path,
         id: &str,
@@ -56,7 +57,8 @@ impl DataRoots {
         let cached = self.0.lock().get(socket).cloned();
         let container = match cached.and_then(|root| docker_state::read(&root, id)) {
             Some(container) => Some(container),
-            // The daemon may have restarted with a different data directory.
+            // The data root isn't cached yet, or the daemon may have restarted with a different
+            // one.
             None => docker_state::read(&self.refresh(&client, socket).await?, id),
         };
         let Some(container) = container else {

@@ -1,8 +1,8 @@
 //! Reads the Docker daemon's per-container state files.
 //!
-//! The daemon doesn't respond to requests for a starting container until its first process is
-//! already running. The state files are available right away and have the same metadata, except for
-//! IP addresses.
+//! The daemon doesn't respond to requests about a starting container until the container's first
+//! process is already running. The state files are available right away and have the same metadata,
+//! except for IP addresses.
 
 use std::collections::BTreeMap;
 use std::path::Path;

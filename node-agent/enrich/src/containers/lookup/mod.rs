@@ -1,5 +1,5 @@
-//! Fetches container metadata from the runtimes. Lookups run on a separate thread behind a bounded
-//! queue, so they don't block event processing.
+//! Fetches container metadata from container runtimes. Lookups run on a separate thread behind a
+//! bounded queue, so they don't block event processing.
 
 mod containerd;
 mod cri;
@@ -36,7 +36,7 @@ const REQUESTS_MAX: usize = 4_096;
 
 /// Maximum number of concurrent queries. It is low because runtimes are already busy when many
 /// containers are starting.
-const CONCURRENT_MAX: usize = 8;
+const CONCURRENT_QUERIES_MAX: usize = 8;
 
 /// The backoff schedule. The short delays cover runtimes that register a container after creating
 /// its cgroup, and the long ones cover runtime restarts.
@@ -50,7 +50,7 @@ const RETRY_DELAYS: [Duration; 6] = [
 ];
 
 /// How long to wait before querying Docker for the metadata that isn't in its state files.
-const REMAINDER_DELAY: Duration = Duration::from_secs(1);
+const DOCKER_QUERY_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a failure appears in the agent's health report. This is longer than the container
 /// table's retry interval, so that the warning doesn't flap while the failure persists.
@@ -91,7 +91,8 @@ fn increment(counter: &AtomicU64) {
 struct LookupRequest {
     id: Text,
     engine: Text,
-    /// `None` for a container's first lookup. Otherwise, whether its metadata is already known.
+    /// `None` for a container's first lookup, or `Some(is_known)` for a repeated lookup (see
+    /// [`Lookups::repeat`]).
     repeated: Option<bool>,
 }
 
@@ -120,7 +121,7 @@ impl Lookups {
     pub fn start(options: ContainerOptions) -> io::Result<Self> {
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         // A full update channel blocks the lookup thread, not the event pipeline.
-        let (sender, updates) = mpsc::channel(REQUESTS_MAX + CONCURRENT_MAX);
+        let (sender, updates) = mpsc::channel(REQUESTS_MAX + CONCURRENT_QUERIES_MAX);
         let counters = Arc::new(Counters::default());
 
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -140,7 +141,7 @@ impl Lookups {
             updates: sender,
             pods: pods.clone(),
             docker_roots: docker::DataRoots::default(),
-            query_permits: Semaphore::new(CONCURRENT_MAX),
+            query_permits: Semaphore::new(CONCURRENT_QUERIES_MAX),
         };
 
         thread::Builder::new()
@@ -169,10 +170,12 @@ impl Lookups {
         is_accepted
     }
 
-    /// Queues another lookup for a container, without retries. Returns whether an update will
+    /// Queues another lookup for a container, without retries. If the container's metadata is
+    /// already known, the lookup only checks the runtime's health. Returns whether an update will
     /// follow.
     pub fn repeat(&self, id: &Text, engine: &Text, is_known: bool) -> bool {
-        // Skip health checks for Podman, because every request starts its service on demand.
+        // Skip health checks for Podman, whose API service is started on demand and would be woken
+        // by every check.
         let should_query =
             Engine::Cri.may_serve(engine) || Engine::Podman.may_serve(engine) && !is_known;
         let request = LookupRequest {
@@ -269,7 +272,7 @@ impl LookupContext {
         if partial_details.is_some() {
             // Events don't wait for the remaining metadata, and Docker won't respond until the
             // container has started anyway.
-            tokio::time::sleep(REMAINDER_DELAY).await;
+            tokio::time::sleep(DOCKER_QUERY_DELAY).await;
         }
 
         for attempt in 0..=RETRY_DELAYS.len() {
@@ -288,7 +291,7 @@ impl LookupContext {
                     return partial_details;
                 }
                 // There's no point in retrying without a socket, unless the container might still
-                // show up in a pod.
+                // show up in the pod cache.
                 (Outcome::NotFound, _) if sockets.is_empty() && !self.may_be_in_pod(request) => {
                     increment(&self.counters.unknown);
                     return None;
@@ -364,7 +367,11 @@ impl LookupContext {
             if engine != Engine::Docker {
                 continue;
             }
-            match self.docker_roots.inspect_files(&path, &request.id).await {
+            match self
+                .docker_roots
+                .inspect_state_files(&path, &request.id)
+                .await
+            {
                 Ok(Some(details)) => {
                     self.send(request, Some(details.clone()), true).await;
                     return Some(details);

@@ -26,7 +26,8 @@ impl Rpc {
         Ok(Self(Grpc::new(channel)))
     }
 
-    /// Calls `SERVICE/METHOD`; returns `None` if the object or the service does not exist.
+    /// Calls `method`, which has the form `SERVICE/METHOD`. Returns `None` if the requested object
+    /// doesn't exist or the server doesn't implement the method.
     pub(super) async fn call<Req, Resp>(
         &mut self,
         method: &str,

@@ -357,7 +357,13 @@ async fn docker_data_root_is_cached_and_refreshed_on_miss() {
         start_busy_docker(socket.clone(), &root);
     };
     let roots = docker::DataRoots::default();
-    let is_found = async |id| roots.inspect_files(&socket, id).await.unwrap().is_some();
+    let is_found = async |id| {
+        roots
+            .inspect_state_files(&socket, id)
+            .await
+            .unwrap()
+            .is_some()
+    };
 
     start_daemon("old", ID);
     assert!(is_found(ID).await);
@@ -785,6 +791,6 @@ fn containerd_reports_its_version_and_unknown_containers_with_server() {
         .enable_all()
         .build()
         .unwrap();
-    let found = executor.block_on(cri::inspect(&path, ID)).unwrap();
-    assert!(matches!(found, InspectResult::NotFound));
+    let result = executor.block_on(cri::inspect(&path, ID)).unwrap();
+    assert!(matches!(result, InspectResult::NotFound));
 }

@@ -1,5 +1,5 @@
-//! Locates and hashes a process's executable or script. This runs in a worker because filesystems
-//! can hang.
+//! Locates and hashes a process's executable or script. This code runs in a worker process because
+//! filesystems can hang.
 
 use std::fs::{self, File, Metadata};
 use std::io::Read as _;
@@ -35,7 +35,8 @@ const RELIABLE_CTIME_FILESYSTEMS: [u64; 7] = [
 /// Magic numbers for procfs and sysfs, where reads can block or have side effects.
 const KERNEL_FILESYSTEMS: [u64; 2] = [0x9fa0, 0x6265_6572];
 
-/// How many file descriptors to search. Shells keep their script open within this range.
+/// How many file descriptors to search for a deleted script. Shells keep their script open within
+/// this range.
 const SEARCH_FDS_MAX: usize = 256;
 
 pub(crate) const HASH_FILE: Lookup<FileRequest, Result<FileHash, HashError>> = Lookup {
@@ -46,18 +47,18 @@ pub(crate) const HASH_FILE: Lookup<FileRequest, Result<FileHash, HashError>> = L
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FileRequest {
     pub(super) process: Instance,
-    /// Related processes with the same view of the filesystem, through which the file is opened if
-    /// `process` has exited.
+    /// The PIDs of related processes with the same mounts. If `process` has exited, the file is
+    /// opened through one of them.
     pub(super) relatives: Vec<u32>,
     pub(super) mount_namespace: u32,
     pub(super) path: String,
     /// The executable's identity as reported by the kernel; `None` for a script.
-    pub(super) executable: Option<Executable>,
+    pub(super) executable: Option<ExecutableId>,
     pub(super) bytes_max: u64,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Executable {
+pub(super) struct ExecutableId {
     pub(super) inode: u64,
     pub(super) changed_ns: u64,
 }
@@ -105,7 +106,7 @@ fn hash(request: FileRequest) -> Result<FileHash, HashError> {
 /// Opens an executable through `/proc/PID/exe`, which also works for memfds and deleted files. If
 /// the process has since exited or called exec again, falls back to the path, provided that the
 /// file is unchanged.
-fn find_executable(request: &FileRequest, executable: Executable) -> Option<File> {
+fn find_executable(request: &FileRequest, executable: ExecutableId) -> Option<File> {
     let has_inode = |metadata: &Metadata| metadata.ino() == executable.inode;
     let running =
         proc_directory(request.process).and_then(|process| open_regular_file(&process.join("exe")));
@@ -121,9 +122,10 @@ fn find_executable(request: &FileRequest, executable: Executable) -> Option<File
     find_via_other_processes(request).find(|file| file.metadata().is_ok_and(is_unchanged))
 }
 
-/// Resolves the path through other processes with the same mounts. Tries the closest relative
-/// first, since it's the most likely to share the same root. The last resort is any process in the
-/// mount namespace, because a `docker exec` command has no relatives in its container.
+/// Resolves the path through other processes with the same mounts. Tries the most closely related
+/// process first, since it's the most likely to have the same root directory. The last resort is
+/// any process in the mount namespace, because a `docker exec` command has no ancestors in its
+/// container.
 fn find_via_other_processes(request: &FileRequest) -> impl Iterator<Item = File> {
     let relatives = request.relatives.iter().rev();
     let fallback = std::iter::once_with(|| any_process_in(request.mount_namespace)).flatten();
@@ -146,13 +148,13 @@ fn any_process_in(mount_namespace: u32) -> Option<PathBuf> {
 /// Opens a script by path. If the script deleted itself, falls back to the shell's open file
 /// descriptor.
 fn find_script(request: &FileRequest) -> Option<File> {
-    let Some(process) = proc_directory(request.process) else {
+    let Some(proc_dir) = proc_directory(request.process) else {
         return find_via_other_processes(request).next();
     };
 
-    let found = open_in_root(&process, &request.path).or_else(|| {
+    let found = open_in_root(&proc_dir, &request.path).or_else(|| {
         let deleted = format!("{} (deleted)", request.path);
-        let descriptors = fs::read_dir(process.join("fd")).ok()?.flatten();
+        let descriptors = fs::read_dir(proc_dir.join("fd")).ok()?.flatten();
         let mut paths = descriptors.take(SEARCH_FDS_MAX).map(|entry| entry.path());
         open_regular_file(
             &paths
@@ -160,8 +162,9 @@ fn find_script(request: &FileRequest) -> Option<File> {
         )
     });
 
-    // A zombie is still in `/proc` but has no root. The process may also have just exited.
-    if found.is_none() && fs::read_link(process.join("root")).is_err() {
+    // If the process's root directory is gone, the process is a zombie or just exited, so try the
+    // other processes.
+    if found.is_none() && fs::read_link(proc_dir.join("root")).is_err() {
         return find_via_other_processes(request).next();
     }
     found
@@ -172,8 +175,8 @@ fn open_regular_file(path: &Path) -> Option<File> {
 }
 
 /// Opens `path` as seen by a process, given its `/proc` directory.
-fn open_in_root(process: &Path, path: &str) -> Option<File> {
-    let root = open(process.join("root"), PATH_ONLY, Mode::empty()).ok()?;
+fn open_in_root(proc_dir: &Path, path: &str) -> Option<File> {
+    let root = open(proc_dir.join("root"), PATH_ONLY, Mode::empty()).ok()?;
     let within_root = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     require_regular_file(
         openat2(root, path, PATH_ONLY, Mode::empty(), within_root)

@@ -1,11 +1,11 @@
 //! Hashes executables and scripts on demand.
 //!
 //! Hashing a file can take a second, so callers only read a cache. A miss queues a request, which a
-//! small thread pool forwards to a worker. Nothing is hashed until an alert, a rule or the journal
-//! needs it.
+//! small thread pool forwards to a worker process. Nothing is hashed until an alert, a rule or the
+//! journal needs the hash.
 //!
-//! Overflow policy: a file is skipped if the queue is full, the CPU budget is exhausted or its
-//! filesystem is hung. Skipped files are counted.
+//! Overflow policy: a file is skipped if the queue is full, the CPU budget is exhausted or the file
+//! is on a hung filesystem. Skipped files are counted.
 
 pub(crate) mod file;
 
@@ -22,7 +22,7 @@ use tiercel_agent_host::time_budget::TimeBudget;
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{HashedFile, Process, ProcessKey};
 
-use self::file::{Executable, FileHash, FileRequest, HASH_FILE, HashError};
+use self::file::{ExecutableId, FileHash, FileRequest, HASH_FILE, HashError};
 use crate::parameters::pids_sharing_mounts;
 use crate::recent::RecentMap;
 
@@ -41,7 +41,7 @@ const THREADS_MAX: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Hashing is suspended while this many workers are stuck.
-const STUCK_MAX: usize = 8;
+const STUCK_WORKERS_MAX: usize = 8;
 
 /// Workers exit after being idle this long, to free their memory.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -53,8 +53,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// raise an alert, so a single skipped file doesn't raise one.
 const HEALTH_WARNING_TTL: Duration = Duration::from_secs(10);
 
-/// Each hash is charged to the CPU budget at this multiple of its duration, which limits sustained
-/// hashing to 25% of a core.
+/// The time spent hashing a file is multiplied by this factor and charged to the CPU budget, which
+/// limits sustained hashing to 25% of a core.
 const COST_FACTOR: u32 = 4;
 
 /// Limits journal hashing to 5% of a core.
@@ -85,7 +85,7 @@ pub enum Sha256 {
     Missing,
 }
 
-/// Identifies a process's executable or script until its next exec.
+/// Identifies a process's executable or script until the process's next exec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct ExecKey {
     process: ProcessKey,
@@ -95,7 +95,7 @@ struct ExecKey {
 
 /// Identifies one version of an executable, as reported by the kernel at exec time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Version {
+struct ExecutableVersion {
     device: u64,
     inode: u64,
     generation: u32,
@@ -106,7 +106,7 @@ struct Version {
 struct Request {
     exec_key: ExecKey,
     /// `None` for scripts and for processes that started before the agent.
-    version: Option<Version>,
+    version: Option<ExecutableVersion>,
     /// Whether the executable is part of a container image and therefore immutable.
     is_in_image: bool,
     file: FileRequest,
@@ -126,12 +126,12 @@ struct State {
     /// Each result and the time it was cached.
     by_exec: RecentMap<ExecKey, (Sha256, Instant), CACHE_CAPACITY>,
     /// Hashes shared by all processes that run the same executable.
-    by_version: RecentMap<Version, Text, CACHE_CAPACITY>,
+    by_version: RecentMap<ExecutableVersion, Text, CACHE_CAPACITY>,
     threads: usize,
     /// The number of queued and in-flight requests.
     pending: usize,
     /// Workers that timed out, and the filesystems that they're stuck on.
-    stuck: Vec<(Worker, FilesystemId)>,
+    stuck_workers: Vec<(Worker, FilesystemId)>,
     budget: TimeBudget,
 }
 
@@ -179,7 +179,7 @@ impl Hashes {
             return cached;
         }
 
-        let executable = Executable {
+        let executable = ExecutableId {
             inode: process.exe_inode,
             changed_ns: process.exe_changed_at.0,
         };
@@ -234,10 +234,13 @@ impl Hashes {
 }
 
 /// Returns the file's path and both cache keys, or `None` if the process has no such file.
-fn identify(process: &Process, file: HashedFile) -> Option<(&Text, ExecKey, Option<Version>)> {
+fn identify(
+    process: &Process,
+    file: HashedFile,
+) -> Option<(&Text, ExecKey, Option<ExecutableVersion>)> {
     let (path, version) = match (file, &process.script) {
         (HashedFile::Executable, _) if process.exe_inode != 0 => {
-            (&process.exe_path, Version::for_process(process))
+            (&process.exe_path, ExecutableVersion::for_process(process))
         }
         (HashedFile::Script, Some(script)) => (script, None),
         (HashedFile::Executable | HashedFile::Script, _) => return None,
@@ -250,7 +253,7 @@ fn identify(process: &Process, file: HashedFile) -> Option<(&Text, ExecKey, Opti
     Some((path, exec_key, version))
 }
 
-impl Version {
+impl ExecutableVersion {
     fn for_process(process: &Process) -> Option<Self> {
         (process.exe_device != 0).then_some(Self {
             device: process.exe_device,
@@ -271,7 +274,7 @@ impl Request {
 }
 
 impl State {
-    fn cached(&mut self, exec_key: ExecKey, version: Option<Version>) -> Option<Sha256> {
+    fn cached(&mut self, exec_key: ExecKey, version: Option<ExecutableVersion>) -> Option<Sha256> {
         if let Some(digest) = version.and_then(|version| self.by_version.get(&version)) {
             return Some(Sha256::Known(digest.clone()));
         }
@@ -282,13 +285,18 @@ impl State {
 
     /// Returns the current file size limit for a filesystem, or `None` if hashing is suspended.
     fn bytes_max(&mut self, filesystem: FilesystemId) -> Option<u64> {
-        self.stuck.retain(|(worker, _)| worker.is_stuck());
-        if self.stuck.len() >= STUCK_MAX || self.stuck.iter().any(|(_, stuck)| *stuck == filesystem)
+        self.stuck_workers.retain(|(worker, _)| worker.is_stuck());
+        if self.stuck_workers.len() >= STUCK_WORKERS_MAX
+            || self
+                .stuck_workers
+                .iter()
+                .any(|(_, stuck)| *stuck == filesystem)
         {
             return None;
         }
 
-        // The journal's budget refills more slowly, but it allows the same burst as detection's.
+        // Scale the usage so that the journal gets the same burst as detection, despite its higher
+        // cost factor.
         let usage = self.budget.debt(Instant::now()) * COST_FACTOR / self.cost_factor();
         if usage <= BUDGET_SOFT_LIMIT {
             Some(FILE_BYTES_MAX)
@@ -356,7 +364,10 @@ fn handle_request(
     let (result, elapsed) = match worker.call(&HASH_FILE, &request.file, TIMEOUT) {
         Ok(response) => response,
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
-            state.lock().stuck.push((worker, request.filesystem()));
+            state
+                .lock()
+                .stuck_workers
+                .push((worker, request.filesystem()));
             return skipped("timed_out");
         }
         Err(_) => return skipped("failed"),

@@ -25,7 +25,7 @@ pub(super) struct Hostnames(Arc<Shared>);
 struct Shared {
     /// The names that rules read during evaluation. The lock is held only to look up one address or
     /// to replace the map.
-    names: RwLock<NamesByAddress>,
+    names_by_address: RwLock<NamesByAddress>,
     state: Mutex<State>,
     changed: Condvar,
     started: Instant,
@@ -41,7 +41,7 @@ struct State {
 impl Default for Hostnames {
     fn default() -> Self {
         Self(Arc::new(Shared {
-            names: RwLock::default(),
+            names_by_address: RwLock::default(),
             state: Mutex::default(),
             changed: Condvar::new(),
             started: Instant::now(),
@@ -79,7 +79,12 @@ impl Hostnames {
 
     /// Returns the hostnames that currently resolve to `address`.
     pub(super) fn for_address(&self, address: IpAddr) -> Option<Arc<[Text]>> {
-        let names = self.0.names.read().get(&address.to_canonical()).cloned();
+        let names = self
+            .0
+            .names_by_address
+            .read()
+            .get(&address.to_canonical())
+            .cloned();
 
         // Reset the idle timer so that the addresses don't expire. If the lock is contended, a
         // later event will reset the timer.
@@ -94,7 +99,7 @@ impl Hostnames {
 
 impl Shared {
     fn publish(&self, table: &NameTable) {
-        *self.names.write() = table.by_address();
+        *self.names_by_address.write() = table.by_address();
     }
 
     /// The worker loop. Resolves each name when it's due, releasing the lock while doing so.

@@ -1,4 +1,5 @@
-//! Schedules hostname resolution and stores the results.
+//! Stores the addresses of the hostnames used in rules, and decides when the worker thread resolves
+//! each name.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,10 +13,10 @@ use tracing::warn;
 pub(super) type NamesByAddress = FxHashMap<IpAddr, Arc<[Text]>>;
 
 /// The refresh interval after a name's addresses change. Matches Falco.
-const REFRESH_MIN: Duration = Duration::from_secs(10);
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// As in Falco, the refresh interval doubles up to this limit while the addresses are unchanged.
-const REFRESH_MAX: Duration = Duration::from_secs(320);
+const REFRESH_INTERVAL_MAX: Duration = Duration::from_secs(320);
 
 /// If no event uses the table for this long, addresses are dropped and resolution stops. Matches
 /// Falco.
@@ -41,7 +42,7 @@ pub(super) enum NextAction {
 #[derive(Debug, Default)]
 pub(super) struct NameTable {
     names: BTreeMap<Text, NameRecord>,
-    used_at: Duration,
+    last_used_at: Duration,
     expired: bool,
 }
 
@@ -57,7 +58,7 @@ impl NameRecord {
     fn unresolved(now: Duration) -> Self {
         Self {
             addresses: Vec::new(),
-            refresh_interval: REFRESH_MIN,
+            refresh_interval: REFRESH_INTERVAL_MIN,
             due_at: now,
         }
     }
@@ -90,7 +91,7 @@ impl NameTable {
 
     /// Resets the idle timer. Returns whether the worker needs to be woken.
     pub(super) fn mark_used(&mut self, now: Duration) -> bool {
-        self.used_at = now;
+        self.last_used_at = now;
         std::mem::take(&mut self.expired)
     }
 
@@ -100,7 +101,7 @@ impl NameTable {
             return NextAction::Wait(None);
         }
 
-        if now.saturating_sub(self.used_at) >= IDLE_TIMEOUT {
+        if now.saturating_sub(self.last_used_at) >= IDLE_TIMEOUT {
             self.expired = true;
             for record in self.names.values_mut() {
                 *record = NameRecord::unresolved(now);
@@ -139,9 +140,9 @@ impl NameTable {
             .as_ref()
             .is_some_and(|addresses| *addresses != record.addresses);
         record.refresh_interval = if changed {
-            REFRESH_MIN
+            REFRESH_INTERVAL_MIN
         } else {
-            (record.refresh_interval * 2).min(REFRESH_MAX)
+            (record.refresh_interval * 2).min(REFRESH_INTERVAL_MAX)
         };
         record.due_at = now + record.refresh_interval;
         if changed {

@@ -4,8 +4,8 @@ use tiercel_detection::event::flags::*;
 
 use super::flags::*;
 use super::{
-    EventRow, Format::*, ParameterKind::*, event_row as e, parameter as p, with_base as r,
-    with_choices as d, with_names as n,
+    EventRow, Format::*, ParameterKind::*, dynamic_parameter as d, event_row as e, parameter as p,
+    relative_path_parameter as r, with_names as n,
 };
 
 /// Indexed by code. Even codes are enter events, and odd codes are exit events.

@@ -1,5 +1,5 @@
-//! Event types in `.scap` files. A code's meaning never changes, and parameters are only ever
-//! appended.
+//! Tables that describe the event types in `.scap` files. Each type has a numeric code. Across
+//! Falco versions, a code's meaning never changes, and parameters are only ever appended.
 
 mod conversions;
 mod events;
@@ -91,11 +91,11 @@ pub struct ParameterRow {
     /// Output format.
     pub format: Format,
     /// Names of flags or enumeration values.
-    pub names: Option<&'static FlagTable>,
+    pub value_names: Option<&'static FlagTable>,
     /// The possible types of a dynamic value, which carries its own type tag.
-    pub choices: &'static [ParameterRow],
+    pub dynamic_types: &'static [ParameterRow],
     /// For a relative path, the index of the `dirfd` parameter.
-    pub base: Option<usize>,
+    pub dirfd_index: Option<usize>,
 }
 
 // Event type flags, from `ppm_event_flags` in Falco's libraries.
@@ -108,14 +108,14 @@ const OLD_VERSION: u16 = 0x200;
 const LARGE_PAYLOAD: u16 = 0x800;
 const CONVERTER_MANAGED: u16 = 0x1000;
 
-/// An event type.
+/// A row of the event table, which describes one event type.
 #[derive(Debug)]
 pub struct EventRow {
     /// The name that Falco uses.
     pub name: &'static str,
     flags: u16,
     /// Whether the event is a syscall.
-    pub syscall: bool,
+    pub is_syscall: bool,
     pub parameters: &'static [ParameterRow],
 }
 
@@ -144,7 +144,7 @@ impl EventRow {
         self.flags & OLD_VERSION != 0
     }
 
-    /// Returns whether this event type may need converting to the current format.
+    /// Returns whether events of this type may need to be converted to the current format.
     pub(super) fn is_converter_managed(&self) -> bool {
         self.flags & CONVERTER_MANAGED != 0
     }
@@ -193,7 +193,7 @@ pub(super) fn conversion(code: u16, parameter_count: usize) -> Option<&'static C
     candidates.find(|row| usize::from(row.parameter_count) == parameter_count)
 }
 
-/// The index of each code's first conversion.
+/// For each event type code, the index of its first entry in `CONVERSIONS`.
 static FIRST_CONVERSIONS: LazyLock<Vec<usize>> = LazyLock::new(|| {
     let first = |code| conversions::CONVERSIONS.partition_point(|row| usize::from(row.code) < code);
     (0..events::EVENTS.len()).map(first).collect()
@@ -202,13 +202,13 @@ static FIRST_CONVERSIONS: LazyLock<Vec<usize>> = LazyLock::new(|| {
 const fn event_row(
     name: &'static str,
     flags: u16,
-    syscall: bool,
+    is_syscall: bool,
     parameters: &'static [ParameterRow],
 ) -> EventRow {
     EventRow {
         name,
         flags,
-        syscall,
+        is_syscall,
         parameters,
     }
 }
@@ -218,9 +218,9 @@ const fn parameter(name: &'static str, kind: ParameterKind, format: Format) -> P
         name,
         kind,
         format,
-        names: None,
-        choices: &[],
-        base: None,
+        value_names: None,
+        dynamic_types: &[],
+        dirfd_index: None,
     }
 }
 
@@ -231,25 +231,25 @@ const fn with_names(
     names: &'static FlagTable,
 ) -> ParameterRow {
     ParameterRow {
-        names: Some(names),
+        value_names: Some(names),
         ..parameter(name, kind, format)
     }
 }
 
-const fn with_choices(
+const fn dynamic_parameter(
     name: &'static str,
     format: Format,
-    choices: &'static [ParameterRow],
+    dynamic_types: &'static [ParameterRow],
 ) -> ParameterRow {
     ParameterRow {
-        choices,
+        dynamic_types,
         ..parameter(name, ParameterKind::Dynamic, format)
     }
 }
 
-const fn with_base(name: &'static str, base: usize) -> ParameterRow {
+const fn relative_path_parameter(name: &'static str, dirfd_index: usize) -> ParameterRow {
     ParameterRow {
-        base: Some(base),
+        dirfd_index: Some(dirfd_index),
         ..parameter(name, ParameterKind::RelativePath, Format::Decimal)
     }
 }

@@ -14,12 +14,12 @@ use crate::state::CaptureState;
 /// Falco's encoding of `O_DIRECTORY`.
 const OPEN_DIRECTORY: u32 = 0x400;
 /// Falco's encoding of `O_CLOEXEC`.
-const CLOSE_ON_EXEC: u32 = 0x1000;
+const OPEN_CLOEXEC: u32 = 0x1000;
 /// A pidfd's name is this prefix followed by the PID.
 const PIDFD_PREFIX: &str = "/proc/";
 /// Falco's encoding of the `fcntl` commands that duplicate a file descriptor.
-const DUPLICATE: u32 = 1;
-const DUPLICATE_CLOSE_ON_EXEC: u32 = 26;
+const FCNTL_DUPFD: u32 = 1;
+const FCNTL_DUPFD_CLOEXEC: u32 = 26;
 
 /// Falco's placeholder for a path that wasn't recorded.
 const NO_PATH: &str = "<NA>";
@@ -78,8 +78,8 @@ impl<'a> OpenRequest<'a> {
 
         // `creat` takes no flags. `creat_flags` only identifies the overlayfs layer.
         let flags = match call.row.name {
-            "creat" => layer_flags(call.word("creat_flags").unwrap_or(0)),
-            _ => call.word("flags").unwrap_or(0),
+            "creat" => layer_flags(call.unsigned_32("creat_flags").unwrap_or(0)),
+            _ => call.unsigned_32("flags").unwrap_or(0),
         };
         let from_exit = Self {
             name,
@@ -94,7 +94,7 @@ impl<'a> OpenRequest<'a> {
         match enter.text("name") {
             Some(name) if name != NO_PATH => Self {
                 name,
-                flags: enter.word("flags").unwrap_or(0) | from_exit.flags & EXIT_ONLY_FLAGS,
+                flags: enter.unsigned_32("flags").unwrap_or(0) | from_exit.flags & EXIT_ONLY_FLAGS,
                 dirfd: enter.number("dirfd"),
             },
             _ => from_exit,
@@ -133,11 +133,11 @@ pub(super) fn base_directory<'a>(
     state: &'a CaptureState,
     call: Call<'_>,
     path: &str,
-    base: Option<i64>,
+    dirfd: Option<i64>,
 ) -> &'a str {
     const AT_FDCWD: i64 = -100;
     let tid = call.event.tid;
-    match base {
+    match dirfd {
         _ if path.starts_with('/') => "",
         None | Some(AT_FDCWD) => state.threads.cwd(tid),
         Some(fd) => match state
@@ -152,13 +152,13 @@ pub(super) fn base_directory<'a>(
 }
 
 /// Makes `path` absolute if its base directory is known.
-pub(in super::super) fn absolute_name<'a>(
+pub(in super::super) fn absolute_path<'a>(
     state: &CaptureState,
     call: Call<'_>,
     path: &'a str,
-    base: Option<i64>,
+    dirfd: Option<i64>,
 ) -> Cow<'a, str> {
-    join_path(base_directory(state, call, path, base), path)
+    join_path(base_directory(state, call, path, dirfd), path)
 }
 
 fn join_path<'a>(directory: &str, path: &'a str) -> Cow<'a, str> {
@@ -216,14 +216,14 @@ pub(super) fn handle_close(state: &mut CaptureState, call: Call<'_>) {
 }
 
 pub(super) fn handle_dup(state: &mut CaptureState, call: Call<'_>) {
-    let flags = call.word("flags").unwrap_or(0);
-    duplicate(state, call, call.number("oldfd"), flags & CLOSE_ON_EXEC);
+    let flags = call.unsigned_32("flags").unwrap_or(0);
+    duplicate(state, call, call.number("oldfd"), flags & OPEN_CLOEXEC);
 }
 
 pub(super) fn handle_fcntl(state: &mut CaptureState, call: Call<'_>) {
-    match call.word("cmd") {
-        Some(DUPLICATE) => duplicate(state, call, call.number("fd"), 0),
-        Some(DUPLICATE_CLOSE_ON_EXEC) => duplicate(state, call, call.number("fd"), CLOSE_ON_EXEC),
+    match call.unsigned_32("cmd") {
+        Some(FCNTL_DUPFD) => duplicate(state, call, call.number("fd"), 0),
+        Some(FCNTL_DUPFD_CLOEXEC) => duplicate(state, call, call.number("fd"), OPEN_CLOEXEC),
         _ => {}
     }
 }
@@ -238,7 +238,7 @@ fn duplicate(state: &mut CaptureState, call: Call<'_>, old_fd: Option<i64>, clos
         .and_then(|table| table.get(old_fd))
         .cloned();
     if let Some(mut descriptor) = original {
-        descriptor.open_flags = descriptor.open_flags & !CLOSE_ON_EXEC | close_on_exec;
+        descriptor.open_flags = descriptor.open_flags & !OPEN_CLOEXEC | close_on_exec;
         add_fd(state, call, new_fd, descriptor);
     }
 }
@@ -249,7 +249,7 @@ pub(super) fn handle_pidfd_open(state: &mut CaptureState, call: Call<'_>) {
         return;
     };
     let mut descriptor = Descriptor::named(FdKind::Pidfd, format!("{PIDFD_PREFIX}{pid}").into());
-    descriptor.open_flags = call.word("flags").unwrap_or(0);
+    descriptor.open_flags = call.unsigned_32("flags").unwrap_or(0);
     add_fd(state, call, fd, descriptor);
 }
 
@@ -274,11 +274,11 @@ pub(super) fn handle_pipe(state: &mut CaptureState, call: Call<'_>) {
     for end in ["fd1", "fd2"] {
         let mut pipe = Descriptor::new(FdKind::Pipe);
         pipe.inode = call.unsigned("ino").unwrap_or(0);
-        pipe.open_flags = call.word("flags").unwrap_or(0);
+        pipe.open_flags = call.unsigned_32("flags").unwrap_or(0);
         add_fd(state, call, call.number(end).unwrap_or(-1), pipe);
     }
 }
 
 pub(super) fn closes_on_exec(descriptor: &Descriptor) -> bool {
-    descriptor.open_flags & CLOSE_ON_EXEC != 0
+    descriptor.open_flags & OPEN_CLOEXEC != 0
 }

@@ -13,7 +13,7 @@ use crate::file::CapturedEvent;
 
 use network::Direction;
 
-pub(super) use files::absolute_name;
+pub(super) use files::absolute_path;
 
 /// Applies `call` to the state. `enter_event` may supply data that is missing from the exit event.
 pub(super) fn update(
@@ -123,7 +123,7 @@ fn add_fd(state: &mut CaptureState, call: Call<'_>, fd: i64, descriptor: Descrip
     if let Some(table) = state.threads.descriptors_mut(call.event.tid) {
         table.insert(fd, descriptor);
     }
-    if let Some(activity) = state.threads.activity_mut(call.event.tid) {
-        activity.last_fd = fd;
+    if let Some(transient) = state.threads.transient_mut(call.event.tid) {
+        transient.last_fd = fd;
     }
 }

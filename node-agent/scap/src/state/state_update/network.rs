@@ -53,18 +53,22 @@ pub(super) fn handle_socket(state: &mut CaptureState, call: Call<'_>) {
     add_fd(state, call, fd, socket);
 }
 
-/// Derives the transport protocol from the arguments to `socket`. As in Falco, type flags are
-/// masked off only for the default protocol.
-fn protocol(kind: i64, protocol: i64) -> L4Protocol {
-    match (protocol, kind) {
+/// Derives the transport protocol from the arguments to `socket`. As in Falco, flags in the socket
+/// type are masked off only for the default protocol.
+fn protocol(socket_type: i64, protocol: i64) -> L4Protocol {
+    match (protocol, socket_type) {
         (PROTOCOL_TCP | PROTOCOL_UDP | PROTOCOL_ICMP, TYPE_RAW) | (PROTOCOL_RAW, _) => {
             L4Protocol::Raw
         }
         (PROTOCOL_TCP, _) => L4Protocol::Tcp,
         (PROTOCOL_UDP, _) => L4Protocol::Udp,
         (PROTOCOL_ICMP, _) => L4Protocol::Icmp,
-        (PROTOCOL_DEFAULT, kind) if kind & TYPE_MASK == TYPE_STREAM => L4Protocol::Tcp,
-        (PROTOCOL_DEFAULT, kind) if kind & TYPE_MASK == TYPE_DATAGRAM => L4Protocol::Udp,
+        (PROTOCOL_DEFAULT, socket_type) if socket_type & TYPE_MASK == TYPE_STREAM => {
+            L4Protocol::Tcp
+        }
+        (PROTOCOL_DEFAULT, socket_type) if socket_type & TYPE_MASK == TYPE_DATAGRAM => {
+            L4Protocol::Udp
+        }
         _ => L4Protocol::Unknown,
     }
 }
@@ -85,7 +89,7 @@ pub(super) fn handle_socketpair(state: &mut CaptureState, call: Call<'_>) {
 }
 
 fn event_socket<'a>(state: &'a mut CaptureState, call: Call<'_>) -> Option<&'a mut Descriptor> {
-    let fd = state.threads.get(call.event.tid)?.activity.last_fd;
+    let fd = state.threads.get(call.event.tid)?.transient.last_fd;
     state.threads.descriptors_mut(call.event.tid)?.get_mut(fd)
 }
 
@@ -335,8 +339,9 @@ fn set_endpoints(
     true
 }
 
-/// Sets a non-TCP socket's peer and role after it sends or receives a message, and replaces the
-/// stored socket with `updated`, which has the message's endpoints.
+/// Sets a non-TCP socket's peer and role after it sends or receives a message.
+///
+/// `updated` is a copy of the socket with the message's endpoints. It replaces the stored socket.
 fn set_peer(
     state: &mut CaptureState,
     call: Call<'_>,

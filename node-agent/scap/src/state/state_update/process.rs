@@ -8,13 +8,13 @@ use tiercel_detection::event::{Capabilities, Process};
 use super::super::call::Call;
 use super::super::containers::Containers;
 use super::super::path::join;
-use super::super::thread::{Activity, Thread, clone, string_list};
+use super::super::thread::{Thread, TransientState, clone, string_list};
 use super::files::{UNKNOWN_DIRECTORY, base_directory, closes_on_exec};
 use crate::file::CapturedEvent;
 use crate::state::CaptureState;
 
-/// If a new child has the TID of a tracked thread older than this, the tracked thread is stale: we
-/// missed its exit event.
+/// How old a tracked thread must be to count as stale when a new child has the same TID. A thread
+/// becomes stale if we miss its exit event.
 const STALE_AFTER_NS: u64 = 2_000_000_000;
 
 /// All capabilities, as granted in a new user namespace.
@@ -32,7 +32,7 @@ pub(super) fn handle_clone(state: &mut CaptureState, call: Call<'_>) {
 /// responsible for adding it.
 fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) {
     let tid = call.event.tid;
-    let flags = call.word("flags").unwrap_or(0);
+    let flags = call.unsigned_32("flags").unwrap_or(0);
     let was_caller_known = ensure_tracked(state, tid);
     if !was_caller_known {
         set_caller_ids(state, call);
@@ -84,7 +84,7 @@ fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) 
     // The child inherits the caller's name and arguments, so the event's values also apply to a
     // previously unknown caller.
     if !was_caller_known && let Some(caller) = state.threads.get_mut(tid) {
-        set_names(caller, call);
+        set_name_and_command_line(caller, call);
     }
 }
 
@@ -138,7 +138,7 @@ fn handle_clone_in_child(state: &mut CaptureState, call: Call<'_>) {
         state.threads.remove(tid);
     }
 
-    let flags = call.word("flags").unwrap_or(0);
+    let flags = call.unsigned_32("flags").unwrap_or(0);
     let is_thread = flags & clone::THREAD != 0;
     let pid = call.number("pid").unwrap_or(0);
     let ptid = call.number("ptid").unwrap_or(0);
@@ -168,7 +168,7 @@ fn handle_clone_in_child(state: &mut CaptureState, call: Call<'_>) {
     add_thread(state, call, new_thread, was_source_known);
 }
 
-/// Fills in the IDs and names of a previously unknown main thread.
+/// Fills in the IDs, name and command line of a previously unknown main thread.
 fn set_main_thread_ids(
     state: &mut CaptureState,
     call: Call<'_>,
@@ -179,7 +179,7 @@ fn set_main_thread_ids(
     if let Some(main) = state.threads.get_mut(pid) {
         main.vtid = virtual_pid;
         main.process.virtual_pid = virtual_pid;
-        set_names(main, call);
+        set_name_and_command_line(main, call);
     }
     state.threads.move_to(pid, pid, ptid);
 }
@@ -198,7 +198,7 @@ fn inherit(parent: &Thread, is_parent_known: bool, tid: i64) -> Thread {
 /// Adds a thread or process. A thread shares the main thread's file descriptors and working
 /// directory, while a process gets copies of its parent's.
 fn add_thread(state: &mut CaptureState, call: Call<'_>, mut thread: Thread, is_parent_known: bool) {
-    set_program(&mut thread, call, &mut state.containers);
+    set_common_attributes(&mut thread, call, &mut state.containers);
     thread.process.started_at = Timestamp(call.event.time_ns);
 
     let reported = call.unsigned("pidns_init_start_ts");
@@ -224,7 +224,7 @@ fn add_thread(state: &mut CaptureState, call: Call<'_>, mut thread: Thread, is_p
 }
 
 /// Sets a thread's executable, name and arguments from a clone or exec event.
-fn set_names(thread: &mut Thread, call: Call<'_>) {
+fn set_name_and_command_line(thread: &mut Thread, call: Call<'_>) {
     if let Some(exe) = call.text("exe") {
         thread.process.exe = exe.into();
     }
@@ -234,27 +234,28 @@ fn set_names(thread: &mut Thread, call: Call<'_>) {
     thread.set_arguments(call.bytes("args").unwrap_or_default());
 }
 
-/// Sets a thread's program, cgroups, resource usage, UID and GID from a clone or exec event.
-fn set_program(thread: &mut Thread, call: Call<'_>, containers: &mut Containers) {
-    set_names(thread, call);
+/// Sets the attributes that clone and exec events have in common: the name, command line, cgroups,
+/// file descriptor limit, memory statistics, UID and GID.
+fn set_common_attributes(thread: &mut Thread, call: Call<'_>, containers: &mut Containers) {
+    set_name_and_command_line(thread, call);
     if let Some(cgroups) = call.bytes("cgroups") {
         thread.cgroups = containers.cgroups(cgroups);
     }
     if let Some(limit) = call.number("fdlimit") {
-        thread.activity.fd_limit = limit;
+        thread.transient.fd_limit = limit;
     }
-    set_resources(&mut thread.activity, call);
-    thread.uid = call.word("uid").unwrap_or(thread.uid);
-    thread.gid = call.word("gid").unwrap_or(thread.gid);
+    set_memory_stats(&mut thread.transient, call);
+    thread.uid = call.unsigned_32("uid").unwrap_or(thread.uid);
+    thread.gid = call.unsigned_32("gid").unwrap_or(thread.gid);
 }
 
 /// Sets a thread's memory usage and page fault counts. An event has either all of these values or
 /// none.
-fn set_resources(activity: &mut Activity, call: Call<'_>) {
+fn set_memory_stats(transient: &mut TransientState, call: Call<'_>) {
     if call.bytes("vm_swap").is_some() {
-        activity.memory_kib =
+        transient.memory_kib =
             ["vm_size", "vm_rss", "vm_swap"].map(|name| call.unsigned(name).unwrap_or(0));
-        activity.page_faults =
+        transient.page_faults =
             ["pgft_maj", "pgft_min"].map(|name| call.unsigned(name).unwrap_or(0));
     }
 }
@@ -282,21 +283,21 @@ pub(super) fn handle_exec(
     // A thread that calls exec takes over the ID of the main thread, which may already be marked as
     // exited.
     thread.has_exited = false;
-    set_program(thread, call, &mut state.containers);
+    set_common_attributes(thread, call, &mut state.containers);
     if let Some(path) = exe_path {
         thread.set_exe_path(&path);
     }
-    thread.login_uid = call.word("loginuid").unwrap_or(thread.login_uid);
+    thread.login_uid = call.unsigned_32("loginuid").unwrap_or(thread.login_uid);
 
-    // Exec clears the clone flags. Keep this marker so that a late clone event from the parent
-    // doesn't add the thread again.
+    // Exec clears the clone flags. Keep `ADDED_BY_OWN_EVENT` so that a late clone event from the
+    // parent doesn't add the thread again.
     thread.flags &= clone::ADDED_BY_OWN_EVENT;
 
     let process = &mut thread.process;
     if let Some(environment) = call.bytes("env") {
         process.environment = string_list(environment);
     }
-    process.tty = call.word("tty").unwrap_or(process.tty);
+    process.tty = call.unsigned_32("tty").unwrap_or(process.tty);
     process.virtual_group_id = call.number("vpgid").unwrap_or(process.virtual_group_id);
     process.group_id = call.number("pgid").unwrap_or(-1);
     set_executable(call, process);
@@ -368,7 +369,7 @@ fn exe_path_from_enter(
     let directory = base_directory(state, call, &name, Some(dirfd));
     let path = if directory == UNKNOWN_DIRECTORY {
         UNKNOWN_PATH.to_owned()
-    } else if enter.word("flags").unwrap_or(0) & AT_EMPTY_PATH != 0 {
+    } else if enter.unsigned_32("flags").unwrap_or(0) & AT_EMPTY_PATH != 0 {
         join("", directory).into()
     } else if name == UNKNOWN_PATH {
         name.into()
@@ -385,7 +386,7 @@ fn set_executable(call: Call<'_>, process: &mut Process) {
     const FROM_MEMFD: u32 = 4;
     const LOWER_LAYER: u32 = 8;
 
-    if let Some(flags) = call.word("flags") {
+    if let Some(flags) = call.unsigned_32("flags") {
         process.exe_writable = flags & WRITABLE != 0;
         process.exe_upper_layer = flags & UPPER_LAYER != 0;
         process.exe_from_memfd = flags & FROM_MEMFD != 0;
@@ -430,14 +431,14 @@ fn thread_on_success<'a>(state: &'a mut CaptureState, call: Call<'_>) -> Option<
 pub(super) fn handle_setuid(state: &mut CaptureState, call: Call<'_>) {
     // As in Falco, a UID of -1 results in an unknown user, even though the syscall leaves the UID
     // unchanged.
-    let id = call.word("euid").or_else(|| call.word("uid"));
+    let id = call.unsigned_32("euid").or_else(|| call.unsigned_32("uid"));
     if let (Some(thread), Some(id)) = (thread_on_success(state, call), id) {
         thread.uid = id;
     }
 }
 
 pub(super) fn handle_setgid(state: &mut CaptureState, call: Call<'_>) {
-    let id = call.word("egid").or_else(|| call.word("gid"));
+    let id = call.unsigned_32("egid").or_else(|| call.unsigned_32("gid"));
     if let (Some(thread), Some(id)) = (thread_on_success(state, call), id) {
         thread.gid = id;
     }
@@ -458,8 +459,8 @@ pub(super) fn handle_capset(state: &mut CaptureState, call: Call<'_>) {
 /// Grants all capabilities to a thread that enters a user namespace.
 pub(super) fn handle_namespace_change(state: &mut CaptureState, call: Call<'_>) {
     let flags = call
-        .word("flags")
-        .or_else(|| call.word("nstype"))
+        .unsigned_32("flags")
+        .or_else(|| call.unsigned_32("nstype"))
         .unwrap_or(0);
     if let Some(thread) = thread_on_success(state, call).filter(|_| flags & clone::NEWUSER != 0) {
         let all = CAPABILITIES_ALL;
@@ -472,8 +473,8 @@ pub(super) fn handle_namespace_change(state: &mut CaptureState, call: Call<'_>) 
 }
 
 pub(super) fn handle_switch(state: &mut CaptureState, call: Call<'_>) {
-    if let Some(activity) = state.threads.activity_mut(call.event.tid) {
-        set_resources(activity, call);
+    if let Some(transient) = state.threads.transient_mut(call.event.tid) {
+        set_memory_stats(transient, call);
     }
 }
 
@@ -484,13 +485,13 @@ pub(super) fn handle_memory_change(state: &mut CaptureState, call: Call<'_>) {
     let main = thread
         .and_then(|thread| state.threads.main_thread(thread))
         .map_or(call.event.tid, |main| main.tid);
-    let Some(activity) = state.threads.activity_mut(main) else {
+    let Some(transient) = state.threads.transient_mut(main) else {
         return;
     };
-    activity.memory_kib[0] = call.unsigned("vm_size").unwrap_or(activity.memory_kib[0]);
+    transient.memory_kib[0] = call.unsigned("vm_size").unwrap_or(transient.memory_kib[0]);
     if let Some(swap) = call.unsigned("vm_swap") {
-        activity.memory_kib[1] = call.unsigned("vm_rss").unwrap_or(0);
-        activity.memory_kib[2] = swap;
+        transient.memory_kib[1] = call.unsigned("vm_rss").unwrap_or(0);
+        transient.memory_kib[2] = swap;
     }
 }
 
@@ -512,8 +513,8 @@ pub(super) fn handle_rlimit(state: &mut CaptureState, call: Call<'_>) {
     let Some(main) = thread.and_then(|thread| state.threads.main_thread(thread)) else {
         return;
     };
-    if let Some(activity) = state.threads.activity_mut(main.tid) {
-        activity.fd_limit = limit;
+    if let Some(transient) = state.threads.transient_mut(main.tid) {
+        transient.fd_limit = limit;
     }
 }
 
@@ -522,7 +523,7 @@ pub(super) fn handle_prctl(state: &mut CaptureState, call: Call<'_>) {
     const SET_CHILD_SUBREAPER: u32 = 36;
     const GET_CHILD_SUBREAPER: u32 = 37;
     let is_subreaper_option = matches!(
-        call.word("option"),
+        call.unsigned_32("option"),
         Some(SET_CHILD_SUBREAPER | GET_CHILD_SUBREAPER)
     );
     if !is_subreaper_option || !call.succeeded() {
@@ -532,26 +533,26 @@ pub(super) fn handle_prctl(state: &mut CaptureState, call: Call<'_>) {
     if let Some(thread) = state.threads.get(call.event.tid)
         && !thread.has_unknown_ids()
     {
-        let is_reaper = call.number("arg2_int").unwrap_or(0) != 0;
-        state.threads.set_reaper(thread.pid, is_reaper);
+        let is_subreaper = call.number("arg2_int").unwrap_or(0) != 0;
+        state.threads.set_reaper(thread.pid, is_subreaper);
     }
 }
 
 pub(super) fn handle_account_change(state: &mut CaptureState, call: Call<'_>) {
     let text = |name: &str| call.text(name).unwrap_or_default();
     let container = text("container_id");
-    let user = call.word("uid").unwrap_or(u32::MAX);
-    let group = call.word("gid").unwrap_or(u32::MAX);
+    let uid = call.unsigned_32("uid").unwrap_or(u32::MAX);
+    let gid = call.unsigned_32("gid").unwrap_or(u32::MAX);
     match call.row.name {
         "useradded" => state.accounts.add_user(
             &container,
-            user,
+            uid,
             &text("name"),
             &text("home"),
             &text("shell"),
         ),
-        "userdeleted" => state.accounts.remove_user(&container, user),
-        "groupadded" => state.accounts.add_group(&container, group, &text("name")),
-        _ => state.accounts.remove_group(&container, group),
+        "userdeleted" => state.accounts.remove_user(&container, uid),
+        "groupadded" => state.accounts.add_group(&container, gid, &text("name")),
+        _ => state.accounts.remove_group(&container, gid),
     }
 }

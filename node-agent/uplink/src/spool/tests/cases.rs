@@ -294,8 +294,8 @@ fn unreadable_segment_is_retried_until_a_timeout() {
             None
         );
 
-        // At the timeout, a recovered segment yields its three alerts. Otherwise, the batch has a
-        // single item that reports them as skipped.
+        // At the timeout, the segment yields its three alerts if it is readable again. Otherwise,
+        // the batch has a single item that reports them as skipped.
         if recovers {
             fs::remove_dir(&file).unwrap();
             fs::rename(&backup, &file).unwrap();
@@ -386,7 +386,7 @@ fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
     let moved = simulation.directory.path().with_extension("moved");
     fs::rename(simulation.directory.path(), &moved).unwrap();
     simulation.append(Priority::Warning, 2, 10);
-    assert!(simulation.spool().counts().is_degraded);
+    assert!(simulation.spool().counts().is_disk_failing);
     check(
         &mut simulation,
         expect![[r#"
@@ -408,7 +408,7 @@ fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
     );
 
     // Restore the disk. An append after the retry interval goes to disk, and the next sync clears
-    // the degraded state.
+    // `is_disk_failing`.
     fs::rename(&moved, simulation.directory.path()).unwrap();
     let late = [alert(simulation.produced, Priority::Warning, 10)];
     simulation.produced += 1;
@@ -416,11 +416,11 @@ fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
         .spool()
         .append(&late, now + DISK_RETRY_INTERVAL * 2);
     assert!(
-        simulation.spool().counts().is_degraded,
+        simulation.spool().counts().is_disk_failing,
         "a write without a sync does not prove that the disk works"
     );
     simulation.spool().sync(Lane::Important, now);
-    assert!(!simulation.spool().counts().is_degraded);
+    assert!(!simulation.spool().counts().is_disk_failing);
 
     // Every alert is either delivered or reported as skipped.
     simulation.drain();
@@ -484,7 +484,7 @@ fn in_memory_alerts_are_persisted_at_shutdown_if_disk_recovered() {
     simulation.append(Priority::Warning, 1, 10);
     assert!(
         simulation.segments().is_empty(),
-        "the disk is not retried immediately"
+        "the disk should not be retried immediately"
     );
     simulation.spool().persist_memory_segments();
     simulation.spool().checkpoint();
@@ -514,7 +514,7 @@ fn full_disk_loses_no_alert_below_the_memory_limit() {
     let now = Instant::now();
     simulation.append(Priority::Warning, 100, 3000);
     assert!(
-        simulation.spool().counts().is_degraded,
+        simulation.spool().counts().is_disk_failing,
         "300 kB should not fit in 128 KiB"
     );
 
@@ -575,7 +575,7 @@ fn alerts_in_memory_are_reported_after_a_kill_on_a_full_disk() {
         (Priority::Notice, 20),
     ] {
         simulation.append(priority, count, 3000);
-        assert!(simulation.spool().counts().is_degraded);
+        assert!(simulation.spool().counts().is_disk_failing);
         let pending_before_kill = simulation.spool().counts().pending;
         simulation.open();
         let counts = simulation.spool().counts();

@@ -1,4 +1,4 @@
-//! Kills a process while it is appending alerts.
+//! Tests that the spool loses no alerts when a real process is killed while appending them.
 
 use std::env;
 use std::io::{BufRead, BufReader, Write};
@@ -11,15 +11,14 @@ use tiercel_proto::{AlertId, Lane, Sequence, v1};
 use super::{LIMITS, Simulation, alert};
 use crate::spool::{Spool, SpoolOptions, StreamId};
 
-/// The environment variable that holds the child's spool directory. If it is unset,
-/// [`process_to_kill`] is a no-op.
+/// The environment variable that holds the child process's spool directory.
 const DIRECTORY_ENV: &str = "TIERCEL_TEST_SPOOL_TO_KILL";
 
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// The child process for `run_and_kill`; a no-op when run as an ordinary test. Appends alerts until
-/// killed. Prints `appended NUMBER` for each alert, and `counted ID NUMBER` for each one sent to
-/// the cluster, which the parent simulates.
+/// killed, and prints `appended NUMBER` for each. Instead of sending an alert, it prints
+/// `counted ID NUMBER`, and the parent counts the alert in its model cluster.
 #[test]
 fn process_to_kill() {
     let Some(directory) = env::var_os(DIRECTORY_ENV) else {
@@ -100,8 +99,8 @@ fn killed_process_loses_no_appended_alert() {
     simulation.open();
     simulation.drain();
 
-    // `drain` verified that no alert was counted twice. Each run may have appended one alert that
-    // it was killed too early to report, so the total is only known to within `RUNS`.
+    // `drain` verified that no alert was counted twice. Each run may have been killed between
+    // appending an alert and printing its number, so the total is only known to within `RUNS`.
     let counted = simulation.cluster.counted.len() as u64;
     assert_eq!(simulation.cluster.skipped, 0);
     assert!(

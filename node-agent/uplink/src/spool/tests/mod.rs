@@ -100,7 +100,7 @@ struct Simulation {
     bytes_max: u64,
     spool: Option<Spool>,
     cluster: Cluster,
-    /// The number of appended alerts.
+    /// The number of alerts produced across all runs, which is also the next alert's number.
     produced: u64,
 }
 

@@ -1,4 +1,7 @@
-//! Simulates power failures at arbitrary points.
+//! Tests that synced alerts survive a power failure.
+//!
+//! A `Journal` records each file operation as one *step*. Replaying the journal up to a step
+//! rebuilds the disk as it might look after a power failure at that point.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -15,19 +18,19 @@ use super::{AlertNumber, Cluster, Simulation};
 
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Operations per test run. Some of them restart the agent.
+/// The number of random spool operations per seed, including agent restarts.
 const OPERATIONS: usize = 120;
 
 const SEEDS: u64 = 4;
 
-/// A power failure is simulated after one in this many file operations, chosen at random.
+/// On average, one power failure is simulated per this many steps.
 const STEPS_PER_FAILURE: u32 = 4;
 
 const PRIORITIES: [Priority; 3] = [Priority::Critical, Priority::Error, Priority::Notice];
 
-/// The expected state after an operation.
+/// The expected state after a spool operation.
 struct ExpectedState {
-    /// The number of file operations so far.
+    /// The number of journal steps so far.
     steps: usize,
     cluster: Cluster,
     /// Alerts that must survive a power failure.
@@ -45,7 +48,7 @@ fn simulation(directory: TempDir, cluster: Cluster, produced: u64) -> Simulation
 }
 
 /// Performs random operations on the spool, and returns the state that must survive a power failure
-/// after each one. `steps` returns the disk journal's current length.
+/// after each one. `steps` returns the number of journal steps so far.
 fn run(
     simulation: &mut Simulation,
     steps: &dyn Fn() -> usize,
@@ -103,7 +106,7 @@ fn power_failure_loses_no_synced_alert_and_reuses_no_sequence() {
         let journal = Journal::record(&path, |steps| {
             expected_states = run(&mut simulation, steps, rng)
         });
-        for steps in (0..=journal.steps())
+        for steps in (0..=journal.step_count())
             .filter(|_| rng.random_ratio(1, STEPS_PER_FAILURE))
             .collect::<Vec<_>>()
         {
@@ -137,7 +140,7 @@ fn next_run_syncs_alerts_from_killed_run() {
     for _ in 0..20 {
         check_restart(
             &journal,
-            journal.steps(),
+            journal.step_count(),
             &expected_state,
             simulation.produced,
             rng,

@@ -1,4 +1,4 @@
-//! Random sequences of operations and failures.
+//! Property tests that apply random sequences of operations and failures to the spool.
 
 use std::collections::BTreeSet;
 use std::fs;
