@@ -275,7 +275,7 @@ fn parse_value(text: &str) -> Result<(Token, usize), Option<String>> {
 /// Parses the longest field name at the start of `text`.
 fn parse_field(text: &str, width: Option<usize>) -> Result<(Token, usize), Option<String>> {
     let (field, length) = longest_prefix(text).ok_or(None)?;
-    if field.field().flags.has(FieldFlags::FILTER_ONLY) {
+    if field.field().flags.has(FieldFlags::CONDITION_ONLY) {
         return Err(Some(format!(
             "field '{field}' can only be used in conditions"
         )));

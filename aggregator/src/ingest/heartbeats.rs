@@ -23,7 +23,7 @@ const HEARTBEATS_MAX: usize = 100_000;
 /// they're considered offline.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(20);
 
-/// Limits on the strings in an [`AgentReport`] and on its `missing` and `not_monitored` lists.
+/// Limits on the strings in an [`AgentReport`] and on its `missing_hooks` and `not_monitored` lists.
 /// Every member keeps these reports in memory.
 const TEXT_BYTES_MAX: usize = 128;
 const MISSING_MAX: usize = 32;

@@ -65,7 +65,7 @@ pub(super) struct Session {
     submitter: AlertSubmitter,
     history: Replica<Peers>,
     peer: Peer,
-    node: Text,
+    agent: Text,
     responses: mpsc::Sender<Response>,
     in_flight: FuturesOrdered<BoxFuture<'static, v1::ForwardResponse>>,
     /// The pending activity ack. Kept separate so that it doesn't block alert acks.
@@ -101,13 +101,13 @@ impl Session {
         peer: Peer,
         responses: mpsc::Sender<Response>,
     ) -> Self {
-        let node = peer.identity.name().into();
+        let agent = peer.identity.name().into();
         Self {
-            registration: Some(submitter.agent_requests().register(&node, &responses)),
+            registration: Some(submitter.agent_requests().register(&agent, &responses)),
             pending_activity: None,
             submitter,
             history,
-            node,
+            agent,
             peer,
             responses,
             in_flight: FuturesOrdered::new(),
@@ -135,7 +135,7 @@ impl Session {
             .fetch_add(1, Ordering::Relaxed);
         let bundles = BundleSync {
             cluster: self.submitter.cluster.clone(),
-            agent: self.node.clone(),
+            agent: self.agent.clone(),
             responses: self.responses.downgrade(),
             permits: self.submitter.bundle_permits.clone(),
         };
@@ -150,10 +150,10 @@ impl Session {
             .fetch_sub(1, Ordering::Relaxed);
 
         match result {
-            Ok(()) => info!(agent = &*self.node, "agent disconnected"),
+            Ok(()) => info!(agent = &*self.agent, "agent disconnected"),
             Err(status) => {
                 warn!(
-                    agent = &*self.node,
+                    agent = &*self.agent,
                     error = status.message(),
                     "closed agent stream"
                 );
@@ -241,7 +241,7 @@ impl Session {
                     match request {
                         Some(Ok(request)) => self.handle(request)?,
                         Some(Err(status)) => {
-                            debug!(agent = &*self.node, error = %Chain(&status), "connection to agent failed");
+                            debug!(agent = &*self.agent, error = %Chain(&status), "connection to agent failed");
                             ended = true;
                         }
                         None => ended = true,
@@ -260,7 +260,7 @@ impl Session {
                 self.handle_heartbeat(heartbeat)
             }
             Some(v1::forward_request::Kind::Goodbye(v1::Goodbye {})) => {
-                info!(agent = &*self.node, "agent is shutting down");
+                info!(agent = &*self.agent, "agent is shutting down");
                 self.record_heartbeat(Presence::Stopping);
                 Ok(())
             }
@@ -293,9 +293,9 @@ impl Session {
         let stream_closed = CancellationToken::new();
         let cancel_on_drop = stream_closed.clone().drop_guard();
         let submitter = self.submitter.clone();
-        let node = self.node.clone();
+        let agent = self.agent.clone();
         let task = tokio::spawn(async move {
-            activity::store(&submitter, &node, activity, stream_closed).await
+            activity::store(&submitter, &agent, activity, stream_closed).await
         });
         let ack = task.map(move |outcome| {
             drop(cancel_on_drop);
@@ -312,7 +312,7 @@ impl Session {
 
     fn handle_heartbeat(&mut self, heartbeat: v1::Heartbeat) -> Result<(), Status> {
         trace!(
-            agent = &*self.node,
+            agent = &*self.agent,
             dropped = heartbeat.lost_total,
             "heartbeat"
         );
@@ -344,7 +344,7 @@ impl Session {
             .as_ref()
             .is_none_or(JoinHandle::is_finished);
         if is_idle && reported.is_some_and(differs) {
-            let task = suspension::sync(self.submitter.clone(), self.node.clone());
+            let task = suspension::sync(self.submitter.clone(), self.agent.clone());
             self.suspension_task = Some(tokio::spawn(task));
         }
     }
@@ -353,7 +353,7 @@ impl Session {
     fn handle_rules(&mut self, description: bytes::Bytes) {
         if std::mem::take(&mut self.rules_requested) {
             let cluster = self.submitter.cluster.clone();
-            let agent = self.node.clone();
+            let agent = self.agent.clone();
             tokio::spawn(rules::store(cluster, agent, description));
         }
     }
@@ -366,7 +366,7 @@ impl Session {
         let is_known = cluster.read(|state| state.rule_sets().get(sha256).is_some());
 
         let requests = &self.submitter.rule_requests;
-        if !sha256.is_empty() && !is_known && requests.try_acquire(&self.node, Instant::now()) {
+        if !sha256.is_empty() && !is_known && requests.try_acquire(&self.agent, Instant::now()) {
             let response = v1::ForwardResponse {
                 kind: Some(v1::forward_response::Kind::SendRules(v1::SendRules {})),
             };
@@ -383,7 +383,7 @@ impl Session {
 
     fn heartbeat(&self, presence: Presence) -> HeartbeatReport {
         HeartbeatReport {
-            agent: self.node.clone(),
+            agent: self.agent.clone(),
             age_ms: 0,
             report: self.report.clone(),
             presence,
@@ -410,7 +410,7 @@ impl Session {
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let version = &hello.agent_version;
         let generation = Generation(hello.generation);
-        info!(agent = &*self.node, version, %spool, %generation, "agent connected");
+        info!(agent = &*self.agent, version, %spool, %generation, "agent connected");
         self.hello = hello;
         self.send_members();
         Ok(())
@@ -423,26 +423,26 @@ impl Session {
             lane: batch.lane,
         };
         let final_sequence = batch.final_sequence;
-        let batch = self.submitter.parser.parse_batch(&self.node, batch)?;
+        let batch = self.submitter.parser.parse_batch(&self.agent, batch)?;
         let earlier = EarlierBatch::new(&batch, final_sequence)
             .map(|earlier| (earlier, self.history.clone()));
         let admitted = self.submitter.submit(vec![batch], false);
 
         let submitter = self.submitter.clone();
-        let node = self.node.clone();
+        let agent = self.agent.clone();
         self.in_flight.push_back(
             async move {
                 let mut result = admitted.await;
                 let mut lookup = None;
                 if let Some((batch, history)) = earlier {
                     let cluster = &submitter.cluster;
-                    let acquire_lock = submitter.verification_locks.acquire(&node);
+                    let acquire_lock = submitter.verification_locks.acquire(&agent);
                     lookup = batch
                         .verify(&mut result, cluster, history, acquire_lock)
                         .await;
                 }
 
-                let outcome = address.batch_outcome(&node, result, lookup);
+                let outcome = address.batch_outcome(&agent, result, lookup);
                 record_metrics(&submitter, &outcome);
                 outcome.response
             }
@@ -480,7 +480,7 @@ impl LaneAddress {
     /// history lookup for a batch from an earlier run.
     fn batch_outcome(
         &self,
-        node: &str,
+        agent: &str,
         result: Result<AdmitResult, ProposeError>,
         lookup: Option<Lookup>,
     ) -> BatchOutcome {
@@ -489,8 +489,8 @@ impl LaneAddress {
         let unconfirmed = lookup == Some(Lookup::Unknown);
 
         let kind = match result {
-            Ok(_) if unconfirmed => self.conflict(node, UNCONFIRMED),
-            Ok(admitted) => self.response_for_reply(node, &admitted),
+            Ok(_) if unconfirmed => self.conflict(agent, UNCONFIRMED),
+            Ok(admitted) => self.response_for_reply(agent, &admitted),
             Err(error) => self.response_for_error(&error),
         };
         BatchOutcome {
@@ -502,7 +502,11 @@ impl LaneAddress {
     }
 
     /// Converts the state machine's reply for a committed batch to an ack or a retry request.
-    fn response_for_reply(&self, node: &str, admitted: &AdmitResult) -> v1::forward_response::Kind {
+    fn response_for_reply(
+        &self,
+        agent: &str,
+        admitted: &AdmitResult,
+    ) -> v1::forward_response::Kind {
         match admitted.replies.first() {
             Some(BatchReply::Accepted { through }) => self.ack(*through, None, admitted),
             Some(BatchReply::Unverified {
@@ -519,9 +523,9 @@ impl LaneAddress {
                     ..retry
                 })
             }
-            Some(BatchReply::Conflict) => self.conflict(node, ID_CONFLICT),
+            Some(BatchReply::Conflict) => self.conflict(agent, ID_CONFLICT),
             Some(BatchReply::Full) => {
-                warn!(agent = node, "rejected batch: spool limit reached");
+                warn!(agent, "rejected batch: spool limit reached");
                 v1::forward_response::Kind::Retry(
                     self.retry(FULL_RETRY_DELAY, "spool limit reached".to_owned()),
                 )
@@ -548,8 +552,8 @@ impl LaneAddress {
     }
 
     /// Instructs the agent to resend the lane's unacked alerts under new IDs.
-    fn conflict(&self, node: &str, reason: &str) -> v1::forward_response::Kind {
-        warn!(agent = node, "rejected batch: {reason}");
+    fn conflict(&self, agent: &str, reason: &str) -> v1::forward_response::Kind {
+        warn!(agent, "rejected batch: {reason}");
         v1::forward_response::Kind::Retry(v1::Retry {
             is_conflict: true,
             ..self.retry(NO_DELAY, reason.to_owned())

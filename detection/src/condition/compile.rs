@@ -231,7 +231,7 @@ fn result_type(function: Function, arguments: &[Type]) -> Option<Type> {
 pub(crate) fn compile_predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
     let (source, source_type) = compile_source(&check.left)?;
     if let Source::Field(field) = &source
-        && field.field().flags.has(FieldFlags::PRINT_ONLY)
+        && field.field().flags.has(FieldFlags::OUTPUT_ONLY)
     {
         return Err(CompileError::new(
             check.offset,
@@ -342,8 +342,10 @@ fn compile_operand_comparison(
     let reject = |message: String| Err(CompileError::new(offset, message));
     let (right, right_type) = self::compile_source(right)?;
 
-    // `NO_RIGHT` fields can only be compared with constants, regardless of which side they are on.
-    if has_flag(source, FieldFlags::NO_RIGHT) || has_flag(&right, FieldFlags::NO_RIGHT) {
+    // `NO_FIELD_COMPARISON` fields can only be compared with constants, regardless of which side they are on.
+    if has_flag(source, FieldFlags::NO_FIELD_COMPARISON)
+        || has_flag(&right, FieldFlags::NO_FIELD_COMPARISON)
+    {
         return reject("filter error: this field cannot be compared with another field".to_owned());
     }
     if matches!(

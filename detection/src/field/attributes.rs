@@ -99,14 +99,14 @@ pub struct FieldFlags(pub(super) u16);
 
 impl FieldFlags {
     /// Only usable in conditions.
-    pub const FILTER_ONLY: Self = Self(1);
+    pub const CONDITION_ONLY: Self = Self(1);
     /// Only usable in outputs.
-    pub const PRINT_ONLY: Self = Self(1 << 1);
+    pub const OUTPUT_ONLY: Self = Self(1 << 1);
     /// Omitted from field listings.
     pub const HIDDEN: Self = Self(1 << 2);
     pub const DEPRECATED: Self = Self(1 << 3);
     /// Can only be compared with constants, not with other fields.
-    pub const NO_RIGHT: Self = Self(1 << 4);
+    pub const NO_FIELD_COMPARISON: Self = Self(1 << 4);
     /// Not usable in a transformer.
     pub const NO_TRANSFORM: Self = Self(1 << 5);
     /// A suggested output field (Falco's term), which is appended to each rule's output.

@@ -36,7 +36,7 @@ impl FieldId {
 
     /// Returns the field's catalog entry.
     pub fn field(self) -> &'static Field {
-        &ROWS[self as usize]
+        &FIELDS[self as usize]
     }
 
     /// Returns whether the value is a hostname. An address can have multiple hostnames.
@@ -72,7 +72,7 @@ macro_rules! fields {
 
         pub(super) static IDS: &[FieldId] = &[$(FieldId::$id),*];
 
-        pub(super) static ROWS: &[Field] = &[$(Field {
+        pub(super) static FIELDS: &[Field] = &[$(Field {
             name: $name,
             class: Class::$class,
             kind: FieldType::$kind,
@@ -86,11 +86,11 @@ macro_rules! fields {
 
 // Sorted by name.
 fields! {
-    AlertContains "alert.contains": Internal Text "CHARBUF" Required [HIDDEN FILTER_ONLY] "internal: full-text search of an alert";
-    AlertLabel "alert.label": Internal Text "CHARBUF" Required [HIDDEN FILTER_ONLY] "internal: alert label as a string";
-    AlertLabelNumber "alert.label_number": Internal Double "DOUBLE" Required [HIDDEN FILTER_ONLY] "internal: alert label as a number";
-    AlertNumber "alert.number": Internal Double "DOUBLE" Required [HIDDEN FILTER_ONLY] "internal: alert property as a number";
-    AlertText "alert.text": Internal Text "CHARBUF" Required [HIDDEN FILTER_ONLY] "internal: alert property as a string";
+    AlertContains "alert.contains": Internal Text "CHARBUF" Required [HIDDEN CONDITION_ONLY] "internal: full-text search of an alert";
+    AlertLabel "alert.label": Internal Text "CHARBUF" Required [HIDDEN CONDITION_ONLY] "internal: alert label as a string";
+    AlertLabelNumber "alert.label_number": Internal Double "DOUBLE" Required [HIDDEN CONDITION_ONLY] "internal: alert label as a number";
+    AlertNumber "alert.number": Internal Double "DOUBLE" Required [HIDDEN CONDITION_ONLY] "internal: alert property as a number";
+    AlertText "alert.text": Internal Text "CHARBUF" Required [HIDDEN CONDITION_ONLY] "internal: alert property as a string";
     ContainerCniJson "container.cni.json": Container Text "CHARBUF" None [NOT_LIVE] "CNI plugin result as JSON";
     ContainerDuration "container.duration": Container RelativeTime "RELTIME" None [] "nanoseconds since container.start_ts";
     ContainerFullId "container.full_id": Container Text "CHARBUF" None [] "full container ID, or `host` outside a container";
@@ -137,7 +137,7 @@ fields! {
     EvtArg "evt.arg": Event Text "CHARBUF" Required [] "parameter selected by name (evt.arg.flags) or index (evt.arg[1]), as a string and \
          resolved if possible";
     EvtArgs "evt.args": Event Text "CHARBUF" None [] "all parameters as name=value, with the resolved value in parentheses";
-    EvtAround "evt.around": Event Unsigned "UINT64" Required [FILTER_ONLY NO_RIGHT NO_TRANSFORM] "whether the event is within N milliseconds of a timestamp, written as \
+    EvtAround "evt.around": Event Unsigned "UINT64" Required [CONDITION_ONLY NO_FIELD_COMPARISON NO_TRANSFORM] "whether the event is within N milliseconds of a timestamp, written as \
          evt.around[TIMESTAMP]=N";
     EvtAsynctype "evt.asynctype": Event Text "CHARBUF" None [] "name of a non-syscall event: path_changed, or an async event from a capture file";
     EvtBuffer "evt.buffer": Event Bytes "BYTEBUF" None [] "first bytes of the data that was read or written";
@@ -193,10 +193,10 @@ fields! {
     EvtLatencyQuantized "evt.latency.quantized": Event Unsigned "UINT64" None [HIDDEN DEPRECATED NEVER_SET] "see evt.latency";
     EvtLatencyS "evt.latency.s": Event RelativeTime "RELTIME" None [DEPRECATED NEVER_SET] "see evt.latency";
     EvtNum "evt.num": Event Unsigned "UINT64" None [] "per-agent event sequence number, starting at 1";
-    EvtOutputtime "evt.outputtime": Event Text "CHARBUF" None [PRINT_ONLY] "timestamp in the format used at the start of outputs";
+    EvtOutputtime "evt.outputtime": Event Text "CHARBUF" None [OUTPUT_ONLY] "timestamp in the format used at the start of outputs";
     EvtPlugininfo "evt.plugininfo": Event Text "CHARBUF" None [] "the whole event as JSON, only for Kubernetes audit events";
     EvtPluginname "evt.pluginname": Event Text "CHARBUF" None [] "k8saudit for Kubernetes audit events";
-    EvtRawarg "evt.rawarg": Event Dynamic "DYN" Required [NO_RIGHT NO_TRANSFORM] "parameter selected by name (evt.rawarg.res), in its native type";
+    EvtRawarg "evt.rawarg": Event Dynamic "DYN" Required [NO_FIELD_COMPARISON NO_TRANSFORM] "parameter selected by name (evt.rawarg.res), in its native type";
     EvtRawres "evt.rawres": Event Signed "INT64" None [] "syscall return value";
     EvtRawtime "evt.rawtime": Event AbsoluteTime "ABSTIME" None [] "time in nanoseconds since the epoch";
     EvtRawtimeNs "evt.rawtime.ns": Event AbsoluteTime "ABSTIME" None [] "fractional part of evt.rawtime, in nanoseconds";
@@ -216,8 +216,8 @@ fields! {
     EvtVia "evt.via": Event Text "CHARBUF" None [] "kernel interface: syscall, io_uring or compat (32-bit)";
     EvtWaitLatency "evt.wait_latency": Event RelativeTime "RELTIME" None [DEPRECATED NEVER_SET] "see evt.latency";
     FdCip "fd.cip": Descriptor Address "IPADDR" None [] "client address";
-    FdCipName "fd.cip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "DNS name that resolved to the client address";
-    FdCnet "fd.cnet": Descriptor Network "IPNET" None [NO_RIGHT NO_TRANSFORM] "whether the client address is in the given network";
+    FdCipName "fd.cip.name": Descriptor Text "CHARBUF" None [NO_FIELD_COMPARISON NO_TRANSFORM] "DNS name that resolved to the client address";
+    FdCnet "fd.cnet": Descriptor Network "IPNET" None [NO_FIELD_COMPARISON NO_TRANSFORM] "whether the client address is in the given network";
     FdConnected "fd.connected": Descriptor Bool "BOOL" None [] "whether the socket is connected or connecting";
     FdContainerdirectory "fd.containerdirectory": Descriptor Text "CHARBUF" None [] "container ID and fd.directory, separated by a colon";
     FdContainername "fd.containername": Descriptor Text "CHARBUF" None [] "container ID and fd.name, separated by a colon";
@@ -229,37 +229,37 @@ fields! {
     FdDirectory "fd.directory": Descriptor Text "CHARBUF" None [] "fd.name without its last component";
     FdFilename "fd.filename": Descriptor Text "CHARBUF" None [] "last component of fd.name, for files";
     FdIno "fd.ino": Descriptor Signed "INT64" None [] "inode number of the file";
-    FdIp "fd.ip": Descriptor Address "IPADDR" None [FILTER_ONLY NO_RIGHT NO_TRANSFORM] "client or server address";
+    FdIp "fd.ip": Descriptor Address "IPADDR" None [CONDITION_ONLY NO_FIELD_COMPARISON NO_TRANSFORM] "client or server address";
     FdIsLowerLayer "fd.is_lower_layer": Descriptor Bool "BOOL" None [] "whether the file is in a lower layer of an overlay";
     FdIsServer "fd.is_server": Descriptor Bool "BOOL" None [] "whether the process is the server side of the connection";
     FdIsUpperLayer "fd.is_upper_layer": Descriptor Bool "BOOL" None [] "whether the file is in the upper layer of an overlay";
     FdL4proto "fd.l4proto": Descriptor Text "CHARBUF" None [] "tcp, udp, icmp or raw; `<NA>` for other sockets";
     FdLip "fd.lip": Descriptor Address "IPADDR" None [] "local address";
-    FdLipName "fd.lip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "DNS name that resolved to the local address; requires dns.resolve_names_in_rules";
-    FdLnet "fd.lnet": Descriptor Network "IPNET" None [NO_RIGHT NO_TRANSFORM] "whether the local address is in the given network";
+    FdLipName "fd.lip.name": Descriptor Text "CHARBUF" None [NO_FIELD_COMPARISON NO_TRANSFORM] "DNS name that resolved to the local address; requires dns.resolve_names_in_rules";
+    FdLnet "fd.lnet": Descriptor Network "IPNET" None [NO_FIELD_COMPARISON NO_TRANSFORM] "whether the local address is in the given network";
     FdLport "fd.lport": Descriptor Port "PORT" None [] "local port";
     FdLproto "fd.lproto": Descriptor Text "CHARBUF" None [] "local port, as a string";
     FdName "fd.name": Descriptor Text "CHARBUF" None [] "file path, or a connection's two endpoints";
     FdNameChanged "fd.name_changed": Descriptor Bool "BOOL" None [] "whether the event changed fd.name, which happens when a UDP socket switches peers";
     FdNameraw "fd.nameraw": Descriptor Text "CHARBUF" None [] "path as the program passed it";
-    FdNet "fd.net": Descriptor Network "IPNET" None [FILTER_ONLY NO_RIGHT NO_TRANSFORM] "whether the client or server address is in the given network";
+    FdNet "fd.net": Descriptor Network "IPNET" None [CONDITION_ONLY NO_FIELD_COMPARISON NO_TRANSFORM] "whether the client or server address is in the given network";
     FdNum "fd.num": Descriptor Signed "INT64" None [] "descriptor number; -1 if the syscall that should have created it failed";
-    FdPort "fd.port": Descriptor Port "PORT" None [FILTER_ONLY NO_RIGHT NO_TRANSFORM] "client or server port";
-    FdProto "fd.proto": Descriptor Port "PORT" None [FILTER_ONLY NO_RIGHT NO_TRANSFORM] "client or server port";
+    FdPort "fd.port": Descriptor Port "PORT" None [CONDITION_ONLY NO_FIELD_COMPARISON NO_TRANSFORM] "client or server port";
+    FdProto "fd.proto": Descriptor Port "PORT" None [CONDITION_ONLY NO_FIELD_COMPARISON NO_TRANSFORM] "client or server port";
     FdRip "fd.rip": Descriptor Address "IPADDR" None [] "remote address";
-    FdRipName "fd.rip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "DNS name that resolved to the remote address";
-    FdRnet "fd.rnet": Descriptor Network "IPNET" None [NO_RIGHT NO_TRANSFORM] "whether the remote address is in the given network";
+    FdRipName "fd.rip.name": Descriptor Text "CHARBUF" None [NO_FIELD_COMPARISON NO_TRANSFORM] "DNS name that resolved to the remote address";
+    FdRnet "fd.rnet": Descriptor Network "IPNET" None [NO_FIELD_COMPARISON NO_TRANSFORM] "whether the remote address is in the given network";
     FdRport "fd.rport": Descriptor Port "PORT" None [] "remote port";
     FdRproto "fd.rproto": Descriptor Text "CHARBUF" None [] "remote port, as a string";
     FdSip "fd.sip": Descriptor Address "IPADDR" None [] "server address";
-    FdSipName "fd.sip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "DNS name that resolved to the server address";
-    FdSnet "fd.snet": Descriptor Network "IPNET" None [NO_RIGHT NO_TRANSFORM] "whether the server address is in the given network";
+    FdSipName "fd.sip.name": Descriptor Text "CHARBUF" None [NO_FIELD_COMPARISON NO_TRANSFORM] "DNS name that resolved to the server address";
+    FdSnet "fd.snet": Descriptor Network "IPNET" None [NO_FIELD_COMPARISON NO_TRANSFORM] "whether the server address is in the given network";
     FdSockfamily "fd.sockfamily": Descriptor Text "CHARBUF" None [] "ip or unix";
     FdSport "fd.sport": Descriptor Port "PORT" None [] "server port";
     FdSproto "fd.sproto": Descriptor Text "CHARBUF" None [] "server port, as a string";
     FdType "fd.type": Descriptor Text "CHARBUF" None [] "file, directory, ipv4, ipv6, unix, pipe, event, signalfd, eventpoll, inotify, timerfd, netlink, bpf, io_uring, memfd, pidfd, ...";
     FdTypechar "fd.typechar": Descriptor Text "CHARBUF" None [] "fd.type as one character";
-    FdTypes "fd.types": Descriptor Text "CHARBUF" Optional [NO_RIGHT LIST ON_DEMAND] "types of all open descriptors, or the type of the given descriptor; descriptors 0 to 2 \
+    FdTypes "fd.types": Descriptor Text "CHARBUF" Optional [NO_FIELD_COMPARISON LIST ON_DEMAND] "types of all open descriptors, or the type of the given descriptor; descriptors 0 to 2 \
          behave like proc.stdin.type; if the process has exited, descriptors 3 to 63 reflect their \
          state at exec time";
     FdUid "fd.uid": Descriptor Text "CHARBUF" None [] "thread ID followed by the descriptor number";
@@ -469,18 +469,18 @@ fields! {
          with no address";
     OriginUser "origin.user": Origin Text "CHARBUF" None [] "user who owns the login or job, unaffected by sudo; the UID if the user has no name";
     ProcAargs "proc.aargs": Process Text "CHARBUF" Optional [] "ancestor's arguments ([1] is the parent)";
-    ProcAcmdline "proc.acmdline": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "ancestor's name and arguments ([1] is the parent); matches any ancestor if the index is \
+    ProcAcmdline "proc.acmdline": Process Text "CHARBUF" Optional [NO_FIELD_COMPARISON NO_TRANSFORM] "ancestor's name and arguments ([1] is the parent); matches any ancestor if the index is \
          omitted";
-    ProcAenv "proc.aenv": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "ancestor's environment ([1] is the parent)";
-    ProcAexe "proc.aexe": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "ancestor's argv[0] ([1] is the parent); matches any ancestor if the index is omitted";
-    ProcAexepath "proc.aexepath": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "ancestor's executable path ([1] is the parent); matches any ancestor if the index is \
+    ProcAenv "proc.aenv": Process Text "CHARBUF" Optional [NO_FIELD_COMPARISON NO_TRANSFORM] "ancestor's environment ([1] is the parent)";
+    ProcAexe "proc.aexe": Process Text "CHARBUF" Optional [NO_FIELD_COMPARISON NO_TRANSFORM] "ancestor's argv[0] ([1] is the parent); matches any ancestor if the index is omitted";
+    ProcAexepath "proc.aexepath": Process Text "CHARBUF" Optional [NO_FIELD_COMPARISON NO_TRANSFORM] "ancestor's executable path ([1] is the parent); matches any ancestor if the index is \
          omitted";
-    ProcAkey "proc.akey": Process Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "proc.key of the process and all its ancestors, including exited ones; only valid in a \
+    ProcAkey "proc.akey": Process Text "CHARBUF" None [NO_FIELD_COMPARISON NO_TRANSFORM] "proc.key of the process and all its ancestors, including exited ones; only valid in a \
          correlation's `by`";
-    ProcAname "proc.aname": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "ancestor's name ([0] is the process itself, [1] is the parent); matches any ancestor if \
+    ProcAname "proc.aname": Process Text "CHARBUF" Optional [NO_FIELD_COMPARISON NO_TRANSFORM] "ancestor's name ([0] is the process itself, [1] is the parent); matches any ancestor if \
          the index is omitted";
-    ProcApid "proc.apid": Process Signed "INT64" Optional [NO_RIGHT NO_TRANSFORM] "ancestor's PID ([1] is the parent); matches any ancestor if the index is omitted";
-    ProcAprogram "proc.aprogram": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "ancestor's proc.program ([1] is the parent); matches any ancestor if the index is omitted";
+    ProcApid "proc.apid": Process Signed "INT64" Optional [NO_FIELD_COMPARISON NO_TRANSFORM] "ancestor's PID ([1] is the parent); matches any ancestor if the index is omitted";
+    ProcAprogram "proc.aprogram": Process Text "CHARBUF" Optional [NO_FIELD_COMPARISON NO_TRANSFORM] "ancestor's proc.program ([1] is the parent); matches any ancestor if the index is omitted";
     ProcArgs "proc.args": Process Text "CHARBUF" Optional [] "arguments, excluding argv[0]; an index selects one argument";
     ProcCmdlenargs "proc.cmdlenargs": Process Unsigned "UINT64" None [] "total length of the arguments in bytes, excluding argv[0]";
     ProcCmdline "proc.cmdline": Process Text "CHARBUF" None [] "process name and arguments";

@@ -2,7 +2,7 @@
 
 use tiercel_alert::Text;
 
-use super::catalog::{IDS, ROWS};
+use super::catalog::{FIELDS, IDS};
 use super::{
     Argument, ArgumentRule, Class, Field, FieldFlags, FieldId, FieldRef, FieldType, Pattern,
 };
@@ -79,7 +79,7 @@ pub enum FieldError {
 impl FieldRef {
     /// Finds the field with this name and bracketed argument.
     pub fn find(name: &str, argument: Option<&str>) -> Result<Self, FieldError> {
-        if let Ok(index) = ROWS.binary_search_by(|field| field.name.cmp(name)) {
+        if let Ok(index) = FIELDS.binary_search_by(|field| field.name.cmp(name)) {
             return with_brackets(IDS[index], argument);
         }
         let dotted = DOTTED
@@ -133,7 +133,7 @@ impl FieldRef {
             && self.id != FieldId::ProcArgs;
         let is_multivalued = self.is_list() || matches_any_ancestor || self.id.is_hostname();
         !is_multivalued
-            && !field.flags.has(FieldFlags::FILTER_ONLY)
+            && !field.flags.has(FieldFlags::CONDITION_ONLY)
             && field.kind != FieldType::Network
     }
 
@@ -160,7 +160,7 @@ impl std::fmt::Display for FieldRef {
 
 /// Returns the most similar field name, or `None` if no name is close enough to suggest.
 pub fn closest(name: &str) -> Option<&'static str> {
-    let visible = ROWS
+    let visible = FIELDS
         .iter()
         .filter(|field| !field.flags.has(FieldFlags::HIDDEN));
     visible
@@ -316,7 +316,7 @@ mod tests {
 
     #[test]
     fn catalog_is_sorted_by_name() {
-        assert!(ROWS.windows(2).all(|pair| pair[0].name < pair[1].name));
+        assert!(FIELDS.windows(2).all(|pair| pair[0].name < pair[1].name));
     }
 
     #[test]

@@ -70,8 +70,8 @@ fn annotations(field: &Field) -> String {
     let mut annotations = String::new();
     for (flag, label) in [
         (FieldFlags::LIST, "list"),
-        (FieldFlags::FILTER_ONLY, "condition only"),
-        (FieldFlags::PRINT_ONLY, "output only"),
+        (FieldFlags::CONDITION_ONLY, "condition only"),
+        (FieldFlags::OUTPUT_ONLY, "output only"),
         (FieldFlags::DEPRECATED, "deprecated"),
         (FieldFlags::SUGGESTED, "suggested"),
         (FieldFlags::ON_DEMAND, "read on demand"),

@@ -594,7 +594,7 @@ fn variable_name_len(item: &RuleItem, source: EventSource, text: &str) -> Option
     let (_, rest) = split_step(text).filter(|(step, _)| *step < step_count)?;
     let (field, length) = longest_prefix(rest)?;
     let is_printable =
-        field.id.is_supported_by(source) && !field.field().flags.has(FieldFlags::FILTER_ONLY);
+        field.id.is_supported_by(source) && !field.field().flags.has(FieldFlags::CONDITION_ONLY);
     is_printable.then_some(text.len() - rest.len() + length)
 }
 

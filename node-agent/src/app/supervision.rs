@@ -104,7 +104,7 @@ impl Supervision {
             Arc::clone(&is_stuck),
         ));
 
-        // The status server calls `refresh` before each metrics scrape.
+        // The status server calls `refresh_metrics` before each metrics scrape.
         let uplink = uplink.map(|uplink| (uplink, UplinkMetrics::default()));
         let refresh_metrics = Box::new(move || {
             if let Some((uplink, metrics)) = &uplink {

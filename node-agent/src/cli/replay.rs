@@ -88,8 +88,8 @@ fn replay_audit_log(
     }
     if log.invalid_count() > 0 {
         eprintln!(
-            "warning: ignored {} invalid audit events",
-            log.invalid_count()
+            "warning: ignored {}",
+            pluralize(log.invalid_count(), "invalid audit event")
         );
     }
     Ok(())

@@ -130,7 +130,7 @@ fn rule(field_names: &BTreeSet<&String>) -> RuleFile {
 /// Returns whether a field can be used in an output. Subnet fields such as `fd.net` are only for
 /// conditions: Falco prints their type instead of a value.
 fn is_printable(name: &str) -> bool {
-    FieldRef::parse(name).is_ok_and(|field| !field.field().flags.has(FieldFlags::FILTER_ONLY))
+    FieldRef::parse(name).is_ok_and(|field| !field.field().flags.has(FieldFlags::CONDITION_ONLY))
 }
 
 fn read_falco_values(path: &Path) -> FieldValues {

@@ -36,7 +36,7 @@ impl Oidc {
 
     pub(crate) async fn start(
         &self,
-        _base: &Url,
+        _ui_url: &Url,
         _return_to: Option<String>,
     ) -> anyhow::Result<(Url, OidcLogin)> {
         match *self {}
@@ -44,7 +44,7 @@ impl Oidc {
 
     pub(crate) async fn finish(
         &self,
-        _base: &Url,
+        _ui_url: &Url,
         _login: OidcLogin,
         _state: &str,
         _code: &str,

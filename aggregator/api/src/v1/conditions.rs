@@ -30,8 +30,8 @@ pub(crate) async fn fields(request: Parts) -> Result<Cacheable<rest::Fields>, Ap
     // fields that are hidden or never set.
     let unusable = [
         FieldFlags::HIDDEN,
-        FieldFlags::FILTER_ONLY,
-        FieldFlags::PRINT_ONLY,
+        FieldFlags::CONDITION_ONLY,
+        FieldFlags::OUTPUT_ONLY,
         FieldFlags::NEVER_SET,
     ];
     let fields = FieldId::all()

@@ -96,8 +96,8 @@ const SEARCH_ONLY_CONDITIONS: [&str; 40] = [
 fn fields() -> Vec<FieldRef> {
     let unusable = [
         FieldFlags::HIDDEN,
-        FieldFlags::FILTER_ONLY,
-        FieldFlags::PRINT_ONLY,
+        FieldFlags::CONDITION_ONLY,
+        FieldFlags::OUTPUT_ONLY,
     ];
     let is_usable = |id: &FieldId| {
         let field = id.field();

@@ -92,7 +92,7 @@ fn addresses_are_read_from_the_socket() {
     //
     // The first `bind` is passed port 0 but reports L, which can only come from the socket. Events
     // keep at most 80 payload bytes, so the 200-byte datagram is truncated. For receive calls,
-    // `given` is the sender address that the call returned. The last `connect` fails with
+    // `address_argument` is the sender address that the call returned. The last `connect` fails with
     // ECONNREFUSED (111).
     expect![[r#"
         socket ok [2 1 6] - -> -

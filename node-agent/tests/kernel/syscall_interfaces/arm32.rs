@@ -16,7 +16,7 @@ const EXIT_GROUP: i64 = 248;
 const ACCEPT4: i64 = 366;
 /// Placeholder for the descriptor that `accept4` returns. The program substitutes the descriptor
 /// wherever this value is the first argument of a call.
-const ACCEPTED: i64 = 0x1000;
+const ACCEPTED_FD: i64 = 0x1000;
 
 /// The size of the ELF header and one program header.
 const HEADERS_BYTES: u32 = 84;
@@ -25,7 +25,7 @@ const HEADERS_BYTES: u32 = 84;
 const CODE: [u32; 8] = [
     0xe28f_8018, // adr r8, list
     0xe8b8_00ff, // next: ldm r8!, {r0-r7}
-    0xe350_0a01, // cmp r0, #ACCEPTED
+    0xe350_0a01, // cmp r0, #ACCEPTED_FD
     0x01a0_0009, // moveq r0, r9
     0xef00_0000, // svc 0
     0xe356_0001, // cmp r6, #1
@@ -38,7 +38,7 @@ const CODE: [u32; 8] = [
 pub(super) struct Program(Vec<u32>);
 
 impl Program {
-    /// Queues a call. The real result isn't known yet, so this returns [`ACCEPTED`] for `accept4`
+    /// Queues a call. The real result isn't known yet, so this returns [`ACCEPTED_FD`] for `accept4`
     /// and 0 otherwise.
     pub(super) fn add(&mut self, number: i64, arguments: [u32; 6]) -> i64 {
         self.0.extend(
@@ -46,7 +46,7 @@ impl Program {
                 .into_iter()
                 .chain([(number == ACCEPT4).into(), number.try_into().unwrap()]),
         );
-        if number == ACCEPT4 { ACCEPTED } else { 0 }
+        if number == ACCEPT4 { ACCEPTED_FD } else { 0 }
     }
 
     /// Writes the program as a 32-bit ELF file, with `data` at [`DATA_ADDRESS`], and replaces this

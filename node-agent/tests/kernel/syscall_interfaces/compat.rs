@@ -55,7 +55,7 @@ impl Compat {
         u32::try_from(address).unwrap()
     }
 
-    fn place(&mut self, argument: &Argument) -> u32 {
+    fn store_argument(&mut self, argument: &Argument) -> u32 {
         match argument {
             Argument::Number(number) => u32::try_from(number & 0xffff_ffff).unwrap(),
             Argument::Text(text) => self.store(&[text.as_bytes(), b"\0"].concat()),
@@ -78,7 +78,7 @@ impl Interface for Compat {
         }
         let mut words = [0u32; 6];
         for (word, argument) in words.iter_mut().zip(&step.arguments) {
-            *word = self.place(argument);
+            *word = self.store_argument(argument);
         }
         #[cfg(target_arch = "x86_64")]
         return Some(int80(step.compat, words));
@@ -88,7 +88,7 @@ impl Interface for Compat {
 
     #[cfg(target_arch = "aarch64")]
     fn mark(&mut self, path: &std::path::Path) {
-        let path = self.place(&Argument::Text(path.display().to_string()));
+        let path = self.store_argument(&Argument::Text(path.display().to_string()));
         self.program.add(super::arm32::OPEN, [path, 0, 0, 0, 0, 0]);
     }
 

@@ -41,10 +41,12 @@ pub(crate) async fn respond(
     Json(body): Json<rest::NewResponse>,
 ) -> Result<Json<rest::ResponseResult>, ApiError> {
     let action = body.action.as_str().parse::<Action>().map_err(|_| {
-        ApiError::invalid_parameter("action", "unknown value", Action::NAMES.join(", "))
+        let hint = format!("expected one of: {}", Action::NAMES.join(", "));
+        ApiError::invalid_parameter("action", "unknown value", hint)
     })?;
     let target = body.target.as_str().parse::<Target>().map_err(|_| {
-        ApiError::invalid_parameter("target", "unknown value", Target::NAMES.join(", "))
+        let hint = format!("expected one of: {}", Target::NAMES.join(", "));
+        ApiError::invalid_parameter("target", "unknown value", hint)
     })?;
     let (pid, started_boot_nanos) = running::parse_process_id(&body.process).ok_or_else(|| {
         ApiError::invalid_parameter("process", "invalid ID", "use the `id` of a running process")
