@@ -68,7 +68,7 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
 
     let (ca, must_write) = load_or_create_ca(
         arguments,
-        secrets.read(&format!("{name}-ca")).await?,
+        secrets.read(&format!("{release}-ca")).await?,
         &directory.join("ca"),
         now,
     )?;
@@ -76,18 +76,18 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
         let files = ca.save(&directory.join("new"))?;
         let data = [("tls.crt", &files.certificate), ("tls.key", &files.key)];
         secrets
-            .write(&format!("{name}-ca"), &read_files(&data)?)
+            .write(&format!("{release}-ca"), &read_files(&data)?)
             .await?;
     }
 
     let stored = secrets
-        .read(&format!("{name}-aggregator"))
+        .read(&format!("{release}-aggregator"))
         .await?
         .unwrap_or_default();
     let aggregator_data = renew(stored.clone(), &ca, arguments, directory, now)?;
     if aggregator_data != stored {
         secrets
-            .write(&format!("{name}-aggregator"), &aggregator_data)
+            .write(&format!("{release}-aggregator"), &aggregator_data)
             .await?;
     }
 
@@ -97,8 +97,10 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
         .into_iter()
         .map(|(file, text)| (file.clone(), text.clone()))
         .collect();
-    if secrets.read(&format!("{name}-agent")).await?.as_ref() != Some(&agent_data) {
-        secrets.write(&format!("{name}-agent"), &agent_data).await?;
+    if secrets.read(&format!("{release}-agent")).await?.as_ref() != Some(&agent_data) {
+        secrets
+            .write(&format!("{release}-agent"), &agent_data)
+            .await?;
     }
 
     println!("certificates are valid");

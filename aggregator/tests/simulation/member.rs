@@ -318,7 +318,7 @@ async fn watch_failure(cluster: Cluster, checker: InvariantChecker, run: Run, di
     let failure = cluster.failed().await.to_string();
     if failure.contains(KNOWN_FAILURE) {
         checker.log(format!("member {} failed: {failure}", run.member_id));
-    } else if !disk.is_dead() {
+    } else if !disk.has_lost_power() {
         checker.report_violation(format!("member {} failed: {failure}", run.member_id));
     }
 }

@@ -54,7 +54,7 @@ impl SimulatedLog {
 }
 
 async fn run_writer(mut writer: Writer, wakeup: Arc<Notify>, disk: Disk) {
-    while !disk.is_dead() {
+    while !disk.has_lost_power() {
         wakeup.notified().await;
         tokio::time::sleep(up_to(WRITE_MS_MAX)).await;
         writer.catch_up();

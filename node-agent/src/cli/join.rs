@@ -115,7 +115,7 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
                 &uplink.spool.directory,
             )
             .await;
-            is_certificate_rejected.or_else(|| has_different_ca(arguments, &tls).then_some(true))
+            is_rejected.or_else(|| has_different_ca(arguments, &tls).then_some(true))
         }
         Some(_) | None => Some(true),
     };

@@ -1755,7 +1755,10 @@ async fn cluster_operations_record_author() {
     )
     .await;
     assert_eq!(status, StatusCode::OK);
-    assert_eq!(outcome["message"], "admin: Transfer { to: Some(2) }");
+    assert_eq!(
+        outcome["message"],
+        "admin: TransferLeadership { to: Some(2) }"
+    );
     let (_, outcome) =
         fetch_json(server.admin().delete(format!("{url}/members/3?force=true"))).await;
     assert_eq!(

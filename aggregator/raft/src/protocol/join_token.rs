@@ -46,7 +46,7 @@ impl fmt::Debug for JoinToken {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("JoinToken")
-            .field("member", &self.member_id)
+            .field("member_id", &self.member_id)
             .finish_non_exhaustive()
     }
 }
@@ -99,7 +99,7 @@ mod tests {
             "{text}"
         );
         assert_eq!(format!(" {text}\n").parse(), Ok(token.clone()));
-        assert_eq!(format!("{token:?}"), "JoinToken { member: 4, .. }");
+        assert_eq!(format!("{token:?}"), "JoinToken { member_id: 4, .. }");
         assert_eq!(
             "tiercel-join-nonsense!".parse::<JoinToken>(),
             Err(JoinTokenError)

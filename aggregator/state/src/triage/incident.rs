@@ -23,8 +23,9 @@ const QUIET_PERIOD_MS: u64 = HOUR_MS;
 /// apply forever.
 const DURATION_MS_MAX: u64 = 24 * HOUR_MS;
 
-/// Maximum number of distinct rules per incident, which is more than Falco's and Tiercel's rules
-/// combined. Once an incident reaches this limit, an alert from another rule opens a new incident.
+/// Maximum number of distinct rules per incident. The limit exceeds the total number of rules that
+/// Falco and Tiercel ship. Once an incident reaches it, an alert from another rule opens a new
+/// incident.
 pub(crate) const RULES_MAX: usize = 256;
 /// Maximum number of findings per rule in an incident. This is more than the default rate limit
 /// allows for one resource in a day.
@@ -95,9 +96,9 @@ pub struct Incident {
     findings: PersistentMap<Fingerprint, Finding>,
     /// Each finding's occurrences other than its first, with their senders.
     extra_occurrences: PersistentMap<Occurrence, Sender>,
-    /// Whether a finding of at least warning priority wasn't listed in a notification, because it
-    /// was muted, inhibited or only counted. If so, even someone who read every notification may
-    /// have missed the finding.
+    /// Whether any finding of at least warning priority was left out of notifications because it
+    /// was muted, inhibited or included only in a count. If so, even someone who read every
+    /// notification may have missed the finding.
     pub(crate) has_unreported_findings: bool,
 }
 

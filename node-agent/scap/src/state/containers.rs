@@ -123,8 +123,9 @@ fn container_from_cgroup(path: &str) -> Option<Arc<Container>> {
 }
 
 /// Extracts a containerd short ID from a cgroup path, as Falco does. The ID follows the first
-/// component that is a valid containerd namespace. systemd units are excluded unless the name has a
-/// trailing newline, as in some older files.
+/// component that is a valid containerd namespace. Paths that end in `.service`, `.slice` or
+/// `.scope` are excluded. In some older `.scap` files, paths have a trailing newline and therefore
+/// bypass this check.
 fn containerd_id(path: &str) -> Option<Text> {
     const SHORT_ID_BYTES: usize = 12;
     if [".service", ".slice", ".scope"]
