@@ -740,11 +740,11 @@ async fn falco_clients_need_ca_signed_certificate() {
             openssl x509 -req -in $name.csr -CA ca.pem -CAkey ca.key -set_serial 3 -out $name.pem \"$@\"
         }
         names=DNS:localhost; issue; cp cert.pem named.pem; cp key.pem named.key
-        cp ca.pem trusted.pem; cp ca.pem create_ca.pem; cp ca.key authority.key
+        cp ca.pem trusted.pem; cp ca.pem authority.pem; cp ca.key authority.key
         client version-1
         client expired -days 0
         openssl x509 -req -in expired.csr -signkey expired.key -out self-signed.pem; cp expired.key self-signed.key
-        authority \"ec -pkeyopt ec_paramgen_curve:P-256\"; client wrong-ca
+        create_ca \"ec -pkeyopt ec_paramgen_curve:P-256\"; client wrong-ca
         cp version-1.pem stolen.pem; cp wrong-ca.key stolen.key
         sleep 1";
     let dir = TempDir::new().unwrap();
