@@ -2,8 +2,8 @@
 # An apt hook (DPkg::Pre-Install-Pkgs) for setup.sh. Reads the paths of the packages that apt is
 # about to install, and disables the services of any package that isn't already installed.
 #
-# This happens before anything is unpacked, so the services stay disabled even if the installation is
-# interrupted and later finished by hand.
+# This happens before anything is unpacked, so the services stay disabled even if the installation
+# is interrupted and later finished by hand.
 set -euo pipefail
 shopt -s nullglob
 

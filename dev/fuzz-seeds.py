@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Usage: fuzz-seeds.py CORPUS CAPTURE...
 
-Splits capture files into small fuzzer seeds. Each seed contains the file header, the first few small
-metadata blocks and a window of consecutive events.
+Splits capture files into small fuzzer seeds. Each seed contains the file header, the first few
+small metadata blocks and a window of consecutive events.
 """
 
 import gzip

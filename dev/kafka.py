@@ -16,7 +16,8 @@ library = ctypes.CDLL(next(word for word in Path("/proc/self/maps").read_text().
 library.rd_kafka_new.restype = library.rd_kafka_mock_cluster_new.restype = ctypes.c_void_p
 library.rd_kafka_mock_cluster_bootstraps.restype = ctypes.c_char_p
 
-handle = ctypes.c_void_p(library.rd_kafka_new(0, None, None, 0))  # Warns that `bootstrap.servers` is unset.
+# This call warns that `bootstrap.servers` is unset.
+handle = ctypes.c_void_p(library.rd_kafka_new(0, None, None, 0))
 cluster = ctypes.c_void_p(library.rd_kafka_mock_cluster_new(handle, 1))
 broker = library.rd_kafka_mock_cluster_bootstraps(cluster).decode().split(":")
 library.rd_kafka_mock_broker_set_host_port(cluster, 1, b"localhost", advertised[0] if advertised else port)

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Usage: opensearch.sh DIRECTORY PORT
-# Runs OpenSearch on loopback with its data in DIRECTORY, for tests and benchmarks. `setup.sh test-all`
-# installs it.
+# Runs OpenSearch on loopback with its data in DIRECTORY, for tests and benchmarks.
+# `setup.sh test-all` installs it.
 set -euo pipefail
 
 readonly install_dir=$(dirname "$(realpath "$0")")/../.tools/servers directory=$1 port=$2
@@ -22,7 +22,7 @@ export OPENSEARCH_JAVA_HOME=$install_dir/lib/jvm OPENSEARCH_PATH_CONF=$directory
 export OPENSEARCH_JAVA_OPTS='-Xms512m -Xmx512m -XX:TieredStopAtLevel=1'
 
 # OpenSearch refuses to run as root, and needs write access to its installation directory. Run it as
-# the directory's owner, or else under a non-root UID in a user namespace.
+# that directory's owner, or else under a non-root UID in a user namespace.
 if [ "$(id -u)" -eq 0 ] && [ ! -O "$install_dir" ]; then
   chown -R --reference="$install_dir" "$directory"
   exec setpriv --reuid="$(stat -c %u "$install_dir")" --regid="$(stat -c %g "$install_dir")" \

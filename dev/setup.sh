@@ -2,10 +2,11 @@
 # Installs the missing dependencies for a task. The need_* functions build a plan, which is printed
 # before anything is installed. The script never prompts, although sudo may.
 #
-# New services stay disabled, existing ones are not restarted, no package is removed, and the default
-# Rust toolchain doesn't change. Tools that the distribution doesn't package go in .tools.
+# New services stay disabled, existing ones are not restarted, no package is removed, and the
+# default Rust toolchain doesn't change. Tools that the distribution doesn't package go in .tools.
 #
-#   setup.sh build|cross|test|test-all|lab|detection|docs|packages|release|test-packages|cluster|kernels|fuzz|check|bench
+#   setup.sh build|cross|test|test-all|lab|detection|docs|packages|release|test-packages|cluster|
+#            kernels|fuzz|check|bench
 set -euo pipefail
 
 readonly task=${1:-build}
@@ -345,7 +346,8 @@ need_rust() {
   local hint="Rust $rust_minimum or newer is required; install it from https://rustup.rs and try again"
 
   if ! command -v rustup >/dev/null; then
-    # Install Rust from apt only if there is no compiler yet, because the packages would replace it.
+    # Install Rust from apt only if there is no compiler yet, because the packages would replace an
+    # existing one.
     ! command -v rustc >/dev/null && command -v apt-get >/dev/null || fail "$hint"
     update_package_lists
     if ! first_package rustup >/dev/null; then
@@ -510,7 +512,7 @@ install_qemu() { # install_qemu PACKAGE PROGRAM
   local qemu=$tools/qemu
   rm -rf "${qemu:?}/$2.root"
   mkdir -p "$qemu/$2.root"
-  # If mmdebstrap wrote the files itself, they would belong to a subordinate UID instead of the user.
+  # If mmdebstrap wrote the files itself, they would belong to a subordinate UID, not the user.
   mmdebstrap --quiet --variant=extract --format=tar --include="$1" bookworm - \
     "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main" |
     tar -x --no-same-owner --exclude=./dev -C "$qemu/$2.root"

@@ -13,8 +13,8 @@ const OBJECTS: [&str; 5] = [
     "enforcement",
     "isolation",
 ];
-/// The clang versions to search for, newest first. Version 12 is the oldest that supports all the
-/// relocations we use.
+/// The clang versions to try if neither `clang-19` nor `clang` works, newest first. Version 12 is
+/// the oldest that supports all the relocations we use.
 const CLANG_VERSIONS: [u32; 10] = [21, 20, 19, 18, 17, 16, 15, 14, 13, 12];
 const INSTALL_HINT: &str =
     "on Debian or Ubuntu, run `apt-get install clang llvm libbpf-dev linux-libc-dev`";

@@ -65,8 +65,8 @@ impl CertificateRenewer {
             return Ok(());
         }
 
-        // Never move `not_before` forward, because cluster time and the wall clock could both be
-        // wrong.
+        // Never move `not_before` forward. If cluster time and the wall clock were both ahead, the
+        // new certificate wouldn't be valid yet.
         let mut validity =
             Validity::days_on_both_clocks(cluster.now().into(), wall_time, CERTIFICATE_DAYS);
         let previous = tiercel_certs::inspect(&self.files.certificate)?;

@@ -194,7 +194,7 @@ impl QueryAgents for AgentRequests {
             let (local, others) = tokio::join!(self.query_local(&query), join_all(others));
 
             // An agent that just reconnected may be registered with two members, but responds
-            // through only one.
+            // through only one. Prefer its response to the other member's error.
             let mut replies = BTreeMap::new();
             for (name, response) in others
                 .into_iter()

@@ -7,7 +7,7 @@ use tiercel_tls::{IdentityError, TlsFileError};
 /// An error creating, issuing or reading a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum CertsError {
-    /// The file already exists. Keys are never overwritten.
+    /// The file to be created already exists and was left unchanged.
     #[error("{} already exists, so nothing was written; remove it, or choose another name or directory", path.display())]
     Exists { path: PathBuf },
     #[error("no CA in {}: {} does not exist; create a CA with `tiercel-certs init --dir {}`", dir.display(), path.display(), dir.display())]

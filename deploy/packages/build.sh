@@ -138,8 +138,8 @@ build_rpm() {
     deploy/packages/package.spec >/dev/null
 }
 
-# build_package NAME BINARY...: packages the same files as a deb, an RPM and a tarball for other
-# distributions
+# build_package NAME BINARY...: packages the same files in each selected format (deb, RPM or
+# tarball)
 build_package() {
   local name=$1 root=$work/$1
   add_binaries "$root" "$@"

@@ -5,7 +5,7 @@
 #
 # The output goes to target/{x86_64,aarch64}-unknown-linux-gnu/release.
 #
-# A binary requires at least the glibc version it was linked against, so this script builds against
+# A binary may not run on an older glibc than it was linked against, so this script builds against
 # the glibc 2.17 sysroot that `dev/setup.sh packages` installs.
 set -euo pipefail
 cd "$(dirname "$0")/../.."

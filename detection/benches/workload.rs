@@ -303,7 +303,7 @@ pub(crate) fn connects() -> Vec<Event> {
         .collect()
 }
 
-/// Returns a realistic mix of all event types, including writes and renames.
+/// Returns a realistic mix of reads, writes, execs, connections and renames.
 pub(crate) fn mix() -> Vec<Event> {
     let servers = servers();
     let server = |i: usize| Arc::clone(&servers[i % servers.len()]);

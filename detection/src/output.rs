@@ -237,7 +237,8 @@ fn push_padded(line: &mut String, text: &str, width: Option<usize>) {
 }
 
 /// Parses the token after a `%`: an optional width followed by a field or transformer. Returns the
-/// token and its length. `Err(None)` indicates a syntax error.
+/// token and its length. `Err(None)` indicates an error with no specific message, such as a syntax
+/// error or an unknown field.
 fn parse_value(text: &str) -> Result<(Token, usize), Option<String>> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let width = match &text[..digits] {

@@ -60,7 +60,8 @@ YAML
     fail "aggregator is not ready after 30 s: $(tail -n 5 "$demo/log/aggregator.log")"
 }
 
-# Scopes the agent to the demo's cgroup. Without cgroup v2, falls back to this script's descendants.
+# Scopes the agent to the demo's cgroup. If that cgroup can't be created, falls back to this
+# script's descendants.
 choose_scope() {
   local mount
   mount=$(cgroup2_mount)
@@ -173,8 +174,8 @@ simulate_attack() {
 # Prints the ID of the incident that contains the first alert.
 incident_id() { api "/api/v1/incidents?text=/etc/shadow" | jq -er 'first(.incidents[]).id'; }
 
-# Checks that the incident's activity includes the downloaded script, its hash, and a command that
-# didn't trigger an alert.
+# Checks that the incident's activity includes the downloaded script, a file hash, and a command
+# that didn't trigger an alert.
 has_activity() { # has_activity ID
   api "/api/v1/incidents/$1" | jq -e '.activity
     | any(.commands[]; .command == "uname -r" and .findings == [])

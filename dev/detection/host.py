@@ -120,7 +120,7 @@ class Host:
 
 
 def is_from_test(alert):
-    """Returns False if one agent alerted on another, which can't happen on a single-agent host."""
+    """Returns False for alerts about an agent, a side effect of running several on one host."""
     return alert["output_fields"].get("proc.exepath") != "/usr/bin/tiercel-agent"
 
 

@@ -97,7 +97,10 @@ def run_on_one_host(workloads, options):
 
 
 def run_workloads(host, workloads, minutes):
-    """Runs the workloads in turn, repeating them if possible. Returns (start time, workload) pairs."""
+    """Runs the workloads in turn, looping for `minutes` if they are all repeatable and none fails.
+
+    Returns a (start time, workload) pair for each run.
+    """
     deadline = time.monotonic() + minutes * 60
     starts = []
     while True:

@@ -1,4 +1,4 @@
-"""Lints the docs: table of contents, links, source paths, shell syntax, and Tiercel commands and options."""
+"""Lints the docs: table of contents, links, source paths, shell syntax and Tiercel commands."""
 
 import fnmatch
 import functools
@@ -40,7 +40,8 @@ def anchors(file):
 def is_source_path(code, file):
     """Returns whether a code span in `file` looks like a path in this repository.
 
-    A slash isn't enough: in the manual, slashes also appear in workload names, CIDRs and paths on a node.
+    A slash isn't enough: in the manual, slashes also appear in workload names, CIDRs and paths on
+    a node.
     """
     if not re.fullmatch(r"[\w.][\w./*-]*", code):
         return False

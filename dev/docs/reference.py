@@ -94,7 +94,7 @@ def configuration(daemon):
 
 
 def walk_commands(command):
-    """Yields the name, description, usage and option rows of a command and, recursively, its subcommands."""
+    """Yields the name, description, usage and option rows of a command and all its subcommands."""
     text = subprocess.check_output([*command, "-h"], text=True, env={"PATH": os.environ["PATH"]})
     about, _, rest = text.partition("Usage: ")
     usage, *sections = rest.split("\n\n")
@@ -143,7 +143,10 @@ BEFORE_DESCRIPTION = r',\s*(?:(?:"\w+",\s*)*\]\s*\.map\(\|name\|[\s{]*\w+\(\s*na
 
 
 def find_metrics(directory):
-    """Extracts metrics from the source. Help text is next to the name or in the nearest `description` variable."""
+    """Extracts metrics from the source.
+
+    A metric's help text is either next to its name or in the nearest `description` variable.
+    """
     descriptions = {}
     for file in sorted((ROOT / directory).rglob("*.rs")):
         source = re.split(r"#\[cfg\(test\)\]\nmod tests \{", file.read_text())[0]

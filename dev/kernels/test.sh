@@ -8,7 +8,8 @@
 #                   default: depends on the scenario; see default_kernels
 #   CPUS            CPU counts; default: "1 2" for preemption, 2 for rust-tests, otherwise 1
 #   PREEMPT         modes for preemption and hostile; default: "lazy full lazy-perf full-perf"
-#                   With -perf, the kernel allows perf events without SYS_ADMIN, unlike Debian's default.
+#                   With -perf, the kernel allows perf events without SYS_ADMIN. Debian's kernels
+#                   forbid this by default.
 #   LAYOUTS         cgroup layouts; default: "v1 hybrid v2"
 #   RUNS            iterations per boot for preemption and hostile; default: 1
 #   QUIET_SECONDS   how long the nested nodes are idle; default: 20

@@ -44,7 +44,8 @@ test_tutorial() {
   for number in 1 2 3; do expect is_chat_healthy "tiercel-aggregator-$number"; done
   run_docs kubernetes 'receiver test'
 
-  # This cluster can't pull images, so use the agent image, which also includes BusyBox.
+  # This cluster can't pull images, so use the agent image instead of `busybox`. It also contains
+  # BusyBox.
   run_docs kubernetes 'create namespace shop'
   expect kubectl -n shop get serviceaccount default
   run_docs kubernetes 'run intruder' "s|--image=busybox|--image=$(agent_image)|"

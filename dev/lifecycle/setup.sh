@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Tests `tiercel-aggregator init`, `join --server` and `tiercelctl receiver add` on three hosts without
-# systemd. Each host is a pair of network and mount namespaces with its own /etc and /var/lib.
-# dev/packages/test-tutorials.sh does the same with packages and systemd, but takes much longer.
+# Tests `tiercel-aggregator init`, `join --server` and `tiercelctl receiver add` on three hosts
+# without systemd. Each host is a pair of network and mount namespaces with its own /etc and
+# /var/lib. dev/packages/test-tutorials.sh does the same with packages and systemd, but takes much
+# longer.
 set -euo pipefail
 [ "${1:-}" = isolated ] || exec unshare --net --mount --pid --fork --kill-child --mount-proc "$0" isolated
 root=$(realpath "$(dirname "$0")/../..")

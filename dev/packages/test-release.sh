@@ -203,8 +203,8 @@ test_maintainer_scripts() { # test_maintainer_scripts deb|rpm NAME
     "$(record_calls "${install[@]}")"
   [[ "$(record_calls "${install[@]}")" = *"try-restart $2.service" ]] ||
     fail 'the upgrade did not end with a restart'
-  # Simulate an executable that the agent has write-protected by deleting it. The maintainer scripts
-  # check only whether it is writable.
+  # Delete the executable to simulate the agent write-protecting it. This works because the
+  # maintainer scripts check only whether the file is writable.
   rm "$host/usr/bin/$2"
   [[ "$(record_calls "${install[@]}")" = *"systemctl stop $2.service;"*"systemctl start $2.service" ]] ||
     fail 'the upgrade did not stop and start a service whose executable is write-protected'

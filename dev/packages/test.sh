@@ -57,7 +57,7 @@ expect_failure 'another cluster' inside tiercel-agent join --server aggregator-1
   --token "${token%%:*}:b3RoZXI="
 expect inside sh -c 'tiercelctl agents list | grep -q connected'
 # The agent's exposure score includes 0.2 for CAP_NET_ADMIN, which it drops after startup, and 0.2
-# for omitting RestrictSUIDSGID, which would block openat2.
+# for omitting RestrictSUIDSGID. Enabling that setting would block openat2.
 inside systemd-analyze security --threshold=34 tiercel-agent | tail -n 1 ||
   fail 'the agent exposure score exceeds 3.4'
 inside systemd-analyze security --threshold=20 tiercel-aggregator | tail -n 1 ||

@@ -449,7 +449,7 @@ structures! {
         open_mode: i8,
         /// Position of the `struct open_how`.
         open_how: i8,
-        /// Native syscall number.
+        /// The x86-64 syscall number. Records use it on every architecture.
         number: u16,
         /// One-based index of the call's [`ValueFilter`], or 0 for no filter.
         values: u16,
@@ -648,7 +648,8 @@ pub const FILTER_PRCTL: u8 = 2;
 
 /// [`CallPlan::flags`]: the record includes the task's identity at syscall exit.
 pub const PLAN_TASK: u8 = 1;
-/// [`CallPlan::flags`]: the call returns the data length, and the address length is passed by pointer.
+/// [`CallPlan::flags`]: the call receives data. If it has an address length argument, that
+/// argument is a pointer.
 pub const PLAN_RECEIVES: u8 = 2;
 /// [`CallPlan::flags`]: the socket comes from the returned descriptor.
 pub const PLAN_RESULT_SOCKET: u8 = 4;

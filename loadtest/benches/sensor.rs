@@ -390,7 +390,7 @@ fn attach_empty_program() -> anyhow::Result<OwnedFd> {
     const RAW_TRACEPOINT_OPEN: i32 = 17;
     const TYPE_RAW_TRACEPOINT: u64 = 17;
     let bpf = |command: i32, attributes: &[u64]| {
-        // SAFETY: the kernel reads the attributes and the memory that they point to, which outlives
+        // SAFETY: the kernel reads the attributes and the memory that they point to. Both outlive
         // the call.
         let result = unsafe {
             nix::libc::syscall(

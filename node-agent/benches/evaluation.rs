@@ -284,7 +284,7 @@ fn measure_additions(recording: &Path) -> anyhow::Result<()> {
     for (base, official) in [("official", &official[..]), ("built-in", &[])] {
         let mut rows = Vec::new();
 
-        // Disable the Sigma rules that match the workload in all but the last row, so that only
+        // Disable the Sigma rules that match the workload, except in the last row, so that only
         // that row includes the cost of their alerts.
         for (name, has_correlations, sigma, disabled_sigma) in [
             ("", false, &[][..], &[][..]),

@@ -256,7 +256,7 @@ pub enum ParseIdError {
         /// Actual length.
         length: usize,
     },
-    /// The string is not 32 hexadecimal digits.
+    /// The string is not 32 lowercase hexadecimal digits.
     #[error("invalid spool ID `{text}`: expected 32 lowercase hexadecimal digits")]
     Spool { text: String },
     /// The string does not have four valid parts.

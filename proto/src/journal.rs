@@ -98,7 +98,8 @@ impl JournalEntry {
         ]
     }
 
-    /// Truncates each string field to `bytes_max` bytes.
+    /// Truncates each string field that is longer than `bytes_max` bytes, and appends an ellipsis
+    /// to it.
     pub fn truncate(&mut self, bytes_max: usize) {
         for text in [
             &mut self.user,
@@ -172,7 +173,7 @@ pub fn is_system_program(path: &str) -> bool {
         .any(|directory| path.starts_with(directory))
 }
 
-/// Returns the URLs in a command line.
+/// Returns the URLs in a command line. Only the schemes in `URL_SCHEMES` are recognized.
 pub fn urls(command_line: &str) -> impl Iterator<Item = &str> {
     let words = command_line.split(|ch: char| ch.is_whitespace() || "'\"`;|<>()".contains(ch));
     words.filter_map(|word| {

@@ -23,8 +23,8 @@ pub use envelope::{AlertId, Envelope, Generation, Lane, Sequence, SpoolId};
 pub use error::{ErrorCode, WireError};
 pub use truncate::{ALERT_BYTES_MAX, NAME_BYTES_MAX, TRUNCATED_FIELD};
 
-/// Size limit for the description of its rule set that an agent sends to the cluster. The limit is
-/// needed because every cluster member stores several descriptions. A typical one is about 45 KiB.
+/// Size limit for the rule set description that an agent sends to the cluster. The limit is needed
+/// because every cluster member stores several descriptions. A typical description is about 45 KiB.
 pub const RULES_BYTES_MAX: usize = 256 << 10;
 
 /// Returns the digest that identifies a rule set description in heartbeats.

@@ -164,7 +164,8 @@ fn decode_text(bytes: &[u8]) -> Option<&str> {
 
 /// Calls `visitor` for every protobuf field in a message, passing the tag (at least 1), the varint
 /// value and the raw bytes. The bytes are empty for a varint field, and the varint value is 0 for
-/// any other field. Returns `None` if the message is invalid or `visitor` returns `None`.
+/// any other field. Returns `None` if the message is invalid, if it contains a fixed 32-bit field
+/// or a group, or if `visitor` returns `None`.
 fn visit_message<'a>(
     mut message: &'a [u8],
     mut visitor: impl FnMut(u32, u64, &'a [u8]) -> Option<()>,

@@ -7,8 +7,8 @@ use tiercel_tests::attacks::{ALIASES, PRELUDE};
 use tiercel_tests::harness::workloads::attack_steps::{AttackTest, step_rules};
 use tiercel_tests::harness::{Scratch, falco_rule_files, missing_kernel_support, skip};
 
-/// Falco's rule doesn't cover `open_by_handle_at`. This rule is loaded last, so it only matches
-/// when Falco's doesn't.
+/// An extra rule for `open_by_handle_at`, which Falco's rule doesn't cover. The extra rule is
+/// loaded last, so it only matches when Falco's doesn't.
 const HANDLE_RULE: &str = r"
 - rule: Read sensitive file by handle
   desc: Opens the file without a path.

@@ -82,7 +82,7 @@ fn step_is_not_shadowed_by_a_rule_and_survives_reload() {
     );
 }
 
-/// The agent delays an event from a UID with no account while it looks up the username, and
+/// If an event's UID has no account, the agent delays the event while it looks up the username, and
 /// evaluates later events in the meantime. Correlations must still see the events in their original
 /// order.
 #[test]

@@ -297,8 +297,8 @@ fn two_host_intrusion_creates_three_linked_groups() {
         found.unwrap_or_else(|| panic!("no group starts with `{prefix}`: {:?}", names(&groups)))
     };
 
-    // The cluster only gets an agent's rules, which contain the advice shown for an incident, after
-    // the first few heartbeats.
+    // An incident's advice comes from the agent's rules, and the cluster only gets those rules
+    // after the first few heartbeats.
     let web_server = wait_for("rule advice", TIMEOUT, || {
         let details = first_incident_details(&lab, find_group("web-1, service apache2"));
         (!items(&details["advice"]).is_empty()).then_some(details)

@@ -295,8 +295,8 @@ fn check_shared_program(test: &str, filesystem: &str) {
     };
 
     // On kernels that can preempt the `sys_exit` program, the agent also attaches three standby
-    // programs, which record an event if the kernel skips the main program. Only those kernels have
-    // the symbol below.
+    // programs, which record an event if the kernel skips the main program. Only kernels that can
+    // preempt the program have the `trace_call_bpf_faultable` symbol.
     let symbols = std::fs::read_to_string("/proc/kallsyms").unwrap();
     let is_preemptible = symbols.contains(" trace_call_bpf_faultable\n");
     let standbys = if is_preemptible { 3 } else { 0 };
@@ -622,9 +622,9 @@ fn enforcement_denies_accesses_except_by_the_parent() {
         return;
     };
 
-    // Without BPF LSM, the agent can't enforce anything but must still report the access.
-    // `TIERCEL_TEST_BPF_LSM` means that the kernel is known to support BPF LSM, so enforcement is
-    // required.
+    // Without BPF LSM, the agent can't enforce anything but must still report attempts to access
+    // it. `TIERCEL_TEST_BPF_LSM` means that the kernel is known to support BPF LSM, so enforcement
+    // is required.
     if setup
         .agent
         .metrics()

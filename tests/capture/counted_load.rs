@@ -109,8 +109,8 @@ fn workloads(scratch: &Scratch) -> [Workload; 3] {
             rare_events: 3 * execs + 1,
             bulk_events: 0,
         },
-        // Each connection produces three events: socket, connect and accept4. The other four are
-        // the listener's socket, bind and listen, plus the exit.
+        // Each connection produces three events: socket, connect and accept4. There are four more
+        // events: the listener's socket, bind and listen, plus the program's exit.
         Workload {
             name: "connections",
             count: connections,
@@ -138,7 +138,8 @@ fn check_workload(workload: Workload, agent: &Agent, scope: &Scope, scratch: &Sc
     })
     .unwrap();
 
-    // The program waits for a byte on stdin, so its startup events aren't counted.
+    // The program waits for a byte on stdin. Read the counters before sending that byte, so that
+    // the program's startup events are part of the baseline and aren't counted.
     let before = EventCounts::wait_until_settled(agent).unwrap();
     let started = Instant::now();
     process.stdin.take().unwrap().write_all(b"!").unwrap();

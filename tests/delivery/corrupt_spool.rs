@@ -63,8 +63,8 @@ enum Fault {
     Unreadable,
     /// The disk is full until the agent has run for a while.
     FullDisk,
-    /// No fault. This case runs after `FullDisk`, because that case can finish before the agent
-    /// notices that disk space was freed.
+    /// No fault. Checks that the spool works normally after the `FullDisk` case, which can finish
+    /// before the agent notices that disk space was freed.
     None,
     /// All files are deleted.
     Wiped,
@@ -188,7 +188,7 @@ impl Fixture<'_> {
         let reported = self.wait_until_acked();
         self.reported_drops += reported;
 
-        // No alert arrives twice, and only alerts spooled before the corruption may be missing.
+        // No alert arrives twice, and only alerts spooled before the fault may be missing.
         let alert_counts = self.alert_counts_by_event();
         let duplicates: Vec<_> = alert_counts
             .iter()

@@ -31,15 +31,15 @@ const EVENTS: u64 = 10_000;
 /// Number of files that each [`Opener::open`] call opens.
 const EVENTS_PER_CHUNK: u64 = 500;
 
-/// The agent is killed during the first chunk after this many events.
+/// The agent is killed during the chunk that starts after this many events.
 const AGENT_KILLED_AFTER: u64 = 3_000;
 
-/// The aggregator is killed during the first chunk after this many events.
+/// The aggregator is killed during the chunk that starts after this many events.
 const AGGREGATOR_KILLED_AFTER: u64 = 6_000;
-/// The aggregator is restarted at the end of the first chunk after this many events.
+/// The aggregator is restarted at the end of the chunk that starts after this many events.
 const AGGREGATOR_RESTARTED_AFTER: u64 = 8_000;
 
-/// How many events into a chunk the kill happens.
+/// How many events into its chunk each kill happens, at the earliest.
 const KILL_OFFSET: u64 = 100;
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);

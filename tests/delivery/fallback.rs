@@ -48,8 +48,8 @@ impl Fixture {
         );
     }
 
-    /// Returns the file name and ID of each alert in the fallback output, including its rotated
-    /// file.
+    /// Returns the `fd.filename` field and ID of each syscall alert in the fallback output. Reads
+    /// both the current output file and the rotated one.
     fn alerts(&self) -> Vec<(String, String)> {
         let contents = [self.rotated_output(), self.output.clone()]
             .map(|path| std::fs::read_to_string(path).unwrap_or_default());

@@ -87,7 +87,7 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
         .write("rules.yaml", &RULES.replace("NOTICE", "WARNING"))
         .unwrap();
 
-    // Keep triggering critical alerts until that heartbeat arrives.
+    // Keep triggering critical alerts until a heartbeat with the new digest arrives.
     let mut latencies = Vec::new();
     let heartbeat = watch_for("the next heartbeat", TIMEOUT, || {
         latencies.push(measure_critical_alert_latency(latencies.len(), &receiver));

@@ -479,8 +479,8 @@ impl Aggregator {
         assert!(metric_sum(&metrics, "tiercel_aggregator_connections_rejected_total") > 0);
     }
 
-    /// Runs attacks without checking for rejected connections, for attacks that might not reach the
-    /// listener's limits.
+    /// Runs attacks without checking for rejected connections. Use this for attacks that might not
+    /// reach the listener's limits.
     fn attack_ignoring_rejections(&self, attacks: impl FnOnce(&Victim<'_>)) {
         let check_service = || self.check_service();
         let pid = self.cluster.member(0).daemon().pid();

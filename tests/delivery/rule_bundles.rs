@@ -317,8 +317,8 @@ fn push_requires_flag_to_remove_rules() {
 fn only_valid_changes_become_versions() {
     let fleet = Fleet::start("bundle-versions", 1);
 
-    // Invalid files and arguments are rejected. The last rejected file uses a built-in macro, so it
-    // becomes valid with `--builtin`.
+    // Invalid files and arguments are rejected. The rule that uses the built-in `program_started`
+    // macro becomes valid with `--builtin`.
     let assert_rejected = |print_file: &str, error| {
         fleet.assert_output(
             &format!("{print_file} > a.yaml; ! tiercelctl rules push a.yaml"),

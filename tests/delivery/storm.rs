@@ -261,7 +261,7 @@ fn check_victim(alerts: &[Value]) {
 }
 
 /// Stops the agent and checks that its alerts account for every dropped event and blame only the
-/// storm's cgroup.
+/// storm's cgroup for exceeding the rate limit.
 fn check_drops(mut agent: Agent) {
     agent.terminate().unwrap();
     let alerts = agent.alerts();

@@ -1,6 +1,6 @@
-//! Performs a rolling upgrade to a release with a different storage format. No data is lost, a
-//! mixed-version cluster keeps serving, and members can be downgraded until the upgrade is
-//! finalized.
+//! Performs a rolling upgrade to a release with a different storage format. Checks that no data is
+//! lost, that a mixed-version cluster keeps serving, and that members can be downgraded until the
+//! upgrade is finalized.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 

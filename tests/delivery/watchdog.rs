@@ -102,7 +102,7 @@ fn watchdog_and_notifications_stop_without_a_quorum() {
         (status["ready"] == false).then_some(())
     });
 
-    // Nothing is sent for the next two seconds, which is twice the watchdog interval.
+    // The survivor sends no notifications for the next two seconds (twice the watchdog interval).
     let watchdog_count = fixture.notifications(WATCHDOG_RULE).len();
     for _ in 0..4 {
         assert_not_accepted(&warning);

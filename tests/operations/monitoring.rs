@@ -255,7 +255,8 @@ fn start_cluster(
             { "name": "working", "webhook": { "url": webhook.url() } },
             // Prometheus responds with status 400, because the request contains no query.
             { "name": "rejecting", "webhook": { "url": format!("http://{prometheus}/api/v1/query") } },
-            // These notifications are marked as failed because their outcome is unknown.
+            // Requests to this receiver time out, so their outcome is unknown. With `at_most_once`,
+            // the notifications are marked as failed instead of being retried.
             { "name": "hanging", "delivery": "at_most_once", "webhook": { "url": format!("http://{hanging_server}/"), "timeout": "1s" } },
             { "name": "unreachable", "webhook": { "url": "http://127.0.0.1:9/" } },
             { "name": "archive", "mode": "archive", "file": { "path": scratch.join("archive.jsonl") } },
@@ -376,7 +377,7 @@ fn alerts_and_dashboards_find_their_metrics() {
     )
     .unwrap();
     let used = used_metrics(r"tiercel_agent_\w+");
-    // Some metrics are updated periodically.
+    // Wait, because some metrics only appear after their first periodic update.
     wait_for("the agent's metrics", METRICS_TIMEOUT, || {
         missing_metrics(&agent.metrics().unwrap(), &used)
             .is_empty()

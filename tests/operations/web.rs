@@ -1,5 +1,7 @@
 //! Checks the web UI's sources and committed build, and runs browser tests against a real
 //! aggregator. Also tests OpenID Connect login against a real provider.
+//!
+//! The `tests/browser` and `tests/oidc` directories mentioned below are in `aggregator/web`.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 

@@ -9,8 +9,8 @@ pub(crate) fn root() -> &'static Path {
         .expect("the crate is in the workspace")
 }
 
-/// Returns whether a file contains only tests: it is in a test directory, or its module is declared
-/// with `#[cfg(test)]`.
+/// Returns whether a file contains only tests: it is named `tests.rs`, it is under a `tests`
+/// directory, or its module is declared with `#[cfg(test)]`.
 pub(crate) fn is_test(file: &Path) -> bool {
     let name = file
         .file_stem()

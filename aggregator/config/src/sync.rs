@@ -19,8 +19,8 @@ use crate::{
     Config, ConfigStatus, CurrentConfig, SecretFiles, SharedConfig, last_valid, shared_cache,
 };
 
-/// How often to poll the file and retry unavailable receivers. A change takes effect only after two
-/// identical reads because an editor may still be writing the file.
+/// How often to poll the file and retry unavailable receivers. Without a SIGHUP, a change takes
+/// effect only after two identical reads, because an editor may still be writing the file.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// How often to retry a submission while there is no leader, for example right after startup.

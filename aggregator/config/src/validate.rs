@@ -36,8 +36,8 @@ const fn seconds(seconds: u64) -> TimeSpan {
 }
 
 const DURATION_MIN: TimeSpan = TimeSpan(Duration::from_millis(1));
-/// Maximum for any configured window or interval. This bounds memory use because findings are kept
-/// for twice their window or interval.
+/// Maximum for the deduplication window, the grouping intervals and similar settings. This bounds
+/// memory use because findings are kept for twice their window or interval.
 const WINDOW_MAX: TimeSpan = seconds(24 * 3600);
 const WINDOW_RANGE: RangeInclusive<TimeSpan> = DURATION_MIN..=WINDOW_MAX;
 

@@ -1,6 +1,6 @@
 //! Measures search latency over a history of a million alerts.
 //!
-//! Run with `cargo bench -p tiercel-history [-- ALERTS [REPETITIONS_DEFAULT]]`. The alerts span 30 days and
+//! Run with `cargo bench -p tiercel-history [-- ALERTS [REPETITIONS]]`. The alerts span 30 days and
 //! use the same fields as Falco's default rules.
 
 #![expect(clippy::print_stdout, reason = "benchmarks print their results")]

@@ -10,8 +10,9 @@ use crate::record::Key;
 /// UI page needs up to 600.
 const BYTES_MAX: usize = 8 << 20;
 
-/// Reads of more than this many alerts from a single block aren't cached. Their decompression cost
-/// is already amortized, and caching them would let an export evict everything else.
+/// Reads of more than this many alerts from a single block aren't cached. Such a read already
+/// spreads the cost of decompression over many alerts, and caching it would let an export evict
+/// everything else.
 const BLOCK_ALERTS_MAX: usize = 64;
 
 /// Alerts by position. Alerts are immutable, so entries are never invalidated, even when retention

@@ -57,7 +57,8 @@ impl Filter {
             .any(|field| field.name() == name)
     }
 
-    /// Whether the filter has no conditions, and therefore matches every alert.
+    /// Whether the filter matches every alert because it has neither conditions nor a process
+    /// filter.
     pub(super) fn is_empty(&self) -> bool {
         self.conditions.is_empty() && self.processes.is_none()
     }

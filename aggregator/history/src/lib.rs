@@ -152,8 +152,8 @@ impl History {
     ) -> Result<(), HistoryError> {
         for kind in StoreKind::ALL {
             if kind.open(data_dir, retention)?.exclude_after(now)? {
-                // Also delete the saved alert counts for metrics. That file records the position of
-                // the last counted alert, which is in the future too.
+                // Also delete the file of alert counts for metrics. It records the position of the
+                // last counted alert, and that position is in the future too.
                 drop(std::fs::remove_file(
                     kind.directory(data_dir).join(series::FILE_NAME),
                 ));
@@ -171,8 +171,8 @@ impl History {
     ) -> Result<(), HistoryError> {
         for kind in StoreKind::ALL {
             if kind.open(data_dir, retention)?.set_clock_back(now)? {
-                // Delete the saved alert counts for metrics. That file records the position of the
-                // last counted alert, whose timestamp may have just changed.
+                // Delete the file of alert counts for metrics. It records the position of the last
+                // counted alert, whose timestamp may have just changed.
                 drop(std::fs::remove_file(
                     kind.directory(data_dir).join(series::FILE_NAME),
                 ));

@@ -192,7 +192,7 @@ impl Queue {
     }
 
     /// Blocks until all previously queued alerts are on disk. Returns `false` if the writer has
-    /// stalled.
+    /// stalled or a write failed during shutdown.
     pub(crate) fn flush(&self) -> bool {
         let mut state = self.lock();
         state.requested.flushes += 1;

@@ -161,9 +161,9 @@ impl Span {
         }
     }
 
-    /// Returns the gaps before and between `spans`, oldest first. A gap contains alerts if its
-    /// endpoints have different alert numbers. Note that numbers can go backward after a restore
-    /// from backup.
+    /// Returns the gaps before and between `spans`, oldest first. Gaps whose endpoints have the
+    /// same alert number contain no alerts and are omitted. The numbers are compared for equality
+    /// because they can go backward after a restore from backup.
     pub(crate) fn gaps_between(mut spans: Vec<Self>) -> Vec<Self> {
         spans.sort_unstable();
 

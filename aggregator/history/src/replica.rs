@@ -187,8 +187,8 @@ impl<M: Members> Replica<M> {
 
     /// Requests a gap's newest blocks from `others`, preferring blocks with no evicted alerts.
     ///
-    /// Sets `failure` if a member can't serve the request yet. Unresponsive members are removed
-    /// from `others` so that they don't cost a timeout for every gap.
+    /// Sets `failure` if a request fails or a member hasn't applied the alerts yet. Members whose
+    /// request fails are removed from `others` so that they don't cost a timeout for every gap.
     async fn find_blocks(
         &self,
         gap: Span,
@@ -573,9 +573,9 @@ pub(crate) fn respond(stores: &[&Store], request: &[u8]) -> Result<Bytes, Respon
     }
 }
 
-/// Reads up to `bytes_max` of blocks that overlap `span` (always at least one) and returns them
-/// oldest first. Returns `None` if there are no such blocks and the local `head` hasn't reached the
-/// end of the span.
+/// Reads up to `bytes_max` bytes of blocks that overlap `span` and returns them oldest first. The
+/// first block is read even if it exceeds the limit. Returns `None` if no intact block overlaps
+/// `span` and the local `head` hasn't reached the end of the span.
 fn read_blocks(
     blocks: &[Arc<Block>],
     span: Span,

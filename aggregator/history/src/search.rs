@@ -49,8 +49,8 @@ impl Backend for Store {
     }
 
     /// Returns the alerts with the given IDs that match `filter`. If two alerts have the same ID,
-    /// returns the newer alert. IDs can repeat after a new Raft log is started, for alerts that
-    /// didn't come from an agent's spool.
+    /// returns the newer alert. Alerts that didn't come from an agent's spool can reuse IDs after a
+    /// new Raft log is started.
     fn find(
         &self,
         alert_ids: &[AlertId],

@@ -430,7 +430,8 @@ fn scan(path: &Path) -> io::Result<Arc<Segment>> {
 
     let mut blocks = Vec::new();
     let mut offset = 0;
-    // Only read the entire file if it's corrupt and we need to search for the next block.
+    // The file's contents. They are only read after a corrupt block, to search for the start of the
+    // next block.
     let mut content = None;
     while offset < length {
         match Block::open(Location::File(Arc::clone(&file), offset), length - offset) {

@@ -33,8 +33,8 @@ pub const ACTIVITY_DIRECTORY: &str = "activity";
 const ACTIVITY_SIZE_DIVISOR: u64 = 8;
 
 /// The kind of data in a store. Activity is represented as alerts so that the two kinds can share
-/// code. It has its own store so that it never evicts alerts or shows up in searches, archives or
-/// metrics.
+/// code. Activity has its own store so that it never evicts alerts or shows up in alert searches,
+/// archives or metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum StoreKind {
     Alerts,
@@ -201,8 +201,8 @@ impl Store {
             return skipped.alerts();
         }
 
-        // The cluster was restored from a backup older than the history, so alert numbers are being
-        // reused.
+        // If the alert number went backward, the cluster was restored from a backup older than the
+        // history and is reusing alert numbers.
         if skipped.after < latest && skipped.after.number > latest.number {
             recent.extend_to(latest);
         }

@@ -11,8 +11,9 @@ use crate::quotas::{self, Usage};
 use crate::record::Span;
 use crate::segment::{Segment, Segments};
 
-/// A segment isn't merged with the next one if it is more than this many times as large. More small
-/// segments are likely to follow, and every merge would rewrite the large segment again.
+/// A segment isn't merged with the next segment if it is more than this many times that segment's
+/// size. More small segments are likely to follow, and every merge would rewrite the large segment
+/// again.
 const MERGE_RATIO_MAX: u64 = 4;
 
 /// The result of a retention pass.

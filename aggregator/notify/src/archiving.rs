@@ -29,7 +29,7 @@ const COMMON_NUMERIC_FIELDS: &str = "proc.tty user.loginuid user.uid";
 /// An alert is skipped if the archive rejects it twice but accepts a test alert in between. A later
 /// alert can't take the place of the test alert, because alerts must be stored in order. If
 /// `distrust_server_errors` is set, a [`RejectionKind::ServerError`] also counts as a rejection,
-/// but takes more retries to confirm.
+/// and every rejection takes more retries to confirm.
 ///
 /// # Errors
 ///

@@ -399,7 +399,8 @@ async fn check_receiver(kind: &dyn Kind) -> (String, String) {
     let keys = properties(&mut kind.schema(&mut SchemaGenerator::default())).clone();
     let has_text_option = keys.contains_key("text");
 
-    // All checks share a thread, so a request can stall while other receivers render huge alerts.
+    // Use a long timeout. All checks share a thread, so a request can stall while other receivers
+    // render huge alerts.
     let options = &[skip_setup_options(kind), &["timeout: 60s"]].concat();
 
     // If the receiver has a `text` option, set a template with a `MINE` marker that must show up in

@@ -212,11 +212,11 @@ pub enum RejectionKind {
 }
 
 impl RejectionKind {
-    /// Returns how many times to retry a rejected request, after the server has accepted a
-    /// different one, before concluding that the request's content is the cause.
+    /// Returns how many times to retry a rejected request before concluding that its content is the
+    /// cause. These retries happen after the server has accepted a different request.
     ///
-    /// If `distrust_server_errors` is set, server errors count as rejections too. They take more
-    /// retries to confirm because an unhealthy server fails requests at random.
+    /// If `distrust_server_errors` is set, server errors count as rejections too. Confirming a
+    /// rejection then takes more retries, because an unhealthy server fails requests at random.
     pub fn retries_to_confirm(distrust_server_errors: bool) -> usize {
         if distrust_server_errors { 5 } else { 1 }
     }

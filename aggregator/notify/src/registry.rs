@@ -562,7 +562,7 @@ service's documentation. None of the tests run against a hosted service.
         );
     }
 
-    /// Every entry is invalid, which checks that one error doesn't mask another.
+    /// Every entry is invalid, to check that one error doesn't mask another.
     #[test]
     fn reports_all_errors_with_locations() {
         check(

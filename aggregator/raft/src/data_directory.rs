@@ -13,7 +13,8 @@ use crate::start_error::StartError;
 use crate::state_machine::StateMachine;
 use crate::state_machine::snapshot::{self, SNAPSHOT_DIR, SnapshotDir, SnapshotError};
 
-/// Fails if the log is missing or empty even though other files show that it once existed.
+/// Fails if the log is missing or empty even though other files show that a member has used this
+/// directory.
 pub(crate) fn check_log_exists(data_dir: &Path) -> Result<(), LogError> {
     let path = data_dir.join(LOG_FILE);
     let is_missing = std::fs::metadata(&path).map_or_else(

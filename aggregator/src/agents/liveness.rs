@@ -53,7 +53,7 @@ pub(super) struct LivenessTracker {
     watching_since: Instant,
     checked_at: Option<Instant>,
     /// The last heartbeat from each watched agent, or `None` if this leader hasn't received one
-    /// yet. Covers new agents, and known agents that haven't been reported missing.
+    /// yet. Covers new agents, and known agents that haven't been reported as down.
     heartbeats: BTreeMap<Text, Option<LastHeartbeat>>,
     rejections: BTreeMap<Text, Rejections>,
 }
@@ -240,7 +240,7 @@ impl LivenessTracker {
         updates
     }
 
-    /// Restarts the timeout for every agent that hasn't been reported missing.
+    /// Restarts the timeout for every agent that hasn't been reported as down.
     fn restart_timeouts(&mut self, agents: &Agents, now: Instant) {
         self.watching_since = now;
         for (name, agent) in agents.iter() {

@@ -1,8 +1,9 @@
 //! Tracks agent connection state, and raises alerts when an agent goes offline or its rules drift.
 //!
 //! Each member collects heartbeats from its agents and forwards them to the leader every second.
-//! The leader keeps the heartbeats in memory. It writes to the Raft log when an agent's status
-//! changes, along with any resulting alert, and otherwise only every few minutes.
+//! The leader keeps the heartbeats in memory. When an agent's status changes, the leader writes the
+//! change and any resulting alert to the Raft log. It writes routine heartbeats only every few
+//! minutes.
 
 mod alerts;
 mod liveness;

@@ -145,7 +145,8 @@ impl AgentMonitor {
         Ok(())
     }
 
-    /// Marks missing agents as removed instead of offline if Kubernetes has deleted their nodes.
+    /// Marks missing agents as removed instead of offline if Kubernetes has removed or is removing
+    /// their nodes.
     async fn mark_removed_nodes(&mut self, updates: &mut Vec<AgentUpdate>) {
         let Some(kubernetes) = self.agent_ca.as_deref().and_then(AgentCa::kubernetes) else {
             return;

@@ -23,8 +23,8 @@ const RULE: &str = "Tiercel internal: agent rules differ";
 /// rollout normally have a unique ruleset for a short time.
 pub const RULE_DRIFT_GRACE: Duration = Duration::from_mins(5);
 
-/// More frequent checks wouldn't help, since an agent's rule digest is replicated at most once
-/// every 10 seconds.
+/// With [`RULE_DRIFT_GRACE`], this gives one check every 10 seconds. More frequent checks wouldn't
+/// help, since changes to an agent's rule digest are replicated at most that often.
 const CHECKS_PER_GRACE_PERIOD: u32 = 30;
 
 /// Checks for rule drift until `stop` is canceled. Must be called inside a tokio runtime.

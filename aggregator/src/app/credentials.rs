@@ -79,7 +79,8 @@ pub fn load_credentials(tls: &TlsFiles) -> anyhow::Result<Credentials> {
     Credentials::load(tls.clone(), Role::Aggregator).context("failed to load certificates")
 }
 
-/// Returns the configured address that peers use to reach this member.
+/// Returns the configured address that peers use to reach this member, or `None` unless
+/// `cluster.members` lists both this member and at least one peer.
 pub(super) fn advertised_address(config: &Config) -> Option<&str> {
     let members = &config.cluster.members;
     config

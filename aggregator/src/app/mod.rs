@@ -63,7 +63,8 @@ pub fn check(config: &Config) -> anyhow::Result<()> {
         );
     }
 
-    // The token isn't needed after joining.
+    // The join token isn't needed after joining, so a missing file is an error only for a new
+    // member.
     if let Some(file) = &config.cluster.join_token_file
         && (is_new_member(config) || file.exists())
     {

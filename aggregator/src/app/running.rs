@@ -24,8 +24,9 @@ use crate::ingest::{AlertSubmitter, MemorySpool};
 /// How often certificate files are checked for changes.
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Timeout for each shutdown step. A timeout loses no data: agents keep unacked alerts, and the
-/// next leader retries the notifications that this member was sending.
+/// Timeout for each shutdown step. After a timeout, agents still have their unacked alerts, and the
+/// next leader retries the notifications that this member was sending. However, alerts from the
+/// HTTP input are lost if the cluster hasn't stored them yet.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) struct Aggregator {
@@ -75,7 +76,7 @@ impl Aggregator {
         );
     }
 
-    /// Shuts down in an order that loses no data and lets agents fail over immediately.
+    /// Shuts down in an order that avoids losing data and lets agents fail over immediately.
     async fn stop(self, consensus: &Handle) {
         // Only the leader can commit the archives' progress, so stop the archives before stepping
         // down.

@@ -188,7 +188,8 @@ impl BackupScheduler {
     }
 }
 
-/// Returns false for a future timestamp, which would otherwise suppress backups until that time.
+/// Returns false for a timestamp more than [`POLL_INTERVAL`] in the future. Trusting such a
+/// timestamp would suppress backups until after that time.
 fn is_plausible(at: UnixMillis, now: UnixMillis) -> bool {
     at <= now.plus(POLL_INTERVAL)
 }

@@ -74,7 +74,8 @@ pub(super) fn write_history(
         })
         .with_context(|| format!("failed to create {}", partial.display()))?;
 
-    // Some network filesystems don't support hard links, so fall back to a full copy.
+    // Some network filesystems don't support hard links. If linking fails, `back_up` copies the
+    // alerts instead.
     if let Some(previous) = newest_history(backup_dir, cluster_id)
         && let Err(error) = link_files(&previous, &partial)
     {

@@ -241,7 +241,7 @@ fn recover(arguments: &RecoverArguments) -> anyhow::Result<()> {
 }
 
 fn check(arguments: &ConfigArguments) -> anyhow::Result<()> {
-    // Root can read secrets that the service cannot.
+    // Check as the service user, because root can read secrets that the service cannot.
     if arguments.config == Path::new(DEFAULT_PATH) && setup::become_service_user()? {
         eprintln!("checking as the tiercel user");
     }

@@ -22,8 +22,8 @@ pub(super) fn restore(
     std::fs::create_dir_all(&config.data_dir)
         .with_context(|| format!("failed to create {}", config.data_dir.display()))?;
 
-    // Always start the new cluster at this machine's time. The backup isn't modified, so nothing is
-    // lost if this machine's clock turns out to be wrong.
+    // Set the cluster's clock back if it's ahead of this machine's. The backup isn't modified, so
+    // nothing is lost if this machine's clock turns out to be wrong.
     let options = RestoreOptions {
         set_clock_back: true,
         ..restore_options(config, config.member_id.unwrap_or(FIRST_MEMBER_ID))?

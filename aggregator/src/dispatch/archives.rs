@@ -244,7 +244,8 @@ impl<M: Members> ArchiveWorker<M> {
             components.warn(&self.health_component, &warning, LOSS_WARNING_DURATION);
         }
 
-        // If the cursor advanced by more than the batch size, alerts are missing.
+        // If the cursor advanced by more than the number of alerts sent, some are missing from the
+        // history.
         let sent = alerts.len() as u64;
         if through.number > after.number + sent {
             let reason = "skipped alerts that are missing from every member's history";

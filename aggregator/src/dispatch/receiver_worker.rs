@@ -236,7 +236,7 @@ impl ReceiverWorker {
             worker.claiming = false;
 
             // Grow the window if the receiver nearly ran out of work during this commit, and shrink
-            // it if there is a backlog.
+            // it if claimed notifications are piling up.
             if fills_window {
                 let outstanding = worker.ready.len() + worker.in_flight.len();
                 worker.window.adjust(outstanding);
@@ -519,8 +519,8 @@ impl Handler<Shutdown> for ReceiverWorker {
 /// The result of an attempt.
 struct AttemptOutcome {
     result: Result<Option<Text>, DeliveryError>,
-    /// Set if the receiver rejected the full notification, in which case `result` is for the
-    /// minimal notification.
+    /// Set if the receiver rejected the full notification but accepted the minimal one. `result` is
+    /// then for the minimal notification.
     content_rejection: Option<DeliveryError>,
     /// Whether the receiver was contacted. False for an update that the receiver does not support.
     was_sent: bool,

@@ -11,7 +11,7 @@ const CLAIMS_MAX: usize = 256;
 ///
 /// Each batch of claims costs a log entry, so a batch should cover as many notifications as the
 /// receiver processes while one entry is committed. The window doubles if the receiver nearly ran
-/// out of work during the commit, and halves if there was a backlog.
+/// out of work during the commit, and halves if claimed notifications piled up.
 #[derive(Debug)]
 pub(super) struct Window(usize);
 

@@ -178,8 +178,9 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
     ];
     fields.extend(owner_name.map(|name| text("component.owner", &name)));
 
-    // A state of `ok` resolves the incident. Omit it for the identity component, because a stolen
-    // certificate is still compromised after the second machine stops using it.
+    // A state of `ok` resolves the incident, so omit the state when the identity component
+    // recovers. That component reports a certificate that two machines are using, and a stolen
+    // certificate is still compromised after the second machine stops.
     if component.name != IDENTITY_COMPONENT || component.state != State::Ok {
         fields.push(text(COMPONENT_STATE_FIELD, component.state.name()));
     }

@@ -301,8 +301,8 @@ fn is_revoked(state: &tiercel_state::State, name: &str, agent: &Agent) -> bool {
         || revocation.is_some_and(|revocation| revocation.at >= agent.last_heartbeat_at)
 }
 
-/// Returns a warning if any senders are over their finding quota, or if incidents were expired to
-/// make room.
+/// Returns a warning if any senders are over their finding quota, or if incidents recently expired
+/// because their sender had too many open.
 fn quota_warning(state: &tiercel_state::State, now: UnixMillis) -> Option<String> {
     let mut senders = state.overflowing_senders(now);
     let mut names: Vec<String> = senders

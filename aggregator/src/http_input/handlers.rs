@@ -105,8 +105,9 @@ pub(super) async fn test(request: Parts, State(input): State<Arc<HttpInput>>) ->
     respond(&request, &input, alert.into_iter().collect(), Vec::new()).await
 }
 
-/// Returns whether the request carries the configured token, either as a bearer token or as a basic
-/// auth password. Falco needs the latter because it only supports credentials in the URL.
+/// Returns whether the request carries the configured token, or no token is configured. The token
+/// can be a bearer token or a basic auth password. Falco needs the latter because it only supports
+/// credentials in the URL.
 fn is_authorized(request: &Parts, input: &HttpInput) -> bool {
     let Some(token) = &input.token else {
         return true;
@@ -240,7 +241,7 @@ fn document_to_alert(
         redactor.redact(&mut alert);
     }
 
-    // The parser adds this field when it stores invalid JSON values as strings.
+    // `body::documents` adds this field when it repairs values or stores them as strings.
     if alert.field(INVALID_JSON_FIELD).is_some() {
         input.metrics.inputs.count_corrected();
     }

@@ -66,8 +66,8 @@ impl BatcherActor {
     /// Proposes all submissions that are due, and sets a timer for the rest.
     fn flush(&mut self, ctx: &mut Context<Self>) {
         let is_leader = self.proposer.is_leader();
-        // Pause while the leader's history is congested. Archives read from the history, so it must
-        // not drop alerts. Agents hold on to their alerts in the meantime.
+        // Pause non-critical alerts while the leader's history is congested. Archives read from the
+        // history, so it must not drop alerts. Agents hold on to their alerts in the meantime.
         let is_congested = is_leader && self.history.as_deref().is_some_and(History::is_congested);
         self.batcher.set_paused(is_congested);
 

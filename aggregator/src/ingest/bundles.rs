@@ -9,8 +9,8 @@ use tiercel_state::{Author, AuthorKind, BundleChange, BundleReport, BundleResult
 use tokio::sync::{Semaphore, mpsc, watch};
 use tonic::Status;
 
-/// The maximum number of bundle changes that this member handles concurrently, so that a rollout
-/// doesn't delay alerts. Other agents wait, and only their latest status is kept.
+/// The maximum number of agents whose bundle changes this member handles concurrently, so that a
+/// rollout doesn't delay alerts. Other agents wait, and only their latest status is kept.
 pub(super) const CONCURRENT_CHANGES_MAX: usize = 16;
 
 /// The maximum length of a failure reason, which every member keeps in memory.

@@ -83,9 +83,9 @@ impl EarlierBatch {
 
     /// Verifies the batch if the cluster has more alerts from its run than the agent has on disk,
     /// and updates the reply in `result`. If the history has the batch's alerts, the reply acks
-    /// only this batch. Otherwise, the reply is a conflict, which makes the agent resend the alerts
-    /// under new IDs. Storing alerts twice is better than losing them. Returns the result of the
-    /// history lookup, if there was one.
+    /// only this batch. If it doesn't, or the lookup is inconclusive, the reply is a conflict,
+    /// which makes the agent resend the alerts under new IDs. Storing alerts twice is better than
+    /// losing them. Returns the result of the history lookup, if there was one.
     ///
     /// `acquire_lock` is awaited only if a lookup is needed, and its guard is held until the lookup
     /// finishes.

@@ -326,8 +326,8 @@ mod tests {
             ..route.into()
         });
 
-        // Each alert also carries a forged `REPORTED_HOSTNAME_FIELD`. If the parser replaces the
-        // hostname, it must overwrite that field with the original hostname.
+        // Each alert also carries a forged `REPORTED_HOSTNAME_FIELD`. If the parser replaces a
+        // non-empty hostname, it must overwrite that field with the original hostname.
         let check = |sender: Sender, reported: &str, hostname: &str, is_counted: bool| {
             let before = replaced_count();
             let mut alert = Alert::from_falco_json(&testing::falco_json(1, reported)).unwrap();

@@ -50,8 +50,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// failed connection closes at the same time as its streams.
 const CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Reasons for making an agent resend alerts under new IDs. Both the agent and this member log
-/// them.
+/// Reasons for making an agent resend alerts under new IDs. The reason is logged by both the agent
+/// and this member.
 const ID_CONFLICT: &str = "the batch's IDs are already used by other alerts; the machine was probably reverted, cloned \
      or renamed";
 const UNCONFIRMED: &str = "cannot verify alerts from an earlier run because the history is incomplete, unreadable or \
@@ -288,8 +288,8 @@ impl Session {
             return Err(Status::invalid_argument("activity message is too large"));
         }
 
-        // Use a separate task so that the activity permit is released even if the agent stops
-        // reading its stream.
+        // Use a separate task so that the permit taken by `activity::store` is released even if the
+        // agent stops reading its stream.
         let stream_closed = CancellationToken::new();
         let cancel_on_drop = stream_closed.clone().drop_guard();
         let submitter = self.submitter.clone();

@@ -13,7 +13,7 @@ const DROP_REASONS_MAX: usize = 32;
 /// The catch-all for reasons beyond the limit.
 const OTHER_REASONS: &str = "other";
 
-/// The skip reason for alerts that a previous cluster acked. These don't count as dropped.
+/// The skip reason for alerts that a previous cluster acked. These alerts don't count as dropped.
 const ACKED_BY_PREVIOUS_CLUSTER: &str = "acked_by_previous_cluster";
 
 /// The skip reason for alerts that this cluster has already counted under other IDs.
@@ -96,7 +96,7 @@ pub struct Counters {
     pub resent: u64,
     /// Dead letters evicted to make room for newer ones.
     pub dead_letters_evicted: u64,
-    /// Pending notifications canceled by a silence.
+    /// Pending notifications canceled by a silence or resolution.
     pub canceled: u64,
     /// Delivery attempts.
     pub attempts: u64,

@@ -16,7 +16,7 @@ pub enum Effect {
     Record(Record),
     /// Write a record to the process activity history. The record's `outcome` is unused.
     RecordActivity(Record),
-    /// A notification for the receiver was enqueued.
+    /// A notification for the receiver was enqueued or may have become ready to send.
     NotificationPending { receiver: Text },
 }
 

@@ -51,8 +51,8 @@ pub struct Notification {
     pub event: NotificationEvent,
     /// The receiver's ID for the earlier message that this notification edits.
     pub reference: Option<Text>,
-    /// The earlier message that this notification replies to, with additional findings or a
-    /// decision.
+    /// The earlier message that this notification replies to. A reply carries additional findings
+    /// or a decision.
     pub thread: Option<Text>,
     /// The key used to sign the links that acknowledge or silence the incident.
     pub link_key: Option<LinkKey>,

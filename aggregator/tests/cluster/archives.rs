@@ -139,8 +139,8 @@ fn archive_has_every_alert_after_outage_and_failover() {
         let mut agent = Agent::connect(&harness, new_leader, "web-1").await.unwrap();
         assert_eq!(agent.send(31, &["write"; 10]).await, BatchResponse::Ack(40));
 
-        // Wait for the archive's cursor to pass all 40 alerts. None may be missed, and only the 10
-        // unconfirmed alerts may be stored twice.
+        // Wait for the archive's cursor to pass all 40 alerts. None may be missed, and at most one
+        // batch of 10 alerts may be stored twice.
         let progress = wait_until("the cursor", || {
             let progress = harness
                 .member(new_leader)

@@ -41,7 +41,7 @@ pub(crate) const NO_LIMITS: Policy = Policy {
     summary_interval_ms: 60_000,
 };
 
-/// The author of all changes in the tests.
+/// Returns the author of the changes that tests make directly on the cluster.
 pub(crate) fn ada() -> Author {
     Author::new(AuthorKind::Certificate, "ada")
 }

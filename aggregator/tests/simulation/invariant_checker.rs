@@ -273,7 +273,8 @@ impl InvariantChecker {
             .for_each(|violation| inner.report_violation(violation));
     }
 
-    /// Checks that `receivers` were notified about all alerts. Call this after all work is done.
+    /// Checks that `receivers` were notified about every alert that requires a notification. Call
+    /// this after all work is done.
     pub(super) fn check_notifications(&self, receivers: &[&str]) {
         let mut inner = self.inner();
         let records = inner.alerts.values().map(|(_, record)| record);

@@ -119,7 +119,7 @@ const COVERAGE_PREFIX: &str = "happened ";
 /// Start time of every simulation: 2026-11-23.
 const START_TIME: Duration = Duration::from_secs(1_795_430_000);
 
-/// Returns a random duration of at most `ms_max` milliseconds.
+/// Returns a random duration of 1 to `ms_max` milliseconds.
 fn up_to(ms_max: u64) -> Duration {
     Duration::from_millis(rand::rng().random_range(1..=ms_max))
 }
@@ -421,7 +421,8 @@ impl Simulation {
             }
         }
 
-        // At-least-once receivers must have been notified about every alert.
+        // At-least-once receivers must have been notified about every alert that requires a
+        // notification.
         let receivers = self
             .setup
             .receivers

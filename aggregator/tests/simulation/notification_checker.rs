@@ -180,8 +180,8 @@ impl NotificationChecker {
         };
         let now = record.received_at;
 
-        // Only a recent notification or summary covers the alert. Incident threads repeat findings
-        // less often.
+        // Only a recent notification or summary covers the alert. The window is longer for incident
+        // threads, because they repeat findings less often.
         let coverage_ms = if receiver == RECEIVER_WITH_THREADS {
             THREAD_COVERAGE_MS
         } else {

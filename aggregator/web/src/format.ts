@@ -115,7 +115,7 @@ export function zoneName(): string {
  * letters inside Latin words.
  */
 export function sanitize(text: string): string {
-  // Fast path for ASCII, because the regular expressions below are slow to compile.
+  // Fast path for printable ASCII, because the regular expressions below are slow to compile.
   if (/^[ -~]*$/.test(text)) return text;
   return text
     .replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Co}\u115f\u1160\u3164]/gu, codePoint)

@@ -1,4 +1,7 @@
-/** Single-key shortcuts, which are disabled while a form field has focus. */
+/**
+ * Single-key shortcuts, which are disabled while a dialog is open or a form field other than a
+ * checkbox has focus.
+ */
 import { signal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 

@@ -24,7 +24,8 @@ use tiercel_tls::{ClientTls, Credentials, HandshakeError, Role, TlsFiles};
 
 pub(crate) use session::session_file;
 
-/// The default request timeout. The server limits searches to less than a second.
+/// The default request timeout. It also suits alert searches, because the server returns a partial
+/// page when a search is slow.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The timeout for requests that change state, which may have to wait for an election.
@@ -117,7 +118,8 @@ pub(crate) enum RequestError {
     /// A retry may succeed: the server is unreachable, timed out or returned a server error.
     #[error("{0:#}")]
     Transient(anyhow::Error),
-    /// The server rejected the request, or one side rejected the other's certificate.
+    /// A retry won't help, for example because the server rejected the request or the client
+    /// certificate.
     #[error("{0:#}")]
     Rejected(anyhow::Error),
 }
@@ -320,8 +322,9 @@ impl Client {
         ))
     }
 
-    /// Converts a TLS handshake error into an actionable message. Certificate errors are
-    /// `Rejected`, because retrying wouldn't help.
+    /// Converts a TLS handshake error into an actionable message. An unknown CA, a hostname
+    /// mismatch and a rejection by the server are `Rejected`, because retrying wouldn't help. All
+    /// other errors are `Transient`.
     fn explain_handshake(&self, error: &HandshakeError) -> RequestError {
         let prefix = format!(
             "failed to connect to {}",

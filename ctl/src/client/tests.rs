@@ -226,7 +226,7 @@ fn invalid_connection_options_are_explained() {
     let ca = TestCa::new();
     let valid = ca.connection("https://127.0.0.1:2802");
 
-    // Each case breaks one field of a valid connection.
+    // Each case makes a valid connection invalid in one way.
     check_invalid(
         &Connection {
             server: "127.0.0.1:2802".into(),

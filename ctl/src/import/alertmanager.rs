@@ -78,8 +78,8 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
 
     target["receivers"] = receivers.into();
 
-    // Report every setting that wasn't read above. The reason comes from the conversion table,
-    // which has an entry for each top-level key.
+    // Report every setting that wasn't read above. The reason is looked up in the conversion table
+    // by the setting's top-level key.
     converter.skip_unread(&root, Reason::ByTopKey(&TABLE["skipped"]));
     Ok(target)
 }
@@ -89,7 +89,8 @@ fn receiver_name(receiver: &Value) -> String {
 }
 
 /// Returns one receiver per supported integration in an Alertmanager receiver. If there are
-/// several, they are named `NAME-TYPE-NUMBER`.
+/// several, they are named `NAME-TYPE-NUMBER`. If there are none, returns a receiver that discards
+/// notifications.
 fn convert_receiver(name: &str, receiver: &Section<'_>, converter: &mut Converter) -> Vec<Value> {
     // The table has conversion rules for each integration type, under keys such as `slack_configs`.
     let mut integrations = Vec::new();
@@ -120,7 +121,7 @@ fn convert_receiver(name: &str, receiver: &Section<'_>, converter: &mut Converte
 }
 
 /// Converts one integration, such as a `slack_configs` entry, to a receiver type and its options.
-/// Reports an unsupported integration and returns `None`.
+/// If the integration is unsupported, reports it and returns `None`.
 fn convert_integration<'t>(
     table: &'t Value,
     integration: &Section<'_>,
@@ -171,8 +172,8 @@ fn convert_route(
         route["matchers"] = matchers.into();
     }
 
-    // A route without a receiver inherits its parent's. If that receiver was split into several,
-    // the converted route uses the first.
+    // A route without a receiver inherits its parent's. If the route's receiver was split into
+    // several Tiercel receivers, the converted route uses the first.
     let receiver = converter.take_text(source, "receiver");
     let receiver = receiver.as_deref().or(parent_receiver).unwrap_or_default();
     let receivers = names.get(receiver).cloned().unwrap_or_default();

@@ -91,7 +91,7 @@ impl Checker<'_> {
         for receiver in receivers.unwrap_or_default() {
             let name = &receiver["name"];
 
-            // Archives can't be routed to, so only add a route if the receiver already had one.
+            // Archives can't be routed to, so add a route only if the receiver already had one.
             let mut route = json!({"receiver": "unused", "routes": []});
             if has_route(converted, name) {
                 route["routes"] = json!([{"receiver": name}]);

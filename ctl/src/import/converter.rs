@@ -160,7 +160,7 @@ impl Converter {
             return;
         }
 
-        // Never copy Go templates or potential secrets verbatim.
+        // Don't copy Go templates or potential secrets into an option that needs a plain value.
         if verb.needs_plain_value() && self.divert_template_or_secret(option, verb, setting, target)
         {
             return;

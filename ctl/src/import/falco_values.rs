@@ -106,7 +106,7 @@ fn remove_disabled_sidekick(source: &mut Value, converter: &mut Converter) {
 }
 
 /// Removes the falcosidekick-ui values if the UI is disabled. They are often just the defaults, so
-/// they are only reported if customized.
+/// they are reported only if they customize the user, Secret, ingress or storage class.
 fn remove_disabled_web_ui(source: &mut Value, converter: &mut Converter) {
     let Some(web_ui) = take_if_disabled(source, "falcosidekick.webui") else {
         return;

@@ -115,7 +115,8 @@ pub(super) fn convert_section(config: &Section<'_>, converter: &mut Converter) -
     target
 }
 
-/// Guesses from the first line whether `text` is an env file rather than YAML.
+/// Guesses whether `text` is an env file rather than YAML, based on the first line that isn't blank
+/// or a comment.
 fn is_env_file(text: &str) -> bool {
     let first_line = text.lines().map(str::trim).find(|line| has_content(line));
     let Some((name, _)) = first_line.and_then(split_variable) else {
@@ -247,7 +248,7 @@ fn is_enabled(section: &Section<'_>, name: &str) -> bool {
     section.get_text(name).is_some_and(|text| text == "true")
 }
 
-/// Converts each enabled output to a receiver, and its minimum priority to a route.
+/// Converts each enabled output to a receiver, and its minimum priority to a matcher.
 fn convert_outputs(config: &Section<'_>, converter: &mut Converter, target: &mut Value) {
     let mut routing = Routing::default();
     let mut disabled = Vec::new();

@@ -203,7 +203,7 @@ mod tests {
             ("falcosidekick.yaml", include_str!("falcosidekick.yaml")),
         ] {
             let mut table = parse(text).unwrap();
-            // This section has reasons instead of rules.
+            // The `skipped` section holds reasons instead of rules.
             table.as_object_mut().unwrap().shift_remove("skipped");
 
             assert_eq!(rule_errors(&table, name), [""; 0]);

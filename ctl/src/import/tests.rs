@@ -666,7 +666,7 @@ receivers: [{name: default}, {name: europe}]
 #[test]
 fn settings_are_preserved_or_reported() {
     // Every setting must be converted or reported unless it already matches Tiercel's behavior. The
-    // importer always sets `summary` and `app_name` for these outputs.
+    // importer itself adds Alertmanager's `summary` and syslog's `app_name`.
     check(
         Falcosidekick,
         "
@@ -895,8 +895,8 @@ fn no_setting_is_silently_ignored() {
 fn preserves_falcosidekick_labels_and_formats() {
     // Downstream systems must see the same labels and formats as before. The cluster, broker and
     // bucket names are kept even though they look like secrets. Loki, S3, Lambda and Kafka are
-    // archives and get no routes. The importer always sets `summary`, `format` and `batch_size` for
-    // these outputs.
+    // archives and get no routes. The importer itself adds Alertmanager's `summary`, SNS's `format`
+    // and Lambda's `batch_size`.
     check(
         Falcosidekick,
         "

@@ -1,5 +1,5 @@
-//! Fuzzes the condition parser. Every accepted condition must survive a round trip through
-//! `Display`.
+//! Fuzzes the condition parser. Apart from the exceptions below, accepted conditions must survive a
+//! round trip through `Display`.
 
 #![no_main]
 

@@ -246,7 +246,7 @@ fn matches_lossy(regex: &regex::bytes::Regex, bytes: &[u8]) -> bool {
     }
 }
 
-/// Compares two values from an event. Returns false if their types differ.
+/// Compares two values from an event. Returns false if their types aren't comparable.
 pub(crate) fn compare_values(operator: Operator, left: &Value<'_>, right: &Value<'_>) -> bool {
     if let (Some(left), Some(right)) = (left.as_bytes(), right.as_bytes()) {
         return compare_bytes(operator, left, right);

@@ -173,8 +173,8 @@ impl Compiler {
         }
     }
 
-    /// Returns the conjunction of `links`, simplified and sorted by cost. Reuses an identical
-    /// conjunction if one exists.
+    /// Returns the conjunction of `links`, simplified and sorted into evaluation order. Reuses an
+    /// identical conjunction if one exists.
     fn all(&mut self, mut links: Vec<Link>) -> Link {
         links.sort_unstable();
         links.dedup();

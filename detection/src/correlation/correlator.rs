@@ -463,7 +463,8 @@ fn value_to_string(value: &Value<'_>) -> String {
     }
 }
 
-/// Returns the owner to charge for an entry's memory: the event's container, or else its user.
+/// Returns the owner to charge for an entry's memory: the event's container, or else its user. If
+/// the event has neither, the node is charged.
 fn owner<F: Fields>(fields: &F) -> Box<str> {
     let value = |id| fields.value(&FieldRef::plain(id));
 

@@ -190,8 +190,8 @@ impl Engine {
     }
 
     /// Evaluates the next Kubernetes audit event and appends any alerts. For correlations, the
-    /// event time is capped at `now`. Their clock never moves backward, so a future timestamp would
-    /// otherwise freeze it.
+    /// event time is capped at `now`. Otherwise, a future timestamp would freeze the correlator's
+    /// clock, which never moves backward.
     pub fn evaluate_audit_event(
         &mut self,
         event: &AuditEvent,
@@ -392,8 +392,9 @@ impl<'a> Evaluation<'a> {
 
         memo.begin(self.program);
 
-        // With `Matching::First`, the first matching rule shadows later ones. Independent entries
-        // (correlations and Sigma rules) don't take part in shadowing.
+        // With `Matching::First`, a matching rule shadows later ones, subject to the exceptions in
+        // `Rule::hides`. Independent entries (correlations and Sigma rules) don't take part in
+        // shadowing.
         let mut shadowing_rule: Option<&Rule> = None;
         for entry in self.group.candidates(fields, candidates) {
             let is_already_tested = path_index > 0 && !entry.reads_file_name;

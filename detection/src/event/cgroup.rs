@@ -203,8 +203,8 @@ fn find_nspawn_container(components: &[&str]) -> Option<String> {
     is_payload.then(|| unescape(name))
 }
 
-/// Extracts the container name from a systemd unit name. systemd registers VMs the same way, but
-/// their names have a hypervisor prefix.
+/// Extracts the container name from a systemd unit name. systemd registers VMs the same way as
+/// containers, so names with QEMU's prefix are excluded.
 fn nspawn_name(unit: &str) -> Option<&str> {
     let name = match unit.strip_prefix("systemd-nspawn@") {
         Some(rest) => rest.strip_suffix(".service")?,
@@ -308,7 +308,8 @@ mod tests {
             format!("/kubelet.slice/kubelet-kubepods.slice/kubelet-kubepods-pod{POD}.slice");
         let user = "/user.slice/user-1000.slice/user@1000.service";
 
-        // An unprefixed ID is attributed to containerd under `kubepods` and to Docker elsewhere.
+        // An unprefixed ID is attributed to containerd under `kubepods` or `k8s.io`, and to Docker
+        // by default.
         for (cgroup, expected) in [
             ("/docker/%", "docker %"),
             ("/system.slice/docker-%.scope", "docker %"),

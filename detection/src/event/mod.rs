@@ -115,8 +115,8 @@ pub struct Event {
 }
 
 impl Event {
-    /// Returns the root of the event's process tree. Falco captures don't record the tree, so in
-    /// that case it is derived from the current ancestors.
+    /// Returns the root of the event's process tree. Falco captures don't record the root, so for
+    /// their events it is derived from the current ancestors.
     pub fn tree(&self) -> ProcessKey {
         if self.capture_details.is_none() {
             return self.process.tree();

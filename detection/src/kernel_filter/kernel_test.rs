@@ -70,10 +70,10 @@ pub const PROTOCOLS: [L4Protocol; 5] = [
 /// An opened file has three: the path as passed, the kernel-resolved path, and the canonical path
 /// for its device and inode.
 ///
-/// An open event is therefore never filtered by path if its path is truncated, if rules refer to
-/// the file's device and inode, or if the file is a regular file with multiple hard links (whose
-/// names are resolved in user space). Relative and unnormalized paths can only be filtered by tests
-/// that don't depend on the order of the path's components.
+/// An open event is therefore never filtered by path if its path is truncated, if its device and
+/// inode belong to a file that a rule names, or if the file is a regular file with multiple hard
+/// links (whose names are resolved in user space). Relative and unnormalized paths can only be
+/// filtered by tests that don't depend on the order of the path's components.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathSubject {
     /// All of the descriptor's names: the passed path made absolute, the kernel-resolved path, and

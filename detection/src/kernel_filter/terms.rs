@@ -60,8 +60,8 @@ impl Term {
         }
 
         // If the term is full, evict the `Quantity::Descriptor` test to make room for a path test.
-        // The former only rejects failed syscalls, which are rare, so the path test is far more
-        // selective.
+        // The descriptor test typically rejects only failed syscalls, which are rare, so the path
+        // test is far more selective.
         if self.0.len() == TESTS_MAX
             && is_path(&test)
             && let Some(index) = self.0.iter().position(|existing| {

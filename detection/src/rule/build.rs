@@ -79,7 +79,8 @@ impl Builder {
         builder
     }
 
-    /// Returns the valid rules in definition order, with built-in rules last.
+    /// Returns the valid rules that meet the minimum priority and Sigma level. They are in
+    /// definition order, with built-in rules last.
     pub(crate) fn build_rules(&mut self, options: &LoadOptions) -> Vec<Rule> {
         let mut items = std::mem::take(&mut self.merged.rules);
         for item in &mut items {
@@ -302,7 +303,8 @@ impl Builder {
             );
         }
 
-        // Add the condition and `append_output` fields, then validate them all.
+        // Add the condition and `append_output` fields to the output fields, then validate them
+        // all.
         used_fields.extend(
             conditions
                 .iter()
@@ -389,8 +391,8 @@ impl Builder {
         }
 
         if item.enabled && source == EventSource::Syscall {
-            // Don't collect paths from Sigma rules. Most are command-line fragments, and they were
-            // lowercased when the rule was translated to a condition.
+            // Don't collect paths from Sigma rules. Most of those paths are command-line fragments,
+            // and they were lowercased when the rule was translated to a condition.
             if item.sigma.is_none() {
                 collect_paths(expression, &mut self.literal_paths);
             }

@@ -13,7 +13,7 @@ use crate::field::Fields;
 
 /// The minimum number of rules that justifies a substring search. The search scans the whole value,
 /// so with fewer rules it's cheaper to just evaluate them. Exact and prefix lookups pay off even
-/// for a single rule. Measured with Falco's official rules.
+/// for a single rule. These thresholds were measured with Falco's official rules.
 const SUBSTRING_RULES_MIN: usize = 3;
 
 /// A rule's position in its group.

@@ -77,7 +77,7 @@ impl RuleSet {
             mut lints,
         } = Self::load_and_lint(files, options, true);
         for lint in lint::lint_rule_set(&rules, files) {
-            // If a rule never matches, only the first reason is reported.
+            // Skip further lints for a rule that has already been reported as never matching.
             let already_reported = lints.iter().any(|existing| {
                 existing.rule() == lint.rule() && existing.code == Code::LintNeverTrue
             });

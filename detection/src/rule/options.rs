@@ -41,8 +41,8 @@ pub struct LoadOptions {
     pub captured_kinds: Option<KindSet>,
     /// The names and values of the `static.*` fields.
     pub static_fields: Vec<(Text, Text)>,
-    /// Whether any configured plugin isn't built in. If so, rules with unknown fields are skipped
-    /// with a warning.
+    /// Whether the configuration lists a plugin that isn't built in. If so, rules with unknown
+    /// fields are skipped with a warning.
     pub plugins_missing: bool,
     /// Whether the agent runs without the Kubernetes API. If so, a rule gets a warning if it uses a
     /// field that requires the API.

@@ -22,7 +22,7 @@ pub(super) struct OverlappingRules(FxHashMap<String, OverlappingRule>);
 
 #[derive(Debug)]
 struct OverlappingRule {
-    /// The priority and `published_condition` are as published by Falco, before any changes from
+    /// Like `published_condition`, this is the value that Falco published, before any changes from
     /// later files.
     priority: Priority,
     published_condition: Expression,

@@ -12,8 +12,9 @@ use crate::condition::ast::Expression;
 use crate::condition::{DEPTH_MAX, lint_warnings, parse};
 
 /// Maximum number of comparisons in a condition after macros have been expanded. If each macro uses
-/// the previous one twice, the number doubles with every macro, so 40 lines could take years to
-/// compile. The largest official rule has a few hundred comparisons.
+/// the previous one twice, the condition doubles in size with every macro, so without a limit, a
+/// 40-line file could take years to compile. The largest official Falco rule has a few hundred
+/// comparisons.
 const COMPARISONS_MAX: usize = 100_000;
 
 /// Why a macro reference failed to resolve. The `usize` is the offset in the referencing condition.
@@ -192,7 +193,7 @@ impl Builder {
 
             // Resolving marks the macro as used, which would hide the warning that it is unused.
             let is_used = self.used_macros.contains(&name);
-            // Errors have already been reported.
+            // `resolve_macro` reports any errors itself.
             drop(self.resolve_macro(&name, 0, usize::MAX));
             if !is_used {
                 self.used_macros.remove(&name);

@@ -64,9 +64,9 @@ pub(crate) struct GroupedRule {
 }
 
 impl RulesByEvent {
-    /// Compiles the rules and groups them by event kind. `batch_tests` lets the compiler merge
-    /// tests for faster evaluation. The lints pass `false` because they compare conditions test by
-    /// test.
+    /// Compiles the rules and groups them by event kind. For faster evaluation, `batch_tests` lets
+    /// the compiler merge tests, and adds subgroups for the common cases of opens. The lints pass
+    /// `false` because they compare conditions test by test.
     pub(crate) fn new(rules: &RuleSet, batch_tests: bool) -> Self {
         let mut compiler = Compiler::new(Arc::clone(rules.plan()), batch_tests);
         let mut cache = NecessaryTestsCache::default();
@@ -74,9 +74,9 @@ impl RulesByEvent {
 
         let fallback = Group::new(rules, None, None, &mut compiler, &mut cache);
 
-        // Event kinds that no rule distinguishes share a group. Such kinds have the same signature:
-        // one flag for each event type test and each of the `kind_sets`, set if it accepts the
-        // kind.
+        // Event kinds that no rule distinguishes share a group. Such kinds have the same signature.
+        // A kind's signature records which event type tests accept the kind and which of the
+        // `kind_sets` contain it.
         let kind_sets = distinct_kind_sets(rules);
         let mut group_by_signature: FxHashMap<Vec<bool>, usize> = FxHashMap::default();
         let mut groups = Vec::new();

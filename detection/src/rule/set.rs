@@ -56,7 +56,7 @@ pub struct Rule {
     pub(crate) is_builtin: bool,
     /// Fields with the same value in all of the rule's alerts, such as `sigma.author`.
     pub(crate) constants: Vec<(Text, FieldValue)>,
-    /// All fields in the condition and the output.
+    /// All fields in the conditions, the output and the correlation keys.
     pub(super) fields: BTreeSet<FieldId>,
     pub(super) format: Format,
     /// Extra `output_fields` entries. If an entry has a key, its format is rendered as one string
@@ -189,8 +189,7 @@ impl RuleSet {
             .any(|rule| rule.enabled && rule.fields.iter().any(|field| predicate(*field)))
     }
 
-    /// Returns the event kinds of the enabled rules whose condition or output uses a field that
-    /// satisfies `predicate`.
+    /// Returns the event kinds of the enabled rules that use a field that satisfies `predicate`.
     pub fn kinds_using_field(&self, predicate: impl Fn(FieldId) -> bool) -> KindSet {
         let rules = self
             .rules
@@ -199,7 +198,8 @@ impl RuleSet {
         rules.fold(KindSet::EMPTY, |kinds, rule| kinds.union(rule.kinds))
     }
 
-    /// Returns the absolute paths in the conditions of enabled rules.
+    /// Returns the absolute paths in the conditions of enabled syscall rules. Paths from Sigma
+    /// rules and from very large lists are omitted.
     pub fn literal_paths(&self) -> BTreeSet<Text> {
         self.literal_paths.clone()
     }

@@ -79,7 +79,8 @@ fn find_shadowing(program: &Program, group: &Group) -> Vec<(usize, Option<usize>
 }
 
 /// The rules seen so far, indexed by one conjunct of their condition. An earlier rule can only
-/// shadow a later rule that also contains that conjunct.
+/// shadow a later rule that contains that conjunct or, if the conjunct is an `or`, one of its
+/// alternatives.
 #[derive(Default)]
 struct EarlierRules {
     by_conjunct: FxHashMap<Link, Vec<GroupedRule>>,

@@ -11,7 +11,7 @@ use crate::kernel_filter::{KindFilter, Terms, ValueFilters};
 impl RuleSet {
     /// Returns the kernel filter for each event kind. The filters are conservative: they reject an
     /// event only if no enabled rule could match it. If the event involves a file with several
-    /// names, such as a symlink and its target, that must hold for every name.
+    /// names, such as a symlink and its target, the event passes if a rule could match any of them.
     pub fn value_filters(&self) -> ValueFilters {
         let mut compiler = Compiler::new(Arc::clone(self.plan()), false);
         let mut filters = Vec::new();

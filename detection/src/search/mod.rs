@@ -427,8 +427,8 @@ fn looks_like_free_text(text: &str) -> bool {
 
 /// Describes a field in a compiled condition so that the caller can supply its values.
 fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
-    // The `Alert*` fields are internal. Their argument is what the user typed: a property name, a
-    // label name or free text.
+    // The `Alert*` fields are internal. Their argument is what the user typed: free text, or the
+    // name of a property, label or third-party field.
     let name = match (&reference.id, &reference.argument) {
         (
             FieldId::AlertContains
@@ -521,7 +521,7 @@ pub fn quote(text: &str) -> String {
     let mut quoted = String::from('"');
     for character in text.chars() {
         match character {
-            // Falco can't parse a string that ends with an escaped backslash.
+            // Use hex escapes, because Falco can't parse a string that ends with `\\`.
             '"' | '\\' => quoted.push_str(&format!("\\x{:02x}", u32::from(character))),
             _ => quoted.push(character),
         }
@@ -629,8 +629,9 @@ fn resolve_arguments(transformer: &mut Transformer) -> Result<(), SearchError> {
 }
 
 /// Replaces an alert property or third-party field with an internal field that takes the original
-/// name as its argument. The internal field is `AlertNumber` if `as_number` is set (for comparisons
-/// such as `<` and `>`), and `AlertText` otherwise. Event fields are left unchanged.
+/// name as its argument. The internal field is `AlertNumber` if the name is `priority` or if
+/// `as_number` is set (for comparisons such as `<` and `>`), and `AlertText` otherwise. Event
+/// fields are left unchanged.
 fn resolve_field(field: &mut FieldName, as_number: bool) -> Result<(), SearchError> {
     let error = match FieldRef::find(&field.name, field.argument.as_deref()) {
         Ok(_) => return Ok(()),

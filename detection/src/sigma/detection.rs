@@ -56,7 +56,7 @@ fn missing_condition(detection: &Node) -> SigmaError {
 }
 
 /// A recursive descent parser for one Sigma condition. Each parsing method returns the translation
-/// of the input it consumed. Their `is_negated` parameter is true inside an odd number of `not`s.
+/// of the input it consumed. The `is_negated` parameter is true inside an odd number of `not`s.
 struct Parser<'a> {
     detection: &'a Node,
     category: Category,

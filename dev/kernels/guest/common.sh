@@ -1,7 +1,7 @@
 # Shared scenario helpers: assertions, agent control, containers and alert comparison.
 #
 # A scenario declares its alerts with `expect_alert`. After the agent stops, the actual alerts must
-# match exactly, apart from any declared with `allow_alert`.
+# match exactly, apart from the agent's SIGTERM alert and any declared with `allow_alert`.
 #
 # A "marked open" is an attempt by the marked-opens helper to open a numbered path under /marked.
 # Each attempt triggers one alert, so lost and duplicated events can be counted.

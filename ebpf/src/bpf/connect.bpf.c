@@ -8,8 +8,8 @@
 /*
  * Returns whether the current thread is in connect(2). An entry in `connecting` is only removed
  * when that syscall exits, so saving the socket for an io_uring request would leak the entry.
- * Kernels before 5.15 don't expose the registers, so this returns false and the socket is looked up
- * by file descriptor instead.
+ * Kernels before 5.15 don't expose the registers, so on those kernels this returns false and the
+ * socket is looked up by file descriptor instead.
  */
 static __always_inline bool is_in_connect(void)
 {

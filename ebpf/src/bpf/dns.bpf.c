@@ -182,8 +182,9 @@ static __always_inline bool parse_headers(struct __sk_buff *skb, struct packet *
 }
 
 /*
- * Writes `record` to the bulk ring, followed by `length` bytes of the packet, truncated to
- * `capacity`. `capacity` must be a constant. Returns false if the ring is full.
+ * Writes `record` to the bulk ring, followed by `length` bytes of the packet at `offset`. The
+ * packet data is truncated to `capacity`, which must be a constant. Returns false if the ring is
+ * full.
  */
 static __always_inline bool write_message(struct __sk_buff *skb, struct dns_record *record,
 					  u32 offset, u64 length, u32 capacity)

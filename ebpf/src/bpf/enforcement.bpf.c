@@ -110,8 +110,8 @@ int BPF_PROG(deny_bpf_link, int cmd, void *attr)
 }
 
 /*
- * Returns whether the file or one of its ancestors is protected from the current process. If so,
- * and `should_report` is set, also reports the denial.
+ * Returns whether the file or an ancestor within DEPTH_MAX levels is protected from the current
+ * process. If so, and `should_report` is set, also reports the denial.
  */
 static __always_inline bool is_protected(struct dentry *dentry, bool should_report)
 {
@@ -158,7 +158,10 @@ int BPF_PROG(deny_rmdir, struct inode *dir, struct dentry *dentry)
 	return is_protected(dentry, true) ? -EACCES : 0;
 }
 
-/* Denies hard links, because a new name outside the protected directory would not be protected. */
+/*
+ * Denies hard links to protected files, because a new name outside the protected directory would
+ * not be protected.
+ */
 SEC("lsm/inode_link")
 int BPF_PROG(deny_link, struct dentry *source)
 {

@@ -29,8 +29,9 @@ static __always_inline u64 path_address(struct scratch *scratch, s8 position)
 }
 
 /*
- * Returns false if the saved paths are stale. This happens when the kernel skips both the exit
- * program for an earlier syscall and the entry program for the current one.
+ * Returns whether the saved paths came from the same addresses as the current syscall's paths.
+ * Saved paths can be stale if the kernel skips both the exit program for an earlier syscall and the
+ * entry program for the current one.
  */
 static __always_inline bool is_same_syscall(struct saved_paths *entry, struct scratch *scratch)
 {
@@ -72,8 +73,8 @@ __noinline int bytes_differ(u32 tail_offset, u32 saved_offset, u32 length)
 }
 
 /*
- * Returns whether a path changed. A path that was unreadable at entry or exit is treated as
- * unchanged, because its page may have been swapped out.
+ * Returns whether a path changed. A path that was empty or unreadable at entry or exit is treated
+ * as unchanged. An unreadable path's page may simply have been swapped out.
  */
 static __always_inline bool path_differs(struct span at_exit, struct span saved)
 {

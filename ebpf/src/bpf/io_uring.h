@@ -80,7 +80,7 @@ struct request_id {
 };
 
 /*
- * Pending requests, keyed by address. If the map is full, the request is immediately recorded as
+ * Pending requests, keyed by address. If the map is full, a new request is immediately recorded as
  * successful, so the result is lost but the event isn't.
  */
 struct {
@@ -329,8 +329,8 @@ static __always_inline u32 append_user_sockaddr(u64 request_ptr)
 }
 
 /*
- * Appends a send request's destination address, preferring the kernel's copy. Does nothing for
- * other opcodes.
+ * Appends the destination address of a SEND or SEND_ZC request, preferring the kernel's copy. Does
+ * nothing for other opcodes.
  */
 __noinline u32 append_request_sockaddr(u64 request_ptr)
 {

@@ -3,15 +3,15 @@
  * Determines whether the current process is definitely on the host rather than in a container. A
  * process with its own mount or PID namespace might be in a container. A process in the host's
  * namespaces isn't, unless it entered them from a container with setns. `joined_host` tracks the
- * processes that did, and their descendants.
+ * processes that may have done so, and their descendants.
  */
 #pragma once
 
 #include "user_memory.h"
 
 /*
- * PIDs that joined the host's namespaces from a container. If the map overflows, every process is
- * treated as if it might be in a container.
+ * PIDs that may have joined the host's namespaces from a container. If the map overflows, every
+ * process is treated as if it might be in a container.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);

@@ -74,7 +74,7 @@ enum filter {
 
 /* The record includes the task's identity at syscall exit. */
 #define PLAN_TASK 1
-/* A recv-style syscall: it returns the byte count and takes the address length by pointer. */
+/* The call receives data. If it has an address length argument, that argument is a pointer. */
 #define PLAN_RECEIVES 2
 /* Record the socket that the call returns. */
 #define PLAN_RESULT_SOCKET 4
@@ -111,7 +111,7 @@ struct call_plan {
 	s8 open_flags;
 	s8 open_mode;
 	s8 open_how;
-	/* Native syscall number. */
+	/* The x86-64 syscall number. Records use it on every architecture. */
 	u16 number;
 	/* 1-based index into `value_filters`, or 0 if the syscall has no value filter. */
 	u16 values;
@@ -247,8 +247,8 @@ struct cgroup_account {
 #define ACCOUNTS_MAX 1024
 
 /*
- * Keyed by cgroup ID. Only updated when a ring is full or nearly full, so there's no overhead in
- * the common case.
+ * Keyed by cgroup ID. Only updated when a record is dropped or the bulk ring is nearly full, so
+ * there's no overhead in the common case.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);

@@ -2,7 +2,7 @@
 /*
  * Filters opens by path. Each substring that the rules look for is represented by two of its
  * trigrams (three-byte sequences). A path can only match an alternative (see value_filter.h) if it
- * contains both trigrams.
+ * contains both trigrams of a substring that the alternative looks for.
  *
  * Trigrams never span path components. Component order therefore doesn't matter, and user space
  * can't introduce new trigrams by making the path absolute and normalizing it.

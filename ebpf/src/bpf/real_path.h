@@ -20,8 +20,8 @@ static __always_inline struct vfsmount *root_mount(void)
 }
 
 /*
- * Returns an inode's oldest cached dentry other than `exclude`. This is usually the original name,
- * because a hard link is newer than its target.
+ * Returns an inode's oldest cached dentry, ignoring `exclude` and unlinked dentries. This is
+ * usually the original name, because a hard link is newer than its target.
  */
 __noinline u64 oldest_alias(u64 inode_ptr, u64 exclude)
 {
@@ -79,9 +79,9 @@ __noinline int append_relative_path(u64 dentry_ptr, u64 directory)
 
 /*
  * Handles hard links on overlayfs, where each link can have its own inode and only the upper
- * layer's file is shared. Appends the oldest path in the upper layer and returns the overlay's root
- * inode. For any other file, appends nothing and returns `inode` unchanged. Returns NULL if the
- * path is incomplete.
+ * layer's file is shared. Appends the file's oldest path in the upper layer and returns the
+ * overlay's root inode. For any other file, appends nothing and returns `inode` unchanged. Returns
+ * NULL if the path is incomplete.
  */
 static __always_inline struct inode *append_upper_link(struct inode *inode)
 {

@@ -85,8 +85,8 @@ static __always_inline u32 syscall_nr(struct pt_regs *regs)
 	/*
 	 * When a 64-bit process execs a 32-bit binary, the syscall returns in 32-bit mode but keeps
 	 * its 64-bit number, which means something else in the 32-bit table. Return -1 in that
-	 * case, which r7 reveals: the register holds the number for a real 32-bit syscall, but
-	 * execve clears it.
+	 * case. To detect it, check r7: a real 32-bit syscall has its number there, whereas execve
+	 * clears the register.
 	 */
 	if ((nr == NR_ARM64_EXECVE || nr == NR_ARM64_EXECVEAT) && !regs->regs[7] &&
 	    in_compat_syscall())

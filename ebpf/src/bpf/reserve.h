@@ -8,7 +8,10 @@
 
 #include "path_filter.h"
 
-/* Limit each executable to 20 reserved opens per file per second, with a burst of 64. */
+/*
+ * Limit each executable to 20 reserved opens per file per second, with a burst of 64. Each cgroup
+ * and access mode is limited separately.
+ */
 #define RESERVE_INTERVAL_NS 50000000ULL
 #define RESERVE_BURST_NS (64 * RESERVE_INTERVAL_NS)
 /* Longer paths aren't looked up in `named_files`. */
@@ -69,7 +72,8 @@ static __always_inline bool exceeds_reserve_rate(const struct open_record *recor
 /*
  * Picks the ring for an open when the bulk ring is nearly full. Files named by a rule go to the
  * critical ring, where they get a higher limit than forks and failed calls but must leave an eighth
- * of the ring free for execs. Other files can use a quarter of the normal ring.
+ * of the ring free for execs. Other files can use a quarter of the normal ring. Opens over the
+ * reserve's rate limit stay in the bulk ring.
  */
 __noinline u32 reserved_class(u64 file_ptr)
 {

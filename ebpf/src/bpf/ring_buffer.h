@@ -115,8 +115,9 @@ static __always_inline void fill_header(struct record_header *header, u16 kind, 
 u64 wakeup_limiters[CLASS_COUNT] = {};
 
 /*
- * Returns whether a ring may wake the reader. Once a ring exceeds the limit, wakeups are suppressed
- * until the ring goes quiet, because the reader already polls busy rings at its shortest interval.
+ * Returns whether a ring may wake the reader. Once a ring exceeds the wakeup rate limit, wakeups
+ * are suppressed until the ring goes quiet, because the reader already polls busy rings at its
+ * shortest interval.
  */
 static __always_inline bool may_wake(u32 class)
 {

@@ -77,8 +77,8 @@ struct {
 } recent_execs SEC(".maps");
 
 /*
- * The last potentially fatal signal sent to the agent. If the map is pinned, it outlives the agent
- * and shows which process killed the agent.
+ * The last potentially fatal signal sent to the agent by another process or the kernel. If the map
+ * is pinned, it outlives the agent and shows which process killed the agent.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);

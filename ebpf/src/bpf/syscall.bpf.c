@@ -122,7 +122,8 @@ static __always_inline int record_syscall(struct pt_regs *regs, long result, str
 
 	/*
 	 * The plan's fixed argument filter always applies. The value filter, which is derived from
-	 * the rules, is skipped if the call replaced a standard stream.
+	 * the rules, is skipped if the call replaced a standard stream and a rule depends on the
+	 * standard streams.
 	 */
 	if (!passes_filter(&scratch->call) ||
 	    (!redirects_stdio(scratch) && is_filtered_by_values(scratch)))

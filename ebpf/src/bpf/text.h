@@ -145,7 +145,7 @@ static __always_inline u32 append_kernel_bytes(const void *address, u32 length)
 	((used) <= TAIL_BYTES_MAX - NAME_BYTES_MAX && \
 	 (used) - (start) <= STRING_BYTES_MAX - NAME_BYTES_MAX)
 
-/* Appends a NUL-terminated path component. Returns false if it doesn't fit. */
+/* Appends a NUL-terminated path component. Returns false if it's unreadable or may not fit. */
 static __always_inline bool append_name(struct scratch *scratch, u32 start, const void *name)
 {
 	u32 used = scratch->tail_bytes;
@@ -163,7 +163,8 @@ static __always_inline bool append_name(struct scratch *scratch, u32 start, cons
 
 /*
  * Fast path for `append_name` that copies a short, inline dentry name without a helper call.
- * Returns false if the name isn't inline or doesn't fit, or if DIRECT_READS isn't defined.
+ * Returns false if the name has INLINE_NAME_BYTES or more bytes, if it may not fit in the tail, or
+ * if DIRECT_READS isn't defined.
  */
 static __always_inline bool append_inline_name(struct scratch *scratch, u32 start,
 					       struct dentry *dentry, const void *name)
@@ -189,8 +190,9 @@ static __always_inline bool append_inline_name(struct scratch *scratch, u32 star
 }
 
 /*
- * Handles a path's topmost dentry. A real root is named "/" and is skipped. Pipes, sockets, memfds
- * and anonymous inodes are also their own parents, but they have a meaningful name to append.
+ * Handles a path's topmost dentry. A real root is its own parent, is named "/" and is skipped.
+ * Pipes, sockets, memfds and anonymous inodes are also their own parents, but they have a
+ * meaningful name to append.
  */
 static __always_inline bool append_rootless_name(struct scratch *scratch, u32 start,
 						 const unsigned char *name)

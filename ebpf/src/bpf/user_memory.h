@@ -56,7 +56,7 @@ static __always_inline struct span append_string_arg(struct scratch *scratch, u6
 
 /*
  * Copies a path and, if it's relative, its base directory. `directory` and `path` are argument
- * positions.
+ * positions. The base directory is omitted if `directory` is ARGUMENT_NONE.
  */
 static __always_inline void copy_path_arg(struct user_path *out, struct scratch *scratch,
 					  s8 directory, s8 path)

@@ -200,9 +200,9 @@ impl FieldName {
             "k8s.ns.name" | "k8s.pod.name" | "k8smeta.ns.name" | "k8smeta.pod.name" => {
                 FieldClass::Pod
             }
-            // These fields must not affect the fingerprint, because they have different values
-            // while the Kubernetes API server is down. The fingerprint already covers the workload
-            // through the alert's resource.
+            // These fields must not affect the fingerprint, because their values change when the
+            // Kubernetes API server is down. The fingerprint already covers the workload through
+            // the alert's resource.
             "k8smeta.workload.kind" | "k8smeta.workload.name" | "evt.is.incomplete" => {
                 FieldClass::Volatile
             }

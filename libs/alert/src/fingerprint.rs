@@ -54,9 +54,9 @@ impl std::str::FromStr for Fingerprint {
 #[serde(transparent)]
 pub struct SpreadKey(pub u128);
 
-/// Identifies an incident group. Incidents are grouped if their origins differ only by host and
-/// they started with the same rule and program. Incidents from different workloads are grouped only
-/// if they started with the same activity.
+/// Identifies an incident group. Incidents from Kubernetes workloads are grouped if they started
+/// with the same activity. Other incidents are grouped if their origins differ only by host and
+/// they started with the same rule and program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct IncidentGroupKey(pub u128);
@@ -341,8 +341,8 @@ fn stable_part(class: FieldClass, text: &str) -> Cow<'_, str> {
                 .into()
         }
         FieldClass::Command => normalize(text),
-        // A single word is treated as a name, such as a bucket's, so keep its numbers and UUIDs and
-        // strip only timestamps and random suffixes.
+        // A single word is treated as a name, such as a bucket name. Keep its numbers and UUIDs,
+        // and strip only timestamps and random suffixes.
         _ if text.bytes().all(|byte| byte.is_ascii_digit()) => text.into(),
         _ if is_word(text) => mask_timestamps(without_random_suffix(text).unwrap_or(text)),
         FieldClass::Volatile
@@ -375,7 +375,8 @@ fn parse_nested_json(text: &str) -> Option<Value> {
     (value.is_object() || value.is_array()).then_some(value)
 }
 
-/// Returns the value as an unsigned number, parsing it if it's a string.
+/// Returns the value as an unsigned number. Strings are parsed, and a signed integer loses its
+/// sign.
 fn to_unsigned(value: &FieldValue) -> Option<u64> {
     match value {
         FieldValue::Unsigned(number) => Some(*number),

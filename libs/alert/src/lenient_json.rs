@@ -46,7 +46,8 @@ pub enum RepairError {
     TooManyValues,
 }
 
-/// Repairs the object or array at the start of `text`. Returns `None` if it is unterminated.
+/// Repairs the object or array at the start of `text`. Returns `None` if `text` doesn't start with
+/// a complete object or array.
 ///
 /// Values that JSON doesn't support, such as `NaN`, and values that a parser would alter or reject,
 /// such as integers wider than 64 bits, are converted to strings. Duplicate keys get a suffix.

@@ -214,8 +214,8 @@ fn mask_generated(text: &str) -> Cow<'_, str> {
     replace_ranges(text, generated.map(|candidate| candidate.range()), WILDCARD)
 }
 
-/// Returns whether a [`GENERATED`] match must be kept because it is a long word other than a hash,
-/// a domain label, or an identifier such as an account ID.
+/// Returns whether a [`GENERATED`] match must be kept because it's a domain label, an identifier
+/// such as an account ID, or a long word that isn't a hash.
 fn is_stable_name(before: &str, candidate: &str, after: &str) -> bool {
     let is_plain_word =
         candidate.bytes().all(|byte| byte.is_ascii_alphanumeric()) && !is_hash(candidate);
@@ -270,8 +270,8 @@ fn introduces_identifier(before: &str) -> bool {
         == FieldClass::Identifier
 }
 
-/// Returns whether the context marks a value as the first label of a domain name, for example when
-/// it sits between `https://` and `.eu.example.org`.
+/// Returns whether the context marks a value as the first label of a domain name with at least
+/// three labels. For example, this is true of a value between `https://` and `.eu.example.org`.
 fn is_domain_label(before: &str, after: &str) -> bool {
     if before.ends_with(['/', '-', '_', '.']) && !before.ends_with("//") {
         return false;
@@ -287,8 +287,8 @@ fn is_domain_label(before: &str, after: &str) -> bool {
     })
 }
 
-/// Appends `path` to `normalized`, masking kernel-assigned numbers under `/proc` and `/dev` and
-/// generated names in temporary directories.
+/// Appends `path` to `normalized`, masking generated names and the kernel-assigned numbers under
+/// `/proc` and `/dev`. More kinds of names count as generated inside a temporary directory.
 fn push_path(path: &str, normalized: &mut String) {
     let mut in_proc_pid = false;
     let mut in_dev = false;

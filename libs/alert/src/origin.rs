@@ -210,8 +210,8 @@ impl Alert {
     /// Returns `NAMESPACE/WORKLOAD` for the pod where the event happened, or for an audit event's
     /// target pod.
     ///
-    /// Audit events don't name the workload. It's therefore always inferred from the pod name, so
-    /// that a pod's audit events and syscalls have the same origin.
+    /// The workload is always inferred from the pod name, because audit events don't name the
+    /// workload. This gives a pod's audit events and syscalls the same origin.
     pub fn workload(&self) -> Option<String> {
         let (namespace, pod) = self.own_or_target_pod()?;
         Some(format!("{namespace}/{}", infer_workload(pod)))

@@ -1,9 +1,9 @@
 //! Masks passwords and tokens in alerts before they are written or sent.
 //!
 //! Alert content is attacker-controlled, and an attacker could try to hide a command by disguising
-//! it as a secret. A masked value is therefore at most one word: it ends at whitespace, a quote or
-//! a shell separator. For the same reason, a secret is masked only where its context identifies it,
-//! not everywhere the same string appears.
+//! it as a secret. The built-in patterns therefore mask at most one word per secret, stopping at
+//! whitespace, a quote or a shell separator. For the same reason, a secret is masked only where its
+//! context identifies it, not everywhere the same string appears.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -17,8 +17,8 @@ use crate::{Alert, FieldValue, Text};
 pub const MASK: &str = "***";
 
 // Any HTTP input client can send arbitrary strings. These limits keep the running time linear.
-/// The maximum number of fields with secrets whose values are searched for in the alert's output
-/// line.
+/// The maximum number of field values to search for in an alert's output line. Only values that
+/// contain a secret count toward this limit.
 const OUTPUT_SEARCHES_MAX: usize = 64;
 /// The maximum number of occurrences of one field to mask in the output.
 const OCCURRENCES_MAX: usize = 8;

@@ -66,8 +66,8 @@ impl Alert {
         names.iter().find_map(|name| self.text(name))
     }
 
-    /// Returns the hostname. Hostnames aren't unique, so `sender`, the name of the agent or client
-    /// that delivered the alert, is appended if it differs.
+    /// Returns the hostname, followed by `sender` if the two differ. `sender` is the name of the
+    /// agent or client that delivered the alert. It's included because hostnames aren't unique.
     pub(super) fn host(&self, sender: &str) -> String {
         let hostname = &*self.hostname;
         match sender.strip_prefix(hostname) {

@@ -16,7 +16,8 @@ pub(crate) struct ConfigError {
 pub(crate) enum Location {
     /// A byte range in the file. `0..0` means the entire file.
     File { start: usize, end: usize },
-    /// An environment variable name. The value is never shown, because it may be a secret.
+    /// An environment variable name. The variable's value isn't rendered as a source snippet,
+    /// because it may be a secret.
     Variable(String),
 }
 

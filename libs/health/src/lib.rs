@@ -62,8 +62,8 @@ impl Component {
         format!("{RECEIVER_PREFIX}{receiver}")
     }
 
-    /// Returns whether this component has failed in a way that prevents the member from sending
-    /// notifications, in which case another member should take over as leader.
+    /// Returns whether this component has failed in a way that prevents its cluster member from
+    /// sending notifications. If so, another member should take over as leader.
     pub fn is_fatal(&self) -> bool {
         self.state == State::Failed && ["batcher", "dispatcher"].contains(&&*self.name)
     }

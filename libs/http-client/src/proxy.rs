@@ -11,8 +11,9 @@ pub struct Proxies(Matcher);
 
 impl Proxies {
     /// Configures a client to use `proxy_url`, falling back to the proxy environment variables.
-    /// Loopback and link-local addresses, such as cloud metadata services, always bypass the proxy.
-    /// Kubernetes Services bypass a proxy from the environment, but not an explicit `proxy_url`.
+    /// Loopback addresses and IPv4 link-local addresses, such as those of cloud metadata services,
+    /// always bypass the proxy. Kubernetes Services bypass a proxy from the environment, but not an
+    /// explicit `proxy_url`.
     pub fn configure(
         builder: ClientBuilder,
         server: &Url,

@@ -102,8 +102,8 @@ pub(crate) struct RequestBody {
     /// The charge for the bytes received so far. The server holds it until the handler responds.
     charge: Arc<Charge>,
     /// The maximum charge for a gRPC message whose length prefix has arrived, but whose content
-    /// hasn't. The gRPC service rejects larger messages anyway, so announcing a huge length must
-    /// not cause other clients to be evicted.
+    /// hasn't. Without this cap, a client could get others evicted by announcing a huge message
+    /// that the gRPC service would reject anyway.
     announced_bytes_max: usize,
     /// The maximum size of the connection's read buffer.
     read_buffer_bytes_max: usize,

@@ -356,9 +356,9 @@ impl Credential {
     ) -> (Account, tokio::sync::oneshot::Receiver<Violation>) {
         match self {
             Self::None(_) => ledger.open(Client::Anonymous(address.ip())),
-            // Identify the client by its identity rather than its certificate, because an agent can
-            // get any number of certificates by renewing. Expired certificates count as a separate
-            // client, so an attacker who holds one can't evict the agent's connections.
+            // Key the account on the client's identity rather than its certificate, because an
+            // agent can get any number of certificates by renewing. Expired certificates count as a
+            // separate client, so an attacker who holds one can't evict the agent's connections.
             Self::Tiercel(peer) => {
                 let has_expired = peer.not_after < std::time::SystemTime::now();
                 let client_id = format!("{} {has_expired}", peer.identity);

@@ -157,8 +157,8 @@ impl Accounts {
         let connections = self.by_client.entry(key.client).or_default();
         connections.insert(key.connection_id, AccountState { bytes: 0, evict });
 
-        // A client with too many connections loses its oldest one, which may be left over from
-        // before the client restarted.
+        // An authenticated client with too many connections loses its oldest one, which may be left
+        // over from before the client restarted.
         if matches!(client, Client::Authenticated(_))
             && connections.len() > self.connections_per_certificate_max
             && let Some((&connection_id, _)) = connections.first_key_value()

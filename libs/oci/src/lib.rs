@@ -124,7 +124,8 @@ impl Reference {
         reference.repository_url(plain_http).map(|_| reference)
     }
 
-    /// Returns `https://HOST/v2/NAME/`. As with Docker, a registry on localhost doesn't need TLS.
+    /// Returns `https://HOST/v2/NAME/`. Uses `http` instead if `plain_http` is set or, as Docker
+    /// does, if the registry is on localhost.
     fn repository_url(&self, plain_http: bool) -> Option<Url> {
         let host = if self.host == "docker.io" {
             "registry-1.docker.io"
@@ -178,8 +179,8 @@ pub fn is_rule_file(name: &str) -> bool {
 ///
 /// # Errors
 ///
-/// Returns an error if a request fails or takes more than a minute, or if the artifact contains no
-/// rules.
+/// Returns an error if a request fails or takes more than a minute, if a digest doesn't match, or
+/// if the artifact is invalid or contains no rule files.
 pub async fn pull(reference: &Reference, registry: &Registry) -> anyhow::Result<Artifact> {
     let repository = reference
         .repository_url(registry.plain_http)

@@ -222,8 +222,8 @@ impl Target {
 }
 
 /// Connects to one of a host's addresses. Keeps re-resolving the name in the meantime, and starts
-/// over if the addresses change. Otherwise the attempt could hang, because a restarted pod's old
-/// address neither accepts nor refuses connections.
+/// over if all of the addresses have been replaced. Without this, the attempt could hang, because a
+/// restarted pod's old address neither accepts nor refuses connections.
 async fn connect_tcp<F>(
     mut addresses: Vec<SocketAddr>,
     resolve: impl Fn() -> F,

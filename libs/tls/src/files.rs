@@ -240,8 +240,8 @@ fn check_peer_key(certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
     check_key(&parsed).map_err(|reason| HandshakeError::UnsupportedKey(reason).into_tls_error())
 }
 
-/// If rustls reports an obscure error, such as `UnsupportedCertVersion`, for a certificate that has
-/// no valid Tiercel identity, reports the problem with the identity instead.
+/// Replaces an obscure rustls error, such as `UnsupportedCertVersion`, with an identity error if
+/// the certificate has no valid Tiercel identity.
 fn clarify_error(error: TlsError, certificate: &[u8]) -> TlsError {
     match (
         HandshakeError::from_tls(&error),

@@ -100,8 +100,8 @@ impl Handshaker {
     }
 }
 
-/// Responds to a plaintext GET request with a redirect and returns `true`. If the client sends
-/// anything else, returns `false` without consuming any data.
+/// Returns whether the client's first byte looks like the start of a plaintext GET request. If so,
+/// reads the request and, if it is valid, responds with a redirect. Any other data is left unread.
 async fn redirect(socket: &mut TcpStream) -> io::Result<bool> {
     const HEAD_BYTES_MAX: usize = 16 << 10;
     let mut first = [0];

@@ -149,9 +149,9 @@ impl Table {
     /// Picks a connection to evict in favor of a new one from the `newcomer` network. Returns
     /// `None` if the new connection should be rejected instead.
     fn pick_victim(&self, newcomer: IpAddr, now: Instant) -> Option<(IpAddr, u64)> {
-        // Evict from the highest-ranked network. Networks are ranked by connection count, except
-        // that known networks are spared by ranking them below all others. In a tie, pick the
-        // network with the oldest connection (the lowest ID).
+        // Evict from the highest-ranked network. Networks are ranked by connection count, but
+        // spared networks rank below all others. In a tie, pick the network with the oldest
+        // connection (the lowest ID).
         let rank = |network: &IpAddr, count: usize| {
             // Spare a known network only while it takes up at most an eighth of the limit, so that
             // it can't crowd out every unknown network.
@@ -208,8 +208,8 @@ impl Table {
     }
 }
 
-/// Returns an IPv4 address as is, or an IPv6 address's /64 prefix, because a single host can use an
-/// entire /64.
+/// Returns an IPv4 address as is, or an IPv6 address's /64 prefix. IPv6 addresses are grouped
+/// because a single host can use an entire /64.
 pub fn source_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => address.into(),

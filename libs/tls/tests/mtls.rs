@@ -271,8 +271,8 @@ async fn agent_ca_cannot_issue_other_roles() {
         Credentials::load(files, role).unwrap()
     };
 
-    // An agent certificate is valid, and a real aggregator accepts it. It is also renewable,
-    // because this is the kind of CA that aggregators sign with.
+    // An agent certificate signed by the agent CA is valid, and a real aggregator accepts it. It is
+    // also renewable, because aggregators sign with the agent CA.
     let agent = credentials(Role::Agent);
     assert!(agent.is_renewable() && agent.verify(None).is_ok());
     {

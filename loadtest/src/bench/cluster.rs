@@ -387,8 +387,8 @@ impl<'a> Testbed<'a> {
         Ok(())
     }
 
-    /// Fills the cluster with `findings` findings, then measures snapshot time, memory usage and
-    /// follower restart time.
+    /// Adds findings until the cluster has about the requested number, then measures snapshot time,
+    /// memory usage and follower restart time.
     fn measure_stored_findings(&mut self, findings: u64) -> anyhow::Result<()> {
         self.wait_ready()?;
 

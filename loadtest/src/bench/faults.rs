@@ -193,8 +193,8 @@ fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<Notificati
             }
         }
 
-        // Each alert is posted to all three instances. Only the killed or isolated instance is
-        // allowed to fail.
+        // Each alert is posted to all three instances. One of them may fail to accept it because of
+        // the fault.
         let producer = 0;
         let accepted = runtime.block_on(alertmanagers.post(&[numbered_alert(producer, number)]));
         anyhow::ensure!(

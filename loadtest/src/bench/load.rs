@@ -125,8 +125,9 @@ pub(super) fn start_with_senders(
 
         // Put the file paths in each agent's alerts under a different directory, so that no two
         // agents report the same finding. Otherwise, the cluster would combine their notifications
-        // and the benchmark would count some as lost. A numeric suffix isn't enough, because
-        // fingerprints ignore digits in paths.
+        // and the benchmark would count some as lost. For numbered alerts, the number in the
+        // agent's name isn't enough to tell the directories apart, because fingerprints ignore
+        // digits in paths.
         let directory = match senders.content {
             Content::Numbered { .. } => format!("{name}/{}", "x".repeat(number + 1)),
             Content::Recorded(_) => name.clone(),

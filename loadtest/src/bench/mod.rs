@@ -1,7 +1,7 @@
 //! Benchmarks for a three-member cluster, and for Alertmanager under the same load.
 //!
-//! The report flags missed targets and includes the disk's fsync latency. A missed target doesn't
-//! fail the command, but a lost or duplicated alert does.
+//! The report flags missed targets and includes the disk's fsync latency. A missed performance
+//! target doesn't fail the command, but a lost or duplicated alert does.
 
 mod accept;
 mod alertmanager;
@@ -33,7 +33,8 @@ type BenchmarkFn<'a> = dyn Fn(&Path, &Report<'_>) -> anyhow::Result<()> + 'a;
 ///
 /// # Errors
 ///
-/// Fails if any benchmark couldn't complete. The remaining results are still printed.
+/// Fails if any benchmark can't complete or violates a correctness requirement. The remaining
+/// results are still printed.
 pub fn run(arguments: &BenchArguments) -> anyhow::Result<()> {
     let scratch = Scratch::new("bench")?;
     let report = Report::begin(scratch.path())?;

@@ -128,8 +128,8 @@ impl Fleet<'_> {
         };
 
         // Give each agent's file paths a distinct directory, named by encoding a prefix of the
-        // spool ID as letters. If agents shared findings, only the first would trigger a
-        // notification and the rest would be grouped.
+        // spool ID as letters. If agents shared a finding, only the first agent's alert would
+        // trigger a notification, and the other alerts would be grouped.
         let directory: String = spool.0[..8]
             .iter()
             .map(|byte| char::from(b'a' + byte % 26))

@@ -308,8 +308,8 @@ impl Evidence {
         summaries.any(|summary| summary.id == summary_id)
     }
 
-    /// Checks that the alert counts in the rate-limit summaries add up to the number of
-    /// rate-limited alerts.
+    /// Checks that the alert counts in the rate-limit summaries add up to the number of alerts that
+    /// hit the rate limit or a full outbox. The check is skipped if any notification failed.
     fn check_summaries(&self, report: &mut impl FnMut(u64, String)) {
         let Some(member) = self.members.first() else {
             return;
@@ -396,7 +396,7 @@ impl Evidence {
         }
     }
 
-    /// Returns the requests that the receiver accepted, regardless of how it responded.
+    /// Returns the requests that the receiver accepted, even if it didn't confirm them.
     fn accepted_requests(&self) -> impl Iterator<Item = &Arrival> {
         self.arrivals
             .iter()

@@ -61,8 +61,8 @@ pub fn run(arguments: &ChaosArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs one seed after another on a dedicated virtual network. The workers share `next_offset`, so
-/// each seed runs only once.
+/// Runs one seed after another, on a dedicated virtual network if the machine supports it. The
+/// workers share `next_offset`, so each seed runs only once.
 fn run_worker(
     arguments: &ChaosArguments,
     next_offset: &AtomicU64,

@@ -150,8 +150,9 @@ impl Nemesis<'_> {
         Ok(had_effect || affected_packets > 0)
     }
 
-    /// Frees space on the small disk and returns whether its member reported the full disk. A
-    /// member that exits is restarted, as it would be by a service manager.
+    /// Frees space on the small disk and returns whether its member reported the full disk. If the
+    /// member has exited, marks it as killed so that [`Self::recover`] restarts it, as a service
+    /// manager would.
     fn free_disk(&mut self) -> anyhow::Result<bool> {
         let report = || {
             let has_exited = !self.cluster.member_mut(SMALL_DISK_MEMBER).is_running();

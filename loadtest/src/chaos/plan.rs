@@ -38,8 +38,8 @@ pub(super) enum Fault {
     SlowLink(Target),
     /// One member's disk is full.
     FullDisk,
-    /// A file on a stopped follower is corrupted. The follower must detect this and is then
-    /// replaced.
+    /// A file on a stopped follower is corrupted. If this makes the follower exit after restarting,
+    /// it must name the file in its log output and is then replaced.
     CorruptFile(Corruption, TargetFile),
     /// A follower restarts with diverged state that has a valid checksum. It must quarantine itself
     /// and is then replaced.

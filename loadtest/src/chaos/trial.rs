@@ -246,7 +246,7 @@ fn wait_for_archive(path: &Path, alerts: usize) -> BTreeSet<String> {
 }
 
 /// Returns the archived alert IDs. Skips invalid lines, because a killed leader can leave a partial
-/// line, which the next leader writes again.
+/// line. The next leader writes that alert again.
 fn read_archive(path: &Path) -> BTreeSet<String> {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     text.lines()
@@ -324,7 +324,7 @@ fn run_episode(
     .with_context(|| format!("cluster did not recover from fault `{}`", episode.fault))?;
     let recovery_time = fault_ended_at.elapsed();
 
-    // The receiver keeps failing until a delivery has been retried.
+    // The receiver keeps failing until a delivery has been retried or the wait times out.
     let retried = wait_for("a delivery attempt", RETRY_TIMEOUT, || {
         (retry_count(cluster) > retries_before).then_some(())
     });

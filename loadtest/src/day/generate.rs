@@ -55,7 +55,7 @@ struct Step<'a> {
     tactics: &'a str,
     command: &'a str,
     /// What the command accesses: a file to read, `>` followed by a file to write, or a network
-    /// address. May be empty.
+    /// address. Empty if the step has no object.
     object: &'a str,
 }
 

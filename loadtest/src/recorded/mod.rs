@@ -132,7 +132,7 @@ impl Replay {
         }
 
         // A process tree is rooted at a service's child. The tree's key is that child's PID and
-        // start time, in clock ticks since boot.
+        // start time. The time is in clock ticks since boot.
         let root = &short_lived[short_lived.len() - 1];
         let ticks = root.started_at.0.saturating_sub(self.booted_at.0) / 10_000_000;
         short_lived[0].tree = Some(format!("{}:{ticks}", root.pid).into());

@@ -67,7 +67,7 @@ impl SendWindow {
         self.next
     }
 
-    /// Returns whether the window has room for another alert.
+    /// Returns whether there is another alert to send and the window has room for it.
     pub fn has_room(&self) -> bool {
         self.next <= self.alerts.min(self.acked + self.window_size)
     }

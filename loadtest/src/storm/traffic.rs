@@ -58,7 +58,8 @@ pub(super) enum Alerts {
 }
 
 impl Alerts {
-    /// Prepares an agent's alerts. Agents with different names have different findings.
+    /// Prepares an agent's alerts. `name` gives the agent its own findings; see
+    /// [`Storm::with_name`](super::Storm::with_name).
     pub(super) fn new(traffic: &Traffic, name: &str) -> Self {
         match traffic.recorded {
             Some(mix) => Self::Recorded(AlertStream::new(mix, name, |alert| {

@@ -112,7 +112,7 @@ pub struct CapabilityMatrix {
     pub hooks: Vec<Hook>,
     /// Capture limitations on this node, one sentence each.
     pub notes: Vec<String>,
-    /// A setting on this node that is known to make hooks fail, and how to change it.
+    /// Describes a setting on this node that is known to make hooks fail, and how to change it.
     pub failure_hint: Option<String>,
     /// Whether the agent's own processes were the only ones visible on the node at the last check.
     pub sees_only_itself: bool,

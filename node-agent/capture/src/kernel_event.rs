@@ -134,7 +134,7 @@ pub struct Exec {
     /// Syscall number: execve (59), or execveat (322) for a failed execveat. A successful exec is
     /// always reported as 59.
     pub syscall: u32,
-    /// 0, or the negative errno of a failed call; in that case only `filename`, `task` and the
+    /// 0 on success, or a negative errno. If the call failed, only `filename`, `task` and the
     /// credentials are set.
     pub result: i64,
     /// The task after the exec.
@@ -269,7 +269,8 @@ pub struct Open {
     pub result: i64,
     /// The directory file descriptor, or -100 (`AT_FDCWD`) for the current directory.
     pub directory_fd: i32,
-    /// The directory that `raw_path` is relative to; empty if `raw_path` is absolute.
+    /// The directory that `raw_path` is relative to; empty if `raw_path` is absolute or the
+    /// directory's path was truncated.
     #[serde(deserialize_with = "text")]
     pub directory: Text,
     /// The path as passed by the program, read from user memory.
@@ -358,7 +359,8 @@ pub struct Network {
 pub struct UserPath {
     /// The directory file descriptor, or -100 (`AT_FDCWD`) for the current directory.
     pub directory_fd: i32,
-    /// The directory that `raw` is relative to; empty if `raw` is absolute.
+    /// The directory that `raw` is relative to; empty if `raw` is absolute or the directory's path
+    /// was truncated.
     #[serde(deserialize_with = "text")]
     pub directory: Text,
     /// The path as passed by the program, read from user memory.

@@ -136,8 +136,9 @@ impl Containers {
 
         match cgroup::membership(&change.path) {
             Membership::Host => {}
-            // A plain name can't be looked up yet, because the runtime writes its state file later.
-            // Names are reused, so invalidate any cached container.
+            // A plain name can't be looked up yet, because the runtime writes its state file only
+            // after it creates the cgroup. Names are reused, so invalidate any container that is
+            // cached for this path.
             Membership::Candidate(_) => self.remove_cgroup(&change.path, now_ns),
             Membership::Container { engine, id }
                 if cgroup::is_container_root(&change.path, &id) =>

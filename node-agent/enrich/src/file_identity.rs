@@ -48,7 +48,7 @@ struct KnownFile {
     /// Other paths that were verified to refer to the same file.
     verified_paths: SmallVec<[Text; 1]>,
     /// The device number that `stat` reports for the file. Only set if the filesystem has volumes,
-    /// where different files can have the same key in the inode map.
+    /// because files in different volumes can have the same key in the inode map.
     volume_device: Option<u64>,
 }
 
@@ -73,7 +73,8 @@ impl KnownFile {
 
         match look_up().filter(|found| found.inode == file.inode) {
             Some(found) => found.device != volume,
-            // The path no longer exists. Assume it's the same file if it has multiple links.
+            // The path no longer leads to this inode. Assume it's the same file if it has multiple
+            // links.
             None => file.links < 2,
         }
     }

@@ -49,7 +49,8 @@ struct Backlog {
     in_alerting_trees: Vec<JournalEntry>,
     others: Vec<JournalEntry>,
     gaps: Vec<JournalEntry>,
-    /// The timestamp of the origin's oldest entry, or the current time if there are no entries.
+    /// The timestamp of the origin's oldest entry found so far, or the current time if none has
+    /// been found.
     oldest_micros: u64,
     /// Whether a limit caused entries to be omitted.
     truncated: bool,

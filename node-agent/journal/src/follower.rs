@@ -101,8 +101,8 @@ struct FollowedOrigin {
     phase: Phase,
     rules: Vec<Text>,
     backoff_micros: u64,
-    /// Whether a warning arrived after the last message was built. That warning may have opened a
-    /// new incident.
+    /// Whether a warning that may have opened a new incident arrived after the last message was
+    /// built.
     has_new_warning: bool,
 
     /// The entries that the cluster has not stored yet, and their encoded size.

@@ -125,7 +125,7 @@ impl Queue {
     }
 }
 
-/// Passes events and alerts to the journal. Never blocks.
+/// Passes events and alerts to the journal. Never blocks on file I/O.
 #[derive(Debug)]
 pub struct Recorder {
     queue: Arc<Queue>,
@@ -297,7 +297,8 @@ fn insert_recent(slots: &mut [u64], seed: usize, event: &Event, object: impl Has
     std::mem::replace(&mut slots[slot], hash) != hash
 }
 
-/// Returns whether writing to a path leaves nothing behind, as with a pipe, a terminal or `/proc/self`.
+/// Returns whether a path names something other than a stored file, such as a pipe, a device or an
+/// entry in `/proc/self`. Paths in `/proc/sys` are treated as stored files.
 fn is_pseudo_file(path: &str) -> bool {
     let is_device = path.starts_with("/dev/") && !path.starts_with("/dev/shm/");
     let is_process_file = path.starts_with("/proc/") && !path.starts_with("/proc/sys/");

@@ -23,7 +23,8 @@ const ORIGINS_MAX: usize = 100;
 /// The maximum length of each string in a result.
 const FIELD_BYTES_MAX: usize = 300;
 
-/// The maximum delay between an agent's first event and the start of its journal.
+/// The maximum delay between the agent's first event and the gap entry that the journal writes on
+/// startup.
 const STARTUP_DELAY_MICROS_MAX: u64 = 30_000_000;
 
 /// A compiled search term.

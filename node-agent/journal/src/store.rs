@@ -553,7 +553,8 @@ impl Store {
     }
 }
 
-/// Returns an open segment's size and first timestamp, or `None` if it's missing or empty.
+/// Returns an open segment's size and first timestamp, or `None` if the file is missing or shorter
+/// than a record header.
 fn length_and_start_time(path: &Path) -> io::Result<Option<(u64, u64)>> {
     let mut header = [0; record::HEADER_BYTES];
     let result = File::open(path).and_then(|mut file| {

@@ -106,8 +106,8 @@ pub(super) struct Writer {
     uplink: Option<UplinkHandle>,
     metrics: Metrics,
 
-    /// Observations held until their own or an earlier observation's hashes are ready, with their
-    /// deadlines.
+    /// Observations that are waiting for their own or an earlier observation's hashes. Each is
+    /// paired with its deadline.
     held: VecDeque<(Observation, Instant)>,
     builder: EntryBuilder,
     store: Store,

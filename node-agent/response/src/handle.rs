@@ -145,7 +145,7 @@ pub(super) struct Shared {
     status: Option<Status>,
     is_stopping: bool,
     pub(super) records: Records,
-    /// A warning for each policy that matches no rule.
+    /// A warning for each policy that doesn't match any enabled syscall rule.
     pub(super) policy_warnings: Vec<String>,
     /// Reply channels for in-flight user requests.
     reply_senders: HashMap<ReplyId, Sender<Record>>,

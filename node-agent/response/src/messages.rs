@@ -72,7 +72,7 @@ pub(super) struct Decision {
     /// Previews are returned to the user but not recorded.
     pub(super) is_preview: bool,
     /// The record's key in the responder's ledger, if it's stored there. The ledger keeps the
-    /// record until the agent returns the receipt in [`Command::Confirm`].
+    /// record until the agent returns this key in [`Command::Confirm`].
     pub(super) receipt: Option<u64>,
 }
 

@@ -34,7 +34,8 @@ const SUMMARIES_MAX: usize = 128;
 /// The maximum number of records queued for detection.
 const PENDING_MAX: usize = 1_024;
 
-/// How long a record can be held back until the alert that triggered it has been sent.
+/// The maximum time that a record is held back while the alert that triggered it may still be
+/// waiting to be sent.
 const ALERT_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Decisions with the same key are summarized together.

@@ -420,11 +420,12 @@ fn session_cgroup(cgroup: &str) -> Option<&str> {
     is_session.then_some(&cgroup[..end])
 }
 
-/// Returns the cgroup that the runtime created. This is always the process's cgroup or an ancestor,
-/// so a process that impersonates another container can't redirect an action to that container.
+/// Returns the cgroup that the runtime created for a container. This is always the process's cgroup
+/// or an ancestor, so a process that impersonates another container can't redirect an action to
+/// that container.
 ///
-/// Returns `None` if the process has escaped to another cgroup, which might contain every service
-/// on the host.
+/// Returns `None` if the process has escaped to another cgroup, because that cgroup might contain
+/// every service on the host.
 fn container_cgroup<'a>(process: &'a Process, container: &Container) -> Option<&'a str> {
     let belongs_to_container = |cgroup: &&str| match membership(cgroup) {
         Membership::Container { id, .. } => id == *container.full_id,

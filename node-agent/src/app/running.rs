@@ -356,7 +356,8 @@ async fn stop_uplink(uplink: &UplinkHandle, deadline: Instant) {
         ConnectionState::Connected { .. }
     );
     let remaining = deadline.saturating_duration_since(Instant::now());
-    // Without a connection, waiting would only delay a restart: the alerts are safe on disk.
+    // Wait only briefly if there is no connection. The alerts are safe on disk, so a longer wait
+    // would only delay a restart.
     let flush_timeout = if is_connected {
         remaining.saturating_sub(RESERVE_AFTER_FLUSH)
     } else {

@@ -103,9 +103,10 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
         }
     }
 
-    // We need a new certificate if ours is missing or rejected. `None` means that no aggregator
-    // could confirm whether the certificate is valid. In that case, keep it unless the token shows
-    // that the cluster's CA has changed.
+    // We need a new certificate if ours is missing, invalid or rejected by the cluster. If no
+    // aggregator can confirm the certificate, we replace it only if the token shows that the
+    // cluster's CA has changed. `needs_certificate` is `None` when we keep an unconfirmed
+    // certificate.
     let needs_certificate = match uplink {
         Some(uplink) if has_valid_certificate(&tls, name) => {
             let is_rejected = is_certificate_rejected(

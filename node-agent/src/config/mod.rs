@@ -409,8 +409,8 @@ impl Config {
         spool.or_else(|| std::env::var_os("STATE_DIRECTORY").map(PathBuf::from))
     }
 
-    /// Returns the journal settings if the agent keeps a journal. Replaying a capture file disables
-    /// the journal, because the events aren't live activity on this node.
+    /// Returns the journal settings if the agent keeps a journal. The journal records live activity
+    /// on this node, so it's disabled unless the agent captures from the kernel.
     pub fn active_journal(&self) -> Option<&JournalConfig> {
         let is_live = matches!(self.capture.source, CaptureSource::Kernel { .. });
         self.journal.as_ref().filter(|_| is_live)

@@ -17,8 +17,8 @@ const GRPC_SOCKET: &str = "/run/falco/falco.sock";
 
 /// Matches the HTTP output's default timeout.
 const PROGRAM_TIMEOUT_DEFAULT: TimeSpan = TimeSpan(Duration::from_secs(5));
-/// With a longer timeout, a busy node would fill the output's queue before a hung program was
-/// killed.
+/// Allowed timeouts for the program output. With a timeout above the maximum, a busy node would
+/// fill the output's queue before a hung program was killed.
 const PROGRAM_TIMEOUT_RANGE: std::ops::RangeInclusive<TimeSpan> =
     TimeSpan(Duration::from_millis(1))..=TimeSpan(Duration::from_secs(60));
 

@@ -149,8 +149,8 @@ impl DropReporter {
             .saturating_sub(self.reported.captured());
         let ratio = dropped.total() as f64 / captured.max(1) as f64;
 
-        // Treat drops below the threshold as reported so that they don't accumulate. Untracked
-        // processes bypass the threshold because they aren't monitored at all.
+        // Treat drops at or below the threshold as reported so that they don't accumulate.
+        // Untracked processes bypass the threshold because they aren't monitored at all.
         if dropped.untracked == 0 && ratio <= self.threshold {
             self.reported = self.latest.clone();
             self.reported_at = now;
@@ -206,8 +206,8 @@ impl DropReporter {
     }
 }
 
-/// Returns the cgroups that dropped events between two reports, most drops first. A counter that
-/// decreased is assumed to have been reset.
+/// Returns the cgroups whose events were dropped between two reports, most drops first. A counter
+/// that decreased is assumed to have been reset.
 fn drops_by_cgroup(before: &[CgroupDrops], after: &[CgroupDrops]) -> Vec<CgroupDrops> {
     let before: BTreeMap<u64, &CgroupDrops> =
         before.iter().map(|drops| (drops.id, drops)).collect();

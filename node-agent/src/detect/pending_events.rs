@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 use tiercel_alert::Text;
 use tiercel_detection::event::Event;
 
-/// Maximum number of delayed events across all containers. A container that generates 50,000 events
-/// per second reaches this limit almost immediately.
+/// Maximum number of delayed events across all containers. At 50,000 events per second, the queue
+/// fills in about 160 ms.
 const EVENTS_MAX: usize = 8_192;
 
 /// The pseudo container ID for the host.

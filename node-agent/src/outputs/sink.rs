@@ -142,9 +142,10 @@ impl OpenFile {
     }
 }
 
-/// Returns `open` flags that refuse to follow a symlink unless it is owned by root or the agent's
-/// user. Otherwise, anyone with write access to the directory could redirect alerts, which contain
-/// attacker-controlled text, into any file.
+/// Returns the `open` flags that control whether a symlink at `path` is followed. Fails if `path`
+/// is a symlink that isn't owned by root or the agent's user. Without this check, anyone with write
+/// access to the directory could redirect alerts, which contain attacker-controlled text, into any
+/// file.
 fn symlink_flags(path: &Path) -> io::Result<i32> {
     let link = fs::symlink_metadata(path)
         .ok()

@@ -43,8 +43,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Delivers lines to one destination.
 pub(super) trait LineWriter: Send + 'static {
-    /// Whether the destination is a local file or socket. Local destinations are retried without
-    /// backoff, and aren't retried during shutdown.
+    /// Whether the destination is a local file or socket. Local destinations are retried at a fixed
+    /// interval, and aren't retried during shutdown.
     const IS_LOCAL: bool = false;
 
     /// Checks the destination at startup and while idle.

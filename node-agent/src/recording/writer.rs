@@ -19,8 +19,8 @@ pub struct Writer<W: Write> {
 }
 
 impl Writer<BufWriter<File>> {
-    /// Creates or replaces the file. Only the owner can read it, because command lines may contain
-    /// secrets.
+    /// Creates or truncates the file. A new file is readable only by its owner, because command
+    /// lines may contain secrets.
     pub fn create(path: &Path, snapshot: &Snapshot) -> Result<Self, RecordingError> {
         use std::os::unix::fs::OpenOptionsExt;
         let file = File::options()

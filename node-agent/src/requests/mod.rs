@@ -27,11 +27,12 @@ use tokio::time::timeout_at;
 use crate::config::{Config, ResponseSection};
 use crate::detect::actor::ListProcesses;
 
-/// Scanning a default-sized journal takes about this long on a slow machine.
+/// Time limit for one search. Scanning a default-sized journal takes about this long on a slow
+/// machine.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Each search is charged this multiple of its duration against [`SEARCH_BUDGET`], which limits
-/// searches to a tenth of a core on average.
+/// Each search is charged this multiple of its duration against [`SEARCH_BUDGET`]. As a result,
+/// searches use at most a tenth of a core on average.
 const SEARCH_COST_FACTOR: u32 = 10;
 const SEARCH_BUDGET: Duration = Duration::from_mins(5);
 

@@ -23,8 +23,8 @@ const COMPONENT: &str = "rule_artifacts";
 /// The cache file in the state directory. The number is the format version.
 const FILE_NAME: &str = "artifacts-1.json";
 
-/// Where container images include rule files for air-gapped networks. These files are used until
-/// the first successful pull.
+/// The directory in which a container image can ship rule files for air-gapped networks. These
+/// files are used until the first successful pull.
 const PREINSTALLED_DIRECTORY: &str = "/usr/share/tiercel/rules";
 
 /// Initial delay after a failed pull. Doubles up to [`RETRY_DELAY_MAX`].
@@ -65,7 +65,7 @@ impl Artifacts {
     }
 
     /// Returns the cached rule files. On a cache miss, blocks to pull them without saving them to
-    /// disk. The second value is an error if any files are missing.
+    /// disk. The second value is an error if the pull fails or any files are missing.
     pub fn get(mut self) -> (PulledRules, anyhow::Result<()>) {
         let pull_result = if self.files().is_none() {
             self.pull_blocking()
@@ -183,8 +183,8 @@ impl Artifacts {
         Some(files.collect())
     }
 
-    /// Returns the name and contents of each cached file. Falls back to the preinstalled files
-    /// until the first artifact is cached.
+    /// Returns the name and contents of each cached file. Falls back to the preinstalled files if
+    /// the first artifact in the config isn't cached yet.
     fn all_files(&self) -> Option<Vec<(String, String)>> {
         let artifacts = &self.config.artifacts;
         if self.cached(artifacts.first()?).is_none() {

@@ -143,7 +143,7 @@ pub fn load(config: &RulesConfig) -> Result<LoadedRules, ReadError> {
     load_for(config, &PulledRules::NotConfigured, None)
 }
 
-/// Reads and loads the configured rules, warning about any that need events outside
+/// Reads and loads the configured and pulled rules, warning about any that need events outside
 /// `captured_kinds`. If `captured_kinds` is `None`, as when replaying a capture file, these
 /// warnings are disabled.
 ///
@@ -440,8 +440,8 @@ fn expand(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, ReadError> {
     Ok(files)
 }
 
-/// Opens a rule file for the daemon, rejecting named pipes. Blocking on a pipe or terminal would
-/// stall all future reloads.
+/// Opens a rule file for the daemon in non-blocking mode, and rejects named pipes. Blocking on a
+/// pipe or terminal would stall all future reloads.
 pub(super) fn open_without_blocking(path: &Path) -> io::Result<fs::File> {
     let file = fs::File::options()
         .read(true)

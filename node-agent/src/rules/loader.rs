@@ -224,9 +224,9 @@ impl RuleLoader {
         self.changes.take()
     }
 
-    /// Saves the active rules. Call this only after reporting the changes: the next run diffs
-    /// against the saved rules, so if startup failed in between, the changes would never be
-    /// reported.
+    /// Saves the active rules. Call this only after reporting the changes. The next run diffs
+    /// against the saved rules, so if the agent saved first and then failed to start, the changes
+    /// would never be reported.
     pub(super) fn save(&mut self) {
         if let (Some(rules), Some(directory)) = (self.unsaved.take(), &self.state_directory)
             && let Err(error) = rules.write(directory)
@@ -235,8 +235,8 @@ impl RuleLoader {
         }
     }
 
-    /// Returns all files in load order. The configured files are skipped until the first pull
-    /// finishes, because they may depend on pulled macros.
+    /// Returns all files in load order. The files in `rules.files` are skipped while the first pull
+    /// is pending, because they may depend on pulled macros.
     fn read(&self) -> Vec<Result<RuleFile, ReadError>> {
         let configured = if self.pulled == PulledRules::Pending {
             Vec::new()
@@ -338,9 +338,9 @@ impl RuleLoader {
         let inventory = Inventory::new(&loaded, self.captured_kinds, self.config.with_audit_rules);
         self.changes = previous.and_then(|previous| inventory.changes_since(&previous));
 
-        // `errors` covers the files on disk, while `active_errors` covers what remains after
-        // restoring saved versions. Save only the valid configured files, which follow the built-in
-        // and pulled files in the list.
+        // `errors` holds the errors in the files on disk, while `active_errors` holds those that
+        // remain after restoring saved versions. Save only the valid configured files. In `files`,
+        // they come after the built-in and pulled files.
         let active_errors = load_errors(&loaded.report);
         let configured = files.into_iter().skip(self.base_files().len());
         let valid = configured.filter(|file| !active_errors.contains_key(&file.name));
@@ -356,8 +356,8 @@ impl RuleLoader {
             self.unsaved = None;
         }
 
-        // These warnings include overrides that match no rules. An override may target a pulled
-        // rule, so suppress the warnings until the pulled rules arrive.
+        // Config warnings report overrides that match no rules, among other things. An override may
+        // target a pulled rule, so suppress the warnings until the pulled rules arrive.
         let config_warnings = if matches!(self.pulled, PulledRules::Pending | PulledRules::Missing)
         {
             Vec::new()

@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use super::files::expanded_paths;
 use crate::config::RulesConfig;
 
-/// After this many checks, a change is reported even if the files haven't settled.
+/// After this many consecutive checks have found a change, the next check reports it even if the
+/// files haven't settled.
 const UNSETTLED_CHECKS_MAX: u32 = 4;
 
 /// The poll interval scales with the number of files, because a Sigma collection can have hundreds.

@@ -160,8 +160,8 @@ impl SelfProtectionActor {
     }
 }
 
-/// Sends [`Wake`] to the actor whenever the descriptor becomes readable. A full mailbox is ignored,
-/// because the actor will then read the events anyway.
+/// Sends [`Wake`] to the actor whenever the descriptor becomes readable. If the mailbox is full,
+/// the message is dropped. The actor still reads the events on its next wakeup or heartbeat.
 async fn wake_when_readable(descriptor: AsyncFd<OwnedFd>, actor: Addr<SelfProtectionActor>) {
     while let Ok(mut ready) = descriptor.readable().await {
         ready.clear_ready();

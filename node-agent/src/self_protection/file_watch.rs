@@ -272,8 +272,8 @@ impl WatchedDirectory {
                 path.join(name),
                 watches_all_files || names.contains(Path::new(name)),
             ),
-            // The event is for the directory itself. Removal always matters, but attribute changes
-            // matter only if the whole directory is watched.
+            // The event is for the directory itself. Removing or moving it always matters, but
+            // attribute changes matter only if the whole directory is watched.
             None => {
                 let is_gone = event
                     .mask

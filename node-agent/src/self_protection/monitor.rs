@@ -117,7 +117,8 @@ impl Monitor {
         }
     }
 
-    /// Writes the run marker. If the previous run was killed, creates an alert about it.
+    /// Writes the run marker. If the previous run didn't shut down cleanly, creates an alert about
+    /// it.
     fn create_marker(&mut self, directory: &Path, now: Timestamp, context: &OutputContext) {
         let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         let (marker, unclean_shutdown) = match RunMarker::create(directory, boot_id.trim()) {

@@ -31,7 +31,8 @@ pub(super) enum TamperAction {
     /// A signal that kills or stops the process.
     Signal {
         number: i32,
-        /// Sent by the kernel, in response to a terminal keystroke or an out-of-memory condition.
+        /// Sent by the kernel, for example in response to a terminal keystroke or an out-of-memory
+        /// condition.
         from_kernel: bool,
         /// Sent by the process that manages the agent.
         from_manager: bool,
@@ -176,8 +177,9 @@ impl TamperAction {
         }
     }
 
-    /// Returns the alert priority: notice for a normal stop, warning for opening a BPF object or
-    /// changing a file outside the spool, and critical for everything else.
+    /// Returns the alert priority: notice for a signal from the agent's manager or a terminal,
+    /// warning for opening a BPF object or changing a file outside the spool, and critical for
+    /// everything else.
     pub(super) fn priority(&self) -> Priority {
         match self {
             Self::Signal {

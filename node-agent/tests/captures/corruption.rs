@@ -17,7 +17,7 @@ const CASES: u32 = 16;
 /// Caps the uncompressed size so that debug builds finish in seconds.
 const BYTES_MAX: u64 = 300_000;
 
-/// Number of truncated variants per file, each cut at a block boundary.
+/// Maximum number of block boundaries at which each file is truncated.
 const TRUNCATIONS: usize = 10;
 
 #[test]

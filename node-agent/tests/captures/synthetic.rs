@@ -664,8 +664,8 @@ fn large_container_events_are_read() {
         &[text(&document.to_string())],
     );
 
-    // Process 9 starts in the container. Its name only resolves to `web` if the large event was
-    // parsed.
+    // Process 9 starts in the container. The container's name only resolves to `web` if the large
+    // event was parsed.
     let parameters = clone_in_container(id);
     let capture = with_event(capture, 2, 9, CLONE, &parameters);
     let expected = [
@@ -722,7 +722,7 @@ fn loopback_addresses_are_local_in_a_container() {
     );
 
     // `fd.is_server` is true if the server address is local. That includes every loopback address,
-    // but not the container's neighbors.
+    // but not other hosts on the container's subnet.
     for (client, server, expected) in [
         ([127, 0, 0, 1], [127, 0, 0, 1], "40000 80 true"),
         ([127, 0, 0, 1], [127, 0, 0, 11], "40000 80 true"),

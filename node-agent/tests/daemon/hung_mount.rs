@@ -185,8 +185,8 @@ fn hung_filesystem_does_not_delay_other_alerts_or_shutdown() {
     );
 
     // A new agent starts and detects events even though some processes have their working
-    // directory, root and executable on the hung filesystem. It appends to the same file, so its
-    // alert is the third.
+    // directory, root and executable on the hung filesystem. The new agent appends to the same
+    // `alerts.jsonl`, so its alert is the third.
     let agent = Agent::launch(Deployment::Host, dir, scope, NO_EXTRA_CONFIG, NO_COMMANDS);
     shell.run("true </etc/shadow");
     agent.nth_alert("Shadow read", 3);

@@ -74,7 +74,7 @@ fn fork_storm_alerts_are_ordered_and_have_full_ancestry() {
     let alerts = evaluate(&captured.events, &snapshot, one_thread_one_batch);
     assert_eq!(alerts.len(), EXPECTED_OPENS);
 
-    // Event numbers must increase overall, and timestamps must increase within each process. A
+    // Event numbers must increase overall, and timestamps must not decrease within a process. A
     // process's parent must never change, and its parent and grandparent must both be shells.
     let mut previous_event = 0;
     let mut latest_times = HashMap::new();

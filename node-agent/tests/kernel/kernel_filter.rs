@@ -167,8 +167,8 @@ fn use_sockets(directory: &Path) {
             .send_to(b"x", directory.join("absent")),
     );
 
-    // Send UDP datagrams, and create a socket in each remaining family. Not every kernel supports
-    // them all, but failed calls produce events too.
+    // Send UDP datagrams, and create datagram sockets in several other address families. Not every
+    // kernel supports all of these families, but failed calls produce events too.
     use_datagrams();
     for domain in [
         libc::AF_UNIX,
@@ -430,7 +430,8 @@ fn is_end_marker(kernel_event: &KernelEvent) -> bool {
     matches!(&kernel_event.data, KernelEventData::Path(call) if *call.first.raw == *END_MARKER)
 }
 
-/// Formats an alert without timestamps, which differ between the sensors.
+/// Formats an alert without its `evt.time*` and `correlation.*` fields, because timestamps differ
+/// between the sensors.
 fn format_alert(alert: &Alert) -> String {
     let fields = alert
         .fields
@@ -725,8 +726,8 @@ fn transfers_without_a_new_peer_are_filtered() {
     );
 }
 
-/// Asserts that `condition` triggers exactly `expected_alerts` alerts and that other syscalls are
-/// filtered.
+/// Asserts that `condition` triggers exactly `expected_alerts` alerts and that the kernel filters
+/// some syscalls by argument value.
 #[track_caller]
 fn check_filtered(name: &str, condition: &str, expected_alerts: usize) {
     let Some(workload) = Workload::start(SCENARIO) else {

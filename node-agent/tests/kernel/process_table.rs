@@ -167,8 +167,8 @@ fn alert_includes_exited_ancestors() {
         "{processes:?}"
     );
 
-    // Every process up to this test has a user and an executable. Skip the test's ancestors,
-    // because some machines don't let root read PID 1's executable.
+    // Every process from `cat` up to this test runs as root and has an executable path. Skip the
+    // test's ancestors, because some machines don't let root read PID 1's executable.
     assert!(
         processes[..5]
             .iter()

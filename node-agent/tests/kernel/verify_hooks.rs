@@ -236,8 +236,8 @@ fn modified_maps_are_restored() {
     );
 }
 
-/// An attacker could blind the sensor by writing to its BPF maps, so every map is frozen unless the
-/// agent itself needs to write to it.
+/// An attacker could blind the sensor by writing to its BPF maps, so every map is frozen except for
+/// the ring buffers and the maps that the agent itself needs to write to.
 #[test]
 fn only_ring_buffers_and_rule_data_are_writable() {
     let Some(workload) = Workload::start("paths") else {

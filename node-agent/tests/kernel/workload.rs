@@ -833,7 +833,7 @@ fn slow_connections(directory: &Path) {
     assert_eq!(call(libc::SYS_sendto, &sendto_arguments), 5);
 }
 
-/// Sends the maximum number of datagrams in a single syscall. The last one goes to a different
+/// Sends the maximum number of datagrams in a single syscall. The last datagram goes to a different
 /// port, which is saved to the `port` file.
 fn many_messages(directory: &Path) {
     use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrIn, sendmmsg};

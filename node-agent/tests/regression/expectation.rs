@@ -62,8 +62,8 @@ pub(super) fn for_case(case: &Case) -> Vec<Expectation> {
     expected
 }
 
-/// Parses a Go assertion such as `Contains(res.Stderr(), "text")`. Returns `None` for forms that
-/// the structured data already covers.
+/// Parses a Go assertion such as `Contains(res.Stderr(), "text")`. Returns `None` if the structured
+/// data already covers the assertion, or if it can't be parsed.
 fn parse_assertion(text: &str) -> Option<Expectation> {
     let (function, rest) = text.split_once('(')?;
     match function {

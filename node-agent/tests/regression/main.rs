@@ -1,7 +1,7 @@
 //! Falco's own regression cases, run against `tiercel-agent falco`.
 //!
-//! The cases are in `$TIERCEL_COMPAT_DIR/falco-regression/cases.json`. The test prints the missing
-//! file or plugin for each skipped case, and the mismatch for each failed case.
+//! The cases are in `$TIERCEL_COMPAT_DIR/falco-regression/cases.json`. The test prints the reason
+//! for each skipped case, such as a missing file, and the mismatch for each failed case.
 
 #![expect(
     clippy::unwrap_used,
@@ -29,7 +29,7 @@ enum Outcome {
     Passed,
     /// Describes the mismatch.
     Failed(String),
-    /// Names the missing prerequisite.
+    /// Explains why the case was skipped.
     Skipped(String),
 }
 

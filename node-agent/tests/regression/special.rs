@@ -49,7 +49,7 @@ fn skipped(reason: String) -> Outcome {
     Outcome::Skipped(reason)
 }
 
-/// Checks that `--version` prints all the versions that Falco prints, as text and as JSON.
+/// Checks that `--version` prints all the versions that Falco prints, in both text and JSON format.
 fn version(suite: &Suite) -> CaseResult {
     let mut invocation = suite.default_invocation();
     invocation.arg("--version");
@@ -346,7 +346,8 @@ fn file_lines(suite: &Suite) -> CaseResult {
     )
 }
 
-/// Compares output lines, reporting unexpected and missing lines separately.
+/// Compares the timestamped output lines with `expected`. Fails on the first unexpected line, or
+/// else if any expected line is missing.
 fn compare_lines(output: &str, expected: &str) -> CaseResult {
     let actual: Vec<&str> = output
         .lines()

@@ -131,7 +131,8 @@ impl UplinkHandle {
     }
 
     /// Announces a clean shutdown to the cluster and closes the connection. Returns once the
-    /// cluster has received the message, or immediately if disconnected.
+    /// aggregator has closed the stream or a short timeout has expired, or immediately if
+    /// disconnected.
     pub fn send_goodbye(&self) -> impl Future<Output = ()> + use<> {
         let commands = self.commands.clone();
         async move {

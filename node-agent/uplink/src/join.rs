@@ -37,9 +37,9 @@ pub(super) fn is_expired_but_renewable(tls: &TlsFiles, name: &str) -> bool {
     })
 }
 
-/// Returns whether any aggregator rejects the agent's certificate, or `None` if none of them
-/// responds. Probes `aggregators` and the members saved in `spool_directory` by opening an empty
-/// stream to each.
+/// Returns whether any aggregator rejects the agent's certificate, or `None` if the certificate
+/// can't be loaded or no aggregator gives a definite answer. Probes `aggregators` and the members
+/// saved in `spool_directory` by opening an empty stream to each.
 pub async fn is_certificate_rejected(
     tls: &TlsFiles,
     aggregators: &[String],

@@ -57,7 +57,8 @@ impl NodeAddresses {
     }
 }
 
-/// Reads as much of a file in `/proc/1/net` as possible.
+/// Reads up to [`TABLE_BYTES_MAX`] bytes of a file in `/proc/1/net`. On error, returns whatever was
+/// read so far.
 fn read_table(name: &str) -> String {
     let path = host_proc().join("1/net").join(name);
     let mut text = String::new();

@@ -133,7 +133,8 @@ pub(super) struct Renewal {
 }
 
 impl Renewal {
-    /// Renews the certificate whenever it is about to expire. Never returns.
+    /// Renews a renewable certificate whenever it has less than [`RENEW_BEFORE`] left. Never
+    /// returns.
     pub(super) async fn run(self) {
         let mut attempted_at = Instant::now();
         let mut backoff = Duration::ZERO;
@@ -198,7 +199,8 @@ impl Renewal {
         verify_issued(&renewed.certificate, &renewed.ca)
             .context("the new certificate is invalid")?;
 
-        // In Kubernetes, the CA file is read-only, and the kubelet updates it.
+        // Failing to save the CA certificates is harmless if the existing ones verify the new
+        // certificate. In Kubernetes, the CA file is read-only, and the kubelet updates it.
         if let Err(error) = replace_ca_file(&self.tls_files.ca, &renewed.ca) {
             tracing::warn!(%error, "failed to save cluster CA certificates");
             let existing_ca = std::fs::read_to_string(&self.tls_files.ca)?;

@@ -378,8 +378,8 @@ impl StateMachine {
         vec![Command::Ack { stream, through }]
     }
 
-    /// Pauses the lane and rewinds it to its first unacked alert, or to `expected` if the rejection
-    /// specifies a sequence number.
+    /// Pauses the lane and rewinds it to its first unacked alert. If the rejection has an
+    /// `expected` sequence number that can't be stale, also requests a rewind to that number.
     fn on_rejection(
         &mut self,
         lane: Lane,

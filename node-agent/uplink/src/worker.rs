@@ -176,8 +176,8 @@ impl Worker {
         self.bundles.clone()
     }
 
-    /// Runs until the last [`UplinkHandle`](super::UplinkHandle) is dropped, then writes all alerts
-    /// to disk.
+    /// Runs until the last [`UplinkHandle`](super::UplinkHandle) is dropped, then appends the
+    /// queued alerts and syncs the spool.
     pub(super) async fn run(mut self) {
         loop {
             let wake_at = self.wake_at(Instant::now());
@@ -475,9 +475,9 @@ impl Worker {
         }
     }
 
-    /// Queues journal activity behind all alerts received so far, so that it never reaches the
-    /// cluster before the alert that opens its incident. The activity doesn't wait for later
-    /// alerts, so a steady stream of alerts can't starve it.
+    /// Queues journal activity behind the alerts received so far, so that the alert that opens an
+    /// incident reaches the cluster before that incident's activity. The activity doesn't wait for
+    /// later alerts, so a steady stream of alerts can't starve it.
     fn queue_activity(&mut self, mut activity: PendingActivity) {
         for _ in 0..self.bulk.len() {
             self.append_bulk(1);
@@ -508,8 +508,8 @@ impl Worker {
         }
     }
 
-    /// Feeds `input` to the state machine and executes the resulting commands. Returns whether a
-    /// batch was sent, in which case there may be more to send.
+    /// Feeds `input` to the state machine and executes the resulting commands. Returns whether one
+    /// of them was [`Command::Send`], in which case there may be more to send.
     fn apply(&mut self, input: Input, now: Instant) -> bool {
         let commands = self.state_machine.handle(input, now);
         let has_sent = commands
@@ -593,7 +593,7 @@ impl Worker {
 
     fn send_to_connection(&mut self, command: ConnectionCommand) {
         // The queue can't fill up, because each lane has only a few batches in flight. Even if a
-        // request were lost, it would be resent after the ack timeout.
+        // batch were lost, it would be resent after the ack timeout.
         if let Err(error) = self.connection.try_send(command) {
             tracing::error!(%error, "failed to send a command to the connection");
         }
@@ -618,8 +618,8 @@ impl Worker {
         let report = self.report.clone();
 
         // The first heartbeat can precede the first `NodeReport`. Leave the digest empty in that
-        // case, so that the cluster doesn't waste a request for the rules. It makes at most two
-        // such requests per agent per minute.
+        // case, so that the cluster doesn't waste a request for the rules. The cluster makes at
+        // most two such requests per agent per minute.
         let rules_description_sha256 = if report.rules_description.is_empty() {
             String::new()
         } else {

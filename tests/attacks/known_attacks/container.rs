@@ -1,4 +1,5 @@
-//! Attacks that run in a privileged container, because they change system directories.
+//! Attacks that run in a privileged container, because they change system directories or their
+//! rules only apply to containers.
 
 use tiercel_tests::harness::workloads::attack_steps::{AttackStep, step};
 

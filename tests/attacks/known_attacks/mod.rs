@@ -1,8 +1,8 @@
 //! Runs 66 known attacks, each of which must trigger a specific Falco rule.
 //!
-//! Half run on the host and half in a container. The two sets run in parallel, in separate network
-//! namespaces where every address that an attack connects to is assigned to the loopback device.
-//! Each attack cleans up after itself.
+//! About half run on the host and the rest in a container. The two sets run in parallel, in
+//! separate network namespaces where every address that an attack connects to is assigned to the
+//! loopback device. Each attack cleans up after itself.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 

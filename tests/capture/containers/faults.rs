@@ -1,5 +1,5 @@
-//! Checks that the cluster reports faults injected into agents within a minute, and that the agents
-//! recover without a restart.
+//! Injects faults into agents. Checks that the cluster reports each fault within a minute, and that
+//! the agents recover without a restart.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

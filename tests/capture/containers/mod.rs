@@ -103,7 +103,7 @@ fn check(test: &str, engine_binary: &str, start: fn(&Scratch) -> anyhow::Result<
     }
     check_counters(&agent, engine.name, SHORT_LIVED_CONTAINERS);
 
-    // Run one more container in the host's namespaces, privileged if possible.
+    // Run one more container in the host's network and PID namespaces, privileged if possible.
     let unisolated = name(SHORT_LIVED_CONTAINERS);
     let options = ["--network=host", "--pid=host", "--name", &unisolated];
     let privileged =

@@ -382,7 +382,7 @@ fn nothing_is_killed_without_metadata() {
 
 #[test]
 fn kill_on_every_exec_spares_the_runtime_and_respects_the_budget() {
-    // The rule excludes `docker` because the test still needs to run it.
+    // The rule excludes the `docker` client because the test still needs to run it.
     let every_exec =
         "evt.type in (execve, execveat) and proc.name != docker and proc.name != tiercel-agent";
     let changes = json!({

@@ -424,7 +424,7 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
         }
     }
 
-    // The bystander has a different origin than the suspect, and that origin hasn't triggered any
+    // The bystander doesn't share the suspect's origin, and its own origin hasn't triggered any
     // alerts. PID 1 is outside the agent's scope entirely.
     let bystander = victim
         .host

@@ -145,7 +145,7 @@ fn suspension_reaches_offline_agent_and_survives_restart() {
     assert!(!implant.wait().unwrap().success());
 
     // Response records appear in the incident log but aren't findings, so they don't add to the
-    // incident's rules. A user can therefore resolve the incident without having seen them.
+    // incident's rules, and a user can resolve the incident without having seen the records.
     let details = || {
         let details = fleet
             .cluster

@@ -1,4 +1,7 @@
-"""Helpers that render the chart and run its pods' import step, using the tiercelctl binary in sys.argv[1]."""
+"""Helpers that render the chart and run its pods' import step.
+
+sys.argv[1] must be the path to tiercelctl.
+"""
 
 import base64
 import json
@@ -34,7 +37,10 @@ def preview(values):
 
 
 def render(values, *arguments, variables={}, chart=CHART, release="falco"):
-    """Returns the rendered objects keyed by `KIND/NAME`, plus each daemon's configuration. If Helm fails, returns only `error`."""
+    """Returns the rendered objects keyed by `KIND/NAME`, plus each daemon's configuration.
+
+    If Helm fails, the only key is `error`, which holds Helm's stderr.
+    """
     result = helm(values, *arguments, chart=chart, release=release)
     if result.returncode:
         return {"error": result.stderr}

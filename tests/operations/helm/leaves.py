@@ -53,7 +53,10 @@ def mutate(name, value):
 
 
 def normalize(objects):
-    """Serializes the objects without the pods' copy of the values or its checksum, since both change with any value."""
+    """Serializes the objects for comparison.
+
+    Omits the pods' copy of the values and its checksum, since both change with any value.
+    """
     return re.sub("[0-9a-f]{64}", "", str({key: value for key, value in objects.items() if not key.endswith("-falco")}))
 
 
@@ -61,7 +64,8 @@ failures = []
 for file in sys.argv[2:]:
     defaults = yaml.safe_load(Path(file).read_text())
     if "webui" in defaults:
-        # This is falcosidekick's chart. Skip its outputs (`config`), which the falcosidekick import test covers.
+        # This is falcosidekick's chart. Skip its outputs (`config`), which the falcosidekick import
+        # test covers.
         defaults = {"falcosidekick": {**defaults, "enabled": True, "config": {}}}
     leaves_by_name = {".".join(path): (path, value) for path, value in leaves(defaults)}
     notes = render(defaults)["aggregator"]["notes"]

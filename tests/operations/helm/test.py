@@ -126,8 +126,8 @@ def check_installations(cases):
 
 
 def check_reused_values(cases):
-    # --reuse-values takes its defaults from the installed chart. Simulate upgrades from the first version of our chart
-    # and from Falco's chart, which has none of our values.
+    # --reuse-values takes its defaults from the installed chart. Simulate upgrades from the first
+    # version of our chart and from Falco's chart, which has none of our values.
     for defaults in [Path(__file__).with_name("first-defaults.yaml").read_text(), "tty: false"]:
         with tempfile.TemporaryDirectory() as directory:
             chart = shutil.copytree(CHART, Path(directory, "tiercel"))
@@ -138,7 +138,8 @@ def check_reused_values(cases):
                 if "images" not in defaults and render(values, overrides, chart=chart) != render({"tty": False, **values}, overrides):
                     failures.append(f"{name}: --reuse-values renders different objects")
 
-    # Releases that predate `agent.securityContext` have every top-level section but are missing this nested key.
+    # Releases that predate `agent.securityContext` have every top-level section but are missing
+    # this nested key.
     with tempfile.TemporaryDirectory() as directory:
         chart = shutil.copytree(CHART, Path(directory, "tiercel"))
         defaults = yaml.safe_load((CHART / "values.yaml").read_text())

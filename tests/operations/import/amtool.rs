@@ -1,4 +1,5 @@
-//! An imported Alertmanager configuration behaves like the original, according to `amtool`.
+//! An imported Alertmanager configuration behaves like the original. Alertmanager's `amtool`
+//! provides the expected results.
 
 use std::collections::BTreeSet;
 use std::process::Command;

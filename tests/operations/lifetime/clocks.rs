@@ -123,8 +123,8 @@ fn leader_confirms_a_jump_after_a_day() {
     };
 
     // The first restart moves the clock 40 days ahead. Each later step is under two hours, so it
-    // doesn't count as another jump. Those steps add up to just under a day, so the jump must still
-    // be unconfirmed.
+    // doesn't count as another jump. The leader confirms a jump after a day, and those steps add up
+    // to slightly less, so the jump must still be unconfirmed.
     for step in 0..=12 {
         assert!(!restart_with_offset(40 * DAY + step * 7_000), "step {step}");
     }

@@ -7,7 +7,8 @@ use serde_json::json;
 
 use super::site::{DAY, Site};
 
-/// Agent certificates are valid for seven days, so they can't expire within a step.
+/// Shorter than the seven-day lifetime of an agent certificate, so a certificate that is renewed at
+/// every step never expires.
 const STEP_DAYS: i64 = 5;
 
 const RETENTION_DAYS: i64 = 90;
@@ -120,7 +121,7 @@ impl Year {
         self.wait_for_reload();
     }
 
-    /// Waits for the members to reload changed files, which is documented to take up to ten
+    /// Waits for the members to reload changed files. A reload is documented to take up to ten
     /// seconds.
     fn wait_for_reload(&self) {
         std::thread::sleep(std::time::Duration::from_secs(11));
@@ -188,7 +189,8 @@ impl Year {
         self.check();
     }
 
-    /// Waits for a backup that started after `time`, in `date -d` syntax, and returns its path.
+    /// Waits for a backup that started after `time` and returns its path. `time` uses `date -d`
+    /// syntax.
     fn wait_for_backup_after(&self, time: &str) -> String {
         // Backups are named after their start time.
         let find_latest = format!(

@@ -100,7 +100,7 @@ impl Suite {
             return agent::run(&test.agent);
         }
 
-        // The setup scripts run first and aren't expected to raise alerts.
+        // The setup scripts run first, and the report has no results for them.
         let steps = self.steps();
         let build = (self == Self::Races).then_some(evasion::BUILD_RACES);
         let functions = (self == Self::Correlations).then_some(correlations::SHELL_FUNCTIONS);

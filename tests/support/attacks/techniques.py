@@ -59,7 +59,7 @@ def serve_at(host, port, script):
 
 
 def shell_via(method):
-    """Starts a shell with a socket as stdin, by closing fd 0 so the next new descriptor reuses it."""
+    """Starts a shell with a socket as stdin, by closing fd 0 so the next descriptor reuses it."""
     fd = socket.create_connection(REMOTE).detach()
     left, right = socket.socketpair()
     server = socket.create_server((REMOTE[0], 0))
@@ -121,7 +121,7 @@ def exchange(first, second):
 
 
 def creat(path):
-    """Calls creat(2). arm64 has no such syscall, so it uses the libc wrapper around openat."""
+    """Calls creat(2). On arm64, which lacks that syscall, calls libc's openat-based version."""
     assert (libc.creat(path.encode(), 0o755) if IS_ARM64 else syscall(85, path.encode(), 0o755)) >= 0
 
 

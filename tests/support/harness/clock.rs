@@ -6,9 +6,9 @@ use std::time::Duration;
 /// The library from Debian's libfaketime package, relative to the multiarch directory.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
 
-/// Stops libfaketime from creating per-PID files in `/dev/shm`, which our clocks don't need. A
-/// killed process leaves these files behind, and on Debian 13, a process that reuses the PID can
-/// then hang at startup.
+/// Stops libfaketime from creating per-PID files in `/dev/shm`. Our clocks don't need these files,
+/// and a killed process leaves them behind. On Debian 13, a process that reuses the PID can then
+/// hang at startup.
 const DISABLE_SHARED_MEMORY: &str = "FAKETIME_DISABLE_SHM=1";
 
 /// A wall clock with a fixed offset.

@@ -237,8 +237,8 @@ impl Cluster {
             .post(self.members[index].addresses.api, path, document)
     }
 
-    /// Updates the shared configuration, like `tiercelctl config apply`. `settings` is merged into
-    /// the members' startup configuration.
+    /// Updates the shared configuration, like `tiercelctl config apply`. The new configuration is
+    /// the first member's configuration file with `settings` merged in.
     ///
     /// # Errors
     /// Fails if the configuration is invalid; the message contains the reason.

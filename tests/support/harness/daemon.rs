@@ -21,8 +21,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of log lines in error messages.
 const LOG_TAIL_LINES: usize = 30;
 
-/// A Python script that attaches to the thread with the given ID as a ptrace tracer. It pauses the
-/// thread, prints a line, and resumes the thread when stdin is closed.
+/// A Python script that uses ptrace to pause the thread whose ID is its argument. It prints a line
+/// once the thread has stopped, and resumes the thread when stdin is closed.
 const TRACER_SCRIPT: &str = "import ctypes, os, sys
 SEIZE, INTERRUPT, ALL = 0x4206, 0x4207, 0x40000000
 thread = int(sys.argv[1])
@@ -114,8 +114,8 @@ impl Daemon {
         })
     }
 
-    /// Redirects future signals to the program inside the container, which is the only child of the
-    /// runtime process that we spawned.
+    /// Redirects future signals to the program inside the container. That program is the only child
+    /// of the container runtime process that we spawned.
     pub(super) fn follow_into_container(&mut self) -> anyhow::Result<()> {
         let children = run_with_timeout(
             Command::new("pgrep").arg(format!("--parent={}", self.pid())),

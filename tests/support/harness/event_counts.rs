@@ -53,7 +53,7 @@ impl EventCounts {
     }
 
     /// Waits until the counters stop changing and every captured event is counted as received or
-    /// dropped, then returns them.
+    /// dropped, then returns the counts.
     ///
     /// # Errors
     /// Fails on timeout; the message contains the last values read.

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::Context;
 
-/// Returns a process's CPU time in nanoseconds, summed over all threads.
+/// Returns a process's CPU time in nanoseconds, summed over its current threads.
 ///
 /// # Errors
 /// Fails if the process does not exist.

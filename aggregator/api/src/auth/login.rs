@@ -11,7 +11,7 @@ use super::secret::{is_valid_name, new_secret};
 use super::users::read_user;
 use crate::{Api, ApiError};
 
-/// Like [`verify_password`], but fails if the password must be changed first.
+/// Like [`verify_password`], but also fails if the password is too short and must be changed first.
 pub(crate) async fn verify_login(
     api: &Api,
     request: &Parts,

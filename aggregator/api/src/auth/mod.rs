@@ -341,7 +341,7 @@ fn check_permission(
     let name = permission.name();
     let role = permission.role();
 
-    // If the role is sufficient, the permission was denied because the caller is using a token.
+    // If the permission is denied even though the role is sufficient, the caller is using a token.
     if !principal.has_permission(permission) && principal.access.role >= role {
         return Err(ApiError::Forbidden {
             message: format!("the `{name}` permission is not available to tokens"),

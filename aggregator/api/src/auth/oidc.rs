@@ -275,7 +275,7 @@ impl Oidc {
     }
 
     /// Returns the permissions from the first `api.oidc.roles` entry that matches one of the user's
-    /// groups.
+    /// groups. An entry without a group matches every user.
     fn access(&self, Claims(claims): &Claims) -> anyhow::Result<Access> {
         let claim = &self.settings.groups_claim;
 

@@ -6,7 +6,7 @@ use ring::{hmac, rand};
 use tiercel_aggregator_config::ApiToken;
 use tiercel_tls::ClientRole;
 
-/// Minimum token length. Authentication attempts aren't rate-limited, so shorter tokens could be
+/// Minimum token length. Token authentication isn't rate-limited, so shorter tokens could be
 /// brute-forced.
 const TOKEN_BYTES_MIN: usize = 16;
 

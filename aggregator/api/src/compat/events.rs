@@ -27,7 +27,7 @@ const EVENTS_MAX: usize = 10_000;
 /// Maximum number of distinct field values in a response.
 const VALUES_MAX: usize = 10_000;
 
-/// An event posted by falcosidekick. The request's list of outputs is ignored.
+/// An event posted by falcosidekick. The request also contains a list of outputs, which is ignored.
 #[derive(Debug, Deserialize)]
 pub(crate) struct NewEvent {
     event: Value,

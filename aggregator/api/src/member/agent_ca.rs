@@ -16,7 +16,7 @@ use tiercel_tls::{HandshakeError, Reloading, Role, verify_issued};
 use super::kubernetes::Kubernetes;
 
 /// Agent certificate lifetime. Agents renew their certificate 6 days before it expires. An expired
-/// certificate can still be renewed during the grace period.
+/// certificate can still be renewed within [`AgentCa::renewal_grace`].
 const CERTIFICATE_DAYS: u32 = 7;
 
 /// The CA configured in `agent_ca`. It is reloaded when its files change.
@@ -71,7 +71,7 @@ pub struct IssueTimes {
     pub cluster: UnixMillis,
     /// The members' wall-clock time, which is used to verify certificates.
     pub wall: UnixMillis,
-    /// When the agent was last revoked or removed. The validity period must start later.
+    /// When the agent was last revoked or removed. The validity period must start after this time.
     pub invalidated_at: Option<UnixMillis>,
 }
 

@@ -30,7 +30,7 @@ impl ClusterKeys {
     }
 
     /// Appends the CA certificates to a join token, so that the joining member can verify the
-    /// server before sending it the token.
+    /// server before sending the token.
     pub(crate) fn append_ca_to_token(&self, token: &str) -> anyhow::Result<String> {
         Ok(token_with_ca(token, &self.ca.certificate)?)
     }

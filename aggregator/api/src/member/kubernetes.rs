@@ -56,7 +56,8 @@ impl Kubernetes {
     }
 
     /// Returns the node that runs the token's pod, or `None` if the token isn't valid for the
-    /// agents' service account. Fails if the token review can't be completed.
+    /// agents' service account or isn't bound to a pod. Fails if the token review can't be
+    /// completed.
     pub(crate) async fn node_for_token(&self, token: &str) -> anyhow::Result<Option<String>> {
         let client = self.client()?;
         let url = client.endpoint_url("apis/authentication.k8s.io/v1/tokenreviews");

@@ -19,7 +19,8 @@ const SCOPE_FIELDS: [&str; 6] = [
     "origin.user",
 ];
 
-/// The year 3000, which is well within the range that RFC 3339 can represent.
+/// The upper limit for timestamps from agents. This is the year 3000, well within the range that
+/// RFC 3339 can represent.
 const TIME_MAX: UnixMillis = UnixMillis(32_503_680_000_000);
 
 /// Returns an error message if the scope can't be applied to activity.

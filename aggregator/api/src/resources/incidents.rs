@@ -145,8 +145,8 @@ pub(crate) async fn find(
     };
     let mut incidents = select(api, is_selected);
 
-    // Skip the history if there is no condition, so incidents can still be found after their alerts
-    // expire.
+    // Search the history only if the query has a condition or cursor besides the user's scope, so
+    // that incidents can still be found after their alerts expire.
     let mut is_complete = true;
     let scope_conditions = principal.filter()?.conditions.len();
     let has_condition = query.filter.conditions.len() > scope_conditions || query.after.is_some();

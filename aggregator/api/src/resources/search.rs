@@ -66,8 +66,8 @@ pub(crate) async fn run_with_backend<T: Send + 'static>(
         attach_incident_states(api, &mut query, &[]);
     }
 
-    // Use a fresh cancellation flag. A cloned query shares its flag with an earlier search, which
-    // set it on completion.
+    // Use a fresh cancellation flag. A cloned query may share its flag with an earlier search, and
+    // that search set the flag when it finished.
     query.canceled = Arc::default();
     let _cancel = CancelOnDrop(Arc::clone(&query.canceled));
 

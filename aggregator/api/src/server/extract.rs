@@ -11,7 +11,8 @@ use tiercel_http_server::read_body;
 use crate::ApiError;
 use crate::content_type::is_json;
 
-/// Maximum request body size. The largest bodies are alerts posted to `/routes/test`.
+/// Maximum request body size. Large bodies include rule bundles and alerts posted to
+/// `/routes/test`.
 const BODY_BYTES_MAX: usize = 256 << 10;
 
 const JSON_HINT: &str = "send JSON with Content-Type application/json";

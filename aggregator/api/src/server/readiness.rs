@@ -119,8 +119,8 @@ fn check_component(component: &Component) -> Check {
         tiercel_health::State::Degraded | tiercel_health::State::Failed => State::Warn,
     };
 
-    // A receiver error ends with the remote response, which may quote alerts. Strip the response,
-    // because `/readyz` is unauthenticated.
+    // A receiver error ends with the receiver's response, which may quote alerts. Strip the
+    // response, because `/readyz` is unauthenticated.
     let mut redacted = component.clone();
     if component.receiver().is_some()
         && let Some((prefix, _)) = component.reason.split_once(": ")

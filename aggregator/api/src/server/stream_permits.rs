@@ -11,7 +11,7 @@ use crate::ApiError;
 /// Maximum number of streams per member. The limit exists because every open stream polls for
 /// events. It allows one stream per visible browser tab on a large team.
 const STREAMS_MAX: usize = 256;
-/// Keeps one user from starving the others.
+/// Maximum number of streams per user, so that one user can't starve the others.
 const STREAMS_PER_USER_MAX: usize = 32;
 
 /// This member's pool of stream permits. Clones share the same pool.

@@ -67,7 +67,7 @@ async fn top_incidents(day: &Scenario) -> Vec<Value> {
 /// The part of an attack that comes from a single origin.
 struct AttackOrigin {
     attack: usize,
-    /// The alerts' `origin.kind` field, which Falco alerts don't have.
+    /// The alerts' `origin.kind`, or `None` for alerts from Falco, which don't have this field.
     kind: Option<&'static str>,
     /// The expected prefix of the incident's entry point.
     entry_point: &'static str,
@@ -528,7 +528,7 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
     };
 
     // Pods `cart-0` and `cart-1` belong to the `cart` workload, whose incident is listed first. The
-    // `db` workload used `/x` earlier.
+    // `db` workload used `/x` before `cart` did.
     let alerts = [
         ("a", "db-0", "/x", 3),
         ("a", "cart-0", "/x", 2),
@@ -567,7 +567,7 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
 #[tokio::test]
 async fn scoped_user_cannot_access_other_incidents() {
     // Even the smallest generated day has three critical incidents at the top of the queue, and
-    // only one is in the `shop` namespace. Get their IDs as an admin, then switch to an analyst
+    // only one is in the `shop` namespace. Get all three IDs as an admin, then switch to an analyst
     // scoped to that namespace.
     let alerts_min = 0;
     let (mut day, _) = generated_day(seeds().start, alerts_min);

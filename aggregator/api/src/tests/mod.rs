@@ -812,7 +812,7 @@ async fn rejected_client_is_logged_with_address_and_reason() {
     log.wait_for("rejected connection peer=127.0.0.1:").await;
     log.wait_for("kind=\"wrong_role\"").await;
 
-    // The client uses plain HTTP.
+    // Plain HTTP is rejected too.
     server
         .admin()
         .post(server.url.replace("https", "http"))
@@ -1023,7 +1023,7 @@ async fn invalid_silences_are_rejected() {
         StatusCode::OK
     );
 
-    // A cross-site form can't set a JSON content type.
+    // A body without a JSON content type is rejected, because it could come from a cross-site form.
     let text = json!({"matchers": ["rule = x"], "endsAt": future}).to_string();
     let form = server
         .admin()
@@ -1322,8 +1322,8 @@ async fn events_api_is_falcosidekick_ui_compatible() {
     assert_eq!(get("count/tags").await.1, expected);
     assert_eq!(get("count/proc.name").await.0, StatusCode::BAD_REQUEST);
 
-    // The second page contains only the oldest alert, which has a UUID. Page 200 at the default
-    // size of 100 exceeds the 10,000-event limit.
+    // The second page contains only the oldest alert. Each result has a UUID. Page 200 at the
+    // default size of 100 exceeds the 10,000-event limit.
     let (_, page) = get("search?page=2&limit=2").await;
     assert_eq!(page["statistics"], json!({"returned": 1, "all": 3}));
     assert_eq!(page["results"][0]["output_fields"]["proc.pid"], 1);
@@ -1710,7 +1710,7 @@ async fn web_ui_is_public_with_strict_csp() {
         let policy = page.headers()["content-security-policy"].to_str().unwrap();
         assert!(policy.contains("default-src 'none'") && !policy.contains("unsafe"));
 
-        // The page's scripts and stylesheets are compressed and can be cached indefinitely.
+        // The page's assets are compressed and can be cached indefinitely.
         let text = page.text().await.unwrap();
         let asset_urls: Vec<_> = text
             .split('"')
@@ -2003,7 +2003,7 @@ async fn rejects_cross_origin_writes() {
     for (method, url, _) in server.routes() {
         let request = || server.admin().request(method.clone(), &url);
 
-        // Only GET is allowed cross-origin.
+        // Cross-origin requests are forbidden for every method other than GET.
         for (name, value) in [
             ("origin", "https://evil.example"),
             ("origin", "http://proxy.example.evil.example"),
@@ -2569,8 +2569,8 @@ async fn scoped_user_sees_only_alerts_in_scope() {
         "{facets}"
     );
 
-    // No GET route leaks a hidden alert's output, which includes the alert number. Skip the stream,
-    // because it never finishes.
+    // No GET route leaks a hidden alert. An alert can be recognized by the number in its output.
+    // Skip `/stream`, because it never finishes.
     let is_checked = |(method, url, _): &(Method, String, Permission)| {
         method == Method::GET && !url.ends_with("/stream")
     };

@@ -517,8 +517,8 @@ async fn administration_silence_excludes_strong_attack_evidence() {
     assert!(routine["warnings"].to_string().contains(download_rule));
     assert!(routine["rule_file"].is_string());
 
-    // The download rule is a correlation, which a generated rule file can't change, so the proposal
-    // has no rule file.
+    // This proposal includes the download rule, which is a correlation rule. A generated rule file
+    // can't change correlation rules, so the proposal has no rule file.
     let explicit = propose(&scenario, &incidents, json!({"administration": false})).await;
     assert!(items(&explicit["rules"]).contains(&json!(download_rule)));
     assert!(explicit["rule_file"].is_null());

@@ -114,8 +114,8 @@ pub(crate) async fn join(
     } = body;
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
 
-    // `action` consumes the token. Commit it only after issuing the certificate, so that a failed
-    // request doesn't use up the token.
+    // For a join token, `action` consumes one use. Commit it only after issuing the certificate, so
+    // that a failed request doesn't use up the token.
     let Enrollment {
         credential,
         author,
@@ -172,9 +172,9 @@ enum Credential {
 }
 
 impl Credential {
-    /// Returns whether the credential is known to postdate the revocation, which means it can't
-    /// have been stolen along with the revoked agent's key. A compromised node can always get fresh
-    /// pod tokens, so the node itself must be newer.
+    /// Returns whether the credential is known to postdate the revocation. Such a credential can't
+    /// have been stolen along with the revoked agent's key. For a pod token, the node itself must
+    /// be newer than the revocation, because a compromised node can always get fresh pod tokens.
     fn is_newer_than(&self, revocation: &Revocation) -> bool {
         match self {
             Self::JoinToken(hash) => revocation.allows_token(hash),

@@ -249,8 +249,8 @@ struct DriftDetector<'a> {
     cluster: &'a tiercel_state::State,
     /// Rule checksums, grouped by assigned bundle version.
     rules: Tally<u64, &'a Text>,
-    /// BPF program checksums, grouped by agent version, kernel and rules, which together determine
-    /// the programs that an agent loads.
+    /// BPF program checksums, grouped by agent version, kernel and rules. These three determine
+    /// which programs an agent loads.
     programs: Tally<[&'a Text; 3], &'a Text>,
 }
 

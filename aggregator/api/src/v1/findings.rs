@@ -88,7 +88,7 @@ pub(crate) async fn list(
     let end = offset.saturating_add(query.limit);
 
     // Clients pass `head` to `/api/v1/stream` to follow later changes. Read it before the findings
-    // so that they don't miss any.
+    // so that a client can't miss a change made between the two reads.
     let head = Position::current(&api);
     let page = search::run(&api, query, move |history, query| {
         Page::read(history, query, sort_field, offset, now)

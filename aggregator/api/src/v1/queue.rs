@@ -227,8 +227,8 @@ fn read_activities(
 
 impl<'a> Group<'a> {
     fn new(mut incidents: Vec<&'a Incident>) -> Self {
-        // An incident that triggered more rules than its peers may be an attack hidden in routine
-        // activity, so sort it first.
+        // Among incidents with the same priority, sort those that triggered more rules first. They
+        // may be attacks hidden in routine activity.
         incidents.sort_by_key(|incident| {
             let rules = Reverse(incident.rules.len());
             (

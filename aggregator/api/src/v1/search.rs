@@ -14,7 +14,8 @@ use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// Gives one bucket per eight pixels on a wide page.
+/// Default for the `steps` parameter. This gives one histogram bucket per eight pixels on a wide
+/// page.
 const BUCKETS_DEFAULT: u64 = 180;
 
 /// Maximum number of histogram buckets.

@@ -263,7 +263,8 @@ impl Reader {
         batch
     }
 
-    /// Returns false if the stream is so far behind that some changes are no longer available.
+    /// Adds an event for each incident that changed since the current position. Returns false if
+    /// the stream is so far behind that some changes are no longer available.
     fn add_changed_incidents(&mut self, batch: &mut Batch) -> bool {
         // Becomes `None` if some changes since the position have been evicted.
         let mut changed = Some(Vec::new());
@@ -289,8 +290,8 @@ impl Reader {
     }
 }
 
-/// Adds alerts, oldest first. Repeats of a finding are sent as a count, so that a noisy rule can't
-/// overwhelm the UI.
+/// Adds alerts, oldest first. Repeats of a finding that didn't trigger a notification are sent as a
+/// count, so that a noisy rule can't overwhelm the UI.
 fn add_alerts(alerts: Vec<HistoryAlert>, batch: &mut Batch) {
     let mut duplicates: BTreeMap<Fingerprint, u64> = BTreeMap::new();
     let mut seen = BTreeSet::new();

@@ -171,7 +171,8 @@ impl Occurrences {
     }
 }
 
-/// Converts each distinct value in `rows` once and returns a function that looks up a row's result.
+/// Converts each distinct value that `column` has in `rows` once, and returns a function that looks
+/// up a row's converted value.
 fn row_lookup<'c, 'v, T: Copy + Default, F: Fn(&'c Option<Value<'v>>) -> T>(
     column: &'c Column<'v>,
     rows: &[u32],

@@ -16,8 +16,8 @@ use crate::record::{Row, Span, StoredOutcome};
 /// decompresses the whole block.
 pub(crate) const ROWS_MAX: usize = 4_096;
 
-/// Maximum uncompressed size of a block's alerts. A block must fit in a single message between
-/// members, even though MITRE tags are stored twice (as tags and as tactics).
+/// Uncompressed size at which a block is considered full. A block must fit in a single message
+/// between members, so this leaves room for MITRE tags being stored twice (as tags and as tactics).
 pub(crate) const BYTES_MAX: usize = 3 << 20;
 
 /// Maximum number of cells (rows times columns) per block. Senders control field names, so the

@@ -226,7 +226,8 @@ impl ColumnsBuilder {
         });
     }
 
-    /// Sets a column from a database result, where every value is a list of strings.
+    /// Sets a column of the current row from a list of strings, such as a value in a database
+    /// result. An empty list leaves the column unset.
     pub(crate) fn set_strings(&mut self, name: &str, strings: &[String]) {
         if strings.is_empty() {
             return;

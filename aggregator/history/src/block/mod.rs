@@ -230,8 +230,8 @@ impl Block {
         self.is_corrupt.load(Ordering::Relaxed)
     }
 
-    /// Opens the block and calls `read`. Returns `None` if the block is corrupt. From then on, its
-    /// span is treated as a gap in the history.
+    /// Opens the block and calls `read`. If the block is corrupt, returns `None` and marks it so
+    /// that its span is treated as a gap in the history.
     pub(crate) fn read<T>(
         &self,
         read: impl FnOnce(&mut Reader) -> io::Result<T>,

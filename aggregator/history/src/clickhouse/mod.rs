@@ -33,8 +33,8 @@ const PAGE_TIME_MAX: Duration = Duration::from_secs(1);
 /// The number of alerts to fetch per request when the filter can't be fully pushed down.
 const SCAN_BATCH_SIZE: usize = 20_000;
 
-/// The maximum number of groups returned by an aggregation query, which keeps the result to a few
-/// megabytes.
+/// The maximum number of groups returned by an aggregation query. This limit keeps the result to a
+/// few megabytes.
 const GROUPS_MAX: usize = 50_000;
 
 /// The maximum number of concurrent searches. The database does the work, so this only bounds the
@@ -273,8 +273,8 @@ impl Backend for ClickHouse {
     fn query(&self, query: &Query) -> Result<Page, HistoryError> {
         let head = self.first_position(NEWEST_FIRST)?;
 
-        // Exclude alerts newer than `head`; the client gets them on its next poll. Cursors are
-        // exclusive, so `end` is just past `head`.
+        // Unless the query has its own upper bound, exclude alerts newer than `head`. The client
+        // gets them on its next poll. Cursors are exclusive, so `end` is just past `head`.
         let end = head.map(|mut end| {
             end.position.offset = end.position.offset.saturating_add(1);
             end

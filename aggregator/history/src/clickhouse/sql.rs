@@ -106,7 +106,7 @@ fn position_sql((at, log_index, log_offset): Key) -> String {
 }
 
 impl Sql {
-    /// Creates conditions for the query's time range.
+    /// Creates conditions for the query's time range and cursors.
     pub(super) fn new(query: &Query) -> Self {
         let mut sql = Self::default();
         let conditions = &mut sql.conditions;
@@ -487,8 +487,8 @@ impl Sql {
             | Operator::BytesStartWith => return None,
         };
 
-        // The SQL checks whether any list item matches, which is only exact for `intersects`. `in`,
-        // for example, requires every item to match.
+        // For a list field, the SQL checks whether any item matches. That is only exact for
+        // `intersects`. The `in` operator, for example, requires every item to match.
         Some(Predicate {
             sql,
             is_exact: !field.is_list() || operator == Operator::Intersects,

@@ -527,7 +527,7 @@ fn compare(store: &Store, database: &ClickHouse) {
     );
 
     // Compare matchers and process filters over an arbitrary time range. Every alert in the fixture
-    // has a process with this PID and start time.
+    // has a process with the PID and start time used below.
     let matcher = tiercel_detection::Matcher::parse("my.text =~ \"x|7\"")
         .unwrap()
         .condition()

@@ -350,8 +350,8 @@ fn unpack_fixture(format: u32) -> tempfile::TempDir {
     directory
 }
 
-/// There is one fixture per format. It contains `data_dir/history*` from an aggregator that used
-/// the format, along with an export of all the alerts.
+/// There is one fixture per format. Each fixture contains `data_dir/history*` from an aggregator
+/// that used that format, along with an export of all the alerts.
 #[test]
 fn reads_every_released_format() {
     let first_released_format = 6;

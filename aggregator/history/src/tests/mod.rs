@@ -694,7 +694,7 @@ fn all_alerts(store: &Store) -> Vec<HistoryAlert> {
 }
 
 /// Floods a history with weighted traffic from `senders`. Asserts that each sender keeps either all
-/// of its alerts, or at least half of an even share of the remaining alerts.
+/// of its alerts or at least half of an equal share of the alerts that survive eviction.
 #[track_caller]
 fn check_quotas(bytes_max: u64, senders: &[(u64, Sender)]) {
     let total: u64 = senders.iter().map(|(weight, _)| weight).sum();
@@ -1022,8 +1022,8 @@ fn deduplicates_replayed_alerts_and_reports_gaps() {
             .contains("failed to access history")
     );
 
-    // Alerts 1-11 are replayed after a restart but aren't stored again. Alerts 12-19 never arrive,
-    // so the history holds 12 alerts once alert 20 is added.
+    // Add alert 11 and restart. Alerts 1-11 are replayed but aren't stored again. Alerts 12-19
+    // never arrive, so the history holds 12 alerts once alert 20 is added.
     append(&history, [shell_alert(11)]);
     drop(history);
     let history = History::open(directory.path(), KEEP_ALL).unwrap();

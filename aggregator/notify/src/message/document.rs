@@ -452,7 +452,8 @@ const LISTED_HOSTS_MAX: usize = 10;
 /// Hosts are picked round-robin across senders, so one sender can't crowd out the others by
 /// spoofing hostnames.
 pub(super) fn top_hosts(summary: &RateLimitSummary) -> String {
-    // Prioritize hosts that haven't had their own notification, then sort by alert count.
+    // Prioritize hosts that haven't had a recent notification of their own, then sort by alert
+    // count.
     let order = |host: &HostAlerts| (host.has_recent_notification, Reverse(host.alerts));
 
     // Rank each sender's hosts separately.
@@ -600,8 +601,8 @@ mod tests {
         );
     }
 
-    /// The example lists two findings and omits seven. The first finding has four duplicates, for a
-    /// total of 13 alerts.
+    /// The example lists two findings and omits seven. Those nine findings plus the first finding's
+    /// four duplicates make 13 alerts.
     #[test]
     fn renders_group_as_falco_alert_with_findings() {
         check(

@@ -67,7 +67,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     environment.add_function("now", || rfc3339(SystemTime::now().into()));
 }
 
-/// `priority | severity`: the label that falcosidekick sends to Alertmanager.
+/// `priority | severity`: converts a priority to the `severity` label that falcosidekick sends to
+/// Alertmanager.
 fn severity(priority: &str) -> &'static str {
     match priority {
         "Error" | "Warning" => "warning",
@@ -87,9 +88,9 @@ fn intersection(left: Fields, right: Fields) -> Fields {
         .collect()
 }
 
-/// `alert | label("k8s.ns.name")`: returns the value of one of an alert's top-level keys or output
-/// fields, or its `severity`, as a string. Given a list of alerts, returns their common value, or
-/// an empty string if their values differ.
+/// `alert | label("k8s.ns.name")`: returns the value of a top-level key or output field as a
+/// string. The special name `severity` is derived from the alert's priority. Given a list of
+/// alerts, returns their common value, or an empty string if their values differ.
 fn label(alerts: &serde_json::Value, name: &str) -> String {
     if let Some(alerts) = alerts.as_array() {
         let labels = alerts.iter().map(|alert| label(alert, name));

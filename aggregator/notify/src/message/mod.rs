@@ -29,7 +29,7 @@ pub(crate) use template::{
 /// A field whose value is longer than this gets its own row in the message's field table.
 const SHORT_FIELD_CHARS_MAX: usize = 40;
 
-/// The maximum length of the `What to do` advice, which is supplied by the agent.
+/// The maximum length of the agent-supplied `What to do` advice.
 const ADVICE_CHARS_MAX: usize = 300;
 
 /// A human-readable notification. Its fields are available as template variables, along with the
@@ -38,7 +38,8 @@ const ADVICE_CHARS_MAX: usize = 300;
 pub(crate) struct Message {
     /// A single line with the priority, rule, location and alert count.
     pub(crate) title: String,
-    /// The title without the alert count. Replies reuse the first message's subject.
+    /// The title without the alert count. In a reply, this is the subject of the thread's first
+    /// message instead.
     subject: String,
     /// Who did what, where and when, with one line per finding.
     summary: String,
@@ -193,7 +194,8 @@ fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
 /// Synthesizes a document for a grouped finding whose alert isn't in the notification.
 ///
 /// Findings that differ only by resource (a `FindingSpread`) share one example alert, which comes
-/// from one of those resources. For the rest, only the rule and the group labels are available.
+/// from one of those resources. Documents for the other resources are built from the rule, the
+/// group labels, and the example's source, tags and custom fields.
 fn synthesize_alert(
     envelope: &serde_json::Value,
     spread: &serde_json::Value,
@@ -231,8 +233,8 @@ fn synthesize_alert(
     })
 }
 
-/// Returns a title suffix such as ` (5 alerts)`. It's empty for single alerts and for replies,
-/// whose titles already include a finding count.
+/// Returns a title suffix such as ` (5 alerts)`. It's empty for a single alert. It's also empty for
+/// a reply, because a reply's title already includes a finding count.
 fn count_suffix(notification: &Notification, document: &serde_json::Value) -> String {
     let is_reply = notification
         .incident

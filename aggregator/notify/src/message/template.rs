@@ -25,7 +25,7 @@ use crate::examples;
 const FUEL: u64 = 1_000_000;
 
 // Template names. A template's name determines how its values are escaped (see `print_value`).
-// Names with a file extension use minijinja's auto-escaping.
+// Templates whose name has a file extension use minijinja's auto-escaping.
 const PLAIN_TEXT: &str = "text.txt";
 const JSON_BODY: &str = "body.json";
 #[cfg(feature = "smtp")]

@@ -315,7 +315,8 @@ fn long_text(text: &str) -> String {
     shorten(&sanitize(text), LONG_TEXT_CHARS_MAX)
 }
 
-/// Replaces line breaks and backticks in untrusted alert text.
+/// Replaces control characters, whitespace and backticks in untrusted alert text with harmless
+/// characters.
 ///
 /// An attacker could use a line break to spoof a line of the notification, or a backtick to make
 /// part of a command appear outside its code span.

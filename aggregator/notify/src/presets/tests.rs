@@ -175,9 +175,9 @@ fn parse_markdown(text: &str) -> (String, Vec<String>) {
     (visible, markup)
 }
 
-/// Sends an alert full of markup through each notifier preset. The snapshot lists the JSON keys in
-/// which the markup appears unescaped (`*` is an array item). Before adding a key to the snapshot,
-/// confirm that the service treats it as plain text.
+/// Sends an alert full of markup through each notification-only preset. The snapshot lists the JSON
+/// keys whose values contain unescaped markup (`*` is an array item). Before adding a key to the
+/// snapshot, confirm that the service treats its value as plain text.
 #[tokio::test]
 async fn alert_values_are_escaped_except_in_plain_text_keys() {
     let Content::Finding(finding) = examples::finding().content else {
@@ -870,9 +870,9 @@ async fn influxdb_stores_each_alert_once_with_server() {
     );
 }
 
-/// The JSON pointers where each receiver's body must match falcosidekick's, because its users
-/// depend on those values. Intentional differences are left out: names, icons, timestamp formats
-/// (we use RFC 3339), and the layout of messages that start with a summary.
+/// The JSON pointers at which each receiver's body must match falcosidekick's, because
+/// falcosidekick users depend on those values. Intentional differences are left out: names, icons,
+/// timestamp formats (we use RFC 3339), and the layout of messages that start with a summary.
 const COMPATIBLE_POINTERS: [(&str, &str); 13] = [
     ("slack", "/attachments/0/color"),
     (
@@ -1366,7 +1366,8 @@ async fn webhook_body_matches_alertmanager_with_server() {
         (&json!({"hostname": "web-1"}), &json!(7))
     );
 
-    // The group doesn't include the second finding's alert, so that description is synthesized.
+    // The group doesn't include the second finding's alert, so the second description is
+    // synthesized.
     assert_eq!(
         group["alerts"][1]["annotations"]["description"],
         "Read sensitive file on web-2"

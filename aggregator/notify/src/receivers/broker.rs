@@ -19,7 +19,7 @@ use crate::options::BuiltReceiver;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 use tiercel_state::{ArchiveAlert, UnixMillis};
 
-/// Includes connection setup.
+/// Timeout for publishing a batch, including connection setup.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Shorter than the batch timeout, so that a batch whose connection attempt hangs is reported as

@@ -133,7 +133,7 @@ impl Receivers {
         }
     }
 
-    /// Registers the delivery metrics for each receiver type, which start at zero for a type that
+    /// Registers the delivery metrics for each receiver type. They start at zero for a type that
     /// wasn't in use before. Don't call this until the receivers are active, so that validating a
     /// configuration doesn't create series.
     pub fn register_metrics(&self) {

@@ -102,8 +102,8 @@ impl ClusterConfig {
             max_payload_entries: APPEND_ENTRIES_MAX,
             replication_lag_threshold: LAG_ENTRIES_MAX,
             install_snapshot_timeout: milliseconds(SNAPSHOT_TIMEOUT),
-            // `SnapshotScheduler` triggers snapshots and purges instead, because openraft does not
-            // count bytes.
+            // openraft's snapshot policies don't count bytes, so `SnapshotScheduler` triggers
+            // snapshots and log purges instead.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             ..openraft::Config::default()

@@ -153,8 +153,8 @@ impl Cluster {
 }
 
 impl Survey {
-    /// Decides when this member should start an election. A voter counts as still following the
-    /// leader if their last contact was less than `contact_max` ago.
+    /// Decides when this member should start an election. A voter counts as still following a
+    /// leader if its last leader contact was less than `contact_max` ago.
     fn election_timing(&self, contact_max: Duration) -> ElectionTiming {
         let still_following = self
             .responses

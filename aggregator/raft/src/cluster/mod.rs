@@ -374,8 +374,8 @@ impl Cluster {
                 Err(ProposeError::NotLeader { leader: None })
             }
             // A cluster without an ID hasn't applied `InitCluster` yet. That command sets the log
-            // format, so it must come first. Otherwise, a newer release would apply the commands
-            // that precede it differently.
+            // format, so it must come first. Otherwise, different releases could apply the earlier
+            // commands differently.
             Leadership::Local { .. } if self.read(|state| state.cluster_id().is_none()) => {
                 Err(ProposeError::NotLeader { leader: None })
             }

@@ -19,8 +19,8 @@ const LAG_ENTRIES_MAX: u64 = 10_000;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The disk is reported as failed when free space is below both of these thresholds, because log
-/// writes will soon fail. With only the percentage, a 10 TB disk would fail with almost 200 GB
-/// still free.
+/// writes will soon fail. With only the percentage, a 10 TB disk would be reported as failed with
+/// almost 200 GB still free.
 const DISK_FAILED_PERCENT: u64 = 2;
 const DISK_FAILED_BYTES: u64 = 1 << 30;
 /// The corresponding warning thresholds.

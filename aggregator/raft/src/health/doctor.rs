@@ -254,7 +254,7 @@ fn version_warning(probes: &BTreeMap<MemberId, PeerStatus>) -> Option<String> {
 }
 
 /// Returns a warning for each unhealthy component. Skips the [`MEMBERS_COMPONENT`], which only
-/// repeats the warnings from an earlier probe round.
+/// repeats the warnings that `cluster_warnings` produced for an earlier probe round.
 fn component_warnings(
     probes: &BTreeMap<MemberId, PeerStatus>,
     status: &ClusterStatus,
@@ -302,7 +302,8 @@ fn latency_warnings(
         ));
     }
 
-    // Ten consecutive slow writes must fit within the lease, or they trigger an election.
+    // Warn unless ten consecutive slow writes fit within the lease, because a stall that outlasts
+    // the lease can trigger an election.
     let p99 = Duration::from_micros(peer_info.fsync.p99_us);
     if p99 > timeouts.lease / 10 {
         let impact = "this delays acks and can trigger spurious elections";

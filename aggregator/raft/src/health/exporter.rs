@@ -44,7 +44,7 @@ impl Cluster {
         });
 
         // The last probe can be several seconds old. That is recent enough to keep an existing
-        // claim, but acquiring or releasing a claim requires a fresh probe.
+        // claim, but acquiring a claim or yielding to a peer requires a fresh probe.
         let keeps_claim = previous_claim.is_some()
             && !has_older_claim(&self.health().peers, local_id, target, since);
         let has_oldest_claim = keeps_claim || {

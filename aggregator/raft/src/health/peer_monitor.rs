@@ -25,7 +25,7 @@ const METRICS_DELAY_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) struct PeerMonitor {
     pub(crate) cluster: Cluster,
-    /// Set once all reachable peers have been probed and none has rejected this member.
+    /// Set to `true` once a probe round has found no reason for this member to stop.
     pub(crate) membership_verified: watch::Sender<bool>,
     pub(crate) failure: Arc<watch::Sender<Option<Failure>>>,
 }
@@ -81,8 +81,8 @@ impl PeerMonitor {
     }
 
     /// Returns a reason to stop if this member is missing entries that it once stored, which means
-    /// that it was reverted to a disk or VM snapshot. Such a member has lost votes and entries that
-    /// a quorum relies on, so it could help elect a leader that is missing acked alerts.
+    /// that it was reverted to a disk or VM snapshot. Such a member may have lost votes and entries
+    /// that a quorum relies on, so it could help elect a leader that is missing acked alerts.
     async fn find_lost_entries(&self, probes: &BTreeMap<MemberId, PeerStatus>) -> Option<String> {
         let expected_index = self
             .confirmed_peers(probes)

@@ -157,7 +157,8 @@ impl LogStore {
         self.tail().purged()
     }
 
-    /// Returns the log ID of the entry at `index`, if the log contains it.
+    /// Returns the log ID of the entry at `index` if that entry is in the log or was the last one
+    /// to be purged.
     pub(crate) async fn log_id_at(&self, index: u64) -> Result<Option<LogId>, StorageError> {
         self.reader.log_id_at(index).await
     }

@@ -32,7 +32,7 @@ const DISK_ID: &str = "disk";
 const HAS_JOINED: &str = "invited";
 /// Newest entry [format](tiercel_state::codec) ever written to the file.
 const FORMAT: &str = "format";
-/// The release that first wrote an entry in the format stored under [`FORMAT`].
+/// The release that wrote this file's first entry in the format stored under [`FORMAT`].
 const RELEASE: &str = "release";
 /// Number of transactions committed to the file.
 const WRITE_COUNT: &str = "writes";
@@ -40,8 +40,8 @@ const WRITE_COUNT: &str = "writes";
 /// Size of the checksum at the end of each entry and value.
 const CHECKSUM_BYTES: usize = 4;
 
-/// Page cache size. Recent entries are already in memory, so the file is read only after a restart
-/// and for peers that lag far behind.
+/// Page cache size. Recent entries are already in memory, so entries are mostly read from the file
+/// after a restart and for peers that lag far behind.
 const CACHE_BYTES: usize = 16 << 20;
 
 /// The open log file.

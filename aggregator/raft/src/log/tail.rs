@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::tables::LogContents;
 use crate::protocol::types::{Entry, LogId};
 
-/// Maximum size of the cache, which serves peers that are nearly caught up. Entries that aren't
+/// Maximum size of the cache. The cache serves peers that are nearly caught up. Entries that aren't
 /// durable yet are never evicted, so they can exceed this limit. The `ingest` settings bound their
 /// size instead.
 const CACHED_BYTES_MAX: usize = 16 << 20;

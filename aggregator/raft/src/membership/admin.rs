@@ -28,7 +28,7 @@ pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A learner can be promoted if it is at most this many entries behind. It can close a gap of this
-/// size faster than new entries arrive.
+/// size quickly, even while new entries arrive.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// The result of a membership change in openraft.

@@ -19,7 +19,7 @@ use tracing::{error, info, warn};
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Number of probe rounds between warnings about missing members.
+/// Number of probe rounds between warnings that the cluster hasn't formed.
 const ROUNDS_PER_WARNING: u32 = 50;
 
 pub(crate) struct Bootstrap {

@@ -52,7 +52,7 @@ impl Cluster {
         }
     }
 
-    /// Transfers leadership to `to`, which defaults to the reachable voter with the longest log.
+    /// Transfers leadership to `to`, which defaults to the reachable follower with the longest log.
     pub(crate) async fn transfer(
         &self,
         author: &Author,
@@ -98,8 +98,8 @@ impl Cluster {
         Ok(Outcome::for_member(leader, message))
     }
 
-    /// Returns the requested voter or, if none was requested, the reachable voter with the longest
-    /// log.
+    /// Returns the requested voter or, if none was requested, the reachable follower with the
+    /// longest log.
     async fn choose_target(&self, to: Option<MemberId>) -> Result<MemberId, OperationError> {
         let available = self.available_peers().await;
         let status = self.status();

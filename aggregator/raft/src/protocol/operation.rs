@@ -54,7 +54,7 @@ pub enum Operation {
     },
     /// Transfer leadership to another voter.
     TransferLeadership {
-        /// The new leader. Defaults to the reachable voter with the longest log.
+        /// The new leader. Defaults to the reachable follower with the longest log.
         to: Option<MemberId>,
     },
     /// Finalize an upgrade: use the newest data format that all members support.

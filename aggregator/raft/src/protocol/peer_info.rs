@@ -32,7 +32,7 @@ pub struct PeerInfo {
     pub name: String,
     /// The disk ID, which is generated when the member's log is created.
     pub disk: Uuid,
-    /// The cluster ID, or `None` until the member has applied the cluster's first entry.
+    /// The cluster ID, or `None` until the member has applied the entry that assigns it.
     #[serde(default)]
     pub cluster: Option<Uuid>,
     /// The release that the member is running.

@@ -21,7 +21,7 @@ pub enum ProposeError {
     /// This member is not the leader. Nothing was proposed.
     #[error("not the leader")]
     NotLeader {
-        /// The leader, if there is one.
+        /// The leader, if known.
         leader: Option<(MemberId, Member)>,
     },
     /// This member is the leader, but has lost contact with the quorum. Nothing was proposed.

@@ -69,7 +69,7 @@ pub enum RestoreError {
         /// The data directory.
         path: PathBuf,
     },
-    /// The data directory has no log, and no snapshot to fall back on.
+    /// The data directory has no usable log entries, and no snapshot to fall back on.
     #[error(
         "{} contains nothing to recover; run the command on a member that still has its data, or restore a backup",
         path.display()
@@ -311,7 +311,8 @@ async fn replay_log(log: &mut LogStore, machine: &mut StateMachine) -> Result<()
     Ok(())
 }
 
-/// Returns an error if the old cluster has a quorum, or if a voter is not confirmed as lost.
+/// Returns an error if this member and at least one responding voter still form a quorum, or if any
+/// other voter is not confirmed as lost.
 async fn check_other_voters_are_lost(
     peers: &Peers,
     membership: &openraft::Membership<MemberId, Member>,

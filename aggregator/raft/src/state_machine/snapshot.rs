@@ -103,8 +103,8 @@ impl SnapshotDir {
         Ok(dir)
     }
 
-    /// Reads the newest snapshot. A corrupt snapshot is an error, because the entries it covers
-    /// have been purged and starting without it would lose acked alerts.
+    /// Reads the newest snapshot. A corrupt snapshot is an error, because the entries it covers may
+    /// have been purged, and starting without it could lose acked alerts.
     pub(crate) fn load(&self) -> Result<Option<(Contents, SnapshotFile)>, SnapshotError> {
         let mut newest: Option<(Contents, SnapshotFile)> = None;
         for path in self.files_with_extension(EXTENSION)? {

@@ -23,8 +23,9 @@ use tiercel_state::codec::{CodecError, Encoded};
 use tiercel_state::{State, UnixMillis};
 use tracing::{error, warn};
 
-/// Number of checksums to keep. Members are never more than one checksum interval plus one probe
-/// interval apart.
+/// Number of checksums to keep. Members can compare states only if they both have a checksum for
+/// the same entry. This limit leaves plenty of overlap, since their latest checksums are normally
+/// at most one checksum interval plus one probe interval apart.
 const CHECKSUMS_KEPT: usize = 16;
 
 /// The file that persists a quarantine across restarts. It contains the reason, and is stored next

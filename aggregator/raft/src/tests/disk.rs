@@ -13,12 +13,13 @@ pub(super) struct Disk(Arc<Mutex<DiskState>>);
 #[derive(Debug, Default)]
 struct DiskState {
     medium: Medium,
-    /// Writes and syncs remaining until the power fails, or `None` if it never does.
+    /// Writes, resizes and syncs remaining until the power fails, or `None` if no failure is
+    /// scheduled.
     operations_left: Option<u64>,
 }
 
 impl Disk {
-    /// Schedules a power failure after the given number of writes and syncs.
+    /// Schedules a power failure after the given number of writes, resizes and syncs.
     pub(super) fn fail_after(&self, operations: u64) {
         self.lock().operations_left = Some(operations);
     }

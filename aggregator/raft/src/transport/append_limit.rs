@@ -6,8 +6,8 @@
 /// Maximum number of entries in one append. Their size is limited separately.
 pub(crate) const APPEND_ENTRIES_MAX: u64 = 64;
 
-/// Number of consecutive timeouts after which the limit is halved. A single timeout may be
-/// unrelated to the batch size.
+/// Number of consecutive timeouts after which the limit drops to half the number of entries in the
+/// last append. A single timeout may be unrelated to the number of entries.
 const TIMEOUTS_MAX: u32 = 2;
 
 /// The entry limit for one peer. Only one append is in flight at a time.

@@ -34,7 +34,7 @@ pub struct LocalMember {
 }
 
 impl LocalMember {
-    /// Returns the cluster ID, or `None` until this member has applied the cluster's first entry.
+    /// Returns the cluster ID, or `None` until this member has applied the entry that assigns it.
     pub(crate) fn cluster_id(&self) -> Option<Uuid> {
         self.state.read().state.cluster_id()
     }
@@ -113,8 +113,8 @@ impl LocalMember {
             .map_err(invalid_request)
     }
 
-    /// Fails if this member is quarantined. Blocking all messages keeps it from voting, leading or
-    /// following.
+    /// Fails if this member is quarantined. Blocking its Raft messages in both directions keeps it
+    /// from voting, leading or following.
     fn check_quarantine(&self) -> Result<(), WireError> {
         if self.state.divergence.quarantine_reason().is_none() {
             return Ok(());

@@ -1,6 +1,6 @@
 //! Persistent connections to the other members. Connections are reused because a cross-region
-//! handshake takes longer than the vote timeout. Log entries, snapshots and history reads each get
-//! their own connection, so they don't delay other traffic.
+//! handshake can take longer than the vote timeout. Log entries, snapshots and history reads each
+//! get their own connection, so they don't delay other traffic.
 
 use std::collections::BTreeMap;
 use std::future::Future;

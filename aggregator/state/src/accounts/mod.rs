@@ -16,8 +16,8 @@ const USERS_MAX: usize = 10_000;
 /// evicted.
 const SESSIONS_PER_USER_MAX: usize = 20;
 const TOKENS_PER_USER_MAX: usize = 50;
-/// A token's scope condition gets longer every time its user's scope changes. The token is revoked
-/// if the condition exceeds this size.
+/// When a user's scope changes, the old scope is added to the scope condition of each of their
+/// tokens. A token is revoked if its condition exceeds this size.
 const TOKEN_SCOPE_BYTES_MAX: usize = 4096;
 
 /// In practice, this timeout makes users log in once a day.
@@ -804,8 +804,8 @@ mod tests {
                 .map(|token| token.access.to_string())
         };
 
-        // The token keeps its original role and both scopes when the user becomes an unscoped
-        // admin.
+        // When the user becomes an unscoped admin, the token keeps its original role and is still
+        // limited by both its own scope and the user's old one.
         let original_scope = "(k8s.ns.name = shop or k8s.ns.name = pay) and (hostname = web-1)";
         assert_eq!(
             token_access_after(ClientRole::Admin, "").unwrap(),

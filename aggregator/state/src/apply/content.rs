@@ -34,7 +34,8 @@ impl State {
             .message(&outbox_entry.receiver, outbox_entry.message);
         let reference = message.and_then(|message| message.reference.clone());
 
-        // A triage decision both edits the message and replies to it, so that people notice.
+        // A triage decision edits the message. If it changes the status to anything but open, it
+        // also replies to the message, so that people notice.
         let (event, edited, replied_to) = match &outbox_entry.purpose {
             Purpose::Post => (NotificationEvent::Alert, None, None),
             Purpose::Repeat => (NotificationEvent::Alert, reference, None),

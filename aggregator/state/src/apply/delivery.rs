@@ -492,7 +492,7 @@ impl State {
             };
 
             // If the message that this notification refers to is no longer tracked, post the
-            // notification as a new message.
+            // notification as a new message, unless it's only an update.
             let message = self.conversations.message(&entry.receiver, entry.message);
             if message.is_none() && !entry.is_update() {
                 entry.purpose = Purpose::Post;

@@ -86,9 +86,9 @@ pub struct State {
 
     // Delivery.
     pub(super) conversations: Conversations,
-    /// How many times a silence has canceled findings that a notification included only as a count.
-    /// Those findings can't be identified, so incrementing this counter invalidates the
-    /// notification log entries of all counted findings.
+    /// How many times a silence has canceled findings that a pending notification included only as
+    /// a count. Those findings can't be identified, so incrementing this counter makes every
+    /// finding that was included only as a count eligible to be sent again.
     cancellations: u32,
     pub(super) outbox: Outbox,
     pub(super) dead_letters: DeadLetters,
@@ -293,7 +293,8 @@ impl State {
         counts
     }
 
-    /// Returns the senders that exceeded their incident quota in the last hour.
+    /// Returns the senders whose alerts went to an overflow incident in the last hour, because they
+    /// exceeded their quota or the per-rule finding limit.
     pub fn overflowing_senders(&self, now: UnixMillis) -> impl Iterator<Item = &Sender> {
         self.incidents.overflowing_senders(now)
     }

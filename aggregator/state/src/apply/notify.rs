@@ -358,8 +358,9 @@ impl State {
         quotas.charge(&entry.quota_owner(), entry.bytes() + extra_bytes);
     }
 
-    /// Records that the receiver was notified about the finding's first `number` alerts. Later
-    /// alerts are duplicates for the next `dedup_ms`.
+    /// Records that the receiver was notified about the finding's alerts up to and including
+    /// `position`. For the next `dedup_ms`, later alerts are duplicates unless they have a higher
+    /// priority.
     fn log_notification(
         &mut self,
         triaged: &TriagedAlert<'_>,

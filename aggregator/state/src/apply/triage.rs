@@ -118,7 +118,7 @@ impl State {
         Change::new(action, ids.join(", "), origins.join("; "), after)
     }
 
-    /// Resolves a component's incident in response to a recovery alert.
+    /// Resolves a component's ongoing incident in response to a recovery alert.
     pub(super) fn resolve_recovered(&mut self, alert: &StoredAlert, effects: &mut Vec<Effect>) {
         let now = self.now;
         let ongoing = self.incidents.ongoing(alert.origin.key, now);

@@ -80,7 +80,7 @@ impl ConfigVersions {
         self.file_digests.get(&member_id).copied()
     }
 
-    /// Returns whether a member's file differs from the current version.
+    /// Returns whether a member's file has shared sections that differ from the current version.
     pub fn is_outdated(&self, member_id: u64) -> bool {
         let current = self.current().map(|version| version.digest);
         let digest = self

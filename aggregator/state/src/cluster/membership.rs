@@ -27,8 +27,8 @@ pub struct Membership {
     members: BTreeSet<u64>,
     removed: BTreeSet<u64>,
     joining: BTreeMap<u64, JoiningMember>,
-    /// The clusters that this one was restored or recovered from. Any of their members that are
-    /// still running must shut down.
+    /// The clusters that this one was restored or recovered from. Any member that's still running
+    /// in one of those clusters must shut down.
     ancestors: Vec<Uuid>,
     /// The storage and wire format version, or 0 until the cluster has an ID.
     format: u32,

@@ -63,7 +63,7 @@ fn variants<T: DeserializeOwned>() -> Vec<T> {
         .1
 }
 
-/// Returns commands that populate every collection in the state, followed by one of each variant.
+/// Returns commands that populate the state's collections, followed by one command of each variant.
 fn commands() -> Vec<Command> {
     // This uses the script syntax from `crate::tests`. The details don't matter as long as no
     // collection ends up empty.

@@ -3,9 +3,10 @@
 //! Senders of the same kind share a *pool* of space in the table. The kinds are kept separate
 //! because HTTP input clients can use any number of addresses and could otherwise starve agents.
 //!
-//! A sender can add to a table as long as its usage is less than the free space left in its pool.
-//! One flooding sender gets half of the pool and two get a third each, which leaves room for new
-//! senders. One sender's entries are never evicted to make room for another's.
+//! A sender can add to a table as long as its usage is less than both the per-sender limit and the
+//! free space left in its pool. One flooding sender gets up to half of the pool, and two that flood
+//! at the same rate get up to a third each. This leaves room for new senders. One sender's entries
+//! are never evicted to make room for another's.
 
 use std::collections::BTreeMap;
 

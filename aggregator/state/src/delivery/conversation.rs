@@ -84,8 +84,8 @@ pub(crate) struct Conversation {
     /// The message that later findings follow up on.
     pub(crate) lead: Option<MessageKey>,
     /// The most recent notification with findings. Waiting findings are held until it's delivered,
-    /// so a reply never arrives before its parent, and an unavailable receiver has only one pending
-    /// notification per subject.
+    /// unless they have a higher priority. This keeps replies from arriving before their parent,
+    /// and keeps notifications about one subject from piling up for an unavailable receiver.
     pub(crate) last_notification: Option<NotificationId>,
 }
 

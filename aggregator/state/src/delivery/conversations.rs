@@ -166,8 +166,9 @@ impl Conversations {
         now.since_ms(self.swept_at) >= interval_ms
     }
 
-    /// Removes obsolete conversations and messages, and recomputes quota usage. Returns the number
-    /// of messages that were evicted while still updatable.
+    /// Removes obsolete conversations and messages, and recomputes quota usage. Then evicts
+    /// messages from senders that are near their quota. Returns the number of evicted messages that
+    /// were still open and updatable.
     pub(crate) fn sweep(&mut self, outbox: &Outbox, incidents: &Incidents, now: UnixMillis) -> u64 {
         self.swept_at = now;
 
@@ -275,8 +276,8 @@ impl Receiver {
     }
 }
 
-/// Returns a message's quota cost. An undelivered message shares its digest with its notification,
-/// which is charged for the digest instead.
+/// Returns a message's quota cost. The cost of an undelivered message excludes its digest, because
+/// the pending notification shares the digest and is already charged for it.
 fn message_bytes(message: &Message) -> usize {
     let digest_bytes = if message.is_delivered {
         message.digest.bytes()

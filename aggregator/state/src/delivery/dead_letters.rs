@@ -35,8 +35,8 @@ pub(crate) struct DeadLetter {
 
 impl DeadLetter {
     /// Dead letters created by a restore are exempt from the limits, because a restore dead-letters
-    /// the whole outbox, which can be larger. They're kept until an operator resends or discards
-    /// them.
+    /// the whole outbox, which may exceed them. These dead letters are kept until an operator
+    /// resends or discards them.
     fn is_evictable(&self) -> bool {
         self.reason != FailureReason::Restored
     }

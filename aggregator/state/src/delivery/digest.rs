@@ -380,8 +380,9 @@ impl Digest {
     }
 
     /// Recomputes the priority and the incidents after a removal. Keeps the old priority if any
-    /// findings overflowed, and the old incidents if any findings are unnamed, because those
-    /// details weren't stored.
+    /// findings overflowed, because their priorities weren't stored. Likewise, keeps the old
+    /// incidents if any findings are unnamed, because it's unknown which incidents those findings
+    /// belong to.
     fn recompute(&mut self) {
         let priorities = self.named().map(|entry| entry.priority);
         let most_severe = priorities

@@ -196,7 +196,7 @@ impl Outbox {
         }
     }
 
-    /// Returns the receiver's pending entries that are due, most severe first.
+    /// Returns the receiver's pending entries that are due and not blocked, most severe first.
     pub(crate) fn due<'a>(
         &'a self,
         receiver: &'a Text,

@@ -2,8 +2,8 @@
 //! agent's spool) and lane (a priority class within the spool).
 //!
 //! An agent generates a new spool ID at startup, so alert IDs are reused only if a machine is
-//! cloned or reverted along with its memory. Timestamps distinguish ID reuse from a retransmission,
-//! which has the same timestamps as the stored alerts.
+//! cloned or reverted along with its memory. Timestamps distinguish ID reuse from retransmission: a
+//! retransmitted alert has the same timestamp as the stored one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

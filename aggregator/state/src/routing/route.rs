@@ -33,7 +33,7 @@ pub struct Route {
     pub mute_time_intervals: Vec<Arc<TimeInterval>>,
     /// The receiver for alerts that no child matches.
     pub receiver: Text,
-    /// How findings are grouped, or `None` if each finding gets its own notification.
+    /// How findings are grouped, or `None` to use the receiver's default grouping.
     pub group_by: Option<GroupBy>,
     /// Whether the receiver is read by people, who get one thread per incident group.
     pub is_for_people: bool,
@@ -82,7 +82,7 @@ pub enum RouteResult {
 }
 
 impl Route {
-    /// Creates a root route that sends each finding to `receiver`.
+    /// Creates a root route without `group_by`. Alerts that no child matches go to `receiver`.
     pub fn root(receiver: Text, children: Vec<Self>) -> Self {
         Self {
             matchers: Vec::new(),

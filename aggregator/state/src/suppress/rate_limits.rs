@@ -55,8 +55,8 @@ pub(crate) enum BucketKind {
     Regular,
     /// The reserve, which is used only after the regular limit is exhausted.
     Reserve,
-    /// Drained by every notification about the resource. The resource can't use the reserve until
-    /// this bucket has refilled.
+    /// Drained by every notification about the resource that's below critical priority. Such
+    /// notifications can't use the reserve until this bucket has refilled.
     Recent,
     /// Like `Recent`, but for critical alerts, so that a less severe alert can't lock a critical
     /// one out of the reserve.
@@ -179,8 +179,8 @@ impl RateLimits {
             });
         };
 
-        // Also drain the resource's `Recent` bucket, which locks it out of the reserve until the
-        // bucket refills.
+        // Also drain the resource's `Recent` or `RecentCritical` bucket. This locks the resource
+        // out of the reserve until the bucket refills.
         let drained = (
             charges.recent.bucket,
             microseconds(now).saturating_add(size_us),

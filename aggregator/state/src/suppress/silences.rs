@@ -140,7 +140,7 @@ struct Labels<'a> {
     rule: &'a str,
     hostname: &'a str,
     priority: Priority,
-    /// The encoded alert; empty if only the other labels are known.
+    /// The encoded alert; empty if only the rule, hostname and priority are known.
     body: &'a [u8],
     /// Decoded lazily, at most once for all silences.
     decoded: OnceCell<Option<Alert>>,

@@ -8,8 +8,8 @@ use super::*;
 const HOUR_MS: u64 = 3_600_000;
 
 /// Like [`super::check`], but compares the resulting notifications. All due notifications are
-/// delivered after each line, unless it ends with `!`. The `incidents` command prints all
-/// incidents.
+/// delivered after each line that doesn't end with `!`. The `incidents` command prints the
+/// [listed](crate::Incident::is_listed) incidents.
 ///
 /// Each receiver's messages are numbered `#1`, `#2` and so on, in order of first use.
 #[track_caller]

@@ -46,10 +46,10 @@ const LEADER: Owner = Owner {
 };
 const CLAIM_TIMEOUT_MS: u64 = 8_000;
 
-/// Runs a script and compares its output, in which each command is followed by its indented
-/// results.
+/// Runs a script and compares its output with `expected`. In the output, each command is followed
+/// by its indented results.
 ///
-/// Each line is a time in seconds followed by a command:
+/// Each line of the script is a time in seconds followed by a command:
 ///
 /// - `admit NODE GENERATION FIRST ITEM...` submits a batch starting at sequence `FIRST`, and
 ///   `direct ITEM...` submits one without a spool. An item is an [`alert`] with an optional

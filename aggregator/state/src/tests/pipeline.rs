@@ -159,8 +159,8 @@ fn dropped_alerts_are_counted_once_when_an_ack_is_lost() {
 
 #[test]
 fn duplicates_within_the_window_are_only_counted() {
-    // The first alert opens a 300s deduplication window. The alerts at 10s and 299s are duplicates,
-    // and the one at 300s triggers another notification.
+    // The first alert opens a 300s deduplication window. The alerts at 10s and 299s are duplicates.
+    // The one at 300s isn't, so it's sent once the pending notification completes.
     check(
         "
         0s admit web-1 1 1 shell
@@ -704,7 +704,7 @@ fn notification_is_the_same_on_every_attempt_and_member() {
         second
     );
 
-    // The notification's `key` is stable across attempts. Only the attempt number, the
+    // The notification's `key` is stable across attempts, while the attempt number, the
     // `possible_duplicate` flag and the duplicate count change.
     assert_eq!(first.key, second.key);
     assert_eq!((first.attempt, first.possible_duplicate), (1, false));

@@ -286,7 +286,7 @@ proptest! {
                     later.unblock_dependents(&queued, &mut Vec::new());
                 }
             }
-            // A silence that starts in the meantime cancels the notification.
+            // A matching silence that starts in the meantime cancels the notification.
             let is_canceled = later.silences().any(|silence| {
                 silence.starts_at > now && silence.starts_at <= at && silence.matchers.all_match(&alert)
             });

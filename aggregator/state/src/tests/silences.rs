@@ -286,8 +286,8 @@ fn silences_are_limited_and_expired_ones_are_removed() {
 }
 
 /// The silence cancels everything except the in-flight notification to `pager`. The same findings
-/// recur at 21s, within the deduplication window, but are duplicates only for `pager`. All other
-/// receivers are notified.
+/// recur at 21s, within the deduplication window, but only `a` is a duplicate, and only for
+/// `pager`. All other receivers are notified.
 #[test]
 fn canceled_findings_notify_after_the_silence() {
     check(

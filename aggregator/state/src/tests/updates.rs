@@ -100,7 +100,7 @@ fn status_is_sent_to_receivers_that_can_update_their_message() {
     // A receiver that didn't return a message reference gets no status updates.
     check(&format!("{first}\n2s delivered 1/1\n3s acknowledge a"), "");
 
-    // With reference C1, a status update edits the message and replies to it.
+    // With reference C1, an acknowledgment edits the message and replies to it.
     let sent = format!("{first}\n2s sent 1/1 C1\n3s acknowledge a");
     check(&sent, &format!("2 {acknowledged} Some(\"C1\") x1 in C1"));
 

@@ -83,7 +83,8 @@ pub enum Decision {
     /// incident. The decision is rejected for all selected incidents if any of them has findings
     /// that the author hasn't seen.
     Resolve(Classification),
-    /// Undoes the acknowledgment or resolution.
+    /// Returns an acknowledged or closed incident to the open status, clearing its assignee and
+    /// classification.
     Reopen,
     /// Sets or clears the assignee without changing the status.
     Assign(Option<Text>),

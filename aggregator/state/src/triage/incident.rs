@@ -80,8 +80,9 @@ pub struct Incident {
     /// The senders that contributed alerts, limited to the first 32. A workload incident can have
     /// several.
     pub contributors: Vec<Contributor>,
-    /// Incremented whenever a finding of at least notice priority is added, escalates or reaches a
-    /// new location. Each decision carries the revision that its author saw.
+    /// Incremented whenever a finding of at least notice priority is added, escalates, reaches a
+    /// new location or is reported by a second sender. A decision can specify the revision that its
+    /// author saw.
     pub revision: u64,
 
     pub status: IncidentStatus,

@@ -35,7 +35,7 @@ const LIMITS: QuotaLimits = QuotaLimits {
     sender: 48 << 20,
 };
 
-/// A resolved or expired incident is kept this long after it was closed.
+/// A closed incident is kept this long after its last alert or log entry.
 const CLOSED_RETENTION_MS: u64 = 90 * DAY_MS;
 /// An incident can be evicted only after this long without alerts or decisions, so that a flood
 /// can't push out the attack that preceded it.
@@ -157,7 +157,7 @@ impl Incidents {
 
     /// If the sender is over its quota or the per-rule finding limit, returns a copy of the alert
     /// that is redirected to the sender's overflow incident. Returns `None` if there is room for
-    /// the original.
+    /// the original, or if it repeats a known occurrence and therefore needs no memory.
     pub(crate) fn redirect_to_overflow(
         &mut self,
         alert: &StoredAlert,

@@ -59,9 +59,9 @@ function workloadName(pod: string): string {
 }
 
 /**
- * Summarizes an alert as `command → file`, or `program → address` for a connection. The file is
- * omitted if it already appears in the command. Falls back to the alert's output if the alert has
- * neither a command nor a file.
+ * Summarizes an alert as `command → file`, or `program → address` for a connection. Returns only
+ * the command if it already contains the file or address. Falls back to the alert's output if the
+ * alert has no command, file or address.
  */
 export function describeActivity(alert: Alert | null | undefined): string {
   if (!alert) return "";

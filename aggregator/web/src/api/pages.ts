@@ -18,7 +18,10 @@ export interface Pages<T, P> extends Data<P> {
 }
 
 const PAGE_SIZE = 200;
-/** The number of recent rows fetched per poll. If all of them are new, they replace the list. */
+/**
+ * The number of recent rows fetched per poll. If all of them are new, `showNew` replaces the list
+ * with them.
+ */
 export const RECENT_ROWS = 50;
 const REFRESH_MS = 10_000;
 const FOLLOW_REFRESH_MS = 1_000;
@@ -33,7 +36,8 @@ interface List<T> {
 
 /**
  * Loads a paginated list and polls for its newest rows. `path` must include a query string. New
- * rows appear immediately if `isFollowing` is set, and are held in `newRows` otherwise.
+ * rows appear immediately if `isFollowing` is set or the list is empty, and are held in `newRows`
+ * otherwise.
  */
 export function usePages<T, P extends Page>(
   path: string,

@@ -41,7 +41,10 @@ export function Facets() {
   );
 }
 
-/** Picks the best filters: fields that appear in the most alerts and have multiple values. */
+/**
+ * Picks the best filters: the fields whose top values cover the most alerts. Fields with only one
+ * value are skipped.
+ */
 function topFacets({ facets, alerts }: FacetsType): Facet[] {
   const coverage = (facet: Facet) =>
     facet.values.reduce((sum, value) => sum + value.alerts, 0) / Math.max(1, alerts);

@@ -35,8 +35,8 @@ function healthBadge(components: Status["components"]) {
 }
 
 /**
- * Returns whether a component is a receiver. Its name is `receiver/NAME`, or just `receiver` for
- * users with a scope.
+ * Returns whether a component is a receiver. These components are named `receiver/NAME`, or just
+ * `receiver` if the current user has a scope.
  */
 const isReceiver = ({ name }: Status["components"][number]) => name.split("/")[0] === "receiver";
 

@@ -110,7 +110,8 @@ export function List<T>(props: Props<T>) {
 
   // Returns the handler for a key that moves the cursor.
   const step = (delta: number) => () => {
-    // If focus is outside the list, the first keystroke only focuses the current row.
+    // If no row is open and focus is outside the list, the first keystroke only focuses the current
+    // row.
     const isEntering = !openKey && !box.current?.contains(document.activeElement);
     moveTo(isEntering ? current : current + delta);
   };

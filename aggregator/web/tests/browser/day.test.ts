@@ -20,7 +20,10 @@ import {
   tiercelctl,
 } from "./session";
 
-/** The hosts where the attacks start. The miner's is skipped, because tests use its workload. */
+/**
+ * The hosts where the attacks start. The miner's host is skipped, because the tests identify that
+ * attack by its workload.
+ */
 const [web, app, , quietHost]: string[] = JSON.parse(process.env.TIERCEL_DAY ?? "").attacked;
 
 let browser: Browser;

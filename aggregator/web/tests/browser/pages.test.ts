@@ -314,8 +314,8 @@ test("shows agent trends and exports the agent list", async () => {
 test("an admin can see per-member agent counts and add a member", async () => {
   const admin = await openPage(browser);
   await logIn(admin, "operator");
-  // Match the link by prefix. It gets a badge if a component is degraded, as the disk can be on a
-  // busy machine.
+  // Match the link by prefix, because it gets a badge if a component is degraded. On a busy
+  // machine, the disk may be reported as degraded.
   await admin
     .getByRole("navigation", { name: "Pages" })
     .getByRole("link", { name: /^Cluster/ })

@@ -26,7 +26,8 @@ fn details(status: &Status) -> Vec<String> {
     lines
 }
 
-/// The first label-value pair serves as the table header.
+/// Builds a table of label-value pairs that describe the connected member. The first pair serves as
+/// the table header.
 fn connected_member(status: &Status) -> Table {
     let applied = optional(status.applied_index);
     let last_index = optional(status.last_log_index);

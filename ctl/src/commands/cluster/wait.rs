@@ -105,7 +105,7 @@ mod tests {
             ..Default::default()
         };
 
-        // The cases differ only in member 3's state.
+        // The reports differ only in member 3's state.
         let report = |third| HealthReport {
             members: vec![member(1, 5_000), third],
             ..Default::default()

@@ -118,7 +118,8 @@ impl DecisionArguments {
     }
 }
 
-/// Fetches the incidents in `group` that `action` currently applies to.
+/// Fetches the incidents in `group` that `action` currently applies to. Never includes resolved or
+/// expired incidents.
 async fn fetch_group_incidents(
     client: &Client,
     group: &str,

@@ -186,9 +186,9 @@ fn inherit_options(existing: &Value, mut receiver: Value) -> Value {
 
 /// Adds a route without diverting alerts from any other receiver.
 ///
-/// A route handles only the alerts that none of its children match, so the new route can be added
-/// under the root only if the root's last child is a catch-all. Otherwise the old root becomes the
-/// catch-all child of a new root.
+/// A route handles only the alerts that none of its children match, so a new child could take
+/// alerts away from the root's receiver. That can't happen if the root's last child is a catch-all.
+/// If it isn't, the old root first becomes the catch-all child of a new root.
 fn add_route(root: &mut Value, receiver: &str, priority: &str) {
     let last_child = root["routes"].as_array().and_then(|routes| routes.last());
     if !last_child.is_some_and(is_catch_all) {

@@ -168,7 +168,8 @@ pub(super) async fn push(
     Ok(())
 }
 
-/// Lists the bundles and warns about any agents where a bundle failed.
+/// Lists the bundles and warns about any agents where a bundle failed, unless that bundle has been
+/// rolled back.
 pub(super) async fn status(client: &Client, output: &mut Output) -> anyhow::Result<()> {
     let bundles = fetch_bundles(client).await?;
     output.list(&bundles, table, "no rule bundles")?;

@@ -144,7 +144,8 @@ impl<'a> CompiledRequirement<'a> {
         })
     }
 
-    /// Returns whether no value can match both requirements.
+    /// Returns whether no value can match both requirements. `self.allowed_values` must not be
+    /// empty.
     fn excludes(&self, other: &Self) -> bool {
         self.field == other.field && !self.allowed_values.iter().any(|value| other.allows(value))
     }

@@ -24,7 +24,8 @@ use crate::kernel_filter::{
 /// The syscall return value for the highest Linux errno, `EHWPOISON`.
 const ERRNO_MIN: i64 = -133;
 
-/// The length at which a literal part of a glob pattern is selective enough to filter on.
+/// The length at which a literal part of a glob pattern counts as selective. Shorter literals are
+/// used only if the pattern has none this long.
 const LITERAL_BYTES_MIN: usize = 4;
 
 /// Parameters that contain a path.

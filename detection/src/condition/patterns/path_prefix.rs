@@ -6,8 +6,8 @@ use rustc_hash::FxHashMap;
 
 use super::glob::Glob;
 
-/// A trie of path components, which may be globs. Lookup cost depends on the path length, not on
-/// the number of listed paths.
+/// A trie of path components, which may be globs. Unless there are globs, lookup cost depends on
+/// the path length, not on the number of listed paths.
 #[derive(Debug, Clone)]
 pub(crate) struct PrefixSet {
     /// The first node is the root.

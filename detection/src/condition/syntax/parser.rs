@@ -314,7 +314,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a search term: either a check such as `proc.name = sh`, or free text that the alert
-    /// must contain. Quoted strings are free text, as are words that aren't known fields and aren't
+    /// must contain. Quoted strings are free text. So is any word that is neither a known field nor
     /// followed by an operator.
     fn search_term(&mut self) -> Result<Expression, ParseError> {
         let offset = self.scanner.offset();

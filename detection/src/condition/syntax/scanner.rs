@@ -58,13 +58,13 @@ impl<'a> Scanner<'a> {
         self.rest().chars().next()
     }
 
-    /// Consumes a macro name.
+    /// Consumes an identifier, such as a macro name.
     pub(crate) fn identifier(&mut self) -> Option<&'a str> {
         let length = identifier_length(self.rest())?;
         Some(self.advance(length))
     }
 
-    /// Consumes a field name: at least two identifiers separated by dots.
+    /// Consumes a field name: at least two parts separated by dots.
     pub(crate) fn field_name(&mut self) -> Option<&'a str> {
         let rest = self.rest();
         let mut length = identifier_length(rest)?;

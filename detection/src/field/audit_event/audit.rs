@@ -14,7 +14,8 @@ enum FieldSource {
     /// The items in the array at a path.
     Items(&'static [&'static str]),
     /// `Each(path, inner)` collects the value at `inner` from each item in the array at `path`. If
-    /// the field has an index argument, only that item is used. Nested arrays are flattened.
+    /// the field has an index argument, only the item at that index is used. Nested arrays are
+    /// flattened.
     Each(&'static [&'static str], &'static [&'static str]),
     /// Needs more than a path lookup. See [`computed_value`].
     Computed,

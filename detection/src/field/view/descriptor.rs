@@ -154,7 +154,8 @@ fn is_server(socket: &Socket) -> bool {
         .unwrap_or(socket.role == Role::Server)
 }
 
-/// Returns the distinct types of all open descriptors, or the type of the given descriptor.
+/// Returns the distinct types of the process's open descriptors, or the type of the descriptor that
+/// `argument` selects.
 fn types<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     if !view.schema().has_fd {
         return None;

@@ -148,7 +148,7 @@ fn async_event_name(view: EventView<'_>) -> Option<&str> {
 }
 
 /// Casts a number to the signedness that the rule was compiled for, since a parameter's type can
-/// vary by event.
+/// vary by event type.
 fn cast_to(value: Value<'_>, kind: Option<FieldType>) -> Value<'_> {
     match (kind, value) {
         (Some(FieldType::Signed), Value::Unsigned(number)) => Value::Signed(number.cast_signed()),

@@ -29,7 +29,7 @@ pub(super) fn process_value(view: EventView<'_>, id: FieldId) -> Option<Value<'_
             fd_count(event)?,
             resources()?.fd_limit,
         ))),
-        // Memory usage is only reported for the main thread.
+        // The `thread.*` memory fields are 0 for all but the main thread.
         FieldId::ThreadVmsize | FieldId::ThreadVmrss if !is_main_thread(event) => {
             Some(Value::Unsigned(0))
         }
@@ -92,7 +92,8 @@ fn thread_count(event: &Event) -> Option<u64> {
     Some(host(event)?.resources(event)?.threads)
 }
 
-/// Returns the distinct types of all open descriptors, or the type of the given descriptor.
+/// Returns the distinct types of the process's open descriptors, or the type of the descriptor that
+/// `argument` selects.
 pub(super) fn descriptor_kinds<'a>(view: EventView<'_>, argument: &Argument) -> Option<Value<'a>> {
     let event = view.event;
     let to_value = |kind: FdKind| Value::text(kind.name());
@@ -139,7 +140,8 @@ fn inherited_if_exited(event: &Event) -> &[(u16, FdKind)] {
 }
 
 /// Returns the distinct types among the captured standard streams, the currently open descriptors
-/// and the event's descriptor.
+/// and the event's descriptor. If the open descriptors can't be read, uses the ones inherited at
+/// exec time instead.
 fn open_kinds(event: &Event) -> Vec<FdKind> {
     let stdio = event
         .process
@@ -217,8 +219,8 @@ fn observed_name(event: &Event, id: FieldId) -> Option<&Text> {
     (Some(field_endpoint(socket, id)?) == socket.remote).then_some(name)
 }
 
-/// The agent resolves the hostnames that appear in rules. Returns the ones that resolved to the
-/// endpoint's address.
+/// Returns the hostnames that appear in rules and that the agent has resolved to the endpoint's
+/// address.
 fn resolved_names(event: &Event, id: FieldId) -> Option<std::sync::Arc<[Text]>> {
     let socket = event.fd.as_ref()?.socket.as_ref()?;
     host(event)?.hostnames_for(field_endpoint(socket, id)?.address)

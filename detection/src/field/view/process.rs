@@ -464,9 +464,11 @@ fn leader_text<'a>(
     Value::text(leader(view, group).map(text).unwrap_or_default())
 }
 
-/// Returns the group leader, which is the process whose host PID equals the group ID. Inside a PID
-/// namespace, or if the leader has exited, walks up the ancestors while they are in the same group
-/// and returns the last one.
+/// Returns the leader of the process's session or process group.
+///
+/// Falco captures include the leader. For other events, this searches the process and its ancestors
+/// for a host PID that equals the group ID. If there is none, or if the group ID is local to a PID
+/// namespace, it walks up the ancestors while they are in the same group and returns the last one.
 fn leader(view: EventView<'_>, group: GroupKind) -> Option<&Process> {
     if let Some(details) = view.capture_details() {
         return details.leaders[group as usize].as_deref();

@@ -180,7 +180,7 @@ fn resources_and_descriptors_are_read_from_the_host() {
         true,
     );
 
-    // Memory usage is only reported for the main thread.
+    // The `thread.*` memory fields are 0 for all but the main thread.
     check(&event, "thread.vmsize = 3000", true);
     let worker = Event {
         thread_id: 10,

@@ -74,8 +74,8 @@ impl CorrelationItem {
             self.within = decode_within(node)?;
         }
 
-        // Skip step validation if only `within` changes. It would fail spuriously for a Sigma
-        // correlation, which has no steps until all files are read.
+        // Skip step validation unless `ordered`, `by` or `steps` changes. Validation would fail
+        // spuriously for a Sigma correlation, which has no steps until all files are read.
         let changes_only_within = KEYS
             .iter()
             .all(|key| *key == "within" || item.get(key).is_none());

@@ -454,8 +454,8 @@ impl MergedItems {
     }
 }
 
-/// Fails if `item` sets a correlation key such as `steps` on a plain rule, or `condition` on a
-/// correlation.
+/// Fails if `item` is a `correlation` item that sets a key such as `steps` on a plain rule, or if
+/// it sets `condition` on a correlation.
 fn reject_inapplicable_keys(
     existing: &RuleItem,
     item: &Node,
@@ -511,7 +511,8 @@ fn with_override_hint(error: ItemError, item: &Node, rule_exists: bool) -> ItemE
         return error;
     }
 
-    // Suggest an `override` entry for each of the item's keys, unless the error already has a hint.
+    // Suggest an `override` entry for each of the item's overridable keys, unless the error already
+    // has a hint.
     let entries = RULE_REPLACEABLE
         .into_iter()
         .chain(correlation::KEYS)

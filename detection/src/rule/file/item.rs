@@ -121,7 +121,7 @@ impl RuleItem {
             .collect()
     }
 
-    /// Returns `condition` with `and not (...)` appended for each of the rule's exceptions.
+    /// Returns `condition` with `and not (...)` appended for each exception that has values.
     pub(crate) fn with_exceptions(&self, condition: &SourceText) -> SourceText {
         let mut condition = condition.clone();
         let exceptions: Vec<_> = self

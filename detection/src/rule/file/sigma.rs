@@ -108,7 +108,7 @@ impl MergedItems {
             ));
         }
 
-        // Add a placeholder without steps. They are filled in later because the correlation may
+        // For a correlation, add a placeholder. Its steps are filled in later because it may
         // reference rules in files that aren't loaded yet.
         if document.get("correlation").is_some() {
             let (condition, output) = (String::new(), "");
@@ -329,8 +329,9 @@ impl MergedItems {
         Ok(Some(rules))
     }
 
-    /// Stores a decoded correlation in the placeholder item at `index`, and adds the authors and
-    /// output of the referenced rules. Overrides from later files are preserved.
+    /// Stores a decoded correlation in the placeholder item at `index`, and adds the authors of the
+    /// referenced rules and the default output for the last rule's category. Overrides from later
+    /// files are preserved.
     fn complete_correlation(
         &mut self,
         index: usize,

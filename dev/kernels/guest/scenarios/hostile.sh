@@ -1,6 +1,6 @@
 # With 50 busy loops opening files on one CPU, the agent may drop events. It must report every drop
-# and never corrupt or duplicate an alert. With a perf event, drops occur only in the brief windows
-# when the agent itself is preempted during a map lookup.
+# and never corrupt or duplicate an alert. If it hooks syscalls with a perf event, drops occur only
+# in the brief windows when the agent itself is preempted during a map lookup.
 
 readonly opens=200
 
@@ -20,7 +20,8 @@ open_and_check_drops() { # open_and_check_drops RUN LOOPS
   ! allows_perf_events || check "run $1: at least 90% of opens trigger an alert" test "$missing" -le $((opens / 10))
 }
 
-# The kernel skips the perf event program during map lookups, so the standby programs must run it.
+# The kernel skips the perf event program during map lookups, so the agent's standby programs must
+# tail-call it. See docs/decisions/0021-standby-programs.md.
 open_during_map_lookups() {
   local skips_before
   # Wait for the skipped-run metric, which the agent updates only periodically.

@@ -19,8 +19,7 @@ response:
 END
 }
 
-# Unless a check fails, these helpers don't execute any programs, which the runaway policy would
-# kill.
+# The runaway policy kills new programs, so these helpers use only builtins unless a check fails.
 has_record() { [[ $(<"$results.alerts") == *$1* ]]; } # has_record PATTERN
 
 check_record() { # check_record PATTERN

@@ -179,7 +179,8 @@ impl Document {
     /// Finds the entry that caused an error in the mapping at `key`.
     ///
     /// For a type with `flatten`, serde blames the entire mapping when one value has the wrong
-    /// type. To find that value, this method hides one key at a time until the error disappears.
+    /// type. To find that value, this method hides each key in turn and checks whether the error
+    /// disappears.
     fn find_invalid_flattened_key<T: DeserializeOwned>(
         &mut self,
         section: &Section,

@@ -77,8 +77,8 @@ impl<'a> Tail<'a> {
             return None;
         }
 
-        // Name files that have no path the way `/proc/PID/fd` does, such as `pipe:[4711]` for a
-        // pipe. `FILE_ROOTLESS` marks a file that isn't part of any directory tree, such as a
+        // Files without a path get names in the style of `/proc/PID/fd`, such as `pipe:[4711]` for
+        // a pipe. `FILE_ROOTLESS` marks a file that isn't part of any directory tree, such as a
         // memfd.
         let rootless = file.flags & abi::FILE_ROOTLESS != 0;
         let path = match pseudo_prefix(file.filesystem_magic) {

@@ -25,7 +25,8 @@ pub(super) struct BpfMaps {
     cgroup_counters: HashMap<MapData, u64, MapValue<CgroupAccount>>,
     pub(super) filters: FilterMaps,
     cgroup_paths: CgroupPaths,
-    /// The latest report. Per-cgroup counters are reread only when the totals change.
+    /// The latest report. Its per-cgroup counts are reused until the total number of undelivered
+    /// events changes.
     last_report: DropReport,
 }
 

@@ -38,7 +38,8 @@ impl CgroupPaths {
         }
     }
 
-    /// Resolves all uncached cgroups in a single search. Deleted cgroups are cached without a path.
+    /// Resolves the uncached cgroups among `ids` in a single search. Cgroups that aren't found,
+    /// such as deleted ones, are cached without a path.
     pub(super) fn resolve(&mut self, ids: impl IntoIterator<Item = u64>) {
         let ids = BTreeSet::from_iter(ids);
         let missing: Vec<u64> = ids

@@ -20,9 +20,10 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The syscall filter maps.
 ///
-/// The maps are double-buffered, so active filters are never modified. New filters go into the
-/// unused half, and each syscall switches over when its entry in the `calls` map is written. As a
-/// result, a reload never loses a syscall that both the old and the new rules can match.
+/// `filters` and `trigrams` are double-buffered, so active filters are never modified. New filters
+/// go into the unused half, and each syscall switches over when its entry in the `calls` map is
+/// written. As a result, a reload never loses a syscall that both the old and the new rules can
+/// match.
 pub(super) struct FilterMaps {
     filters: Array<MapData, MapValue<ValueFilter>>,
     trigrams: Array<MapData, MapValue<PathTrigrams>>,

@@ -360,8 +360,8 @@ impl Slot {
     ) {
         let program = self.program;
 
-        // Loading is slow, so load the standbys before attaching the main program. Any run skipped
-        // before the standbys are attached is lost.
+        // Any run that the kernel skips before the standbys are attached is lost. Loading is slow,
+        // so keep that window short by loading the standbys before attaching the main program.
         let loaded_standbys = program
             .needs_standbys(preemptible)
             .then(|| standby::load(object, program.typed, program.tracepoint, btf));
@@ -594,8 +594,8 @@ impl Hooks {
         }
     }
 
-    /// Reattaches hooks that another process detached. The DNS hook can only be marked as failed,
-    /// because the agent has dropped the required capability.
+    /// Reattaches hooks that another process detached. A detached DNS hook is marked as failed
+    /// instead, because the agent has dropped the capability needed to reattach it.
     pub(super) fn restore(&mut self) -> io::Result<Vec<Repair>> {
         let attached = BpfObjects::read()?.attached_programs;
         let mut repairs = Vec::new();

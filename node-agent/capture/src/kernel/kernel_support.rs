@@ -97,8 +97,8 @@ pub(super) fn is_permission_error(error: &EbpfError) -> bool {
     false
 }
 
-/// Shortens an error to one line. If the error includes a verifier log, this keeps only the last
-/// line before the statistics, which gives the reason for the rejection.
+/// Shortens an error to one line. A verifier log is reduced to its last line before the statistics,
+/// because that line gives the reason for the rejection.
 pub(super) fn summarize_error(error: &ProgramError) -> String {
     let text = error.to_string();
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());

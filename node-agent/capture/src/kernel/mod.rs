@@ -325,7 +325,8 @@ impl KernelSource {
     }
 
     /// Marks processes that belong to a container but run in the host's namespaces, so that
-    /// container rules apply to them. The BPF programs mark their descendants.
+    /// container rules apply to them. The BPF programs extend the mark to the descendants of these
+    /// processes.
     ///
     /// # Errors
     /// Fails if the map cannot be written.

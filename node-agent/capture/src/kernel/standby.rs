@@ -31,8 +31,9 @@ impl Preemptible {
     /// Linux 7.0 and 7.2. If detection misses a preemptible kernel, its skipped runs still count as
     /// dropped events.
     pub(super) fn detect(btf: &Btf) -> Self {
-        // Since 7.0, tracepoints are protected by SRCU. Kernels through 6.12 use the same variable
-        // for another purpose, but don't have `bpf_local_irq_save`.
+        // Since 7.0, tracepoints are protected by SRCU. `tracepoint_srcu_srcu_data` alone doesn't
+        // prove this, because kernels through 6.12 use that variable for another purpose. Those
+        // kernels don't have `bpf_local_irq_save`.
         let uses_srcu = has_type(btf, "tracepoint_srcu_srcu_data", BtfKind::Var)
             && has_type(btf, "bpf_local_irq_save", BtfKind::Func);
         // Since 7.2, syscall tracepoint programs may sleep.

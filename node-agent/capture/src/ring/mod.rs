@@ -18,7 +18,7 @@ use super::{KernelEvent, Progress, ReadResult, decode};
 const RECORDS_PER_BUFFER_MAX: usize = 4096;
 
 /// Maximum number of events to buffer in memory while the detection thread is busy. This is half
-/// the number of critical events that its queue can hold.
+/// the number of critical events that the detection queue can hold.
 const BUFFERED_EVENTS_MAX: usize = 32_768;
 
 /// How long [`Merge`] holds events back in case older ones are still in flight. A BPF program takes

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-/// The interval under load, which determines event latency.
+/// The interval under load. It determines event latency.
 const BUSY: Duration = Duration::from_millis(1);
 /// The interval on an idle host: 100 wakeups per second. The first event wakes the reader
 /// immediately.
 const IDLE: Duration = Duration::from_millis(10);
 
-/// The time between ring buffer reads. It doubles after each empty read and resets when an event
-/// arrives.
+/// The time between ring buffer reads. It doubles after each empty read, up to [`IDLE`], and resets
+/// when an event arrives.
 #[derive(Debug)]
 pub(crate) struct PollInterval(Duration);
 

@@ -32,8 +32,8 @@ pub(crate) struct Call {
     pub(super) socketcall: u16,
     /// The io_uring opcodes with the same effect (`enum io_uring_op`).
     pub(super) io_uring_opcodes: &'static [u8],
-    /// Whether the call changes process state, in which case it is captured even if no rule needs
-    /// it.
+    /// Whether the call changes process state. As long as any syscall is captured, these calls are
+    /// captured too, even if no rule needs them.
     pub(super) changes_state: bool,
     pub(super) plan: CallPlan,
 }
@@ -188,9 +188,10 @@ const fn call(
     let mut plan = builder.0;
     plan.number = number;
 
-    // If a call has a path but no file descriptor, the path is read from user memory, where another
-    // thread can change it. Comparing the path at entry and exit detects such a change. For other
-    // calls, the kernel provides the resolved file.
+    // If a `HANDLER_PATH` call has a path but no file descriptor, its record relies on the path in
+    // user memory, where another thread can change it. Comparing the path at entry and exit detects
+    // such a change. For opens and for calls with a file descriptor, the kernel provides the
+    // resolved file.
     if plan.handler == abi::HANDLER_PATH && plan.first_path != NO_ARG && plan.fd == NO_ARG {
         plan.flags |= abi::PLAN_COMPARE_PATHS;
     }
@@ -271,8 +272,9 @@ impl Call {
     }
 }
 
-/// All system calls that can be captured, sorted by number. The pairs are the numbers for x86-64
-/// and arm64 (`unistd_64.h`), and for i386 and 32-bit Arm (`unistd_32.h`, `unistd-eabi.h`).
+/// All system calls that can be captured, sorted by x86-64 number. In each entry, the first pair
+/// holds the numbers for x86-64 and arm64 (`unistd_64.h`), and the second holds those for i386 and
+/// 32-bit Arm (`unistd_32.h`, `unistd-eabi.h`).
 pub(super) static CALLS: &[Call] = &[
     call(
         [2, ABSENT],

@@ -246,8 +246,8 @@ impl RequiredSyscalls {
     }
 }
 
-/// Returns whether any rule reads the process environment. It is captured only on demand because it
-/// adds up to 4 KiB to each exec event.
+/// Returns whether any rule reads the process environment. The environment is captured only on
+/// demand because it adds up to 4 KiB to each exec event.
 pub fn reads_environment(rules: &RuleSet) -> bool {
     let has_argument = |text: &str| text.contains("arg.env") || text.contains("arg[env]");
     rules.uses_field(|field| matches!(field, FieldId::ProcEnv | FieldId::ProcAenv))

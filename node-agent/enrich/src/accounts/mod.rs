@@ -57,8 +57,8 @@ struct ContainerAccounts {
     reloaded_ns: u64,
     /// Whether a process has started or changed its credentials since the last reload.
     has_new_process: bool,
-    /// True until the files are read through a process, which is the only way to see files that are
-    /// mounted into the container.
+    /// True until the account files are read through one of the container's processes. That is the
+    /// only way to see files that are mounted into the container.
     is_provisional: bool,
 }
 

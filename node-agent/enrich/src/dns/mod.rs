@@ -138,7 +138,8 @@ impl ObservedNames {
             let process_key = (client.process.key, network.namespace, *address);
             self.by_process.insert(process_key, known.clone());
 
-            // Filtering resolvers return loopback or unspecified addresses for every blocked name.
+            // Don't share names for loopback or unspecified addresses with other processes, because
+            // filtering resolvers return these addresses for every blocked name.
             if !address.is_loopback() && !address.is_unspecified() {
                 self.by_network
                     .insert((network.clone(), *address), known.clone());

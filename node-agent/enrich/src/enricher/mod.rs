@@ -68,8 +68,8 @@ pub struct Options {
     /// The parent of the agent's worker processes. Workers open files to enrich events, so their
     /// open events are ignored to avoid a feedback loop.
     pub supervisor_pid: Option<u32>,
-    /// The responder process. Events from it and its children, which collect evidence, are ignored
-    /// like the agent's own.
+    /// The PID of the responder, whose child processes collect evidence. Events from the responder
+    /// and its children are ignored like the agent's own.
     pub responder_pid: Option<u32>,
     /// The period between loading the BPF hooks and finishing the initial host snapshot, in
     /// nanoseconds since boot.

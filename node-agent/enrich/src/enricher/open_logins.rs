@@ -64,9 +64,9 @@ impl OpenLogins {
         }
     }
 
-    /// Returns a sorted, comma-separated list of addresses for the logins that share a process's
-    /// session. Returns `None` if the process isn't in a shared session or there are no open
-    /// logins.
+    /// Returns a sorted, comma-separated list of the addresses that a shared session's user is
+    /// logged in from. Returns `None` if `process` isn't in a shared session or the user has no
+    /// open logins.
     #[inline]
     pub(super) fn shared_session_addresses(&mut self, process: &Process) -> Option<Text> {
         let Some(Origin::SharedSession { user, .. }) = process.origin.as_deref() else {

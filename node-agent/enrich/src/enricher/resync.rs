@@ -55,8 +55,8 @@ impl Corrections {
 enum Stage {
     #[default]
     Idle,
-    /// The running processes have been listed. Waiting for event processing to catch up with the
-    /// list before comparing it to the table.
+    /// The running processes have been listed. The list is compared to the table once all earlier
+    /// events have been handled.
     Listed(RunningProcesses),
     /// Looking up the queued processes one at a time. Parents are checked last, once all processes
     /// are known.

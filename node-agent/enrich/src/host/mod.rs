@@ -38,7 +38,7 @@ pub struct Snapshot {
 pub struct ScannedProcess {
     /// Host process ID.
     pub pid: u32,
-    /// Start time in clock ticks since boot, the resolution of `/proc`.
+    /// Start time in clock ticks since boot, as reported by `/proc`.
     pub start_ticks: u64,
     /// The parent's host PID; 0 if there is no parent.
     pub parent_pid: u32,

@@ -19,7 +19,8 @@ use crate::lookup::LookupBudget;
 /// than this rely on a directory service.
 const HOST_ACCOUNT_BYTES_MAX: u64 = 16 << 20;
 
-/// Size limit for a container's account files, which the container controls.
+/// Size limit for a container's account files. It's lower than the host's limit because the
+/// container controls these files.
 const CONTAINER_ACCOUNT_BYTES_MAX: u64 = 128 << 10;
 
 /// Parsing this many bytes counts as one lookup against the [`LookupBudget`], so that a container

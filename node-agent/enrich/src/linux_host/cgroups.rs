@@ -210,7 +210,7 @@ mod tests {
             ("4:pids:/user.slice 1:name=systemd:/a/%", "/a/%"),
             ("6:freezer:/user/ann 0::/libpod-%.scope", "/libpod-%.scope"),
             ("4:pids:/ 1:name=systemd:/lxc/web", "/lxc/web"),
-            // Ties go to the deeper cgroup, then to the older hierarchy.
+            // Ties go to the deeper cgroup, then to the lower hierarchy ID.
             ("9:pids:/p/q 4:memory:/m/n 1:cpu,cpuacct:/c", "/m/n"),
         ] {
             check(lines, &NamespaceRoots::default(), expected);

@@ -53,7 +53,8 @@ pub(super) fn pids() -> std::io::Result<impl Iterator<Item = u32>> {
 fn read_summary(pid: u32) -> Option<RunningProcess> {
     let proc = ProcDirectory::new(pid);
     let stat = proc.stat()?;
-    // The main thread may have exited before the other threads.
+    // A zombie main thread doesn't mean that the process has exited, because other threads may
+    // still be running.
     let has_exited = matches!(stat.state, 'Z' | 'X') && stat.num_threads <= 1;
     if has_exited || stat.flags & PF_KTHREAD != 0 {
         return None;

@@ -74,8 +74,8 @@ pub(super) fn inherit(child: &mut Process, creator: &Process) {
     };
 }
 
-/// Sets the origin of a process whose fork was not captured. Only its current parent is known,
-/// which is init for an orphan.
+/// Sets the origin of a process whose fork was not captured. The creator is unknown, so this uses
+/// the current parent. For an orphan, that parent is init.
 pub(super) fn adopt(process: &mut Process, parent: Option<&Process>) {
     if let Some(parent) = parent {
         inherit(process, parent);
@@ -237,15 +237,16 @@ fn start_service(process: &mut Process, host: &mut dyn Host) {
     let user = process.user.clone();
 
     // The process may not be the service yet: systemd execs a helper before the service itself, and
-    // other init systems run scripts. Keep init as the launcher so that the next exec updates the
-    // origin.
+    // other init systems run scripts. In that case, as long as the process runs as root, keep init
+    // as the launcher so that the next exec updates the origin.
     let is_preparing = unit.is_none() || programs::is_systemd_executor(&process.exe_path);
     if is_preparing && user.id == ROOT_UID {
         process.launcher = Some(Launcher::Init);
     }
 
     let origin = match unit {
-        // Any of the user's logins can start user units with arbitrary names.
+        // Treat user units as a shared session, because any of the user's logins can start one
+        // under an arbitrary name.
         Some(_) if is_managed_by_user(&process.cgroup) => {
             let program = USER_MANAGER.into();
             Origin::SharedSession { user, program }
@@ -307,8 +308,9 @@ fn may_start_jobs(process: &Process) -> bool {
     process.user.id == ROOT_UID && programs::is_scheduler(&process.exe_path) && !is_login(process)
 }
 
-/// Returns whether a process is an SSH server without a connection yet. An administrator may
-/// restart the server from a login, but in that case only the system-installed binary is trusted.
+/// Returns whether a process is an SSH server that runs as root and has no connection yet. An
+/// administrator may restart the server from a login, but in that case only the system-installed
+/// binary is trusted.
 fn may_accept_logins(process: &Process) -> bool {
     process.user.id == ROOT_UID
         && programs::is_ssh_server(&process.exe_path)

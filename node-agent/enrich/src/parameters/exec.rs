@@ -9,7 +9,7 @@ use super::{
     EventPayload, ParameterContext, bytes, empty, errno, flags, hex, plain_path, text, unsigned,
 };
 
-/// The number of parameters in an `execve` event, the largest of the exec and fork events.
+/// The number of parameters in an `execve` event. No other exec or fork event has more.
 const PARAMETERS_MAX: usize = 31;
 
 /// Builds an exec event. As in Falco, a successful `execveat` is reported as `execve`.

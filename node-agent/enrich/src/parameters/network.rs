@@ -63,8 +63,8 @@ pub(crate) fn network(
     }
 }
 
-/// Returns whether the connection attempt continues after the call returns, as it does after a
-/// signal or a canceled io_uring request.
+/// Returns whether a TCP connection attempt continues after `connect` returns. This happens when a
+/// signal interrupts the call or an io_uring request is canceled.
 fn continues_connecting(kind: EventKind, call: &Network) -> bool {
     let is_tcp = |socket| sockets::protocol(socket) == L4Protocol::Tcp;
     kind == kinds::CONNECT
@@ -73,7 +73,8 @@ fn continues_connecting(kind: EventKind, call: &Network) -> bool {
 }
 
 /// Returns whether the event's address was read from user memory, where another thread could have
-/// changed it. This applies to datagram destinations and failed calls.
+/// changed it. This applies to sends with a destination address and to failed `connect` and `bind`
+/// calls.
 fn depends_on_user_memory(kind: EventKind, call: &Network) -> bool {
     match kind {
         kinds::CONNECT => call.result < 0 && call.result != IN_PROGRESS,

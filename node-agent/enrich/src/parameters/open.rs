@@ -22,7 +22,7 @@ const O_TMPFILE: u32 = 0o20_000_000;
 
 const SYS_CREAT: u32 = 85;
 
-/// The number of parameters in an `openat2` event, the largest of the open events.
+/// The number of parameters in an `openat2` event. No other open event has more.
 const PARAMETERS_MAX: usize = 8;
 
 /// Builds an open event.

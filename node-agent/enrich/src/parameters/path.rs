@@ -318,8 +318,8 @@ fn utime_parameters(
     ]
 }
 
-/// Builds the parameters for `mount`, `umount`, `umount2` and the new mount API, where `open_tree`
-/// specifies a bind mount's source and `move_mount` its target.
+/// Builds the parameters for `mount`, `umount`, `umount2` and the new mount API. In the new API,
+/// `open_tree` specifies a bind mount's source and `move_mount` specifies its target.
 fn mount_parameters(
     kind: EventKind,
     call: &PathCall,

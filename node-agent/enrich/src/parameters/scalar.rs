@@ -72,8 +72,8 @@ fn descriptor(
         kinds::IO_URING_SETUP => created_fd(FdKind::IoUring),
         kinds::PIDFD_GETFD => created_fd(FdKind::Unknown),
         kinds::SETNS | kinds::FINIT_MODULE | kinds::SPLICE | kinds::PIDFD_SEND_SIGNAL => {
-            // For `splice`, use the output descriptor (the third argument). The other calls take
-            // their descriptor first.
+            // For `splice`, use the output descriptor (the third argument). For the other calls,
+            // the descriptor is the first argument.
             let fd_index = if kind == kinds::SPLICE { 2 } else { 0 };
             let number = i64::from(int(call.arguments[fd_index]));
             Some(match &call.file {

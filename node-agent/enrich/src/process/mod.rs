@@ -226,7 +226,7 @@ impl ProcessTable {
         let bytes = memory_size(&process);
         self.make_room(bytes);
 
-        // The PID is still in use if we missed the previous process's exit.
+        // The PID is still in the table if we missed the previous process's exit.
         if self.running.contains_key(&id.pid) {
             self.counters.replaced += 1;
             let unknown_reaper = 0;

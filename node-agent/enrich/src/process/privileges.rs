@@ -21,14 +21,15 @@ pub(crate) struct Privileges {
 }
 
 impl Privileges {
-    /// Allows everything. Used when a process's history is unknown.
+    /// Allows everything. Used when no reliable bound is available, such as after dropped events.
     pub(crate) const UNKNOWN: Self = Self {
         reachable_capabilities: u64::MAX,
         user_namespace: 0,
     };
 
-    /// Returns the bound for a process that was already running when capture started. A root
-    /// process is allowed every capability, because it may regain dropped ones on its next exec.
+    /// Returns the bound for a process whose history is unknown, such as one that was already
+    /// running when capture started. A root process is allowed every capability, because it may
+    /// regain dropped ones on its next exec.
     pub(crate) fn for_running(uid: u32, permitted: u64, user_namespace: u32) -> Self {
         let reachable_capabilities = if uid == 0 {
             u64::MAX

@@ -237,8 +237,8 @@ fn fd_names(enricher: &mut Enricher, path: &str, file: FileObject) -> Vec<String
 fn indirect_opens_are_aliased_to_the_rule_path() {
     let (host, mut enricher) = setup();
 
-    // A rule references `/etc/shadow`, which shares its device and inode with every `file(..)`
-    // below.
+    // A rule references `/etc/shadow`, which has the device and inode that `file(..)` uses by
+    // default.
     host.edit(|data| {
         data.files.push(NamedFile {
             path: "/etc/shadow".into(),
@@ -300,7 +300,7 @@ fn reused_inodes_get_no_stale_alias() {
         }]
     };
 
-    // `/etc/shadow` starts out with inode 77, like every `file(..)` below.
+    // `/etc/shadow` starts out with inode 77, the default for `file(..)`.
     host.edit(|data| data.files = shadow(77));
     enricher.set_paths(["/etc/shadow".into()]);
     assert_eq!(

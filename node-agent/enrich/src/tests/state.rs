@@ -629,7 +629,7 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
     let path = format!("/docker/{CONTAINER_ID}");
     let created = true;
     assert!(enricher.handle(&cgroup_event(&path, created)).is_none());
-    // cgroup v1 has one hierarchy per controller.
+    // cgroup v1 has one hierarchy per controller, so the same path is created more than once.
     enricher.handle(&cgroup_event(&path, created));
     enricher.handle(&cgroup_event(&format!("{path}/init.scope"), created));
     assert_eq!(

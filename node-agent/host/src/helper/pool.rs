@@ -47,8 +47,8 @@ const DEBT_MAX: Duration = Duration::from_secs(1);
 /// timeout doesn't raise an alert.
 const HEALTH_WARNING_TTL: Duration = Duration::from_secs(10);
 
-/// The delay before retrying a supervisor that failed to start a worker. The machine may just have
-/// been busy.
+/// The delay before retrying a supervisor that failed to start a worker. A retry can succeed,
+/// because the machine may just have been busy.
 const RETRY_DELAY: Duration = Duration::from_secs(20);
 
 static POOL: Mutex<Pool> = Mutex::new(Pool {

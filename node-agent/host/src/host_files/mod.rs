@@ -122,7 +122,7 @@ pub fn check_access() {
         .iter()
         .any(|marker| Path::new(marker).exists())
     {
-        // VMs built from container images can have these files too.
+        // Only log a warning, because VMs built from container images can have these files too.
         tracing::warn!("if this is a container, {PROBLEM}");
     }
 }

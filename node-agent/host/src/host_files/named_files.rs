@@ -59,8 +59,8 @@ pub(crate) fn named_files(query: NamedFilesQuery) -> Vec<NamedFile> {
 
 /// Returns the file and the device that `stat` reports.
 ///
-/// Accepts only regular files. Other paths, such as `/dev/stdout` or `/proc/self/...`, refer to
-/// different files in each process.
+/// Accepts only regular files outside `/proc`, because paths such as `/dev/stdout` and
+/// `/proc/self/...` refer to different files in each process.
 fn named_file(
     path: &Text,
     created_before: Option<SystemTime>,

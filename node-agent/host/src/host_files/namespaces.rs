@@ -26,8 +26,8 @@ fn namespace(pid: u32, name: &str) -> u32 {
     parse_inode(&target).unwrap_or(0)
 }
 
-/// Returns the host's namespaces, as read from init. If init has more capabilities than the agent,
-/// the agent can't read them and falls back to kthreadd, which is in the same namespaces.
+/// Returns the host's namespaces, as read from init. The agent can't read init's namespaces if init
+/// has more capabilities. In that case, it falls back to kthreadd, which is in the same namespaces.
 pub fn host_namespaces() -> [u32; 4] {
     const INIT_AND_KTHREADD: [u32; 2] = [1, 2];
     INIT_AND_KTHREADD

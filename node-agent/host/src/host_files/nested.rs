@@ -81,7 +81,8 @@ impl ProcessStat {
     }
 }
 
-/// Returns `None` if the parent is outside the node, which `/proc` reports as PID 0.
+/// Returns a process's parent PID, or `None` if the parent is outside the node. `/proc` reports
+/// such a parent as PID 0.
 fn parent_pid(pid: u32) -> Option<u32> {
     let process = Process::new_with_root(host_proc().join(pid.to_string()));
     ProcessStat::read(process)

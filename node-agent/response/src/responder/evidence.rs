@@ -45,8 +45,8 @@ const THREADS_MAX: usize = 16;
 
 const COLLECTORS_MAX: usize = 4;
 
-/// How long the responder waits for a new collector before it handles the next request, which is
-/// usually a kill.
+/// The maximum time that the responder waits for a new collector before handling the next request.
+/// That request is usually a kill.
 const HEAD_START: Duration = Duration::from_millis(250);
 const COLLECTOR_TIMEOUT_SECONDS: u32 = 20;
 
@@ -150,7 +150,7 @@ impl EvidenceStore {
         run_in_child(&keep_fds, COLLECTOR_TIMEOUT_SECONDS, collector).map_err(Verdict::failed)?;
         drop(theirs);
 
-        // Wait until the collector reports, exits or times out.
+        // Wait up to `HEAD_START` for the collector to report or exit.
         recv(&ours, &mut [0], RecvFlags::PEEK).ok();
         let deadline = Instant::now() + Duration::from_secs(COLLECTOR_TIMEOUT_SECONDS.into());
         Ok(Collection {
@@ -380,8 +380,9 @@ fn open_program(fd: &OwnedFd) -> anyhow::Result<(File, u64)> {
     Ok((File::open(fd_path(fd))?, metadata.len()))
 }
 
-/// Opens a script only if the process's user can read it. Otherwise the process could replace its
-/// script with a link to a secret, leaking the secret's hash into the record.
+/// Opens a script only if it's world-readable, or the process runs as root or as the script's
+/// owner. Otherwise the process could replace its script with a link to a secret, leaking the
+/// secret's hash into the record.
 fn open_script(fd: &OwnedFd, effective_uid: u32) -> anyhow::Result<(File, u64)> {
     const WORLD_READABLE: u32 = 0o004;
 

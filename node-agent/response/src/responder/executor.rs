@@ -297,8 +297,8 @@ impl Executor {
         }
     }
 
-    /// Returns a login's cgroups if they contain all of its processes. Queries the kernel, because
-    /// the agent doesn't see logind moving processes between cgroups.
+    /// Returns a login's cgroups if they contain all of its processes. Membership is read from the
+    /// kernel, because the agent doesn't see logind moving processes between cgroups.
     fn login_cgroups(
         &mut self,
         paths: &[String],

@@ -114,7 +114,8 @@ fn request_undo(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Undoes a dead responder's actions. Returns all records that it may not have reported.
+/// Undoes a dead responder's actions. Returns the resulting records, along with any that the
+/// responder may not have reported.
 pub(crate) fn undo_abandoned(directory: &Path) -> anyhow::Result<Vec<ResponseEntry>> {
     let mut ledger = Ledger::open(directory)?;
     undo_active(&mut ledger, "the responder exited");

@@ -47,8 +47,8 @@ pub(super) const PROCESS_NAME: &CStr = c"tiercel-respond";
 /// How often to check for expired actions and save pending ledger changes.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// If the agent doesn't read from its socket for this long, we treat it as dead. Otherwise, a
-/// blocked write could keep a target paused indefinitely.
+/// If a write to the agent blocks for this long, we treat the agent as dead. Otherwise, a blocked
+/// write could keep a target paused indefinitely.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 const UNDO_RETRY_DELAY_NS: u64 = 60_000_000_000;

@@ -137,7 +137,8 @@ fn matches_start_time(instance: &ProcessInstance, started_boot_ns: u64) -> bool 
     [started_boot_ns, rounded_ns].contains(&instance.started_boot_ns)
 }
 
-/// Signals every process, continuing past errors. Returns the number signaled.
+/// Signals every process, even if some signals fail. Returns the number of processes signaled, or
+/// the last error. A process that has already exited isn't an error.
 fn signal_all(pidfds: &[(u32, OwnedFd)], signal: Signal) -> io::Result<usize> {
     let mut signaled = 0;
     let mut failure = None;

@@ -157,7 +157,7 @@ impl Converter {
         }
     }
 
-    /// Removes and returns the matching enter event, so that a later exit event can't reuse its
+    /// Removes the matching enter event, so that a later exit event can't reuse it, and returns its
     /// parameters.
     fn take_enter_event(&mut self, event: &CapturedEvent) -> Option<&Values> {
         self.enter_events

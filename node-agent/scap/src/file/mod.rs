@@ -1,7 +1,7 @@
 //! Decodes the `.scap` capture format used by Falco and sysdig: host state, followed by events.
 //!
-//! Files may be truncated, corrupt or malicious, so every length is validated before use and every
-//! error includes the offset.
+//! Files may be truncated, corrupt or malicious, so every length is validated before use. Errors
+//! about malformed data include its offset.
 
 mod block;
 mod conversion;

@@ -97,7 +97,7 @@ impl Reader {
         Ok((reader, metadata))
     }
 
-    /// Starts another capture in the same file, which replaces all previous state.
+    /// Starts another capture in the same file. Its host state replaces all previous state.
     fn start_next_capture(&mut self) -> Result<(), ScapError> {
         let metadata = read_metadata(&mut self.blocks)?;
         self.new_capture = Some(Arc::new(metadata));
@@ -137,7 +137,8 @@ impl Reader {
                 }
             };
 
-            // Skip unknown event types, and events that the converter will merge into a later one.
+            // Skip events that have an unknown or obsolete type, or that the converter will merge
+            // into a later event.
             if event::read(&block, layout, event)? && self.converter.convert(event) {
                 event.new_capture = self.new_capture.take();
                 return Ok(true);

@@ -196,7 +196,8 @@ fn descriptor(
     }
 }
 
-/// Describes the target of a syscall that has no file descriptor, such as a failed `open`.
+/// Describes the target of a syscall whose file descriptor isn't in the table, as happens when an
+/// `open` fails.
 fn requested_file(
     state: &CaptureState,
     call: Call<'_>,

@@ -130,7 +130,8 @@ impl Descriptor {
             }
             DescriptorTarget::Server { address, l4 } => {
                 descriptor.l4 = protocol(*l4);
-                // Clients bind UDP sockets too, so the role is inferred from the first message.
+                // Clients bind UDP sockets too, so a UDP socket's role is inferred later, from its
+                // first message.
                 descriptor.role = if descriptor.l4 == L4Protocol::Tcp {
                     Role::Server
                 } else {

@@ -63,9 +63,9 @@ impl CaptureState {
     /// Returns the TID of a session or process group leader. `id` extracts the session or group ID,
     /// and `on_host` is true if that ID is always in the host PID namespace.
     ///
-    /// On the host, the leader is the process whose PID equals the ID. In a PID namespace, or if
-    /// that process has exited, the leader is the oldest process in the unbroken chain of ancestors
-    /// that share the ID.
+    /// For an ID in the host PID namespace, the leader is the process whose PID equals the ID. If
+    /// that process has exited, or the ID is in another namespace, the leader is the oldest process
+    /// in the unbroken chain of ancestors that share the ID.
     fn leader(
         &self,
         tid: i64,

@@ -60,13 +60,13 @@ pub struct CaptureState {
 #[derive(Debug)]
 struct Requirements {
     event_kinds: KindSet,
-    /// Event kinds for which a rule reads the process's threads or file descriptors. These are
-    /// collected only on demand because they can number in the thousands.
+    /// Event kinds for which a rule reads the process's threads or file descriptors. A process can
+    /// have thousands of either, so they're collected only on demand.
     on_demand_kinds: KindSet,
 }
 
-/// Removals deferred until the next event, because rules still need the objects to evaluate the
-/// current event.
+/// A thread and a file descriptor whose removal is deferred until the next event, because rules
+/// still need them to evaluate the current event.
 #[derive(Debug, Default)]
 struct PendingRemoval {
     thread: Option<i64>,

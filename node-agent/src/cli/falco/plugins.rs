@@ -81,7 +81,8 @@ impl Plugins {
         for name in &loaded {
             let entry = entries.iter().find(|(entry_name, _)| entry_name == name);
             match (name.as_str(), entry.map(|(_, entry)| *entry)) {
-                // Built-in plugins have no library path, so they don't need an entry.
+                // These two plugins are built in and have no required settings, so they don't need
+                // an entry.
                 ("container" | "json", _) => {}
                 (_, None) => {
                     bail!("Cannot load plugin '{name}': plugin config not found for given name")

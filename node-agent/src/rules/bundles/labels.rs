@@ -12,8 +12,8 @@ use crate::config::BundlesConfig;
 /// How often labels are fetched from Kubernetes. With 5,000 nodes, this is 83 requests per second.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Watches the node's labels. The set is empty until the Kubernetes labels arrive, because a
-/// partial set could select another pool's bundle.
+/// Watches the node's labels. If the Kubernetes API is configured, the set is empty until the first
+/// successful fetch, because the configured labels alone could select another node pool's bundle.
 pub(super) fn watch(config: &BundlesConfig) -> watch::Receiver<Labels> {
     let Some(server) = config.kubernetes_api.clone() else {
         return watch::channel(config.labels.clone()).1;

@@ -72,7 +72,8 @@ fn exec_reports_the_executed_program() {
         (modified, changed)
     );
 
-    // The workload saved its login UID to the `loginuid` file, if the kernel tracks login UIDs.
+    // The event reports the inherited cgroup, namespaces and login UID. The workload saved its
+    // login UID to the `loginuid` file, if the kernel tracks login UIDs.
     assert_own_cgroup_and_namespaces(exec);
     if let Ok(loginuid) = std::fs::read_to_string(captured.path("loginuid")) {
         assert_eq!(exec.task.login_uid.to_string(), loginuid.trim());

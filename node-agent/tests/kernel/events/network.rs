@@ -90,10 +90,10 @@ fn addresses_are_read_from_the_socket() {
 
     // `[2 1 6]` is TCP, `[2 2 17]` is UDP and `[1 1 0]` is a Unix socket.
     //
-    // The first `bind` is passed port 0 but reports L, which can only come from the socket. Events
-    // keep at most 80 payload bytes, so the 200-byte datagram is truncated. For receive calls,
-    // `address_argument` is the sender address that the call returned. The last `connect` fails with
-    // ECONNREFUSED (111).
+    // The first `bind` is passed port 0 but reports the listener's port (L), which can only come
+    // from the socket. Events keep at most 80 payload bytes, so the 200-byte datagram is truncated.
+    // For receive calls, the "given" address is the sender address that the call returned. The last
+    // `connect` fails with ECONNREFUSED (111).
     expect![[r#"
         socket ok [2 1 6] - -> -
         bind ok [2 1 6] 127.0.0.1:L -> - given 127.0.0.1:0

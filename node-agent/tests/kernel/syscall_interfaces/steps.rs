@@ -339,8 +339,8 @@ pub(crate) fn perform(interface: &str, directory: &Path) {
     interface.finish(directory);
 }
 
-/// Returns whether later steps depend on this one. Required steps fall back to a native syscall if
-/// the interface under test doesn't support them.
+/// Returns whether this step sets up a socket that later steps depend on. Such a step falls back to
+/// a native syscall if the interface under test doesn't support it.
 fn is_required(step: &Step) -> bool {
     matches!(step.name, "bind" | "listen" | "connect" | "accept4")
 }

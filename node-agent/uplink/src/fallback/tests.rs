@@ -174,8 +174,8 @@ fn unacked_critical_alert_is_written_once_after_its_deadline() {
     fixture.advance(ACK_TIMEOUT - Duration::from_secs(1));
     assert_eq!(fixture.fallback.sent, 0);
 
-    // The fallback output doesn't affect delivery: long after the deadline, all three alerts are
-    // still in the spool, and none counts as a retransmission.
+    // The fallback output doesn't affect delivery: long after the deadline, all three critical
+    // alerts are still in the spool, and none counts as a retransmission.
     fixture.advance(ACK_TIMEOUT * 3);
     let batch = fixture
         .spool

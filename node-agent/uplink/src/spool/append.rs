@@ -39,7 +39,7 @@ impl Spool {
     /// Assigns sequence numbers to the alerts and stores them. This can't fail: alerts are held in
     /// memory if the disk fails, and a lane that reaches its limit evicts its oldest alerts.
     pub(crate) fn append(&mut self, alerts: &[OutgoingAlert], now: Instant) {
-        // The checkpoint records the last assigned sequence number, so that recovery can detect
+        // The checkpoint records the next sequence number to assign, so that recovery can detect
         // alerts missing from the end of a file.
         self.is_dirty |= !alerts.is_empty();
 

@@ -81,8 +81,8 @@ impl StreamCheckpoint {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     pub(super) streams: Vec<StreamCheckpoint>,
-    /// The last critical alert that was written to the fallback output. All earlier ones were
-    /// written as well.
+    /// The last critical alert that was written to the fallback output. The fallback resumes after
+    /// this alert.
     pub(super) fallback_written: Option<AlertId>,
 }
 

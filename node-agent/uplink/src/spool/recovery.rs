@@ -137,9 +137,9 @@ impl Recovery {
         }
     }
 
-    /// Returns the stream's first sequence number that wasn't written to the fallback output. The
-    /// fallback writes the oldest streams first, so if it reached a later generation, it wrote all
-    /// of this stream.
+    /// Returns the sequence number at which the fallback output resumes in this stream. The
+    /// fallback writes the oldest streams first, so if it reached a later generation, it has
+    /// finished this stream.
     fn fallback_next(&self, stream: &Stream) -> Sequence {
         let written = self.fallback_written.filter(|id| id.lane == stream.id.lane);
         match written {

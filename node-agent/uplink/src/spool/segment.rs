@@ -327,8 +327,8 @@ fn scan(bytes: &[u8], first: Sequence) -> Scan {
 }
 
 /// Returns an exclusive upper bound on the sequence numbers that fit in `bytes` bytes of records
-/// starting at `from`. Without it, scanning corrupt data could accept a wildly high sequence number
-/// and create a huge gap.
+/// starting at `from`. Without this bound, scanning corrupt data could accept a wildly high
+/// sequence number and create a huge gap.
 pub(super) fn sequence_limit(from: Sequence, bytes: usize) -> Sequence {
     from.plus((bytes / (record::HEADER_BYTES + 1)) as u64 + 1)
 }

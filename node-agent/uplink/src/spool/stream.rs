@@ -421,8 +421,8 @@ impl Stream {
         Some((segment, dropped))
     }
 
-    /// Returns the index of the oldest eligible segment, preferring one with no alerts in flight.
-    /// The newest segment is a last resort.
+    /// Returns the index of the eligible segment to evict: the oldest one that has no alerts in
+    /// flight and isn't the stream's newest segment, or else simply the oldest one.
     pub(super) fn eviction_candidate(
         &self,
         is_eligible: impl Fn(&Segment) -> bool,

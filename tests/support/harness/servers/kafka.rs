@@ -24,8 +24,7 @@ const TOPIC: &str = "falco";
 /// partitions.
 const PARTITIONS: i32 = 64;
 
-/// Size of each message that [`Kafka::produce`] sends, which is about the size of a JSON-encoded
-/// alert.
+/// Size of each message that [`Kafka::produce`] sends. A JSON-encoded alert is about this size.
 const MESSAGE_BYTES: usize = 1_000;
 
 /// How long to wait for the broker to accept connections.

@@ -45,8 +45,8 @@ const MARKER_RULE: &str = r"
 /// Marker after the last step.
 const LAST_MARKER: &str = "end";
 
-/// Delay between a step and its marker, which gives the agent time to process the step's events.
-/// Scripts can override it by setting `SETTLE`.
+/// Delay between a step and its marker, so that the agent has time to process the step's events.
+/// Scripts can override the delay by setting `SETTLE`.
 const SETTLE_SECONDS: &str = "0.3";
 
 /// A Docker-style container ID.
@@ -252,7 +252,7 @@ pub fn is_complete(alerts: &[Value]) -> bool {
         .any(|alert| marker_name(alert) == Some(LAST_MARKER))
 }
 
-/// Returns the alerts between the previous marker and this step's marker.
+/// Returns the syscall alerts between the previous marker and this step's marker.
 pub fn step_alerts<'a>(step: &str, alerts: &'a [Value]) -> Vec<&'a Value> {
     // Sort by event time. The agent writes correlation alerts last in each batch, so on a busy
     // machine they can appear after their step's marker.

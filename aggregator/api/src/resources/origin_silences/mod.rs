@@ -27,7 +27,8 @@ use super::{incidents, search};
 use crate::server::body::TEXT_BYTES_MAX;
 use crate::{Api, ApiError};
 
-/// Maximum number of silences that one notification link can create. The cluster holds up to 1,000.
+/// Maximum number of silences that one notification link can create. The cluster holds up to 1,000
+/// silences in total.
 const SILENCES_MAX: usize = 100;
 
 /// The default silence duration. Expiration forces someone to check that the silence is still
@@ -470,7 +471,8 @@ impl Selector {
     }
 }
 
-/// Returns the fields up to and including the first one that has a value in the alert.
+/// Returns the fields up to and including the first one that has a value in the alert, or all of
+/// them if none has a value.
 fn through_first_present(
     alert: &Alert,
     fields: &'static [&'static str],

@@ -23,7 +23,8 @@ pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> S
         None => ", on all hosts".to_owned(),
     };
 
-    // Omit the matchers on `source` and on empty fields, which only rule out other kinds of origin.
+    // If the silence targets an origin, omit the matchers on `source` and on empty fields. They
+    // only rule out other kinds of origin.
     if origin.is_some()
         || remaining
             .0

@@ -22,7 +22,7 @@ pub(super) struct Removals {
     /// Enabled rules that are missing from the bundle.
     rules: BTreeSet<String>,
     affected_agents: BTreeSet<String>,
-    /// The cluster may not know an agent's rules, for example because they just changed.
+    /// Agents whose rules the cluster doesn't know, for example because the rules just changed.
     agents_with_unknown_rules: BTreeSet<String>,
 }
 

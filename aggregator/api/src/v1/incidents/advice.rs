@@ -11,8 +11,8 @@ use crate::resources::rule_sets::advice_by_rule;
 use crate::resources::search::SHUTTING_DOWN;
 use crate::{Api, ApiError};
 
-/// Returns the advice for each of the incident's rules, highest priority first. Advice comes from
-/// the sending agent's current rule set, so it isn't available for Falco alerts.
+/// Returns the advice for each of the incident's rules that has any, highest priority first. Advice
+/// comes from the sending agent's current rule set, so it isn't available for Falco alerts.
 pub(super) async fn find(api: &Api, incident: &Incident) -> Result<Vec<rest::Advice>, ApiError> {
     let mut by_priority: Vec<_> = incident.rules.iter().collect();
     by_priority.retain(|rule| rule.sender.kind == SenderKind::Agent);

@@ -89,7 +89,8 @@ const COPIERS: [&str; 10] = [
     "base64", "cat", "cp", "dd", "gzip", "install", "rsync", "tar", "xz", "zip",
 ];
 
-/// Returns the files to clean up, sorted by kind and then by first use.
+/// Returns the files to clean up, sorted by kind. Within a kind, files from the journal come first,
+/// in order of first use.
 pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<rest::CleanupItem> {
     let execs = entries
         .iter()

@@ -22,8 +22,8 @@ const COMMANDS_WITHOUT_ALERTS_MAX: usize = 1_000;
 const LIST_MAX: usize = 20;
 
 /// Maximum number of rows for a command that recurs between other commands. Additional runs are
-/// folded into the last row to keep loops short. Consecutive runs share a row regardless of this
-/// limit.
+/// folded into the last row to keep loops short, and consecutive runs share a row even below this
+/// limit. A run with a new finding always gets its own row.
 const ROWS_PER_COMMAND_MAX: usize = 3;
 
 /// A journal entry and the host that recorded it.

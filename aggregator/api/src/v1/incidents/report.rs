@@ -214,7 +214,7 @@ impl Report {
         known
     }
 
-    /// Returns the process tree and each timeline entry's index into it.
+    /// Returns the process tree and, for each timeline entry, the index of its process in the tree.
     fn process_tree(&self, repeats: &Page) -> (rest::ProcessTree, Vec<Option<usize>>) {
         let first_alerts: Vec<HistoryAlert> = self
             .entries

@@ -154,7 +154,8 @@ fn attributes(alert: &Alert) -> BTreeMap<String, Attribute> {
         .collect()
 }
 
-/// SNS attribute names are dot-separated words and can't use a prefix reserved by AWS.
+/// Whether SNS accepts `name`. Attribute names are dot-separated words and can't use a prefix
+/// reserved by AWS.
 fn is_valid_attribute_name(name: &str) -> bool {
     let is_word_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
     let is_word = |part: &str| !part.is_empty() && part.bytes().all(is_word_byte);

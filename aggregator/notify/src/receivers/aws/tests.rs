@@ -27,7 +27,8 @@ use crate::receivers::cloud::Environment;
 use crate::testing::{Server, environment, free_port};
 use crate::{Archive, DeliveryError, examples, testing};
 
-/// The request timeout, which is generous because moto loads each service on first use.
+/// The request timeout. It's generous because moto, the AWS emulator, loads each service on first
+/// use.
 const TIMEOUT: &str = "60s";
 
 const ROLE: &str = "arn:aws:iam::123456789012:role/alerts";
@@ -611,7 +612,7 @@ async fn assumes_role_using_external_id_via_proxy_with_server() {
     )
     .unwrap();
 
-    // The real STS hostname reaches the emulator only through the proxy.
+    // Requests to the real STS hostname reach the emulator only if they go through the proxy.
     let http = testing::proxy_with_tls(home, "sts.eu-central-1.amazonaws.com", aws.port).await;
     let with_profile = |profile| {
         let variables = environment(&[("HOME", home.to_str().unwrap()), ("AWS_PROFILE", profile)]);

@@ -7,8 +7,9 @@ use tiercel_http_client::OptionError;
 
 const FORBIDDEN_NAME_CHARS: &str = "\\/*?\"<>| ,#:";
 
-/// Longer values are stored but not searchable. Lucene limits terms to 32,766 bytes, and
-/// Elasticsearch counts UTF-16 code units, each of which takes up to three bytes.
+/// Maximum length of an indexed value. Longer values are stored but not searchable. Lucene limits
+/// terms to 32,766 bytes, and Elasticsearch measures length in UTF-16 code units, each of which
+/// takes up to three bytes in UTF-8.
 const INDEXED_CHARS_MAX: u32 = 8191;
 
 /// An index or data stream.

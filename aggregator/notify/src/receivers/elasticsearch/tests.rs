@@ -401,9 +401,9 @@ async fn opensearch_stores_each_alert_once_with_server() {
     }
 
     // The operator's templates must remain in effect for `a` and `b`. `c` already has an index, and
-    // our `d-*` would conflict with `d-audit-*`. Our template, identified by `flat_object`, is
-    // therefore created only for the prefixes that start with `e` or `f`, which overlap only with
-    // our own templates. The example alert is from 2026-11-23.
+    // our `d-*` would conflict with `d-audit-*`. The prefixes that start with `e` or `f` overlap
+    // only with our own templates, so they are the only ones that get our template, identified by
+    // `flat_object`. The example alert is from 2026-11-23.
     for prefix in ["a", "b", "c", "d", "e", "e-audit", "f-audit", "f"] {
         let archive = archive(
             "elasticsearch",

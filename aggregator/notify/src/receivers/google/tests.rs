@@ -231,7 +231,7 @@ async fn stores_each_batch_once_with_server() {
     mock_service_account(&key_file);
     let port = free_port();
 
-    // The emulator doesn't support TLS, so terminate it in a proxy.
+    // The emulator doesn't support TLS, so put a TLS-terminating proxy in front of it.
     let HttpOptions {
         ca_file, proxy_url, ..
     } = testing::proxy_with_tls(directory.path(), "storage.googleapis.com", port).await;

@@ -193,8 +193,8 @@ async fn drop_already_stored(partition: &PartitionClient, messages: &mut Vec<Mes
     }
     match last_values(partition, messages.len()).await {
         Ok(stored) => messages.retain(|message| !stored.contains(message.document.as_bytes())),
-        // The read fails if we don't have read permission or another producer uses an unsupported
-        // codec. Send everything, since duplicates are better than lost alerts.
+        // The read fails if we don't have read permission, or if another producer uses an
+        // unsupported codec. Send everything, since duplicates are better than lost alerts.
         Err(error) => tracing::debug!(%error, "failed to read partition tail"),
     }
 }

@@ -115,7 +115,7 @@ async fn retried_alerts_are_produced_once_with_server() {
     assert_eq!(record_counts(port).await.len(), 1);
 }
 
-/// The mock cluster doesn't support TLS, so `socat` terminates it.
+/// The mock cluster doesn't support TLS, so `socat` terminates TLS in front of it.
 #[tokio::test]
 async fn connections_to_all_brokers_use_tls_with_server() {
     let directory = tempfile::tempdir().unwrap();

@@ -26,8 +26,8 @@ impl Broker for Nats {
     }
 
     async fn connect(&self) -> anyhow::Result<Client> {
-        // Limit reconnects, because we replace the client after an error. Its background task would
-        // otherwise keep reconnecting forever.
+        // Limit reconnects, because we replace the client after an error. The old client's
+        // background task would otherwise keep reconnecting forever.
         let mut options = ConnectOptions::new()
             .name("tiercel")
             .max_reconnects(1_usize);

@@ -143,8 +143,8 @@ async fn keeps_existing_results_and_deduplicates_findings_with_server() {
     let existing = json!({"apiVersion": "wgpolicyk8s.io/v1alpha2", "kind": "PolicyReport", "metadata": metadata, "results": results});
     api_request(Method::POST, reports, existing).await;
 
-    // Alert 3 replaces alert 1, which has the same finding. Alerts 4 to 6 have no usable namespace,
-    // so they go to the cluster report.
+    // Alert 3 replaces alert 1 because they belong to the same finding. Alerts 4 to 6 have no
+    // usable namespace, so they go to the cluster report.
     let alerts = [
         (1, 1, "shop"),
         (2, 2, "shop"),

@@ -19,7 +19,7 @@ use tokio_postgres::{Client, Config, NoTls};
 use crate::receivers::endpoint::Endpoint;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 
-/// Includes connection setup.
+/// Timeout for inserting a batch, including connection setup.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The `SSLRequest` message: its length and its code (PostgreSQL documentation, "Message Formats").

@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use crate::receivers::endpoint::{Connection, Endpoint};
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 
-/// Includes connection setup.
+/// Timeout for adding a batch, including connection setup.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum response size. Responses contain only a status or an error.

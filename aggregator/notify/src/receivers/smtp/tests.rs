@@ -207,8 +207,9 @@ async fn prevents_injection_via_alert_text_with_server() {
     );
 }
 
-/// An email counts as sent if any recipient is accepted. Otherwise, it is retried if the server is
-/// down or any reply is temporary (4xx), and fails permanently if all replies are 5xx.
+/// An email counts as sent if the server accepts the message for at least one recipient. Otherwise,
+/// it is retried if the server is down or any rejection is temporary (4xx), and fails permanently
+/// if all rejections are 5xx.
 #[tokio::test]
 async fn reply_code_determines_retry_with_server() {
     let (directory, port) = (fixture_dir(), free_port());

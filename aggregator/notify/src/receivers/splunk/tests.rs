@@ -53,7 +53,8 @@ async fn waits_for_indexer_ack() {
     );
     let archive = archive("splunk", &options);
 
-    // The first attempt fails because of the restart. The second polls until the batch is indexed.
+    // The first attempt fails on the restarted server's error. The second polls until the batch is
+    // indexed.
     assert!(
         store_examples(&*archive, [1])
             .await

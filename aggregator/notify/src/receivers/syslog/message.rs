@@ -67,8 +67,8 @@ impl MessageFormatter {
     }
 }
 
-/// Converts a reported hostname to a HOSTNAME field. Spaces and non-printable characters are
-/// replaced because they would start a new field.
+/// Converts a reported hostname to a HOSTNAME field. The field allows only printable ASCII, and a
+/// space would start a new field, so spaces and all other invalid characters become `_`.
 fn sanitize_hostname(name: &str) -> String {
     let sanitize = |character: char| {
         if character.is_ascii_graphic() {

@@ -14,7 +14,7 @@ const ENCODED_SECRET_PREFIX: &str = "whsec_";
 /// Shorter secrets can be guessed. Standard Webhooks recommends 24 to 64 bytes.
 const SECRET_BYTES_MIN: usize = 16;
 
-/// Both the new and old secrets are active during rotation.
+/// Two secrets are allowed so that both the new and old ones can be active during rotation.
 const SECRETS_MAX: usize = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -26,8 +26,8 @@ pub(crate) struct Webhook<B> {
     pub(crate) body: B,
 }
 
-/// Settings for rendering, signing and updating notifications. `webhook_key` verifies the service's
-/// incoming webhooks.
+/// Settings for rendering, signing and updating notifications. `webhook_key` verifies the webhook
+/// requests that the service sends to us.
 #[derive(Debug)]
 pub(crate) struct NotificationBody {
     pub(crate) signer: Option<Signer>,
@@ -134,7 +134,8 @@ impl Notifier for Webhook<NotificationBody> {
             let is_alert = notification.event == NotificationEvent::Alert;
             if notification.reference.is_some() && updates.supports(notification) {
                 match self.update(updates, notification).await {
-                    // The message was deleted or is too old to edit, so send a new one.
+                    // The edit was rejected, for example because the message was deleted or is too
+                    // old to edit. Send the alert as a new message.
                     Err(DeliveryError::Permanent { .. }) if is_alert => {}
 
                     // Also announce the update in the thread.

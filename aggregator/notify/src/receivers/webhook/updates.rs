@@ -74,8 +74,8 @@ impl Updates {
     }
 
     /// Extracts a new message's reference from the response. Returns `None` if the reference is too
-    /// long or is missing, as it is with incoming webhooks. In that case, the message can't be
-    /// updated.
+    /// long or missing, in which case the message can't be updated. For example, Slack's incoming
+    /// webhooks don't return a reference.
     pub(super) fn reference(&self, response: &Value) -> Option<Text> {
         let pointers = &self.options.reference;
         if pointers.is_empty() {

@@ -180,7 +180,8 @@ impl RuleBundles {
             .find(|rollout| rollout.stage != Stage::Canary)
     }
 
-    /// Returns the bundle that a node should run, which is the latest in its pool.
+    /// Returns the bundle that a node should run: the latest one in the node's pool that applies to
+    /// the node.
     ///
     /// If several pools select the node, the one with the most matchers wins, with ties broken
     /// alphabetically. Version numbers don't affect which pool wins, so pushing a new version never
@@ -276,8 +277,8 @@ impl RuleBundles {
         }
     }
 
-    /// Returns whether the version is assigned to at least one agent and has passed everywhere it
-    /// is assigned.
+    /// Returns whether the version is assigned to at least one agent and has passed on every agent
+    /// that it's assigned to. Only connected and offline agents count.
     fn has_passed(&self, version: u64, agents: &Agents) -> bool {
         let mut canaries = self
             .reports(agents)

@@ -29,7 +29,8 @@ const RESOLUTIONS = [
 type Resolution = (typeof RESOLUTIONS)[number][0];
 
 export function ResolveDialog(props: { subject: Subject; onClose: () => void }) {
-  // Findings that arrived after the dialog opened. Once shown, they become part of the subject.
+  // Findings that arrived after the subject's snapshot. Once shown, they become part of the
+  // subject.
   const [unseen, setUnseen] = useState<UnseenFindings | null>(null);
   const subject = unseen?.subject ?? props.subject;
 

@@ -56,7 +56,10 @@ export async function loadUnseenFindings(subject: Subject): Promise<UnseenFindin
   };
 }
 
-/** Loads a subject's incidents. For a group, the result may include additional incidents. */
+/**
+ * Loads a subject's incidents. For a group, loads its open and acknowledged incidents, including
+ * any that aren't in the subject.
+ */
 async function loadIncidents({ group, incidents }: Subject): Promise<Incident[]> {
   if (group) {
     const search = { group: group.key, status: "open,acknowledged", limit: PAGE_SIZE_MAX };

@@ -24,7 +24,10 @@ import "./agents.css";
 const REFRESH_MS = 15_000;
 /** The maximum number of agents in the table. */
 const ROWS_MAX = 500;
-/** Each of these states is collapsed into a summary row, unless a search or filter is active. */
+/**
+ * In a large fleet, each of these states is collapsed into a summary row unless a search or filter
+ * is active.
+ */
 const COLLAPSED_STATES: AgentState[] = ["outdated", "healthy"];
 /** Fleets up to this size are never collapsed. */
 const SMALL_FLEET_MAX = 20;

@@ -14,7 +14,7 @@ import "./cluster.css";
 
 const REFRESH_MS = 10_000;
 /**
- * Values beyond these thresholds are highlighted. The cluster's warnings use the same thresholds.
+ * Values beyond these thresholds are highlighted. The cluster's warnings use similar thresholds.
  */
 const CERT_TTL_MS_MIN = 30 * 86_400_000;
 const FSYNC_US_MAX = 10_000;

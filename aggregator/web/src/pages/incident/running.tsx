@@ -11,8 +11,8 @@ import { HostResponseStatus, type PendingAction, ResponseButtons, ResponseDialog
 const COLLAPSED_ROWS_MAX = 5;
 
 /**
- * The delay between a response action and the next refresh. It gives killed processes time to exit
- * and the action time to appear in the incident's log.
+ * The delay between a response action and the next refresh. It allows time for killed processes to
+ * exit and for the action to appear in the incident's log.
  */
 const SETTLE_DELAY_MS = 1_000;
 

@@ -60,8 +60,8 @@ export function updateInPlace(shown: QueueRow[], current: QueueRow[]): QueueRow[
 
 /**
  * Returns the rows to display. While the table inside `section` is hovered or focused, rows keep
- * their positions so that a click can't land on the wrong row. New or changed open rows are held
- * back until `showHeld` is called.
+ * their positions so that a click can't land on the wrong row. During that time, new or changed
+ * open rows are held back until `showHeld` is called.
  */
 function useStableRows(queue: Data<QueueType>, section: { current: HTMLElement | null }) {
   // State from the previous render.
@@ -240,7 +240,10 @@ function Table({ rows, queue }: { rows: QueueRow[]; queue: QueueType }) {
   );
 }
 
-/** Shows how many groups the response omitted from a section, and their top senders. */
+/**
+ * Shows how many groups the response omitted from a section, and the top senders of omitted open
+ * groups.
+ */
 function OmittedGroups({ queue, status }: { queue: QueueType; status: (typeof SECTIONS)[number] }) {
   const omitted =
     queue[status].groups - queue.groups.filter((group) => group.status === status).length;

@@ -9,7 +9,7 @@ import { Loader } from "../../components/states";
 import { count, plural, sanitize, shortTime } from "../../format";
 import { href, link } from "../../url";
 
-/** The number of recent bundles to list by default. Older bundles are listed only while in use. */
+/** The number of recent bundles to list by default. Older bundles still in use are also listed. */
 const RECENT_MAX = 3;
 /** The maximum number of diff lines to show. A pool's first bundle adds thousands. */
 const DIFF_LINES_MAX = 2_000;

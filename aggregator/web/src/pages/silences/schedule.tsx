@@ -21,8 +21,8 @@ const selectedStart = () => Date.parse(param("start")) || Date.now();
 const RECURRING_TTL_MS = 90 * 24 * HOUR;
 
 /**
- * Returns the silence's end time. Its millisecond part comes from the current time, which makes it
- * unique enough for the form to look up the silence after a failed request.
+ * Returns the silence's end time. Its millisecond part comes from the current time. This makes the
+ * end time unique enough for the form to look up the silence after a failed request.
  */
 export function selectedEnd(): string {
   const defaultEnd = param("every")
@@ -53,7 +53,10 @@ interface TimeInputProps {
   min?: string;
 }
 
-/** A time input that is only overwritten when `time` changes, to avoid interrupting typing. */
+/**
+ * A time input that is only overwritten when the formatted `time` changes, to avoid interrupting
+ * typing.
+ */
 function TimeInput({ time, onChange, ...limits }: TimeInputProps) {
   const input = useRef<HTMLInputElement>(null);
   const text = time ? toInputTime(time) : "";
@@ -74,8 +77,8 @@ function TimeInput({ time, onChange, ...limits }: TimeInputProps) {
 
 /**
  * The inputs for a silence's schedule. Values are stored in the `start`, `until`, `duration`
- * (milliseconds) and `every` URL parameters. When editing a recurring silence, `period` holds its
- * existing duration until the user selects a new one.
+ * (milliseconds) and `every` URL parameters. When editing a recurring silence, `period` holds the
+ * existing duration of each occurrence until the user selects a new one.
  */
 export function ScheduleFields() {
   const until = Date.parse(param("until"));

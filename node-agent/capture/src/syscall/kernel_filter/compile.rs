@@ -249,9 +249,9 @@ impl<'a> FilterBuilder<'a> {
             }
         }
 
-        // `by_errno` has a single entry for all successful results. `by_choice`, which is indexed
-        // by either the result or one argument, can tell them apart unless it is already used for
-        // an argument.
+        // `by_errno` has a single entry for all successful results, so use `by_choice` to tell them
+        // apart. That table is indexed by either the result or one argument, so it is unavailable
+        // if it already tests an argument.
         if !self.updates_state && [ARGUMENT_NONE, CHOICE_RESULT].contains(&self.filter.choice) {
             self.filter.choice = CHOICE_RESULT;
             self.restrict_choices(alternative, |result| ranges.contains(result));
@@ -525,8 +525,8 @@ fn open_bits(any: u64) -> Option<u32> {
     }
 
     // Check the remaining kernel flags one bit at a time. A bit matters if it sets a tested flag on
-    // its own, or if clearing it removes one. The second case catches multi-bit flags such as
-    // `O_TMPFILE`.
+    // its own, or if a tested flag is lost when this is the only bit cleared. The second case
+    // catches multi-bit flags such as `O_TMPFILE`.
     let tested_non_mode_flags = |flags: u32| tested_flags(flags) & !FALCO_READ_WRITE;
     let all_non_mode_bits = !(ACCESS_MODES - 1);
     // Skip the bit after the access modes, which is `BIT_NOT_DIRECTORY`.

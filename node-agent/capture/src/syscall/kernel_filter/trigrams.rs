@@ -40,7 +40,8 @@ const HASH_BITS: u32 = 12;
 pub(super) type Trigram = [u8; 3];
 
 /// For each pattern, returns two trigrams that a path must contain to match it. Returns `None` if
-/// any pattern is too short or isn't a string comparison.
+/// any pattern has no usable trigram, or if the patterns match every direct child of the root
+/// directory.
 pub(super) fn for_patterns(patterns: &PathPatterns) -> Option<Vec<[Trigram; 2]>> {
     if patterns.has_top_level() {
         return None;

@@ -176,8 +176,8 @@ impl Owners {
         }
     }
 
-    /// Returns the pod's namespace, the pod and its owners, in that order. The last object is
-    /// marked as the workload unless the owner chain is incomplete.
+    /// Returns the pod's namespace (if it could be fetched), the pod and its owners, in that order.
+    /// The last object is marked as the workload unless the owner chain is incomplete.
     async fn pod_objects(&mut self, pod: &Metadata) -> Vec<KubernetesObject> {
         let mut objects = Vec::new();
         let unknown_uid = "";

@@ -285,7 +285,7 @@ impl LookupContext {
                     increment(&self.counters.found);
                     return Some(details);
                 }
-                // The container exited and was removed in the meantime.
+                // The container exited and was removed after its state files were read.
                 (Outcome::NotFound, _) if partial_details.is_some() => {
                     increment(&self.counters.found);
                     return partial_details;

@@ -27,7 +27,7 @@ use crate::containers::{RuntimeSockets, describe};
 const ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
 const SANDBOX_ID: &str = "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5";
 
-/// Long enough for all but the last two lookup attempts.
+/// Long enough for all but the last lookup attempt.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn wait_for_update(lookups: &mut Lookups) -> ContainerUpdate {
@@ -145,7 +145,7 @@ fn docker_provides_container_metadata() {
     let failed_requests = 0;
     start_fake_docker(path.clone(), failed_requests);
 
-    // The `long` label is dropped because it exceeds `label_max_len`.
+    // The `long` label is dropped because its value exceeds `label_max_len`.
     let counts = check_lookup(
         "docker",
         single_socket(Engine::Docker, &path),
@@ -275,7 +275,8 @@ fn start_busy_docker(path: PathBuf, root: &Path) {
                 stalled_streams.push(stream);
                 continue;
             }
-            // Return 404 for everything else except `/info`, as if the image had been removed.
+            // Serve `/info`, and return 404 for any other request, as if the image had been
+            // removed.
             let is_info = request[..length].starts_with(b"GET /info ");
             let (status, body) = if is_info {
                 ("200 OK", &*info)

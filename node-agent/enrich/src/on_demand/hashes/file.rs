@@ -20,8 +20,8 @@ use crate::on_demand::{Instance, proc_directory};
 const PATH_ONLY: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 
 /// Magic numbers for filesystems where a file can't change without updating its ctime: ext4, XFS,
-/// Btrfs, ZFS, F2FS, SquashFS and EROFS. On tmpfs, `mmap` writes don't update timestamps, and on
-/// FUSE, the user controls every attribute.
+/// Btrfs, ZFS, F2FS, SquashFS and EROFS. tmpfs is excluded because `mmap` writes don't update its
+/// timestamps, and FUSE because the user controls every attribute.
 const RELIABLE_CTIME_FILESYSTEMS: [u64; 7] = [
     0xef53,
     0x5846_5342,

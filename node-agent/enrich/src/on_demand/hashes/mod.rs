@@ -49,8 +49,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait before retrying a file for the same process.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// How long the health warning for a skipped file lasts. Problems must persist longer than this to
-/// raise an alert, so a single skipped file doesn't raise one.
+/// How long the health warning for a skipped file lasts. It's short enough that a single skipped
+/// file doesn't raise an alert.
 const HEALTH_WARNING_TTL: Duration = Duration::from_secs(10);
 
 /// The time spent hashing a file is multiplied by this factor and charged to the CPU budget, which
@@ -60,8 +60,8 @@ const COST_FACTOR: u32 = 4;
 /// Limits journal hashing to 5% of a core.
 const JOURNAL_COST_FACTOR: u32 = 20;
 
-/// CPU budget limits. Above the soft limit, only small files are hashed. Above the hard limit,
-/// hashing stops.
+/// CPU budget limits. When usage exceeds the soft limit, only small files are hashed. When it
+/// exceeds the hard limit, hashing stops.
 const BUDGET_SOFT_LIMIT: Duration = Duration::from_secs(20);
 const BUDGET_HARD_LIMIT: Duration = Duration::from_secs(40);
 const SMALL_FILE_BYTES_MAX: u64 = 4 << 20;

@@ -151,7 +151,7 @@ impl NameTable {
         changed
     }
 
-    /// Maps each address to its hostnames, in alphabetical order.
+    /// Maps each address to a sorted list of its hostnames.
     pub(super) fn by_address(&self) -> NamesByAddress {
         let mut lists: BTreeMap<IpAddr, Vec<Text>> = BTreeMap::new();
         for (name, record) in &self.names {

@@ -8,7 +8,7 @@ use super::{
     relative_path_parameter as r, with_names as n,
 };
 
-/// Indexed by code. Even codes are enter events, and odd codes are exit events.
+/// Indexed by code. For syscalls, even codes are enter events, and odd codes are exit events.
 #[rustfmt::skip]
 pub(super) static EVENTS: [EventRow; 454] = [
     e("syscall", 0x1200, true, &[p("ID", SyscallId, Decimal), p("nativeID", U16, Decimal)]),

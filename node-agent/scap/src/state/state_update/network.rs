@@ -74,7 +74,7 @@ fn protocol(socket_type: i64, protocol: i64) -> L4Protocol {
 }
 
 pub(super) fn handle_socketpair(state: &mut CaptureState, call: Call<'_>) {
-    // Identical file descriptors mean that the pair wasn't recorded.
+    // If both file descriptors have the same number, the capture didn't record their real values.
     if !call.succeeded() || call.number("fd1") == call.number("fd2") {
         return;
     }

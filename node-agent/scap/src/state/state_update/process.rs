@@ -343,8 +343,8 @@ fn update_ids(state: &mut CaptureState, call: Call<'_>) {
         .move_to(tid, pid, call.number("ptid").unwrap_or(0));
 }
 
-/// Returns the executable path from the enter event, which is the only source in older files. As in
-/// Falco, an unknown path is `<NA>`.
+/// Returns the executable path from the enter event. Older files don't record the path in the exit
+/// event. As in Falco, an unknown path is `<NA>`.
 fn exe_path_from_enter(
     state: &CaptureState,
     call: Call<'_>,

@@ -139,7 +139,8 @@ proptest! {
         prop_assert_eq!(simulation.cluster.counted.len() as u64, simulation.produced);
         prop_assert_eq!(simulation.cluster.skipped, 0);
         prop_assert_eq!(simulation.spool().counts().pending, 0);
-        // All segments are deleted, except the ones that the current run is appending to.
+        // A run keeps the segments that it is appending to, so restart before checking that all
+        // segments are deleted.
         simulation.open();
         simulation.drain();
         prop_assert_eq!(simulation.segments(), Vec::<PathBuf>::new());
