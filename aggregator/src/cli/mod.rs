@@ -83,9 +83,9 @@ struct ConfigArguments {
 
 #[derive(Debug, Args)]
 struct JoinArguments {
-    /// API address of any existing member. With this option, the command sets up this host as
-    /// `init` does, and joins as a voter. Without it, this host must already have a certificate and
-    /// a configuration file, and joins as a learner
+    /// API address of any existing member. If set, this host is set up as with `init` and joins
+    /// as a voter. Otherwise, it joins as a learner, which requires an existing certificate and
+    /// configuration file
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "config")]
     server: Option<String>,
     #[command(flatten)]
@@ -171,7 +171,7 @@ fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
     let config_file = &arguments.config.config;
     let member_id = app::join_now(&Config::load(config_file)?, &arguments.token_file)?;
     println!(
-        "joined the cluster as member {member_id}; start it with `tiercel-aggregator run --config {}`",
+        "joined the cluster as member {member_id}; start the aggregator with `tiercel-aggregator run --config {}`",
         config_file.display()
     );
     Ok(())

@@ -39,8 +39,8 @@ struct {
 } protected_files SEC(".maps");
 
 /*
- * Returns whether the current process is exempt from enforcement: the agent, its parent, init, or
- * any process outside a nested node.
+ * Returns whether the current process is exempt from enforcement. The agent, its parent and init
+ * are exempt. If the agent runs on a nested node, so are processes outside that node.
  */
 static __always_inline bool is_exempt_process(void)
 {

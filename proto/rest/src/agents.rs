@@ -59,13 +59,13 @@ pub struct Agent {
     pub components: Vec<Component>,
     /// How the agent differs from the majority of agents: `rules`, `programs` or both.
     pub differences: Vec<String>,
-    /// Number of captured events.
+    /// Number of evaluated events.
     pub events: u64,
     /// Number of dropped events.
     pub dropped: u64,
     /// Number of dropped events by class. Classes with no drops are omitted.
     pub dropped_by_class: BTreeMap<String, u64>,
-    /// Captured events per second. The agent reports the rate at least every five minutes. Absent
+    /// Evaluated events per second. The agent reports the rate at least every five minutes. Absent
     /// for a new agent.
     pub events_per_second: Option<u64>,
     /// Dropped events per second. Reported at least once a minute while the agent is dropping

@@ -340,8 +340,9 @@ async fn silence_matchers(
     incident: Option<AlertId>,
 ) -> Result<Vec<Matchers>, ApiError> {
     let equals = |field, value| {
-        Matcher::from_parts(field, "=", value)
-            .map_err(|error| ApiError::invalid_parameter(field, error, "use a valid matcher"))
+        Matcher::from_parts(field, "=", value).map_err(|error| {
+            ApiError::invalid_parameter(field, error, "create the silence manually in the web UI")
+        })
     };
     let host_matcher = if hostname.is_empty() {
         None
