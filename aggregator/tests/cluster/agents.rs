@@ -151,7 +151,7 @@ fn rule_drift_after_restart_is_reported() {
         // so it must not be reported.
         let mut agents = Vec::new();
         for (name, rules) in [
-            ("database", "own"),
+            ("database", "custom"),
             ("web-1", "web"),
             ("web-2", "web"),
             ("web-3", "web"),

@@ -302,7 +302,9 @@ impl Release<'_> {
         }
         if falco["responseActions"]["enabled"] == true || falco["falcotalon"]["enabled"] == true {
             errors.push(
-                "Falco Talon would be removed. Install it with its own chart, or set response.enabled."
+                "Falco Talon would be removed. Install it with its own chart, or set \
+                 response.enabled to use the built-in response actions instead. Then unset \
+                 responseActions.enabled and falcotalon.enabled."
                     .to_owned(),
             );
         }

@@ -43,7 +43,7 @@ fn converts_falco_values() {
 tty: true
 driver: {kind: modern_ebpf, loader: {enabled: false}}
 resources: {limits: {memory: 2Gi}}
-customRules: {own.yaml: '- list: tokens2345678901234567890'}
+customRules: {custom.yaml: '- list: tokens2345678901234567890'}
 collectors: {containerEngine: {engines: {cri: {sockets: [/run/k3s.sock]}}, hooks: [start]}}
 networkPolicy: {enabled: false}
 falco: {grpc: {enabled: true, unixSocketPath: ''}, stdout_output: {enabled: false}, json_output: true, jsonOutput: true, priority: notice, rules_files: [/etc/falco/rules.d]}
@@ -95,7 +95,7 @@ falcoctl: {artifact: {install: {enabled: false}}}
                       url_file: /secrets/slack-webhookurl
               secretName: tiercel-receivers
             customRules:
-              own.yaml: "- list: tokens2345678901234567890"
+              custom.yaml: "- list: tokens2345678901234567890"
             networkPolicy:
               enabled: false
             ---

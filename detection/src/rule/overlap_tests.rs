@@ -110,7 +110,7 @@ fn falco_rule_exception_also_suppresses_builtin_rule() {
             &[],
         ),
     ] {
-        let user_files = vec![file("own.yaml", exception)];
+        let user_files = vec![file("custom.yaml", exception)];
         let rules = load(
             &[builtin_files(), official.clone(), user_files].concat(),
             Matching::First,
@@ -130,14 +130,11 @@ fn less_severe_overlapping_rule_does_not_suppress_builtin_rule() {
     let Some(official) = official_files() else {
         return;
     };
-    let priority_override =
+    let rule_override =
         format!("- {{rule: {BUILTIN_RULE}, priority: CRITICAL, override: {{priority: replace}}}}");
     let exception =
         "- {macro: user_known_read_sensitive_files_activities, condition: proc.name = backup}";
-    let user_files = vec![file(
-        "own.yaml",
-        &[&priority_override, exception].join("\n"),
-    )];
+    let user_files = vec![file("custom.yaml", &[&rule_override, exception].join("\n"))];
 
     let rules = load(
         &[builtin_files(), official, user_files].concat(),
@@ -186,14 +183,14 @@ fn official_files_define_all_overlapping_rules_without_conflicts() {
 #[test]
 fn user_rule_hides_builtin_rule_unless_less_severe() {
     for (priority, expected) in [
-        ("WARNING", &["Own"][..]),
-        ("NOTICE", &["Own", BUILTIN_RULE]),
+        ("WARNING", &["Custom"][..]),
+        ("NOTICE", &["Custom", BUILTIN_RULE]),
     ] {
         let user_rule = format!(
-            "- rule: Own\n  desc: d\n  output: o\n  priority: {priority}\n  \
+            "- rule: Custom\n  desc: d\n  output: o\n  priority: {priority}\n  \
              condition: (open_read or spawned_process) and not container and fd.name = /etc/shadow"
         );
-        let files = [builtin_files(), vec![file("own.yaml", &user_rule)]].concat();
+        let files = [builtin_files(), vec![file("custom.yaml", &user_rule)]].concat();
 
         let rules = load(&files, Matching::First);
         assert_eq!(rules_fired_by_read(&rules, "cat", "/etc/shadow"), expected);
@@ -202,9 +199,9 @@ fn user_rule_hides_builtin_rule_unless_less_severe() {
 
 #[test]
 fn builtin_warning_does_not_hide_a_builtin_error() {
-    let priority_override = "- rule: User keys or cloud credentials read by unexpected program\n  \
+    let rule_override = "- rule: User keys or cloud credentials read by unexpected program\n  \
         override: {condition: replace, priority: replace}\n  condition: open_read\n  priority: ERROR";
-    let files = [builtin_files(), vec![file("own.yaml", priority_override)]].concat();
+    let files = [builtin_files(), vec![file("custom.yaml", rule_override)]].concat();
 
     let fired = rules_fired_by_read(&load(&files, Matching::First), "cat", "/etc/shadow");
     assert_eq!(fired.len(), 2, "{fired:?}");
@@ -220,7 +217,7 @@ fn warns_on_accidental_replacement_of_builtin_list_or_macro() {
     let files = [
         builtin_files(),
         official,
-        vec![file("own.yaml", user_items)],
+        vec![file("custom.yaml", user_items)],
     ]
     .concat();
 

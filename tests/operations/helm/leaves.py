@@ -89,6 +89,6 @@ for file in sys.argv[2:]:
     with ThreadPoolExecutor(2) as pool:
         dropped = [name for name, result in zip(names, pool.map(is_silently_dropped, names)) if result]
     print(f"{file}: {len(leaves_by_name)} values, {len(leaves_by_name) - len(names)} ignored, {len(dropped)} silently dropped")
-    failures += [f"{file}: {name}" for name in dropped]
+    failures += [f"{file}: changing {name} has no effect and produces no note" for name in dropped]
 print(*failures, sep="\n")
 sys.exit(bool(failures))

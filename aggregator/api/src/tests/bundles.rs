@@ -48,9 +48,9 @@ async fn stale_rules_digest_does_not_block_push() {
     push(&server, 1, "old").await.unwrap();
 
     // An agent joins with a local rule that the next push would remove.
-    let local_rules = rule_set("own", &[("Local", 1, "a")]);
+    let local_rules = rule_set("local", &[("Local", 1, "a")]);
     apply_as_agent(UserAction::StoreRules(local_rules)).await;
-    let heartbeat = heartbeats(&[("web-1", "own")]);
+    let heartbeat = heartbeats(&[("web-1", "local")]);
     server.cluster.state.lock().unwrap().apply(heartbeat);
     let version_report = |active| {
         UserAction::ChangeBundles(BundleChange::Report(BundleReport {
