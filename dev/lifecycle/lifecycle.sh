@@ -133,8 +133,8 @@ change_members() {
 lose_all_members() {
   step "5. Back up, then lose all members"
   run "tiercelctl cluster backup monday.backup"
-  note "Alerts acked after a backup are lost with the disks. This backup is complete because it is taken on the leader
-# after the other members have stopped, when no more alerts can be acked."
+  note "Restoring a backup loses any alerts acked after it was taken. To avoid that here, stop the followers so that no
+# more alerts can be acked, and then take a final backup on the leader."
   local leader number
   leader=$(leader)
   for number in 2 3 4; do [ "aggregator-$number" = "$leader" ] || kill_member $number; done

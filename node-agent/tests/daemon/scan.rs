@@ -5,12 +5,12 @@ use super::*;
 
 /// Starts one process for each state given as an argument. On SIGUSR1, each process opens a file
 /// named after its state.
-const STATES: &str = r#"
+const SPAWN_SCRIPT: &str = r#"
 import ctypes, os, signal, sys, threading, time
 libc = ctypes.PyDLL(None)
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
 
-def act(state):
+def open_file_on_signal(state):
     signal.sigwait([signal.SIGUSR1])
     os.open(f"state-{state}", os.O_CREAT)
     os._exit(0)
@@ -25,7 +25,7 @@ for state in sys.argv[1:]:
     children[state] = fork_with_lower_pid() if state == "lower" else os.fork()
     if children[state] == 0:
         if state in ["thread", "headless"]:
-            threading.Thread(target=act, args=[state]).start()
+            threading.Thread(target=open_file_on_signal, args=[state]).start()
             if state == "headless":
                 ctypes.CDLL(None).pthread_exit(None)
             time.sleep(60)
@@ -37,7 +37,7 @@ for state in sys.argv[1:]:
             libc.prctl(15, b"a) Z 1 (\n\xff")
         elif state == "parent" and os.fork() == 0:
             os._exit(0)
-        act(state)
+        open_file_on_signal(state)
 time.sleep(0.5)
 os.kill(children["stopped"], signal.SIGSTOP)
 open("ready", "w")
@@ -65,7 +65,7 @@ fn scan_finds_processes_in_every_state() {
     ];
     for deployment in deployments() {
         let (mut shell, dir) = (Shell::start(), tempfile::tempdir().unwrap());
-        fs::write(dir.path().join("states.py"), STATES).unwrap();
+        fs::write(dir.path().join("states.py"), SPAWN_SCRIPT).unwrap();
         fs::create_dir(dir.path().join("rules.d")).unwrap();
         let output = "%fd.filename %proc.exepath %proc.args %proc.cwd %user.name %proc.aname[2]";
         let rule = rule(

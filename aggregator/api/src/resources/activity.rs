@@ -31,7 +31,7 @@ pub(crate) fn scope_error(scope: Option<&SearchCondition>) -> Option<String> {
     let mut fields = scope?.fields().iter();
     let unsupported = fields.find(|field| !SCOPE_FIELDS.contains(&field.name()))?;
     Some(format!(
-        "your scope uses `{}`, which is not available for activity",
+        "your scope uses `{}`, which cannot be used to filter journal entries",
         unsupported.name()
     ))
 }

@@ -53,7 +53,7 @@ pub(super) async fn read(
 ) -> Result<rest::Activity, ApiError> {
     let (stored, mut gaps) = match scope_error(principal.scope()?.as_ref()) {
         Some(reason) => {
-            let gap = format!("Only commands that triggered an alert are shown because {reason}.");
+            let gap = format!("Commands that triggered no alert are hidden because {reason}.");
             (StoredActivity::default(), vec![gap])
         }
         None => read_stored(api, principal, incident, &alerts).await?,

@@ -31,8 +31,8 @@ const RESERVED_HEADERS: [&str; 4] = [
 
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 pub(super) struct AwsOptions {
-    /// AWS region. Defaults to the region in the ARN or queue URL, then to the `AWS_REGION`
-    /// environment variable.
+    /// AWS region. Defaults to the `AWS_REGION` environment variable, unless the receiver's
+    /// destination is an ARN or a queue URL that specifies a region.
     pub(super) region: Option<String>,
     /// Path to a credentials file in `~/.aws/credentials` format. By default, credentials are
     /// looked up the same way as in the AWS CLI, for example in environment variables or from the
