@@ -231,7 +231,7 @@
     and (evt.arg.request contains PTRACE_ATTACH or evt.arg.request contains PTRACE_SEIZE or evt.arg.request contains PTRACE_POKETEXT or evt.arg.request contains PTRACE_POKEDATA
          or evt.arg.request contains PTRACE_POKEUSR or evt.arg.request contains PTRACE_SETREGS or evt.arg.request contains PTRACE_SETREGSET)
     and not (proc.name in (debuggers) and is_genuine)
-  output: Process traced by unexpected program | request=%evt.arg.request target_pid=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Process traced by unexpected program | request=%evt.arg.request target=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, mitre_defense_evasion, mitre_credential_access, T1055.008]
   overlaps: [PTRACE attached to process]
@@ -253,7 +253,7 @@
   condition: >
     evt.type = ptrace and succeeded and proc.name in (gdb, gdbserver, lldb-server, strace, ltrace)
     and (evt.arg.request contains PTRACE_ATTACH or (evt.arg.request contains PTRACE_SEIZE and proc.args regex '(.* )?(-[a-z]*p|--attach).*'))
-  output: Debugger attached to a running process | target_pid=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Debugger attached to a running process | target=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_credential_access, T1003.007]
   overlaps: [PTRACE attached to process]
@@ -273,7 +273,7 @@
     ((evt.type = process_vm_writev and succeeded) or (file_opened_for_writing and fd.name glob '/proc/[0-9]*/mem'))
     and not (proc.name in (debuggers) and is_genuine)
     and not (is_container_runtime and not in_container)
-  output: Process memory injection | target_pid=%evt.arg.pid file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Process memory injection | target=%evt.arg.pid file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, mitre_defense_evasion, T1055.009]
   examples:

@@ -390,7 +390,7 @@
      or security_package_removed)
     and not is_declared_automation and not run_by_configuration_manager and (security_package_removed or not run_by_package_manager)
     and not is_container_runtime and not run_by_image_builder
-  output: Logging or security service stopped | target_pid=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Logging or security service stopped | target=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_defense_evasion, T1562.001, T1562.012]
   examples:
