@@ -99,6 +99,11 @@
       - {evt.type: execve, proc.name: rm, proc.args: -rf /tmp/build}
       - {evt.type: execve, proc.name: dd, proc.args: 'if=/dev/zero of=/tmp/file bs=1M'}
 
+# evt.arg.pid resolves to the name of the host process with that PID. If the sender is in another PID namespace, the PID
+# refers to an unrelated process, because host processes aren't visible there.
+- macro: signal_sent_on_host
+  condition: (evt.type in (kill, tkill, tgkill) and succeeded and not (proc.vpid > 0 and proc.vpid != val(proc.pid)))
+
 - rule: Agent process or files tampered with
   desc: >
     A process sent the agent a signal that kills or suspends it, or modified the agent's configuration, rules or spool.
@@ -106,7 +111,7 @@
     False positives: editors and deployment tools that update rules. SIGTERM from a service manager isn't reported.
     What to do: check whether the agent is still running. Earlier alerts are stored on the aggregator.
   condition: >
-    ((evt.type in (kill, tkill, tgkill) and succeeded and evt.arg.pid = tiercel-agent and evt.arg.sig in (SIGKILL, SIGSTOP, SIGSEGV, SIGABRT))
+    ((signal_sent_on_host and evt.arg.pid = tiercel-agent and evt.arg.sig in (SIGKILL, SIGSTOP, SIGSEGV, SIGABRT))
      or (file_written_or_replaced and fs.path.written pmatch (/etc/tiercel, /var/lib/tiercel))
      or (file_removed and fs.path.removed pmatch (/etc/tiercel, /var/lib/tiercel)))
     and not proc.name in (tiercel-agent, tiercel-certs, tiercel-aggrega)
@@ -385,7 +390,7 @@
       and proc.args regex '(.* )?(r?syslog(-ng|d)?|systemd-journald|auditd|apparmor|fail2ban|tiercel-agent|falco[a-z-]*|osqueryd|wazuh-agent|[a-z]+beat|elastic-agent|clamav-[a-z]+|cbdaemon)([.][a-z]+)?( .*)?')
      or (program_started and proc.name = auditctl and proc.args regex '(.* )?(-e ?0|-D)( .*)?' and not proc.pname in (augenrules, systemd))
      or (program_started and proc.name in (aa-teardown, aa-disable))
-     or (evt.type in (kill, tkill, tgkill) and succeeded and evt.arg.pid in (security_services) and evt.arg.sig in (SIGKILL, SIGSTOP, SIGTERM)
+     or (signal_sent_on_host and evt.arg.pid in (security_services) and evt.arg.sig in (SIGKILL, SIGSTOP, SIGTERM)
          and origin.kind = login and not proc.name in (security_services))
      or security_package_removed)
     and not is_declared_automation and not run_by_configuration_manager and (security_package_removed or not run_by_package_manager)
@@ -397,10 +402,12 @@
     fires:
       - {evt.type: execve, proc.name: systemctl, proc.args: disable --now syslog.socket rsyslog}
       - {evt.type: kill, evt.arg.pid: auditd, evt.arg.sig: SIGKILL, origin.kind: login, proc.name: pkill}
+      - {evt.type: kill, evt.arg.pid: auditd, evt.arg.sig: SIGKILL, origin.kind: login, proc.name: pkill, proc.pid: 900, proc.vpid: 900}
       - {evt.type: execve, proc.name: apt-get, proc.args: 'purge -y auditd', origin.kind: login, proc.exepath: /usr/bin/apt-get}
     quiet:
       - {evt.type: execve, proc.name: apt-get, proc.args: 'purge -y nano', origin.kind: login, proc.exepath: /usr/bin/apt-get}
       - {evt.type: execve, proc.name: systemctl, proc.args: restart rsyslog}
+      - {evt.type: kill, evt.arg.pid: auditd, evt.arg.sig: SIGKILL, origin.kind: login, proc.name: pkill, proc.pid: 900, proc.vpid: 7}
 
 - rule: Kernel security setting changed
   desc: >
