@@ -22,6 +22,8 @@ shift 2
 marker=$root/target/.as-root
 [ -d "$root/target" ] || install -d -o "${owner%:*}" -g "${owner#*:}" "$root/target"
 [ -e "$marker" ] || touch -d '1 second ago' "$marker"
+# Read the time now, because a concurrent run may remove the marker before this run exits.
+since=$(stat -c %Y "$marker")
 
 # The pruned directories hold root filesystems, whose ownership must be preserved.
 restore_ownership() {
@@ -29,8 +31,8 @@ restore_ownership() {
   [ ! -d "$CARGO_HOME" ] || [ -O "$CARGO_HOME" ] || directories+=("$CARGO_HOME")
   find "${directories[@]}" -xdev \
     \( -path "$root/.tools" -o -path "$root/.lab" -o -path "$root/target/kernels" \) -prune -o \
-    -user root -cnewer "$marker" -exec chown --no-dereference "$owner" {} +
-  rm "$marker"
+    -user root -newerct "@$since" -exec chown --no-dereference "$owner" {} +
+  rm -f "$marker"
 }
 trap restore_ownership EXIT
 # Trap these signals so that the shell waits for the command to exit before restoring ownership.
