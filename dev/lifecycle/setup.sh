@@ -1,71 +1,12 @@
 #!/usr/bin/env bash
 # Tests `tiercel-aggregator init`, `join --server` and `tiercelctl receiver add` on three hosts
-# without systemd. Each host is a pair of network and mount namespaces with its own /etc and
-# /var/lib. dev/packages/test-tutorials.sh does the same with packages and systemd, but takes much
-# longer.
-set -euo pipefail
-[ "${1:-}" = isolated ] || exec unshare --net --mount --pid --fork --kill-child --mount-proc "$0" isolated
-root=$(realpath "$(dirname "$0")/../..")
-source "$root/dev/shell.sh"
-
-# The test writes only to this tmpfs, which disappears when the test exits.
-readonly tmp_dir=/run/setup
-bin_dir=$(realpath "${TIERCEL_BIN_DIR:-$root/target/debug}")
-mount -t tmpfs tmpfs /run
-mount --mkdir --bind "$bin_dir" "$tmp_dir/bin"
-cd "$tmp_dir"
-declare -A host_pids aggregator_pids
-
-fail() {
-  echo "$*" >&2
-  tail -n 20 ./*.log >&2
-  exit 1
-}
-expect() { wait_until 60 "$@" || fail "timed out waiting for: $*"; }
-
-on() { # on NUMBER COMMAND...
-  nsenter --target "${host_pids[$1]}" --net --mount env -i "PATH=$tmp_dir/bin:/usr/sbin:/usr/bin:/bin" "${@:2}"
-}
-
-create_host() { # create_host NUMBER
-  mkdir -p "$1"/{upper,work}
-  unshare --net --mount sh -ec "
-    mount -t overlay -o lowerdir=/etc,upperdir=$tmp_dir/$1/upper,workdir=$tmp_dir/$1/work overlay /etc
-    mount -t tmpfs -o mode=755 tmpfs /var/lib
-    rm -rf /etc/tiercel
-    id tiercel >/dev/null 2>&1 || useradd --system --no-log-init tiercel
-    touch $tmp_dir/$1/ready
-    exec sleep 900" &
-  host_pids[$1]=$!
-  expect test -e "$1/ready"
-
-  ip link add "host$1" up master bridge type veth peer eth0 netns "${host_pids[$1]}"
-  on "$1" sh -ec "ip link set lo up; ip link set eth0 up; ip address add 10.0.0.$1/24 dev eth0
-    ip route add default via 10.0.0.254"
-}
-
-start() { # start NUMBER
-  on "$1" setpriv --reuid tiercel --regid tiercel --init-groups \
-    sh -c 'echo $$; exec tiercel-aggregator run' >"$1.out" 2>>"$1.log" &
-  expect on "$1" tiercelctl cluster status
-  aggregator_pids[$1]=$(head -n 1 "$1.out")
-}
-
-stop() { # stop NUMBER
-  kill "${aggregator_pids[$1]}"
-  expect test ! -e "/proc/${aggregator_pids[$1]}"
-}
+# without systemd. dev/packages/test-tutorials.sh does the same with packages and systemd, but takes
+# much longer.
+source "$(dirname "$0")/hosts.sh"
 
 is_config_managed() { on 1 tiercelctl config show --output json | grep '"from_files":false'; }
-doctor_reports() { { on 1 tiercelctl cluster doctor || true; } | grep -F "$1"; }
-check_reports() { on "$1" tiercel-aggregator check 2>&1 | grep -F "$2"; }  # check_reports NUMBER TEXT
-has_received() { grep -F "\"receiver\": \"$1\"" received | grep -F "$2"; } # has_received PATH TEXT
-add_webhook() { echo "$2" | on "$1" tiercelctl receiver add "$3" webhook --secret url "${@:4}"; }
+check_reports() { on "$1" tiercel-aggregator check 2>&1 | grep -F "$2"; } # check_reports NUMBER TEXT
 
-ip link add bridge up type bridge
-ip address add 10.0.0.254/24 dev bridge
-touch received
-python3 "$root/dev/lab/server.py" received /dev/null 2>/dev/null &
 for number in 1 2 3; do create_host $number; done
 
 step 'a failed init leaves nothing behind, and a second init changes nothing'
