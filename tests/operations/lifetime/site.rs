@@ -391,7 +391,13 @@ impl Site {
         let member = self.running_members().next();
         let server = member.map(|member| self.address(member, "api").to_string());
         let server = server.unwrap_or_default();
-        let script = format!("exec 2>&1; PATH={}:$PATH\n{commands}", bin_dir.display());
+
+        // libfaketime 0.9.10 passes the shell's semaphore to its children in `FAKETIME_SHARED`, but
+        // deletes it when a subshell exits. Later commands would then fail to start.
+        let script = format!(
+            "exec 2>&1; unset FAKETIME_SHARED; PATH={}:$PATH\n{commands}",
+            bin_dir.display()
+        );
 
         let mut shell = Command::new("env");
         shell
