@@ -19,6 +19,7 @@ use openidconnect::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tiercel_aggregator_config::OidcSettings;
+use tiercel_http_client::header::CONNECTION;
 use tiercel_http_client::{HttpClient, HttpOptions, Url, is_confidential, read_secret, read_text};
 use tiercel_state::{Access, OidcIdentity};
 
@@ -309,10 +310,14 @@ impl Oidc {
         let (head, body) = request.into_parts();
         let url = head.uri.to_string().parse().map_err(io::Error::other)?;
         check_tls(&url).map_err(io::Error::other)?;
+
+        // The provider may close an idle connection just as we reuse it, and a request that redeems
+        // an authorization code can't be retried.
         let request = self
             .http
             .request(head.method, url)
             .headers(head.headers)
+            .header(CONNECTION, "close")
             .body(body);
         let response = self.http.send(request).await.map_err(io::Error::other)?;
 

@@ -55,7 +55,14 @@ export function reissueIdToken(tokens, claims, signingKey = key) {
 
 export async function start() {
   rotateKey();
-  const server = createServer((request, response) => handler(request, response));
+  const usedSockets = new WeakSet();
+  const server = createServer((request, response) => {
+    // Simulate an idle timeout that expires just as the aggregator reuses the connection.
+    const isAggregator = request.headers["user-agent"]?.startsWith("tiercel/");
+    if (isAggregator && usedSockets.has(request.socket)) return request.socket.destroy();
+    usedSockets.add(request.socket);
+    handler(request, response);
+  });
   await new Promise((resolve) => server.listen(new URL(ISSUER_URL).port, "127.0.0.1", resolve));
 }
 
@@ -66,7 +73,8 @@ async function open(browser, url, options = {}) {
   browser.cookies[origin] ??= {};
   const cookies = browser.cookies[origin];
   const cookie = Object.entries(cookies).map((pair) => pair.join("="));
-  const headers = { cookie: cookie.join("; "), ...options.headers };
+  // Generating a key can block this process for longer than the servers' idle timeouts.
+  const headers = { connection: "close", cookie: cookie.join("; "), ...options.headers };
   // Nothing listens at the external URL, so send those requests directly to the aggregator.
   const response = await fetch(url.replace(EXTERNAL_URL, AGGREGATOR), {
     ...options,
