@@ -1,13 +1,16 @@
-about: Stores alerts in a ClickHouse table.
+about: Stores alerts and incident activity in ClickHouse.
 api: https://clickhouse.com/docs/interfaces/http
 mode: archive
 options:
   table:
-    about: Table name. See docs/tasks/history.md for the CREATE TABLE statement.
+    about: Alert table name. Activity goes to the table with the suffix `_activity`. See docs/tasks/history.md for the CREATE TABLE statements.
     default: falco
 path: /
 query:
   query: INSERT INTO {{ options.table }} FORMAT JSONEachRow
+  date_time_input_format: best_effort
+activity_query:
+  query: INSERT INTO {{ options.table }}_activity FORMAT JSONEachRow
   date_time_input_format: best_effort
 body: |
   {% for alert in alerts %}{"received_at": {{ alert.tiercel.received_at }}, "log_index": {{ alert.tiercel.log_index }},

@@ -46,7 +46,8 @@ pub fn check_label(location: &Located<String>, name: &str, document: &mut Docume
     }
 }
 
-/// An archive that only receives alerts that satisfy every matcher.
+/// An archive that only receives alerts that satisfy every matcher. It gets no incident activity,
+/// which lacks most of the fields that matchers use.
 #[derive(Debug)]
 pub(crate) struct FilteredArchive {
     pub(crate) archive: Arc<dyn Archive>,

@@ -61,6 +61,7 @@ mod registry;
 mod testing;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -152,6 +153,12 @@ pub trait Archive: Receiver {
     /// Whether a newly configured archive is backfilled from the start of the history.
     fn wants_backfill(&self) -> bool {
         true
+    }
+
+    /// Returns the archive for incident activity, if this receiver stores activity too. Each
+    /// "alert" sent to it is one message with journal entries.
+    fn activity(&self) -> Option<Arc<dyn Archive>> {
+        None
     }
 }
 

@@ -21,6 +21,8 @@
 //!   token_file: /etc/tiercel/secrets/token
 //! ```
 
+mod activity;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -32,6 +34,8 @@ use serde_json::json;
 use tiercel_config::{Document, Located, Section};
 use tiercel_http_client::{HttpClient, HttpOptions, OptionError, Url, read_secret};
 
+use self::activity::ArchiveWithActivity;
+use crate::Archive;
 use crate::message::{
     Globals, Markup, MessageTemplates, Template, UNUSED_OPTION_ERROR, percent_encode,
 };
@@ -112,6 +116,8 @@ struct PresetFile {
     path: Option<String>,
     #[serde(default)]
     query: BTreeMap<String, String>,
+    /// If set, an archive also gets incident activity, with this query string instead of `query`.
+    activity_query: Option<BTreeMap<String, String>>,
     #[serde(default)]
     headers: BTreeMap<String, String>,
     #[serde(default = "default_content_type")]
@@ -275,11 +281,11 @@ impl Preset {
         (values.len() == self.file.options.len()).then_some(values)
     }
 
-    /// Builds the HTTP client, using the preset's defaults for the URL, path, headers and query
-    /// string.
+    /// Builds the HTTP client, using the preset's defaults for the URL, path and headers.
     fn build_client(
         &self,
         mut http: HttpOptions,
+        query: &BTreeMap<String, String>,
         globals: &Globals,
     ) -> Result<HttpClient, OptionError> {
         if http.url.is_none() && http.url_file.is_none() {
@@ -300,7 +306,7 @@ impl Preset {
         }
 
         let mut client = http.client(&["content-type"])?;
-        let query = self.file.query.iter().map(|(name, template)| {
+        let query = query.iter().map(|(name, template)| {
             Ok((name.clone(), render_with_options("url", template, globals)?))
         });
         client.add_query(&query.collect::<Result<_, _>>()?);
@@ -325,6 +331,46 @@ impl Preset {
         render_with_options("url", template, &encoded).map(Some)
     }
 
+    fn build_destination(
+        &self,
+        http: HttpOptions,
+        query: &BTreeMap<String, String>,
+        globals: &Globals,
+    ) -> Result<Destination, OptionError> {
+        Ok(Destination {
+            client: self.build_client(http, query, globals)?,
+            content_type: self.file.content_type.clone(),
+            id_tokens: None,
+            error_template: Some(
+                Template::response(&self.file.error)
+                    .expect("built-in presets are validated by tests"),
+            ),
+        })
+    }
+
+    /// Builds an archive whose `body` template renders an entire batch.
+    fn build_batch_archive(
+        &self,
+        http: &HttpOptions,
+        body: &str,
+        globals: &Globals,
+    ) -> Result<Arc<dyn Archive>, OptionError> {
+        let build = |query| -> Result<_, OptionError> {
+            Ok(Webhook {
+                destination: self.build_destination(http.clone(), query, globals)?,
+                body: Template::archive_batch(body, globals, self.has_text_body())
+                    .map_err(|error| OptionError::new("body", error))?,
+            })
+        };
+
+        let alerts = build(&self.file.query)?;
+        let Some(activity_query) = &self.file.activity_query else {
+            return Ok(Arc::new(alerts));
+        };
+        let activity = Arc::new(build(activity_query)?);
+        Ok(Arc::new(ArchiveWithActivity { alerts, activity }))
+    }
+
     /// Builds the receiver in the requested mode.
     fn build_receiver(
         &self,
@@ -333,30 +379,16 @@ impl Preset {
         configured: &BTreeMap<String, String>,
         context: &Context<'_>,
     ) -> Result<BuiltReceiver, OptionError> {
-        let destination = Destination {
-            client: self.build_client(http, globals)?,
-            content_type: self.file.content_type.clone(),
-            id_tokens: None,
-            error_template: Some(
-                Template::response(&self.file.error)
-                    .expect("built-in presets are validated by tests"),
-            ),
-        };
         let source = configured.get("body").unwrap_or(&self.file.body);
         let body_error = |error| OptionError::new("body", error);
 
         match (self.file.mode, context.mode) {
-            // An archive-only preset's body renders an entire batch.
-            (PresetMode::Archive, _) => {
-                let body = Template::archive_batch(source, globals, self.has_text_body())
-                    .map_err(body_error)?;
-                Ok(BuiltReceiver::Archive(Arc::new(Webhook {
-                    destination,
-                    body,
-                })))
-            }
+            (PresetMode::Archive, _) => self
+                .build_batch_archive(&http, source, globals)
+                .map(BuiltReceiver::Archive),
             // A dual-mode preset's body renders a single alert, so send one request per alert.
             (PresetMode::Both, Mode::Archive) => {
+                let destination = self.build_destination(http, &self.file.query, globals)?;
                 let body = Some(Template::alert_json(source, globals).map_err(body_error)?);
                 Ok(BatchReceiver::build(
                     AlertWebhook {
@@ -369,6 +401,7 @@ impl Preset {
                 ))
             }
             (PresetMode::Notify, _) | (PresetMode::Both, Mode::Notify) => {
+                let destination = self.build_destination(http, &self.file.query, globals)?;
                 let overrides =
                     TEMPLATE_OPTIONS.map(|(key, _)| configured.get(key).map(String::as_str));
                 let templates = MessageTemplates::compile(

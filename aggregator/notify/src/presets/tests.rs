@@ -783,6 +783,18 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
     let _server = Server::start("clickhouse-server", [&config], port).unwrap();
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
 
+    // Activity goes to its own table.
+    let activity = archive.activity().unwrap();
+    let messages = [examples::archived(3)];
+    check(
+        activity.store(&messages).await.unwrap_err(),
+        "falco_activity doesn't exist",
+    );
+    query("CREATE TABLE falco_activity AS falco".to_owned()).await;
+    assert_eq!(activity.store(&messages).await.unwrap(), []);
+    let stored = query("SELECT alert_id FROM falco_activity".to_owned()).await;
+    assert_eq!(stored, format!("{}\n", messages[0].alert_id));
+
     // After three successful inserts, there is still one row per alert. The table deduplicates by
     // time and ID, and `FINAL` applies that at query time.
     let rows =
