@@ -35,6 +35,7 @@
 //!   and are relayed by the member that the agent is connected to.
 //! - [`health`] raises alerts about unhealthy components. `certificates` renews this member's
 //!   certificate and reports the agent CA's health.
+//! - [`retention`] tells the history which incidents need their evidence.
 //! - [`history`] fills gaps in this member's history, [`backups`] writes scheduled backups, and
 //!   [`watchdog`] notifies a dead man's switch.
 //! - [`metrics`](mod@crate::metrics) serves the counters and histograms from the `metrics` facade,
@@ -63,4 +64,5 @@ pub mod ingest;
 pub mod metrics;
 mod progress;
 pub mod requests;
+pub mod retention;
 pub mod watchdog;

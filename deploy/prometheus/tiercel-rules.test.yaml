@@ -88,6 +88,7 @@ tests:
       - {series: 'tiercel_aggregator_disk_size_bytes{instance="a-1"}', values: '1000x90'}
       - {series: 'tiercel_aggregator_raft_log_size_bytes{instance="a-1"}', values: '3000000000x90'}
       - {series: 'tiercel_aggregator_history_dropped_alerts_total{instance="a-1"}', values: '0x85 1x5'}
+      - {series: 'tiercel_aggregator_component_state{instance="a-1",component="retention",state="degraded"}', values: '1x90'}
       - {series: 'tiercel_aggregator_config_errors{instance="a-1"}', values: '1x90'}
       - {series: 'tiercel_aggregator_certificate_expiry_seconds{instance="a-1"}', values: '86400-60x90'}
       - {series: 'tiercel_aggregator_backup_last_success_timestamp_seconds{instance="a-1"}', values: '0x90'}
@@ -118,6 +119,7 @@ tests:
           - {labels: '{alertname="TiercelDiskFillingUp"}', value: 1}
           - {labels: '{alertname="TiercelRaftLogTooLarge"}', value: 1}
           - {labels: '{alertname="TiercelHistoryIncomplete"}', value: 1}
+          - {labels: '{alertname="TiercelHistoryFull"}', value: 1}
           - {labels: '{alertname="TiercelConfigInvalid"}', value: 1}
           - {labels: '{alertname="TiercelCertificateExpiring"}', value: 1}
           - {labels: '{alertname="TiercelBackupOverdue"}', value: 1}

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, Timestamp};
 use tiercel_detection::search::SearchCondition;
-use tiercel_history::{FacetQuery, Filter, History, Query, Retention};
+use tiercel_history::{FacetQuery, Filter, History, Holds, Query, Retention};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};
 use tiercel_state::{
     AlertOutcome, AlertSink as _, Record, Sender, SenderKind, StoredAlert, UnixMillis,
@@ -48,6 +48,7 @@ fn main() {
     };
     let (history, mut writer) =
         History::open_idle(directory.path(), retention).expect("failed to open history");
+    history.set_holds(Holds::none());
 
     // Spread the alerts evenly over a time range that ends now.
     let mut write_time = Duration::ZERO;

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 use tiercel_alert::{ProcessSummary, Timestamp};
+use tiercel_detection::condition::ast::{Expression, Operand, Operator, Test};
 use tiercel_detection::field::Value;
 use tiercel_detection::search::{Parts, SearchCondition};
+use tiercel_proto::AlertId;
 use tiercel_state::Sender;
 
 use super::block::columns::{Column, IncidentStates, PROCESSES, Part, required_columns};
@@ -55,6 +57,14 @@ impl Filter {
             .iter()
             .flat_map(SearchCondition::fields)
             .any(|field| field.name() == name)
+    }
+
+    /// Returns the incident that a condition of the form `incident = ID` limits the filter to.
+    pub fn incident(&self) -> Option<AlertId> {
+        self.conditions
+            .iter()
+            .flat_map(SearchCondition::conjuncts)
+            .find_map(|condition| required_incident(&condition))
     }
 
     /// Whether the filter matches every alert because it has neither conditions nor a process
@@ -132,6 +142,22 @@ impl Filter {
         rows.retain(|_| groups.next().is_some_and(|group| matches[group as usize]));
         rows
     }
+}
+
+fn required_incident(condition: &SearchCondition) -> Option<AlertId> {
+    if let Expression::Check(check) = condition.expression()
+        && let Operand::Field(name) = &check.left
+        && condition.field(name)?.name() == "incident"
+        && let Test::Compare {
+            operator: Operator::Equal,
+            right,
+            ..
+        } = &check.test
+        && let [id] = right.literals()
+    {
+        return str::from_utf8(&id.bytes).ok()?.parse().ok();
+    }
+    None
 }
 
 /// Keeps the rows whose value satisfies `predicate`, which is called once per distinct value.

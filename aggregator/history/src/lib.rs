@@ -13,7 +13,7 @@
 //!   and a [`Writer`] thread stores them.
 //! - [`Backend`] runs a [`Query`] or an aggregation against the local files or [`ClickHouse`].
 //! - [`Replica`] fills gaps from other members and reads alerts for archives.
-//! - [`Retention`] sets the age and size limits.
+//! - [`Retention`] sets the age and size limits, and [`Holds`] exempts incidents' evidence.
 //!
 //! # Where to start reading
 //!
@@ -28,7 +28,10 @@ mod block;
 mod cache;
 mod clickhouse;
 mod error;
+mod evidence;
 mod filter;
+mod holds;
+mod inventory;
 mod query;
 mod queue;
 mod quotas;
@@ -56,12 +59,13 @@ pub use block::columns::{IncidentState, IncidentStates};
 pub use clickhouse::{ClickHouse, ClickHouseOptions};
 pub use error::{HistoryError, RespondError};
 pub use filter::{Filter, ProcessFilter};
+pub use holds::{Hold, Holds};
 pub use query::{Page, Query};
 pub use record::{Cursor, HistoryAlert, LogPosition, ParseCursorError};
 pub use replica::{ArchivePage, ConsistencyCheck, Lookup, Members, RepairOutcome, Replica};
 pub use retention::Retention;
 pub use series::{OTHER, SeriesCount, SeriesLabels};
-pub use store::{ACTIVITY_DIRECTORY, DIRECTORY, HistoryStats, Totals};
+pub use store::{ACTIVITY_DIRECTORY, DIRECTORY, HistoryStats, SizePressure, Totals};
 pub use writer::Writer;
 
 use bytes::Bytes;
@@ -188,6 +192,23 @@ impl History {
         *self.activity.time.lock() = now;
     }
 
+    /// Sets the incidents whose evidence is kept. Nothing is expired or evicted before the first
+    /// call.
+    pub fn set_holds(&self, holds: Holds) {
+        let holds = Arc::new(holds);
+        *self.store.holds.lock() = Some(Arc::clone(&holds));
+        *self.activity.holds.lock() = Some(holds);
+    }
+
+    /// Describes the stores that have reached their size limit.
+    pub fn size_pressure(&self) -> Vec<SizePressure> {
+        let stores = [&self.store, &self.activity];
+        stores
+            .iter()
+            .filter_map(|store| store.size_pressure())
+            .collect()
+    }
+
     /// Incrementally backs up the history to `directory`: copies any alerts that are missing or
     /// corrupt there, then applies retention.
     ///
@@ -205,12 +226,27 @@ impl History {
 
         let target = Segments::open(directory, self.store.segments.retention)?;
         let now = self.store.time();
-        let summary = copy(&self.store.blocks(), latest, &target, now, &progress)?;
+        let holds = self.store.holds();
+        let summary = copy(
+            &self.store.blocks(),
+            latest,
+            &target,
+            now,
+            holds.as_ref(),
+            &progress,
+        )?;
 
         let activity = self.activity.blocks();
         if activity.iter().any(|block| block.summary.rows > 0) {
             let target = StoreKind::Activity.open(directory, self.store.segments.retention)?;
-            copy(&activity, ArchiveCursor::default(), &target, now, &progress)?;
+            copy(
+                &activity,
+                ArchiveCursor::default(),
+                &target,
+                now,
+                holds.as_ref(),
+                &progress,
+            )?;
         }
         Ok(summary)
     }
@@ -232,11 +268,18 @@ impl History {
         if StoreKind::Activity.directory(directory).is_dir() {
             let activity = StoreKind::Activity.open(directory, retention)?.blocks();
             let target = StoreKind::Activity.open(data_dir, retention)?;
-            copy(&activity, ArchiveCursor::default(), &target, now, || {})?;
+            copy(
+                &activity,
+                ArchiveCursor::default(),
+                &target,
+                now,
+                None,
+                || {},
+            )?;
         }
 
         let target = StoreKind::Alerts.open(data_dir, retention)?;
-        copy(&blocks, latest, &target, now, || {})
+        copy(&blocks, latest, &target, now, None, || {})
     }
 
     /// Counts the alerts in `data_dir` that have expired as of `now`. The history must not be in
@@ -277,15 +320,6 @@ impl History {
     /// [`tiercel_proto::journal`].
     pub fn activity(&self) -> Arc<dyn Backend> {
         self.activity.clone()
-    }
-
-    /// Returns whether retention may have removed activity from the query's time range.
-    pub fn has_removed_activity(&self, query: &Query) -> bool {
-        self.activity.blocks().iter().any(|block| {
-            let Span { after, through } = block.span();
-            let is_outside = query.starts_after(through.into()) || query.ends_before(after.into());
-            !is_outside && block.summary.rows < block.span().alerts()
-        })
     }
 
     pub fn activity_replica<M>(&self, members: M) -> Replica<M> {
@@ -411,13 +445,14 @@ fn rows(log_index: u64, records: Vec<Record>) -> impl Iterator<Item = Row> {
     numbered.map(move |(offset, record)| Row::new(log_index, offset, record))
 }
 
-/// Copies blocks into `segments` and applies retention as of `now`. The result reports any alerts
-/// up to `latest` that are still missing.
+/// Copies blocks into `segments` and applies retention as of `now` if `holds` are known. The result
+/// reports any alerts up to `latest` that are still missing.
 fn copy(
     blocks: &[Arc<block::Block>],
     latest: ArchiveCursor,
     segments: &Segments,
     now: UnixMillis,
+    holds: Option<&Arc<Holds>>,
     progress: impl Fn(),
 ) -> Result<CopySummary, HistoryError> {
     // Verify the blocks that are already in the target. Reading a corrupt block turns it into a
@@ -433,8 +468,10 @@ fn copy(
     }
 
     // Retention also applies to the copy, where only the segments count toward the size limit.
-    let other_bytes = 0;
-    segments.trim(now, other_bytes)?;
+    if let Some(holds) = holds {
+        let other_bytes = 0;
+        segments.trim(now, holds, other_bytes)?;
+    }
 
     // Gaps are only detected between spans, so add an empty span at `latest` to catch alerts
     // missing after the last block.
@@ -448,6 +485,7 @@ fn copy(
             .map(|block| block.span())
             .chain(is_behind.then_some(Span::at(latest))),
         now,
+        holds.map(Arc::as_ref),
     );
     Ok(CopySummary {
         alerts: blocks.iter().map(|block| block.summary.rows).sum(),

@@ -44,6 +44,18 @@ pub struct Page {
 }
 
 impl Query {
+    /// Returns the part of the query that a page with this `next_cursor` covers.
+    #[must_use]
+    pub fn up_to(&self, next_cursor: Option<Cursor>) -> Self {
+        let mut covered = self.clone();
+        if self.is_oldest_first {
+            covered.before = next_cursor.or(self.before);
+        } else {
+            covered.after = next_cursor.or(self.after);
+        }
+        covered
+    }
+
     /// Returns the indexes of the keys in the query's range. `keys` must be sorted in ascending
     /// order.
     pub(super) fn rows_within(&self, keys: &[Key]) -> Vec<u32> {

@@ -29,6 +29,12 @@ impl Usage {
         had_usage
     }
 
+    pub(super) fn release(&mut self, sender: &Sender, priority_class: usize, released: u64) {
+        if let Some(bytes) = self.0.get_mut(sender) {
+            bytes[priority_class] -= released;
+        }
+    }
+
     fn merge(&mut self, other: &Self) {
         for (sender, other_bytes) in &other.0 {
             let bytes = self.0.entry(sender.clone()).or_default();
@@ -52,7 +58,7 @@ impl Usage {
 }
 
 /// Returns the alert's priority class, as an index into a [`Usage`] entry.
-fn priority_class(alert: &AlertMetadata) -> usize {
+pub(super) fn priority_class(alert: &AlertMetadata) -> usize {
     usize::from(alert.priority <= Priority::Critical)
 }
 
@@ -102,7 +108,7 @@ pub(super) fn excess(parts: &[&Usage], bytes_max: u64) -> Vec<Usage> {
 
 /// Returns the largest per-sender quota that keeps total usage within `bytes_max` (max-min
 /// fairness).
-fn fair_quota(mut usages: Vec<u64>, bytes_max: u64) -> u64 {
+pub(super) fn fair_quota(mut usages: Vec<u64>, bytes_max: u64) -> u64 {
     usages.sort_unstable();
     let mut remaining = bytes_max;
     let mut senders = usages.len() as u64;

@@ -160,6 +160,14 @@ impl<M: Members> Replica<M> {
         .await
     }
 
+    /// Returns the number of the newest alert that retention has removed from the local history, or
+    /// 0 if it hasn't removed any.
+    pub fn removed_through(&self) -> u64 {
+        self.store
+            .newest_removed()
+            .map_or(0, |newest| newest.number)
+    }
+
     /// Backfills up to a few megabytes of the newest gap that another member can fill.
     pub async fn repair(&self) -> Result<RepairOutcome, HistoryError> {
         let gaps = self.with_store(Store::gaps).await;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tiercel_state::UnixMillis;
 
 use crate::block;
+use crate::holds::Holds;
 use crate::record::Span;
 
 /// The number of segments in a full history. More segments would track the size limit more closely,
@@ -46,13 +47,16 @@ impl Retention {
         UnixMillis(now.0.saturating_sub(age_ms))
     }
 
-    /// Returns the gaps before and between `spans`, oldest first, ignoring any that have expired.
+    /// Returns the gaps before and between `spans`, oldest first, ignoring any that have expired
+    /// and are too old to contain evidence.
     pub(crate) fn gaps_between(
         &self,
         spans: impl Iterator<Item = Span>,
         now: UnixMillis,
+        holds: Option<&Holds>,
     ) -> Vec<Span> {
-        let cutoff = self.cutoff(now);
+        let oldest_held_at = holds.and_then(|holds| holds.oldest_at);
+        let cutoff = self.cutoff(now).min(oldest_held_at.unwrap_or(now));
         Span::gaps_between(spans.collect())
             .into_iter()
             .filter(|gap| gap.through.received_at >= cutoff)
@@ -65,6 +69,19 @@ impl Retention {
             .age_max
             .saturating_add(self.age_max / EXPIRY_GRACE_DIVISOR);
         received_at < Self { age_max, ..*self }.cutoff(now)
+    }
+
+    /// Returns the size at which eviction starts. It leaves four segments' worth of headroom: a
+    /// merged segment coexists with the two it replaces, and the writer's next segment can be twice
+    /// the usual size.
+    pub(crate) fn usable_bytes(&self) -> u64 {
+        self.bytes_max.saturating_sub(4 * self.segment_bytes())
+    }
+
+    /// Whether a history of this size is as large as eviction would leave it, give or take some
+    /// expired alerts.
+    pub(crate) fn is_full(&self, bytes: u64) -> bool {
+        bytes + 2 * self.segment_bytes() >= self.usable_bytes() / 8 * 7
     }
 
     pub(crate) fn segment_bytes(&self) -> u64 {

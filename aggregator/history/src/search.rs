@@ -125,6 +125,29 @@ impl Backend for Store {
         describe_gaps(self.unavailable_spans(), query)
     }
 
+    fn removed_through(&self) -> Option<UnixMillis> {
+        self.newest_removed().map(|newest| newest.received_at)
+    }
+
+    fn describe_removed(&self, query: &Query) -> Option<String> {
+        let newest = self
+            .newest_removed()
+            .filter(|newest| !query.starts_after((*newest).into()))?;
+
+        // It's no surprise that the results end at `retention_time`, unless some are older.
+        let was_evicted = newest.received_at >= self.segments.retention.cutoff(self.time());
+        let bounds = self
+            .segments
+            .blocks()
+            .iter()
+            .find_map(|block| block.summary.bounds);
+        let has_older_alerts = bounds.is_some_and(|(oldest, _)| oldest < newest);
+        (was_evicted || has_older_alerts).then(|| {
+            let time = rfc3339(newest.received_at);
+            format!("retention has removed some of the alerts received through {time}")
+        })
+    }
+
     fn count(
         &self,
         query: &Query,
@@ -187,14 +210,7 @@ impl Store {
             .map(|alert| alert.cursor)
             .or(stopped_at);
 
-        // Only report gaps in the range that this page covered.
-        let mut searched = query.clone();
-        if query.is_oldest_first {
-            searched.before = next_cursor.or(query.before);
-        } else {
-            searched.after = next_cursor.or(query.after);
-        }
-        let missing = self.missing_in(&blocks, &searched);
+        let missing = self.missing_in(&blocks, &query.up_to(next_cursor));
 
         let head = blocks
             .iter()
@@ -239,7 +255,10 @@ impl Store {
             .filter(|block| !block.is_corrupt())
             .map(|block| block.span());
         let spans = intact.chain(self.queue.unavailable_through().map(Span::at));
-        let gaps = self.segments.retention.gaps_between(spans, self.time());
+        let gaps =
+            self.segments
+                .retention
+                .gaps_between(spans, self.time(), self.holds().as_deref());
         describe_gaps(gaps, query)
     }
 }

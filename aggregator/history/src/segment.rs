@@ -7,8 +7,8 @@
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -18,7 +18,8 @@ use tiercel_proto::error::Chain;
 use tiercel_state::{ArchiveCursor, UnixMillis};
 
 use crate::block::{self, AlertMetadata, Block, BlockFile, BlockWriter, Location, MAGIC, ROWS_MAX};
-use crate::quotas::Usage;
+use crate::holds::Holds;
+use crate::inventory::{Inventory, InventoryCache};
 use crate::record::{Row, Span};
 use crate::{HistoryError, Retention};
 
@@ -37,8 +38,7 @@ pub(crate) struct Segment {
     pub(crate) span: Span,
     pub(crate) blocks: Vec<Arc<Block>>,
     pub(crate) bytes: u64,
-    /// Bytes used per sender. Computed lazily, the first time the history fills up.
-    pub(crate) usage: OnceLock<Usage>,
+    inventory: Mutex<InventoryCache>,
     file: Arc<BlockFile>,
     /// Whether the file contained only valid blocks when it was opened.
     is_intact: bool,
@@ -56,10 +56,15 @@ impl Segment {
             span: span.unwrap_or_default(),
             blocks,
             bytes,
-            usage: OnceLock::new(),
+            inventory: Mutex::default(),
             file,
             is_intact,
         })
+    }
+
+    /// Returns the segment's inventory, reading it from disk if necessary.
+    pub(crate) fn inventory(&self, holds: &Arc<Holds>) -> Result<Arc<Inventory>, HistoryError> {
+        self.inventory.lock().get(&self.blocks, self.span, holds)
     }
 }
 
@@ -203,14 +208,15 @@ impl Segments {
         let mut writer = BlockWriter::new(ArchiveCursor::default(), self.retention.block_bytes());
         for block in blocks {
             *self.progress_at.lock() = Instant::now();
-            let Some(metadata) = block.read(|reader| reader.metadata())? else {
+            let Some(metadata) = block.read(|reader| reader.metadata_with_incidents())? else {
                 continue;
             };
 
-            let kept = (0..)
+            let (kept, removed): (Vec<_>, Vec<_>) = (0..)
                 .zip(&metadata)
-                .filter(|(_, entry)| span.contains(entry.cursor) && keep(entry));
-            let rows: Vec<u32> = kept.map(|(row, _)| row).collect();
+                .filter(|(_, alert)| span.contains(alert.cursor))
+                .partition(|(_, alert)| keep(alert));
+            let rows: Vec<u32> = kept.into_iter().map(|(row, _)| row).collect();
 
             let overlap = Span {
                 after: block.span().after.max(span.after),
@@ -242,6 +248,8 @@ impl Segments {
                 writer.push(&Row::from_alert(cursor, alert));
             }
             writer.extend_to(overlap.through);
+            writer.mark_removed(block.summary.removed_through);
+            writer.mark_removed(removed.last().map(|(_, alert)| alert.cursor));
         }
 
         writer.finish_block();
@@ -356,6 +364,7 @@ impl Segments {
                     writer.push(&Row::from_alert(clamp(cursor), alert));
                 }
                 writer.extend_to(clamp(block.span().through));
+                writer.mark_removed(block.summary.removed_through.map(clamp));
             }
 
             writer.finish_block();

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 
 use crate::block::{Block, BlockWriter};
 use crate::cache::AlertCache;
+use crate::holds::Holds;
 use crate::queue::Queue;
 use crate::record::{Cursor, Row, Span};
 use crate::segment::Segments;
@@ -31,6 +32,8 @@ pub const ACTIVITY_DIRECTORY: &str = "activity";
 /// Activity is limited to `retention_size` divided by this value, on top of the space used by
 /// alerts.
 const ACTIVITY_SIZE_DIVISOR: u64 = 8;
+/// A smaller store would be mostly headroom, with no space for evidence.
+const ACTIVITY_BYTES_MIN: u64 = 1 << 20;
 
 /// The kind of data in a store. Activity is represented as alerts so that the two kinds can share
 /// code. Activity has its own store so that it never evicts alerts or shows up in alert searches,
@@ -56,7 +59,7 @@ impl StoreKind {
         match self {
             Self::Alerts => configured,
             Self::Activity => Retention {
-                bytes_max: configured.bytes_max / ACTIVITY_SIZE_DIVISOR,
+                bytes_max: (configured.bytes_max / ACTIVITY_SIZE_DIVISOR).max(ACTIVITY_BYTES_MIN),
                 ..configured
             },
         }
@@ -84,6 +87,8 @@ pub struct HistoryStats {
     pub expired_alerts: u64,
     /// Alerts removed because the history was full.
     pub evicted_alerts: u64,
+    /// When an alert was last evicted from an unresolved or confirmed incident.
+    pub evidence_evicted_at: Option<UnixMillis>,
     /// Alerts evicted from the search cache (not from the history itself).
     pub cache_evictions: u64,
     /// The sender with the most evictions the last time the history was full.
@@ -111,6 +116,21 @@ pub struct Totals {
     pub missing: u64,
 }
 
+/// What a full store has removed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SizePressure {
+    /// `alerts` or `activity`.
+    pub contents: &'static str,
+    /// How far back the store is supposed to reach.
+    pub age_max: Duration,
+    /// The arrival time of the newest alert that was removed.
+    pub removed_through: UnixMillis,
+    /// See [`HistoryStats::evidence_evicted_at`].
+    pub evidence_evicted_at: Option<UnixMillis>,
+    /// See [`HistoryStats::top_sender`].
+    pub top_sender: Option<Sender>,
+}
+
 /// State shared by the writer, searches and the replica.
 #[derive(Debug)]
 pub(crate) struct Store {
@@ -125,6 +145,8 @@ pub(crate) struct Store {
     /// The current time for retention purposes. See
     /// [`History::set_time`](crate::History::set_time).
     pub(crate) time: Mutex<UnixMillis>,
+    /// `None` until [`History::set_holds`](crate::History::set_holds) is called.
+    pub(crate) holds: Mutex<Option<Arc<Holds>>>,
     /// Serializes single-alert lookups, each of which may scan every block. Agents trigger these
     /// lookups, so a separate semaphore keeps them from delaying user searches.
     pub(crate) lookup_permits: Arc<Semaphore>,
@@ -156,6 +178,7 @@ impl Store {
             cache: Mutex::default(),
             stats: Mutex::default(),
             time: Mutex::default(),
+            holds: Mutex::default(),
             lookup_permits: Arc::new(Semaphore::new(1)),
             segments,
         };
@@ -165,6 +188,42 @@ impl Store {
 
     pub(crate) fn time(&self) -> UnixMillis {
         *self.time.lock()
+    }
+
+    pub(crate) fn holds(&self) -> Option<Arc<Holds>> {
+        self.holds.lock().clone()
+    }
+
+    /// Returns the position of the newest alert that retention has removed.
+    pub(crate) fn newest_removed(&self) -> Option<ArchiveCursor> {
+        let blocks = self.segments.blocks();
+        blocks
+            .iter()
+            .filter_map(|block| block.summary.removed_through)
+            .max()
+    }
+
+    /// Returns `None` if the store has room or has never removed an alert.
+    pub(crate) fn size_pressure(&self) -> Option<SizePressure> {
+        let retention = self.segments.retention;
+        let stats = self.stats.lock().clone();
+
+        // Like `trim`, allow for a second copy of the series file.
+        let bytes = stats.totals.bytes + self.series.lock().file_bytes;
+        if !retention.is_full(bytes) {
+            return None;
+        }
+
+        Some(SizePressure {
+            contents: match self.kind {
+                StoreKind::Alerts => "alerts",
+                StoreKind::Activity => "activity",
+            },
+            age_max: retention.age_max,
+            removed_through: self.newest_removed()?.received_at,
+            evidence_evicted_at: stats.evidence_evicted_at,
+            top_sender: stats.top_sender,
+        })
     }
 
     /// Appends alerts. Returns how many alerts were skipped, based on gaps in the alert numbers.
@@ -251,14 +310,22 @@ impl Store {
 
     /// Applies retention and updates the statistics.
     pub(crate) fn trim(&self, now: UnixMillis) -> Result<TrimStats, HistoryError> {
+        let Some(holds) = self.holds() else {
+            return Ok(TrimStats::default());
+        };
+
         // Reserve space for two copies of the series file, since both exist while it is being
         // replaced.
         let series_bytes = self.series.lock().file_bytes;
-        let removed = self.segments.trim(now, 2 * series_bytes)?;
+        let removed = self.segments.trim(now, &holds, 2 * series_bytes)?;
+
         let mut stats = self.stats.lock();
         stats.expired_alerts += removed.expired;
         stats.evicted_alerts += removed.evicted;
         stats.top_sender = removed.top_sender.clone().or(stats.top_sender.take());
+        if removed.evicted_evidence > 0 {
+            stats.evidence_evicted_at = Some(now);
+        }
         Ok(removed)
     }
 
@@ -309,7 +376,7 @@ impl Store {
         blocks
     }
 
-    /// Returns the gaps within the retention period, oldest first.
+    /// Returns the gaps that may contain unexpired alerts or evidence, oldest first.
     pub(crate) fn gaps(&self) -> Vec<Span> {
         self.gaps_until(None)
     }
@@ -328,7 +395,9 @@ impl Store {
             .chain([recent.span()])
             .chain(latest.map(Span::at));
         drop(recent);
-        self.segments.retention.gaps_between(spans, self.time())
+        self.segments
+            .retention
+            .gaps_between(spans, self.time(), self.holds().as_deref())
     }
 
     /// Recomputes the [`Totals`].

@@ -29,7 +29,7 @@ use crate::dispatch::archives::{self, Archives};
 use crate::http_input::{self, HttpInput};
 use crate::ingest::{self, AlertSubmitter, CustomData, MemorySpool, Parser};
 use crate::metrics::{Metrics, install_recorder};
-use crate::{backups, certificates, dispatch, health, history, watchdog};
+use crate::{backups, certificates, dispatch, health, history, retention, watchdog};
 
 /// The subsystems that all others depend on.
 struct Core {
@@ -279,6 +279,13 @@ impl Core {
             stop.clone(),
         );
         history::start_activity_repair(cluster.clone(), &self.history, stop.clone());
+        let uses_database = config.clickhouse.is_some();
+        retention::start(
+            cluster.clone(),
+            self.history.clone(),
+            move || uses_database,
+            stop.clone(),
+        );
         watchdog::start(cluster.clone(), self.parser(), stop.clone());
         sync::start(cluster, &self.config, config, config_file, stop)
     }
@@ -297,7 +304,15 @@ impl Core {
     }
 
     fn start_archives(&self) -> Archives {
-        archives::start(self.cluster.clone(), self.replica(), self.config.clone())
+        let activity = self
+            .history
+            .activity_replica(history::Peers(self.cluster.clone()));
+        archives::start(
+            self.cluster.clone(),
+            self.replica(),
+            activity,
+            self.config.clone(),
+        )
     }
 
     fn replica(&self) -> Replica<history::Peers> {

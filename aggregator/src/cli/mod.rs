@@ -219,7 +219,8 @@ fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
     if expired > 0 {
         println!(
             "warning: {expired} of these alerts are older than `history.retention_time` and will \
-             be deleted in 24 hours; to keep them, increase that setting before then"
+             be deleted in 24 hours unless their incident is unresolved or confirmed; to keep \
+             them, increase that setting before then"
         );
     }
     Ok(())

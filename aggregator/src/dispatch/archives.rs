@@ -3,8 +3,12 @@
 //! Each archive has a cursor in the replicated state, which points at the last archived alert. The
 //! archive's worker reads the next batch from the history, sends it, and commits the new cursor. If
 //! the leader fails before committing, the next leader resends the batch.
+//!
+//! An archive that also stores incident activity has a second worker and cursor for it, so that
+//! neither feed can delay the other.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
@@ -12,10 +16,12 @@ use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::Text;
 use tiercel_health::{Component, LOSS_WARNING_DURATION, State};
 use tiercel_history::{ArchivePage, Members, Replica};
-use tiercel_notify::{Archive, Batching, DeliveryError, RejectedAlert, store_or_skip};
+use tiercel_notify::{Archive, Batching, DeliveryError, Receivers, RejectedAlert, store_or_skip};
 use tiercel_proto::AlertId;
 use tiercel_raft::Cluster;
-use tiercel_state::{ArchiveAlert, ArchiveCursor, ArchivedBatch, Command, UnixMillis};
+use tiercel_state::{
+    ArchiveAlert, ArchiveCursor, ArchiveProgress, ArchivedBatch, Command, UnixMillis,
+};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -33,6 +39,38 @@ const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 /// outage, such as HTTP 500, are treated as possibly caused by an alert's content.
 const SUSPECT_CONTENT_PERIOD: Duration = Duration::from_mins(10);
 
+/// What a worker sends to its archive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Feed {
+    Alerts,
+    Activity,
+}
+
+impl Feed {
+    /// Returns `None` if the receiver doesn't exist or doesn't store this feed.
+    fn archive(self, receivers: &Receivers, name: &str) -> Option<Arc<dyn Archive>> {
+        let archive = receivers.archive(name)?;
+        match self {
+            Self::Alerts => Some(Arc::clone(archive)),
+            Self::Activity => archive.activity(),
+        }
+    }
+
+    fn cursor_name(self, receiver: &str) -> Text {
+        match self {
+            Self::Alerts => receiver.into(),
+            Self::Activity => self.component_name(receiver).into(),
+        }
+    }
+
+    fn component_name(self, receiver: &str) -> String {
+        match self {
+            Self::Alerts => Component::name_for_receiver(receiver),
+            Self::Activity => format!("activity_archive/{receiver}"),
+        }
+    }
+}
+
 /// A handle to the archive workers.
 #[derive(Debug)]
 pub struct Archives {
@@ -42,9 +80,10 @@ pub struct Archives {
 
 /// Starts a worker for each archive, including archives that are configured later. Must be called
 /// inside a tokio runtime.
-pub fn start(
+pub fn start<M: Members + Clone + 'static>(
     cluster: Cluster,
-    history: Replica<impl Members + Clone + 'static>,
+    alerts: Replica<M>,
+    activity: Replica<M>,
     config: CurrentConfig,
 ) -> Archives {
     let archives = Archives {
@@ -59,34 +98,42 @@ pub fn start(
 
         // On each configuration change, stop the workers for removed archives and start workers for
         // new ones.
-        let mut running: BTreeMap<Text, CancellationToken> = BTreeMap::new();
+        let mut running: BTreeMap<(Text, Feed), CancellationToken> = BTreeMap::new();
         loop {
             let current = changes.borrow_and_update().clone();
-            let removed =
-                running.extract_if(.., |name, _| current.receivers.archive(name).is_none());
+            let removed = running.extract_if(.., |(name, feed), _| {
+                feed.archive(&current.receivers, name).is_none()
+            });
             for (_, stop_worker) in removed {
                 stop_worker.cancel();
             }
 
             for (name, _) in current.receivers.archives() {
-                if running.contains_key(name) {
-                    continue;
+                for (feed, history) in [(Feed::Alerts, &alerts), (Feed::Activity, &activity)] {
+                    let key = (Text::from(name), feed);
+                    if running.contains_key(&key)
+                        || feed.archive(&current.receivers, name).is_none()
+                    {
+                        continue;
+                    }
+                    let worker = ArchiveWorker {
+                        name: name.into(),
+                        feed,
+                        cursor_name: feed.cursor_name(name),
+                        health_component: feed.component_name(name),
+                        added_at: cluster.now(),
+                        config: config.clone(),
+                        cluster: cluster.clone(),
+                        history: history.clone(),
+                        circuit_breaker: CircuitBreaker::default(),
+                        batch_alerts_max: usize::MAX,
+                        rejected_at: None,
+                        caught_up_term: None,
+                    };
+                    let stop_worker = stop.child_token();
+                    tasks.spawn(worker.run(stop_worker.clone()));
+                    running.insert(key, stop_worker);
                 }
-                let worker = ArchiveWorker {
-                    name: name.into(),
-                    health_component: Component::name_for_receiver(name),
-                    added_at: cluster.now(),
-                    config: config.clone(),
-                    cluster: cluster.clone(),
-                    history: history.clone(),
-                    circuit_breaker: CircuitBreaker::default(),
-                    batch_alerts_max: usize::MAX,
-                    rejected_at: None,
-                    caught_up_term: None,
-                };
-                let stop_worker = stop.child_token();
-                tasks.spawn(worker.run(stop_worker.clone()));
-                running.insert(name.into(), stop_worker);
             }
             drop(current);
 
@@ -111,6 +158,8 @@ impl Archives {
 
 struct ArchiveWorker<M> {
     name: Text,
+    feed: Feed,
+    cursor_name: Text,
     health_component: String,
     /// When this member first saw the archive in its configuration.
     added_at: UnixMillis,
@@ -137,11 +186,23 @@ impl<M: Members> ArchiveWorker<M> {
                 .await
                 .unwrap_or_else(|error| self.record_failure(None, &error));
         }
+        self.remove_activity_component();
+    }
+
+    /// The health monitor manages receiver components, but an activity component exists only while
+    /// its worker is sending.
+    fn remove_activity_component(&self) {
+        if self.feed == Feed::Activity {
+            self.cluster
+                .components()
+                .retain(|component| component.name != self.health_component);
+        }
     }
 
     /// Archives one batch and returns the delay before the next.
     async fn archive_next(&mut self) -> anyhow::Result<Duration> {
         let Ok(term) = self.cluster.ensure_leader() else {
+            self.remove_activity_component();
             return Ok(POLL_INTERVAL);
         };
         if self.caught_up_term != Some(term) {
@@ -153,22 +214,23 @@ impl<M: Members> ArchiveWorker<M> {
             self.caught_up_term = Some(term);
         }
 
-        let Some(archive) = self.config.get().receivers.archive(&self.name).cloned() else {
+        let Some(archive) = self.feed.archive(&self.config.get().receivers, &self.name) else {
             return Ok(POLL_INTERVAL);
         };
 
         // The cursor is `None` for a new archive. Its `number` counts alerts the same way as
         // `accepted`, the cluster's total, so the difference is the backlog.
-        let (cursor, accepted) = self.cluster.read(|state| {
-            let progress = state.archives().get(&self.name);
-            (
-                progress.map(|progress| progress.cursor),
-                state.counters().accepted,
-            )
+        let (progress, accepted) = self.cluster.read(|state| {
+            let accepted = match self.feed {
+                Feed::Alerts => state.counters().accepted,
+                Feed::Activity => state.counters().activity,
+            };
+            (state.archives().get(&self.cursor_name).copied(), accepted)
         });
-        let Some(after) = cursor else {
+        let Some(progress) = progress else {
             return self.commit_first_cursor(&*archive, accepted).await;
         };
+        let after = progress.cursor;
 
         let Batching {
             alerts_max,
@@ -196,17 +258,17 @@ impl<M: Members> ArchiveWorker<M> {
         if !page.is_full && self.must_wait(&page.alerts, interval) {
             return Ok(POLL_INTERVAL);
         }
-        self.send_batch(&*archive, &page.alerts, after, through)
+        self.send_batch(&*archive, &page.alerts, progress, through)
             .await
     }
 
-    /// Sends the alerts between `after` and `through`, and commits `through` as the new cursor.
+    /// Sends the alerts between the cursor and `through`, and commits `through` as the new cursor.
     /// Returns the delay before the next batch.
     async fn send_batch(
         &mut self,
         archive: &dyn Archive,
         alerts: &[ArchiveAlert],
-        after: ArchiveCursor,
+        progress: ArchiveProgress,
         through: ArchiveCursor,
     ) -> anyhow::Result<Duration> {
         // Individually rejected alerts are dead-lettered. A permanent error from `store_or_skip`
@@ -244,11 +306,12 @@ impl<M: Members> ArchiveWorker<M> {
             components.warn(&self.health_component, &warning, LOSS_WARNING_DURATION);
         }
 
-        // If the cursor advanced by more than the number of alerts sent, some are missing from the
-        // history.
         let sent = alerts.len() as u64;
-        if through.number > after.number + sent {
-            let reason = "skipped alerts that are missing from every member's history";
+        if progress.missed_until(through, sent) > 0 {
+            let reason = match self.feed {
+                Feed::Alerts => "skipped alerts that are missing from every member's history",
+                Feed::Activity => "skipped activity that is missing from every member's history",
+            };
             components.warn(&self.health_component, reason, LOSS_WARNING_DURATION);
         }
 
@@ -257,11 +320,16 @@ impl<M: Members> ArchiveWorker<M> {
             .filter_map(|alert| alert.alert_id.parse().ok())
             .collect();
         self.commit(ArchivedBatch {
-            receiver: self.name.clone(),
-            after: Some(after),
+            receiver: self.cursor_name.clone(),
+            after: Some(progress.cursor),
             through,
             archived: sent.saturating_sub(rejected.len() as u64),
-            rejected,
+            rejected: match self.feed {
+                Feed::Alerts => rejected,
+                // Only alerts can be resent, so rejected activity counts as missed.
+                Feed::Activity => Vec::new(),
+            },
+            removed_through: progress.removed_through,
         })
         .await
     }
@@ -276,11 +344,12 @@ impl<M: Members> ArchiveWorker<M> {
             return Ok(POLL_INTERVAL);
         };
         self.commit(ArchivedBatch {
-            receiver: self.name.clone(),
+            receiver: self.cursor_name.clone(),
             after: None,
             through,
             archived: 0,
             rejected: Vec::new(),
+            removed_through: self.history.removed_through(),
         })
         .await
     }
@@ -344,7 +413,7 @@ impl<M: Members> ArchiveWorker<M> {
     fn record_failure(&mut self, retry_after: Option<Duration>, error: &anyhow::Error) -> Duration {
         let error = format!("{error:#}");
         warn!(
-            receiver = &*self.name,
+            receiver = &*self.cursor_name,
             error, "failed to archive alerts, retrying"
         );
         self.cluster
@@ -361,7 +430,7 @@ impl<M: Members> ArchiveWorker<M> {
 
     /// Marks the archive as available and reports any alerts that it rejected.
     fn record_success(&mut self, dead_letters: &[RejectedAlert]) {
-        let receiver = &*self.name;
+        let receiver = &*self.cursor_name;
         if self.circuit_breaker.is_open() {
             info!(receiver, "archive is available again");
         }
@@ -373,8 +442,13 @@ impl<M: Members> ArchiveWorker<M> {
         for RejectedAlert { alert_id, reason } in dead_letters {
             error!(receiver, alert = alert_id, reason, "archive rejected alert");
             self.rejected_at = Some(Instant::now());
-            let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
-            let reason = format!("dead-lettered an alert (resend it with `{command}`): {reason}");
+            let reason = match self.feed {
+                Feed::Alerts => {
+                    let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
+                    format!("dead-lettered an alert (resend it with `{command}`): {reason}")
+                }
+                Feed::Activity => format!("skipped activity that the archive rejected: {reason}"),
+            };
             self.cluster
                 .components()
                 .warn(&self.health_component, &reason, LOSS_WARNING_DURATION);

@@ -18,8 +18,14 @@ const ROUNDS_MIN: u32 = 20;
 const MEMBERS_ROUNDS_MIN: u32 = 180;
 
 /// Member components that don't raise alerts. Their problems are already covered by alerts about
-/// the `members` component or about individual agents.
-const NON_ALERTING_COMPONENTS: [&str; 3] = ["member", "commits", super::AGENTS_COMPONENT];
+/// the `members` component or about individual agents. A short history can last for weeks and
+/// shouldn't page anyone.
+const NON_ALERTING_COMPONENTS: [&str; 4] = [
+    "member",
+    "commits",
+    super::AGENTS_COMPONENT,
+    crate::retention::COMPONENT,
+];
 
 /// The member or agent that a component belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -157,8 +157,6 @@ impl Monitor {
     }
 
     fn update_history(&mut self) {
-        self.history.set_time(self.cluster.expiry_time());
-
         let stats = self.history.stats();
         let components = self.cluster.components();
         if self.history_progress_at != stats.progress_at {

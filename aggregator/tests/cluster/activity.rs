@@ -486,3 +486,43 @@ fn alerts_overtake_activity_from_a_thousand_incidents() {
         );
     });
 }
+
+#[test]
+fn removed_evidence_is_reported() {
+    run(async {
+        let fleet = Fleet::start(1).await;
+        let mut agent = fleet.connect(1).await.remove(0);
+        let origin = pod_origin("shop");
+        send_warning(&mut agent, &origin).await;
+        send_activity(&mut agent, &origin, vec![exec_entry(0, "id".to_owned())]).await;
+
+        let analyst = fleet
+            .log_in_as_new_analyst("ada", "hostname = node-000")
+            .await;
+        let (_, list) = fleet.request(&analyst, "/incidents", None).await;
+        let page = format!(
+            "/incidents/{}",
+            list["incidents"][0]["id"].as_str().unwrap()
+        );
+        let check = async |is_complete: bool| {
+            let (_, scoped) = fleet.request(&analyst, "/incidents", None).await;
+            let (_, filtered) = fleet
+                .request("", "/incidents?condition=rule%3DOther", None)
+                .await;
+            let (_, details) = fleet.request("", &page, None).await;
+            let gaps = details["activity"]["gaps"].to_string();
+            assert_eq!(scoped["complete"], is_complete);
+            assert_eq!(filtered["complete"], is_complete);
+            assert_eq!(details["missing"].is_null(), is_complete);
+            assert_ne!(gaps.contains("retention"), is_complete, "{gaps}");
+        };
+        check(true).await;
+
+        // The harness sets no holds, so everything expires.
+        let member = fleet.harness.member(1);
+        let history = member.history.as_ref().unwrap();
+        history.set_time(member.cluster.now().plus(Duration::from_hours(33 * 24)));
+        assert!(tiercel_state::AlertSink::flush(&**history));
+        check(false).await;
+    });
+}

@@ -295,6 +295,7 @@ impl Harness {
         if let Some(history) = &history {
             let _entered = runtime.enter();
             let replica = history.replica(tiercel_aggregator::history::Peers(cluster.clone()));
+            history.set_holds(tiercel_history::Holds::none());
             let check_interval = Duration::from_secs(1);
             tiercel_aggregator::history::start(
                 cluster.clone(),
@@ -307,7 +308,9 @@ impl Harness {
                 history,
                 stop.clone(),
             );
-            archives::start(cluster.clone(), replica, current.clone());
+            let activity =
+                history.activity_replica(tiercel_aggregator::history::Peers(cluster.clone()));
+            archives::start(cluster.clone(), replica, activity, current.clone());
         }
 
         let dispatch = dispatch::start(cluster.clone(), current);

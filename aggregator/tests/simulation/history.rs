@@ -54,6 +54,8 @@ impl SimulatedHistory {
             .unwrap();
         }
         let (history, writer) = History::open_idle(directory.path(), Retention::default()).unwrap();
+        // Holds would hide it if a bad clock expired alerts.
+        history.set_holds(tiercel_history::Holds::none());
         let simulated = Arc::new(Self {
             history: history.into(),
             writer: writer.into(),

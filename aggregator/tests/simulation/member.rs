@@ -203,11 +203,13 @@ impl SimulatedMember {
         let probes = clocks.probe(setup.lan.clone(), host, setup.checker.clone());
         actix::spawn(power.clone().run_until_cancelled_owned(probes));
 
-        let replica = history.replica(SimulatedPeers {
+        let peers = SimulatedPeers {
             lan: setup.lan.clone(),
             run,
             cluster: Some(cluster.clone()),
-        });
+        };
+        let replica = history.replica(peers.clone());
+        let activity = history.activity_replica(peers);
         let check_interval = Duration::from_secs(5);
         tiercel_aggregator::history::start(
             cluster.clone(),
@@ -215,7 +217,7 @@ impl SimulatedMember {
             check_interval,
             power.clone(),
         );
-        let archives = archives::start(cluster.clone(), replica, config.clone());
+        let archives = archives::start(cluster.clone(), replica, activity, config.clone());
         let power_off = power.clone();
         actix::spawn(async move { power_off.cancelled().then(|()| archives.shutdown()).await });
         tiercel_aggregator::dispatch::start(cluster.clone(), config);

@@ -60,7 +60,7 @@ async fn list(
         let suffix = if page.complete {
             ""
         } else {
-            " (the search timed out; narrow it with --condition)"
+            " (some alerts are no longer stored or the search timed out; narrow the search)"
         };
         output.line(&format!("{shown} of {} findings{suffix}", page.total))?;
     }

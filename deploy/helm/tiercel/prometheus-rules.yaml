@@ -172,6 +172,15 @@ groups:
           action: Check the member's logs for failed writes. This is expected after the member has been down for a long time.
           runbook_url: docs/reference/alerts.md#tiercelhistoryincomplete
 
+      - alert: TiercelHistoryFull
+        expr: tiercel_aggregator_component_state{component="retention",state="degraded"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The history on {{ $labels.instance }} is full and has evicted recent alerts or incident evidence.
+          action: Increase history.retention_size, lower history.retention_time, or tune noisy rules.
+          runbook_url: docs/reference/alerts.md#tiercelhistoryfull
+
       - alert: TiercelConfigInvalid
         expr: tiercel_aggregator_config_last_reload_successful == 0 or tiercel_aggregator_config_errors > 0
         for: 5m

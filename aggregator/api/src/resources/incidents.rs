@@ -115,8 +115,8 @@ fn parse_id(text: &str) -> Result<AlertId, ApiError> {
 pub(crate) fn not_found(id: AlertId) -> ApiError {
     ApiError::NotFound {
         message: format!("incident {id} not found"),
-        hint: "run `tiercelctl incidents list` to find the ID; resolved incidents are deleted after \
-             90 days, and incidents below warning priority are deleted when they end",
+        hint: "run `tiercelctl incidents list` to find the ID; benign and false positive incidents \
+             are deleted after 90 days, and incidents below warning priority when they end",
     }
 }
 
@@ -150,6 +150,14 @@ pub(crate) async fn find(
     let mut is_complete = true;
     let scope_conditions = principal.filter()?.conditions.len();
     let has_condition = query.filter.conditions.len() > scope_conditions || query.after.is_some();
+    if !has_condition && principal.access.scope.is_empty() {
+        return Ok(SearchResult {
+            incidents,
+            is_complete,
+        });
+    }
+
+    let candidates = incidents.clone();
     if has_condition && !incidents.is_empty() {
         let period = time_range_query(&incidents, query.filter.clone());
         let query = Query {
@@ -170,7 +178,83 @@ pub(crate) async fn find(
     found
         .incidents
         .retain(|incident| incident.is_listed() && is_selected(incident));
+
+    // An alert that retention removed might have matched the condition or the scope.
+    if found.is_complete {
+        let excluded = with_excluded_alerts(candidates, &found.incidents);
+        found.is_complete = are_all_alerts_stored(api, excluded).await?;
+    }
     Ok(found)
+}
+
+/// Returns the candidates that are absent from `found`, or have fewer alerts there.
+fn with_excluded_alerts(
+    mut candidates: Vec<Arc<Incident>>,
+    found: &[Arc<Incident>],
+) -> Vec<Arc<Incident>> {
+    let counts: HashMap<AlertId, u64> = found
+        .iter()
+        .map(|incident| (incident.id, incident.alerts))
+        .collect();
+    candidates.retain(|incident| {
+        counts
+            .get(&incident.id)
+            .is_none_or(|alerts| *alerts < incident.alerts)
+    });
+    candidates
+}
+
+/// Returns whether retention has left all of the incidents' alerts in the history.
+pub(crate) async fn are_all_alerts_stored(
+    api: &Api,
+    mut incidents: Vec<Arc<Incident>>,
+) -> Result<bool, ApiError> {
+    if incidents.is_empty() {
+        return Ok(true);
+    }
+
+    search::run(api, Query::default(), move |history, query| {
+        let Some(oldest_at) = history.oldest_at()? else {
+            return Ok(false);
+        };
+        if incidents
+            .iter()
+            .any(|incident| incident.first_at < oldest_at)
+        {
+            return Ok(false);
+        }
+
+        let removed_through = history.removed_through();
+        incidents.retain(|incident| Some(incident.first_at) <= removed_through);
+        if incidents.is_empty() {
+            return Ok(true);
+        }
+
+        let query = Query {
+            canceled: Arc::clone(&query.canceled),
+            ..time_range_query(&incidents, Filter::default())
+        };
+        let (stored, _) = history.incidents(&query)?;
+        Ok(incidents.iter().all(|incident| {
+            stored
+                .get(&incident.id)
+                .is_some_and(|counts| counts.occurrences.alerts >= incident.alerts)
+        }))
+    })
+    .await
+}
+
+/// Describes the alerts that retention has removed from the query's time range, unless the query is
+/// about one incident that still has all of its alerts.
+pub(crate) async fn describe_removed(api: &Api, query: &Query) -> Result<Option<String>, ApiError> {
+    let removed = api.backend.describe_removed(query);
+    if removed.is_some()
+        && let Some(incident) = query.filter.incident().and_then(|id| get(api, id))
+        && are_all_alerts_stored(api, vec![incident]).await?
+    {
+        return Ok(None);
+    }
+    Ok(removed)
 }
 
 /// Restricts each incident to the alerts in the user's scope, and drops incidents with no visible

@@ -11,6 +11,7 @@ fn server() -> TestServer {
     let server = TestServer::with_alerts(1);
     server.cluster.admit(1);
     let batch = ArchivedBatch {
+        removed_through: 0,
         receiver: "logs".into(),
         after: None,
         through: ArchiveCursor::default(),

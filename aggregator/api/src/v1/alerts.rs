@@ -11,6 +11,7 @@ use tiercel_rest as rest;
 
 use crate::auth::Principal;
 use crate::resources::alerts::{alert_json, by_id, columns_json, parse_columns};
+use crate::resources::incidents::describe_removed;
 use crate::resources::search;
 use crate::server::endpoint::RawJson;
 use crate::server::extract::{Path, UrlQuery};
@@ -49,7 +50,10 @@ pub(crate) async fn list(
     }
 
     let columns = parameters.columns.and_then(|text| parse_columns(&text));
-    let page = search::run(&api, query, |history, query| history.query(query)).await?;
+    let mut page = search::run(&api, query.clone(), |history, query| history.query(query)).await?;
+    let removed = describe_removed(&api, &query.up_to(page.next_cursor)).await?;
+    page.missing = page.missing.or(removed);
+
     Ok(RawJson::new(page_json(
         &page,
         columns.as_deref(),

@@ -18,6 +18,7 @@ use tiercel_history::{HistoryAlert, HistoryError, Query};
 
 use crate::auth::Principal;
 use crate::resources::alerts::{alert_map, columns_json, parse_columns};
+use crate::resources::incidents::describe_removed;
 use crate::resources::search::{self, attach_incident_states};
 use crate::server::assets::accepts_gzip;
 use crate::server::endpoint::{Describe, Operation};
@@ -99,6 +100,7 @@ pub(crate) async fn export(
         Ok(history.describe_missing(query))
     })
     .await?;
+    let missing = missing.or(describe_removed(&api, &query).await?);
     let is_partial = missing.is_some();
     let export = Export {
         api,

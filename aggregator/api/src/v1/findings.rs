@@ -131,6 +131,7 @@ impl Page {
         now: UnixMillis,
     ) -> Result<Self, HistoryError> {
         let (summaries, is_complete) = history.findings(query, now)?;
+        let is_complete = is_complete && history.describe_removed(query).is_none();
         let total = summaries.len();
 
         let mut summaries = Vec::from_iter(summaries);

@@ -110,8 +110,16 @@ pub(super) fn histogram(
         }
     })?;
 
+    reason = reason.or_else(|| backend.describe_removed(&query));
+
+    // Evidence outlives the alerts around it, so it says nothing about typical counts.
+    let complete_since = oldest.max(backend.removed_through().unwrap_or_default().0);
+
     // A baseline needs at least one day of earlier alerts. Hours are numbered from the Unix epoch.
-    let first_hour = from.saturating_sub(BASELINE_DAYS * DAY_MS).max(oldest) / HOUR_MS;
+    let first_hour = from
+        .saturating_sub(BASELINE_DAYS * DAY_MS)
+        .max(complete_since)
+        / HOUR_MS;
     let last_hour = until.0 / HOUR_MS;
     let mut baseline = None;
     if with_baseline && first_hour + 24 <= last_hour {
@@ -208,7 +216,9 @@ pub(crate) fn facets(
     // The counts are incomplete if the backend stopped early, or if there were too many values.
     let too_many =
         || format!("the fields have more than {VALUES_MAX} distinct values; narrow the search");
-    let reason = stop_reason.or_else(|| (counter.values_left == 0).then(too_many));
+    let reason = stop_reason
+        .or_else(|| (counter.values_left == 0).then(too_many))
+        .or_else(|| backend.describe_removed(query));
     let facets = facet_query
         .fields
         .iter()

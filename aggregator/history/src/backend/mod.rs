@@ -5,6 +5,7 @@ pub(crate) mod tallies;
 
 use std::collections::HashMap;
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use tiercel_alert::Fingerprint;
 use tiercel_proto::AlertId;
@@ -63,6 +64,23 @@ pub trait Backend: Debug + Send + Sync {
 
     /// Describes any alerts that are currently missing from the query's time range.
     fn describe_missing(&self, _: &Query) -> Option<String> {
+        None
+    }
+
+    /// Returns the arrival time of the newest alert that retention is known to have removed.
+    fn removed_through(&self) -> Option<UnixMillis> {
+        None
+    }
+
+    /// Describes the part of the query's time range from which retention has removed alerts. Unlike
+    /// a [gap](Self::describe_missing), this doesn't imply that any incident lost evidence. Never
+    /// blocks.
+    fn describe_removed(&self, _: &Query) -> Option<String> {
+        None
+    }
+
+    /// Returns a database's copy of the incident activity.
+    fn activity(&self) -> Option<Arc<dyn Backend>> {
         None
     }
 

@@ -37,6 +37,7 @@ pub(crate) struct BlockWriter {
 #[derive(Debug, Default)]
 struct OpenBlock {
     span: Span,
+    removed_through: Option<ArchiveCursor>,
     cursors: Vec<ArchiveCursor>,
     /// Maps each sender to its index, in order of first appearance.
     senders: FxHashMap<Sender, usize>,
@@ -109,6 +110,12 @@ impl BlockWriter {
     /// treated as removed by retention, not as a gap.
     pub(crate) fn extend_to(&mut self, through: ArchiveCursor) {
         self.open.span.through = through;
+        self.open.encoded = None;
+    }
+
+    /// Records the newest alert that retention removed.
+    pub(crate) fn mark_removed(&mut self, newest: Option<ArchiveCursor>) {
+        self.open.removed_through = self.open.removed_through.max(newest);
         self.open.encoded = None;
     }
 
@@ -252,6 +259,7 @@ impl OpenBlock {
             span: self.span,
             rows: self.cursors.len() as u64,
             bounds,
+            removed_through: self.removed_through,
         };
         let cursors = super::encode_cursors(&self.cursors);
         Block::encode(

@@ -64,6 +64,8 @@ pub(crate) struct Summary {
     pub(crate) rows: u64,
     /// The cursors of the oldest and newest alerts.
     pub(crate) bounds: Option<(ArchiveCursor, ArchiveCursor)>,
+    /// The newest alert that retention removed from this block or the blocks that it was made from.
+    pub(crate) removed_through: Option<ArchiveCursor>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -114,6 +116,8 @@ pub(crate) struct AlertMetadata {
     pub(crate) priority: Priority,
     /// Bytes before compression.
     pub(crate) size: u64,
+    /// Only set by [`Reader::metadata_with_incidents`].
+    pub(crate) incident: Option<AlertId>,
 }
 
 /// A file of blocks. Once obsolete, it is deleted when the last search releases it.
@@ -509,9 +513,27 @@ impl Reader {
                 sender: sender.clone(),
                 priority,
                 size,
+                incident: None,
             })
         })
         .collect()
+    }
+
+    /// Like [`Self::metadata`], but also reads each alert's incident.
+    pub(crate) fn metadata_with_incidents(&mut self) -> io::Result<Vec<AlertMetadata>> {
+        let part = self.part(&[INCIDENT])?;
+        let column = part.column(INCIDENT);
+        let incidents: Vec<Option<AlertId>> = column
+            .values
+            .iter()
+            .map(|value| into_text(value.as_ref()?.to_field_value()).parse().ok())
+            .collect();
+
+        let mut metadata = self.metadata()?;
+        for (alert, value_id) in metadata.iter_mut().zip(&column.value_ids) {
+            alert.incident = incidents[*value_id as usize];
+        }
+        Ok(metadata)
     }
 
     /// Returns the [`id_hash`] of each alert.

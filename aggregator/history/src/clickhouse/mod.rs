@@ -10,6 +10,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -47,7 +48,7 @@ const OLDEST_FIRST: &str = "ORDER BY received_at, log_index, log_offset";
 /// A history backend that reads from a ClickHouse table.
 #[derive(Debug)]
 pub struct ClickHouse {
-    client: HttpClient,
+    client: Arc<HttpClient>,
     table: String,
     /// The runtime that drives HTTP requests.
     runtime: Handle,
@@ -77,7 +78,7 @@ impl ClickHouse {
     /// Validates the options. Doesn't connect to the server.
     pub fn new(options: &ClickHouseOptions, runtime: Handle) -> Result<Self, OptionError> {
         Ok(Self {
-            client: options.http.client(&[])?,
+            client: Arc::new(options.http.client(&[])?),
             table: options.table.clone(),
             runtime,
         })
@@ -267,6 +268,14 @@ impl Backend for ClickHouse {
 
     fn is_remote(&self) -> bool {
         true
+    }
+
+    fn activity(&self) -> Option<Arc<dyn Backend>> {
+        Some(Arc::new(Self {
+            client: Arc::clone(&self.client),
+            table: format!("{}_activity", self.table),
+            runtime: self.runtime.clone(),
+        }))
     }
 
     /// Returns one page of matching alerts.

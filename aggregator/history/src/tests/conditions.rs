@@ -277,7 +277,28 @@ impl Server {
                     .unwrap();
             }
         }
-        ClickHouse::new(&options("falco"), self.runtime.handle().clone()).unwrap()
+        let database = ClickHouse::new(&options("falco"), self.runtime.handle().clone()).unwrap();
+        self.check_activity_table(&database, manual);
+        database
+    }
+
+    /// Checks that activity is read from the manual's second table.
+    fn check_activity_table(&self, database: &ClickHouse, manual: &'static str) {
+        let client = self.http.client(&[]).unwrap();
+        let create = manual
+            .lines()
+            .find(|line| line.starts_with("CREATE TABLE falco_activity"));
+        for statement in [
+            create.unwrap(),
+            "INSERT INTO falco_activity SELECT * FROM falco WHERE log_index = 7",
+        ] {
+            self.runtime
+                .block_on(client.send(client.post().body(statement)))
+                .unwrap();
+        }
+
+        let activity = database.activity().unwrap();
+        assert_eq!(matching_numbers(&*activity, &search("rule exists")), [7]);
     }
 }
 

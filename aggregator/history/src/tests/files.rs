@@ -66,6 +66,7 @@ fn corrupt_byte_loses_one_block_and_is_reported() {
             .blocks()
             .iter()
             .for_each(|block| drop(block.read(|reader| reader.verify())));
+        set_holds(&store, Holds::none());
         store.trim(UnixMillis(0)).unwrap();
         assert_eq!(
             store
@@ -207,6 +208,7 @@ fn removed_segment_stays_readable_during_search() {
     let (directory, path) = three_blocks();
     let mut store = Store::open(directory.path(), KEEP_ALL).unwrap();
     let blocks = store.blocks();
+    set_holds(&store, Holds::none());
     trim(&mut store, KEEP_NONE, 9_999);
     assert_eq!(
         blocks[0]
@@ -233,6 +235,7 @@ fn backup_is_incremental_across_members() {
     // Appends alerts to a member's history, backs it up, and returns the backup's alert count.
     let back_up = |directory: &Path, numbers: std::ops::RangeInclusive<u64>| {
         let history = History::open(directory, retention).unwrap();
+        history.set_holds(Holds::none());
         append(&history, numbers.map(shell_alert));
         let summary = history.back_up(backups.path(), || {}).unwrap();
         assert_eq!(summary.missing, None);

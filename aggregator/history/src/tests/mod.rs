@@ -1,6 +1,7 @@
 //! History tests that use the real filesystem.
 
 mod conditions;
+mod evidence;
 mod files;
 mod replicas;
 
@@ -22,7 +23,9 @@ use super::queue::{QUEUED_BYTES_MAX, Queue, STALL_TIMEOUT};
 use super::record::Row;
 use super::store::Store;
 use super::trim::TrimStats;
-use super::{Backend, Cursor, FacetQuery, Filter, History, HistoryAlert, Page, Query, Retention};
+use super::{
+    Backend, Cursor, FacetQuery, Filter, History, HistoryAlert, Holds, Page, Query, Retention,
+};
 
 const KEEP_ALL: Retention = Retention {
     age_max: Duration::MAX,
@@ -128,11 +131,16 @@ fn ten_alerts() -> Vec<Row> {
 fn store_with(rows: &[Row], per_segment: usize) -> (tempfile::TempDir, Store) {
     let directory = tempfile::tempdir().unwrap();
     let store = Store::open(directory.path(), KEEP_ALL).unwrap();
+    set_holds(&store, Holds::none());
     for chunk in rows.chunks(per_segment) {
         flush(&store);
         assert_eq!(store.append(chunk), 0);
     }
     (directory, store)
+}
+
+fn set_holds(store: &Store, holds: Holds) {
+    *store.holds.lock() = Some(Arc::new(holds));
 }
 
 fn flush(store: &Store) {
@@ -617,17 +625,31 @@ fn flood(
     bytes_max: u64,
     sender_for: impl Fn(u64) -> (Sender, Priority),
 ) -> (Store, u64) {
+    flood_with_holds(directory, bytes_max, Holds::none(), |number| {
+        let (sender, priority) = sender_for(number);
+        (sender, priority, None)
+    })
+}
+
+/// Like [`flood`], but `source` also returns each alert's incident.
+fn flood_with_holds(
+    directory: &Path,
+    bytes_max: u64,
+    holds: Holds,
+    source: impl Fn(u64) -> (Sender, Priority, Option<AlertId>),
+) -> (Store, u64) {
     let retention = Retention {
         age_max: Duration::MAX,
         bytes_max,
     };
     let mut store = Store::open(directory, retention).unwrap();
+    set_holds(&store, holds);
     let mut rng = StdRng::seed_from_u64(1);
     let (mut log_index, mut written) = (0, 0);
     while written < 3 * bytes_max {
         let mut next = || {
             log_index += 1;
-            let (sender, priority) = sender_for(log_index);
+            let (sender, priority, incident) = source(log_index);
             let row = new_row(
                 log_index,
                 0,
@@ -650,6 +672,7 @@ fn flood(
             .encode_to_vec();
             Row {
                 sender,
+                incident,
                 body: [&*row.body, &replacement].concat().into(),
                 ..row
             }
@@ -987,6 +1010,7 @@ fn series_persist_after_restart_and_retention() {
         },
     )
     .unwrap();
+    history.set_holds(Holds::none());
     append(&history, ten_alerts());
     drop(history);
     let history = History::open(directory.path(), KEEP_ALL).unwrap();

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::evidence::{SHORT, holds};
 use super::*;
+use crate::holds::HoldReason;
 use crate::{ConsistencyCheck, Members, RepairOutcome, Replica};
 
 /// Mock cluster members. A member without a store is unreachable.
@@ -356,5 +358,31 @@ fn backfills_alerts_from_before_and_after_restore() {
     assert_eq!(
         (all_alerts(&new.1).len(), restored.1.gaps()),
         (1_100, vec![])
+    );
+}
+
+#[test]
+fn new_member_copies_evidence_that_is_older_than_retention() {
+    let evidence = Row {
+        incident: Some(alert_id(1, 0)),
+        ..shell_alert(1)
+    };
+    let (directory, old) = store_with(&[evidence, shell_alert(2)], 2);
+    let old = (directory, Arc::new(old));
+
+    let directory = tempfile::tempdir().unwrap();
+    let new = Store::open(directory.path(), SHORT).unwrap();
+    *new.time.lock() = UnixMillis(1_000);
+    set_holds(&new, holds([(1, HoldReason::Open)]));
+    new.skip_to(shell_alert(2).cursor);
+    let new = (directory, Arc::new(new));
+
+    assert_eq!(
+        repair(&replica(&new, &[Some(&old)])),
+        RepairOutcome::Complete
+    );
+    assert_eq!(
+        log_indexes(&new.1.query(&search("rule exists")).unwrap()),
+        [1]
     );
 }

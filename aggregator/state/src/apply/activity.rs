@@ -1,6 +1,6 @@
 //! Passes incident activity (entries from an agent's journal) to the history. Activity is wrapped
-//! in a [`StoredAlert`], but it isn't routed, doesn't affect alert counts, and doesn't modify
-//! incidents. The state only assigns it a sequence number and looks up its incident.
+//! in a [`StoredAlert`], but it isn't routed and doesn't affect alert counts. The state only
+//! assigns it a sequence number and counts it toward its incident.
 
 use tiercel_proto::{AlertId, Sequence};
 
@@ -29,6 +29,7 @@ impl State {
         };
 
         self.counters.activity += 1;
+        self.incidents.count_activity(incident);
         effects.push(Effect::RecordActivity(Record {
             id: direct_id(&activity, Sequence(self.counters.activity)),
             number: self.counters.activity,

@@ -111,6 +111,7 @@ fn commands() -> Vec<Command> {
         number: 3,
     };
     let batch = ArchivedBatch {
+        removed_through: 0,
         receiver: "audit".into(),
         after: None,
         through,

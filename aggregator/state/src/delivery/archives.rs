@@ -53,6 +53,8 @@ pub struct ArchiveProgress {
     pub rejected: u64,
     /// Alerts removed from the history before they were archived.
     pub missed: u64,
+    /// See [`ArchivedBatch::removed_through`].
+    pub removed_through: u64,
 }
 
 /// The result of sending one batch of alerts to an archive.
@@ -68,6 +70,9 @@ pub struct ArchivedBatch {
     pub archived: u64,
     /// Alerts that the archive rejected.
     pub rejected: Vec<AlertId>,
+    /// The number of the newest alert that retention had removed when the archive was added. Alerts
+    /// up to this one don't count as missed. Only read from the first batch.
+    pub removed_through: u64,
 }
 
 /// The archives by name.
@@ -112,17 +117,20 @@ impl Archives {
             }
         }
 
-        // Alerts are numbered consecutively, so the cursors reveal how many were missed.
+        let initial = ArchiveProgress {
+            cursor: batch.through,
+            removed_through: batch.removed_through,
+            ..ArchiveProgress::default()
+        };
         let rejected = batch.rejected.len() as u64;
-        let processed = batch.archived + rejected;
-        let expected = batch.after.map_or(processed, |after| {
-            batch.through.number.saturating_sub(after.number)
-        });
-        let progress = self.progress.entry(batch.receiver.clone()).or_default();
+        let progress = self
+            .progress
+            .entry(batch.receiver.clone())
+            .or_insert(initial);
+        progress.missed += progress.missed_until(batch.through, batch.archived + rejected);
         progress.cursor = batch.through;
         progress.archived += batch.archived;
         progress.rejected += rejected;
-        progress.missed += expected.saturating_sub(processed);
 
         if rejected > 0 {
             let dead_letters = self.dead_letters.entry(batch.receiver).or_default();
@@ -156,6 +164,13 @@ impl Archives {
 }
 
 impl ArchiveProgress {
+    /// Returns how many alerts a batch of `processed` alerts skips if it ends at `through`. Alerts
+    /// are numbered consecutively, so the cursors reveal this.
+    pub fn missed_until(&self, through: ArchiveCursor, processed: u64) -> u64 {
+        let after = self.cursor.number.max(self.removed_through);
+        through.number.saturating_sub(after + processed)
+    }
+
     /// Returns the number of accepted alerts that haven't been archived yet.
     pub fn lag(&self, accepted: u64) -> u64 {
         accepted.saturating_sub(self.cursor.number)
@@ -183,6 +198,7 @@ mod tests {
             through,
             archived,
             rejected: Vec::new(),
+            removed_through: 0,
         }
     }
 
@@ -202,6 +218,18 @@ mod tests {
             (17, 7, cursor(30))
         );
         assert_eq!(progress.lag(42), 12);
+    }
+
+    #[test]
+    fn alerts_removed_before_the_archive_was_added_are_not_missed() {
+        let mut archives = Archives::default();
+        archives.advance(ArchivedBatch {
+            removed_through: 100,
+            ..batch(None, 1, 0)
+        });
+        archives.advance(batch(Some(1), 90, 3));
+        archives.advance(batch(Some(90), 110, 8));
+        assert_eq!(archives.get("audit").unwrap().missed, 2);
     }
 
     #[test]

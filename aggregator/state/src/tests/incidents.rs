@@ -651,6 +651,12 @@ fn only_resolved_incidents_are_removed_after_90_days() {
 }
 
 #[test]
+fn confirmed_incident_is_kept() {
+    let state = state_after("0s direct s/a; 0s resolve s true_positive; 31536000s tick");
+    assert_eq!(state.incidents().count(), 1);
+}
+
+#[test]
 fn reused_alert_id_does_not_join_a_resolved_incident() {
     let mut state = state_after("0s admit web-1 1 1 s/a; 1s resolve s benign");
 

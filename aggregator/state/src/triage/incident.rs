@@ -73,6 +73,8 @@ pub struct Incident {
     pub ends_at: UnixMillis,
     /// Number of alerts, excluding silenced ones.
     pub alerts: u64,
+    /// Number of activity messages that were passed to the history.
+    pub activity_messages: u64,
     /// The rules that fired, in order of first appearance.
     pub rules: Vec<IncidentRule>,
     /// The locations that the alerts came from, limited to the first 16.
@@ -165,6 +167,11 @@ impl Incident {
                 .any(|entry| matches!(entry.event, IncidentEvent::Decided { .. }))
     }
 
+    /// Returns whether a user resolved the incident as a true positive.
+    pub fn is_confirmed(&self) -> bool {
+        self.classification == Some(Classification::TruePositive)
+    }
+
     /// Returns whether the sender is in [`Self::contributors`].
     pub(crate) fn has_contributor(&self, sender: &Sender) -> bool {
         self.contributors
@@ -218,6 +225,7 @@ impl Incident {
             last_at: now,
             ends_at: now,
             alerts: 0,
+            activity_messages: 0,
             rules: Vec::with_capacity(1),
             locations: Vec::with_capacity(1),
             contributors: vec![Contributor {

@@ -35,7 +35,7 @@ const LIMITS: QuotaLimits = QuotaLimits {
     sender: 48 << 20,
 };
 
-/// A closed incident is kept this long after its last alert or log entry.
+/// A closed incident is kept this long after its last alert or log entry, unless it is confirmed.
 const CLOSED_RETENTION_MS: u64 = 90 * DAY_MS;
 /// An incident can be evicted only after this long without alerts or decisions, so that a flood
 /// can't push out the attack that preceded it.
@@ -146,6 +146,12 @@ impl Incidents {
         fingerprint: Fingerprint,
     ) -> Option<&mut Finding> {
         Arc::make_mut(self.by_id.get_mut(incident)?).finding_mut(fingerprint)
+    }
+
+    pub(crate) fn count_activity(&mut self, id: AlertId) {
+        if let Some(incident) = self.by_id.get_mut(id) {
+            Arc::make_mut(incident).activity_messages += 1;
+        }
     }
 
     /// Records that one of the incident's findings wasn't reported to a receiver.
@@ -318,6 +324,7 @@ impl Incidents {
         let mut with_findings = Vec::new();
         for incident in self.iter().filter(|incident| incident.ends_at <= now) {
             let is_too_old = incident.status.is_closed()
+                && !incident.is_confirmed()
                 && now.since_ms(last_active_at(incident)) >= CLOSED_RETENTION_MS;
             if is_too_old || !incident.is_listed() {
                 obsolete.push(incident.id);
@@ -339,8 +346,8 @@ impl Incidents {
     /// expired.
     ///
     /// Old resolved incidents are removed first, and then old open incidents expire. Both steps
-    /// start with the least severe incidents, oldest first. Incidents with multiple senders are
-    /// never touched.
+    /// start with the least severe incidents, oldest first. Confirmed incidents and incidents with
+    /// multiple senders are never touched.
     fn make_room(&mut self, now: UnixMillis) -> Vec<AlertId> {
         let mut candidates: Vec<Arc<Incident>> = self
             .iter()
@@ -349,6 +356,7 @@ impl Incidents {
                     incident.status,
                     IncidentStatus::Open | IncidentStatus::Resolved
                 ) && now.since_ms(last_active_at(incident)) >= EVICTABLE_AFTER_MS
+                    && !incident.is_confirmed()
                     && !incident.has_several_senders()
                     && self.quotas.is_near_quota(&incident.sender, LIMITS)
             })

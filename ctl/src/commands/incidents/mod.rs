@@ -15,7 +15,7 @@ use crate::table::Table;
 const INCIDENTS: &str = "/api/v1/incidents";
 
 const INCOMPLETE_SEARCH_WARNING: &str =
-    "part of the history was not searched; use a narrower --condition";
+    "incidents may be missing because some alerts are no longer stored or the search timed out";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum IncidentsCommand {

@@ -5,11 +5,12 @@
 //! batch of journal entries from one host.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tiercel_alert::{Alert, Text};
 use tiercel_detection::search::{SearchCondition, quote};
-use tiercel_history::{Backend, HistoryError, Query};
+use tiercel_history::{Backend, Filter, HistoryError, Query};
 use tiercel_proto::journal::{self, ENTRIES_FIELD};
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
@@ -86,28 +87,79 @@ async fn read_stored(
     incident: &Incident,
     alerts: &[IncidentAlert],
 ) -> Result<(StoredActivity, Vec<String>), ApiError> {
-    let query = Query {
-        filter: incidents::with_ids(principal.filter()?, [incident.id]),
+    let query = activity_query(incident, principal.filter()?);
+    let source = Source::choose(api, incident).await?;
+
+    let partitions = host_conditions(incident);
+    let stored = search::run_with_backend(api, source.backend, query, move |history, query| {
+        StoredActivity::read(history, query, &partitions)
+    })
+    .await?;
+
+    let mut gaps = describe_gaps(api, incident, alerts, &stored);
+    if source.missing_messages > 0 {
+        let gap = "Some of this incident's activity was lost or deleted by the retention policy.";
+        gaps.push(gap.to_owned());
+    }
+    Ok((stored, gaps))
+}
+
+/// A store that an incident's activity can be read from.
+struct Source {
+    backend: Arc<dyn Backend>,
+    /// How many of the messages that the cluster accepted for the incident aren't in this store.
+    missing_messages: u64,
+}
+
+impl Source {
+    /// Uses the database if there is one, unless the local history has more of the activity. That
+    /// is the case until the latest messages are archived.
+    async fn choose(api: &Api, incident: &Incident) -> Result<Self, ApiError> {
+        // The user's scope may have narrowed the incident's time range.
+        let original = incidents::get(api, incident.id);
+        let incident = original.as_deref().unwrap_or(incident);
+
+        let local = Self::check(api, api.history.activity(), incident).await?;
+        let Some(database) = api.backend.activity() else {
+            return Ok(local);
+        };
+        let database = Self::check(api, database, incident).await?;
+        Ok(std::cmp::min_by_key(database, local, |source| {
+            source.missing_messages
+        }))
+    }
+
+    async fn check(
+        api: &Api,
+        backend: Arc<dyn Backend>,
+        incident: &Incident,
+    ) -> Result<Self, ApiError> {
+        let query = activity_query(incident, Filter::default());
+        let (counts, _) =
+            search::run_with_backend(api, Arc::clone(&backend), query, |history, query| {
+                history.incidents(query)
+            })
+            .await?;
+
+        let stored = counts
+            .get(&incident.id)
+            .map_or(0, |counts| counts.occurrences.alerts);
+        Ok(Self {
+            backend,
+            missing_messages: incident.activity_messages.saturating_sub(stored),
+        })
+    }
+}
+
+fn activity_query(incident: &Incident, filter: Filter) -> Query {
+    Query {
+        filter: incidents::with_ids(filter, [incident.id]),
         since: Some(incident.first_at),
         until: Some(incident.ends_at.plus_ms(1)),
         is_oldest_first: true,
         limit: PAGE_SIZE,
         ..Query::default()
-    };
-    let has_deleted_activity = api.history.has_removed_activity(&query);
-
-    let partitions = host_conditions(incident);
-    let stored =
-        search::run_with_backend(api, api.history.activity(), query, move |history, query| {
-            StoredActivity::read(history, query, &partitions)
-        })
-        .await?;
-
-    let mut gaps = describe_gaps(api, incident, alerts, &stored);
-    if has_deleted_activity {
-        gaps.push("Some activity from this period was deleted by the retention policy.".to_owned());
     }
-    Ok((stored, gaps))
 }
 
 /// Returns conditions that partition an incident's activity by host. `None` matches all activity.

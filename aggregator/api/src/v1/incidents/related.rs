@@ -140,7 +140,11 @@ async fn find_by_indicators(
         filter: principal.filter()?,
         ..Query::default()
     };
-    search::run_with_backend(api, api.history.activity(), query, move |history, query| {
+    let activity = api
+        .backend
+        .activity()
+        .unwrap_or_else(|| api.history.activity());
+    search::run_with_backend(api, activity, query, move |history, query| {
         // Stored activity is tagged with its hashes and URLs.
         let find_other_incidents = |indicators: &[rest::Indicator]| {
             let tags = Vec::from_iter(indicators.iter().map(|indicator| quote(&indicator.value)))

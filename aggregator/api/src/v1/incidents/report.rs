@@ -59,6 +59,12 @@ impl Report {
         })
         .await?;
 
+        // The counts for a scope can't show whether retention has removed alerts.
+        let has_removed_alerts = has_scope
+            && !incidents::are_all_alerts_stored(api, vec![Arc::clone(&incident)]).await?;
+        let removed = has_removed_alerts
+            .then(|| "retention has removed some of the incident's alerts".to_owned());
+
         // The replicated incident can include alerts outside the user's scope.
         let incident = if has_scope {
             let visible = stored.visible_counts.as_ref();
@@ -69,7 +75,7 @@ impl Report {
         };
 
         let mut report = Self {
-            incomplete_reason: stored.incomplete_reason(incident.alerts),
+            incomplete_reason: stored.incomplete_reason(incident.alerts).or(removed),
             entries: stored.timeline(),
             incident,
             query,
@@ -332,7 +338,7 @@ impl StoredFindings {
         } else if stored < expected_alerts {
             Some(format!(
                 "only {stored} of {expected_alerts} alerts are in the history; the rest are too \
-                 new or too old"
+                 new or were removed by retention"
             ))
         } else {
             None

@@ -106,7 +106,7 @@ export function IncidentsPage() {
             </span>
           )}
           {pages.value?.complete === false && (
-            <span class="warn">Part of the history was not searched.</span>
+            <span class="warn">Some alerts were deleted or not searched.</span>
           )}
           {pages.newRows.length > 0 && (
             <button type="button" class="link" onClick={pages.showNew}>

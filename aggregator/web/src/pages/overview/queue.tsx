@@ -136,7 +136,7 @@ export function Queue() {
           </button>
         )}
         {queue.value?.complete === false && (
-          <span class="warn">Part of the history was not searched.</span>
+          <span class="warn">Some alerts were deleted or not searched.</span>
         )}
         {heldRows.length > 0 && (
           <button type="button" class="link bad" onClick={showHeld}>
