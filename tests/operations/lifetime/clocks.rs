@@ -25,6 +25,7 @@ fn site_with_alerts(members: usize) -> Option<Site> {
         site.raise_alert("web", &marker);
     }
     site.expect_markers(&markers("old", 30));
+    site.release_evidence();
     site.run("tiercelctl silence add rule=Other --duration 2h --comment maintenance");
     Some(site)
 }

@@ -261,6 +261,14 @@ impl Site {
         self.wait("the agent to accept an event", send);
     }
 
+    /// Resolves the incidents about `Mark` alerts, so that retention can delete those alerts.
+    pub(super) fn release_evidence(&self) {
+        self.run(
+            "tiercelctl incidents list --condition 'rule = Mark' --limit 1000 -o json | jq -r .id |
+             xargs tiercelctl incidents resolve --classification benign",
+        );
+    }
+
     /// Returns the sorted outputs of the `Mark` alerts stored on a member.
     pub(super) fn stored_markers(&self, member: &str) -> anyhow::Result<Vec<String>> {
         let server = self.address(member, "api");

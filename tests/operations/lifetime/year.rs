@@ -262,17 +262,9 @@ fn cluster_runs_for_a_year() {
     year.scale_up_and_down();
     year.advance_to_day(365);
 
-    // Retention deletes whole files, so some alerts outlive the retention period.
-    let found = year.site.stored_markers("m7").unwrap();
-    let oldest = found
-        .iter()
-        .map(|marker| year.alert_days[marker])
-        .min()
-        .unwrap();
-    assert!(
-        oldest >= year.day - 2 * RETENTION_DAYS,
-        "an alert from day {oldest} was never deleted"
-    );
+    // No incident was resolved, so every alert has survived the new members and the restore.
+    year.site
+        .expect_markers(&year.alert_days.keys().cloned().collect());
     year.site
         .run_until("ls backups/*.backup | wc -l", &BACKUPS_KEPT.to_string());
     year.site.run_until(
@@ -291,4 +283,20 @@ fn cluster_runs_for_a_year() {
     for (midyear, end) in midyear_sizes.into_iter().zip(final_sizes) {
         assert!(end < 3 * midyear, "grew from {midyear} to {end} bytes");
     }
+
+    // Retention deletes whole files, so some alerts outlive the retention period.
+    year.site.release_evidence();
+    year.site.wait("old alerts to expire", || {
+        let found = year.site.stored_markers("m7")?;
+        let oldest = found
+            .iter()
+            .map(|marker| year.alert_days[marker])
+            .min()
+            .unwrap();
+        ensure!(
+            oldest >= year.day - 2 * RETENTION_DAYS,
+            "an alert from day {oldest} was never deleted"
+        );
+        Ok(())
+    });
 }
