@@ -14,6 +14,7 @@ use crate::health::peer_monitor::PeerMonitor;
 use crate::membership::bootstrap::Bootstrap;
 use crate::protocol::types::Raft;
 use crate::start_error::StartError;
+use crate::transport::guard::GuardedNetwork;
 use crate::transport::local_member::LocalMember;
 use crate::transport::network::Network;
 use crate::transport::peers::Peers;
@@ -41,12 +42,13 @@ impl Cluster {
             state: machine.shared(),
         };
         let peers = Peers::new(local_member, ClientTls::new(credentials));
-        let network = Network {
+        let (network, higher_votes) = GuardedNetwork::new(Network {
             peers: peers.clone(),
-        };
+        });
         let raft = Raft::new(config.member_id, settings, network, log.clone(), machine)
             .await
             .map_err(consensus_error)?;
+        tokio::spawn(higher_votes.deliver(raft.clone()));
 
         let is_new = !raft.is_initialized().await.map_err(consensus_error)?;
 

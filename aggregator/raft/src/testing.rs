@@ -10,5 +10,6 @@ pub use crate::protocol::types::{
 };
 pub use crate::state_machine::snapshot::SnapshotDir;
 pub use crate::state_machine::{SnapshotBuilder, StateMachine};
+pub use crate::transport::guard::GuardedNetwork;
 pub use crate::transport::local_member::LocalMember;
 pub use crate::transport::peers::Peers;

@@ -13,7 +13,7 @@ use tiercel_aggregator::ingest::{self, AlertSubmitter, Parser};
 use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
 use tiercel_notify::{DeliveryGuarantee, Receivers};
 use tiercel_raft::testing::openraft::ServerState;
-use tiercel_raft::testing::{LocalMember, Peers, Raft, SnapshotDir, StateMachine};
+use tiercel_raft::testing::{GuardedNetwork, LocalMember, Peers, Raft, SnapshotDir, StateMachine};
 use tiercel_raft::{Cluster, ClusterConfig, Member, MemberId, SnapshotTriggers};
 use tiercel_state::Policy;
 use tiercel_tls::{ClientTls, Credentials};
@@ -145,10 +145,10 @@ impl SimulatedMember {
         let peers = Peers::new(local_member, ClientTls::new(&setup.credentials));
         let store = log.store.clone();
 
-        let network = NetworkFactory {
+        let (network, higher_votes) = GuardedNetwork::new(NetworkFactory {
             lan: setup.lan.clone(),
             from: run,
-        };
+        });
         let machine = CheckedStateMachine {
             machine,
             checker: setup.checker.clone(),
@@ -163,6 +163,7 @@ impl SimulatedMember {
         )
         .await
         .unwrap();
+        tokio::spawn(higher_votes.deliver(raft.clone()));
 
         // Skip verifying membership with the other members.
         let (_, is_membership_verified) = watch::channel(true);
@@ -310,17 +311,10 @@ async fn watch_read_index(
     }
 }
 
-/// The error with which openraft 0.9 fails if a leader steps down just as it starts sending a
-/// snapshot. The simulation tolerates this failure, because in production the service manager
-/// restarts the member.
-const KNOWN_FAILURE: &str = "replication channel closed";
-
-/// Checks that a member fails only because its disk failed, or with [`KNOWN_FAILURE`].
+/// Checks that a member fails only because its disk failed.
 async fn watch_failure(cluster: Cluster, checker: InvariantChecker, run: Run, disk: Disk) {
-    let failure = cluster.failed().await.to_string();
-    if failure.contains(KNOWN_FAILURE) {
-        checker.log(format!("member {} failed: {failure}", run.member_id));
-    } else if !disk.has_lost_power() {
+    let failure = cluster.failed().await;
+    if !disk.has_lost_power() {
         checker.report_violation(format!("member {} failed: {failure}", run.member_id));
     }
 }

@@ -51,7 +51,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             member: member.clone(),
             peers: self.peers.clone(),
             append_limit: AppendLimit::new(),
-            acknowledged_index: None,
             is_reachable: true,
             traffic: Traffic::Other,
         }
@@ -69,8 +68,6 @@ pub(crate) struct Connection {
     /// sent entries, its heartbeats use the same connection as the entries.
     traffic: Traffic,
     append_limit: AppendLimit,
-    /// The highest log index that the peer has acknowledged.
-    acknowledged_index: Option<u64>,
 }
 
 /// The gRPC method to call. Both methods have the same signature.
@@ -177,26 +174,7 @@ impl RaftNetwork<TypeConfig> for Connection {
             Err(RPCError::Timeout(_)) => {}
             Err(_) => self.append_limit.record_failure(),
         }
-
-        let previous_index = request.prev_log_id.map(|id| id.index);
-        match result? {
-            AppendEntriesResponse::Success => {
-                let last_index = request.entries.last().map(|entry| entry.log_id.index);
-                self.acknowledged_index =
-                    self.acknowledged_index.max(last_index.or(previous_index));
-                Ok(AppendEntriesResponse::Success)
-            }
-            // A conflict at an acknowledged index means that the peer was reverted to a VM snapshot
-            // that included its memory. openraft can't handle that, so treat the peer as
-            // unreachable. The peer detects the lost entries on its next probe and stops.
-            AppendEntriesResponse::Conflict if previous_index <= self.acknowledged_index => {
-                let message = "peer lost entries that it had acknowledged";
-                Err(self.record_failed_call(WireError::new(ErrorCode::Unavailable, message)))
-            }
-            response @ (AppendEntriesResponse::Conflict
-            | AppendEntriesResponse::PartialSuccess(_)
-            | AppendEntriesResponse::HigherVote(_)) => Ok(response),
-        }
+        result
     }
 
     async fn vote(
