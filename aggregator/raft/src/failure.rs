@@ -10,7 +10,7 @@ pub enum Failure {
     /// The member can no longer guarantee that its log, vote or state is correct. A restart may fix
     /// this.
     Broken(String),
-    /// The other members no longer accept this member as part of the cluster. A restart won't help.
+    /// This member can no longer be part of the same cluster as the others. A restart won't help.
     Removed(String),
 }
 

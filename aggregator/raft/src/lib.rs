@@ -16,6 +16,7 @@
 //! The supporting modules are:
 //!
 //! - `cluster/elections.rs` decides when to start an election.
+//! - `cluster/follower.rs` stops this member if the leader lacks committed entries.
 //! - `clock` derives cluster time from a majority of the voters' clocks.
 //! - `membership` bootstraps the cluster, changes its members and transfers leadership.
 //! - `health` probes peers to exchange component health and compare state checksums.

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tiercel_http_server::{Limits, Protocol, Server};
@@ -29,7 +28,7 @@ use crate::protocol::join_token::JoinRequest;
 use crate::protocol::operation::{Operation, OperationRequest};
 use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::proposal::ProposalForwarding;
-use crate::protocol::types::{Member, MemberId, Raft, Snapshot, TypeConfig};
+use crate::protocol::types::{Member, MemberId, Raft, Snapshot};
 use crate::protocol::wire::{MESSAGE_BYTES_MAX, SnapshotHeader, decode, encode};
 
 const LIMITS: Limits = Limits {
@@ -227,10 +226,8 @@ impl v1::raft_server::Raft for Service {
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let message: AppendEntriesRequest<TypeConfig> =
-            self.decode_raft_message(&request.into_inner().body)?;
-        self.cluster.record_leader_contact(&message.vote);
-        respond(&self.raft().append_entries(message).await)
+        let (append, term_boundaries) = self.decode_raft_message(&request.into_inner().body)?;
+        respond(&self.cluster.append_entries(append, term_boundaries).await?)
     }
 
     async fn vote(
@@ -252,7 +249,14 @@ impl v1::raft_server::Raft for Service {
             .message()
             .await?
             .ok_or_else(|| Status::invalid_argument("snapshot is empty"))?;
-        let SnapshotHeader { vote, meta } = self.decode_raft_message(&first.header)?;
+        let SnapshotHeader {
+            vote,
+            meta,
+            term_boundaries,
+        } = self.decode_raft_message(&first.header)?;
+
+        let leader_log = [&term_boundaries[..], meta.last_log_id.as_slice()].concat();
+        self.cluster.check_leader(vote, &leader_log).await?;
         info!(snapshot = %meta.snapshot_id, "receiving snapshot");
 
         let result = self.raft().begin_receiving_snapshot().await;

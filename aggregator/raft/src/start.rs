@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use crate::cluster::Cluster;
 use crate::cluster::config::ClusterConfig;
 use crate::data_directory;
-use crate::failure::Failure;
+use crate::failure::{Failure, fail};
 use crate::health::peer_monitor::PeerMonitor;
 use crate::membership::bootstrap::Bootstrap;
 use crate::protocol::types::Raft;
@@ -61,6 +61,7 @@ impl Cluster {
         if is_new && !config.members.is_empty() {
             tokio::spawn(cluster.bootstrap_task(config, failure.clone()).run());
         }
+        cluster.spawn_check(cluster.clone().wait_for_lost_commit(), failure.clone());
         let monitor = PeerMonitor {
             cluster: cluster.clone(),
             membership_verified: verified_sender,
@@ -78,6 +79,22 @@ impl Cluster {
         let elections = cluster.clone().schedule_elections();
         tokio::spawn(inner.stop.clone().run_until_cancelled_owned(elections));
         Ok(cluster)
+    }
+
+    /// Runs `check` until shutdown, and stops this member if it returns.
+    fn spawn_check(
+        &self,
+        check: impl Future<Output = Failure> + Send + 'static,
+        failure: Arc<watch::Sender<Option<Failure>>>,
+    ) {
+        let stop = self.inner.stop.clone();
+        tokio::spawn(async move {
+            if let Some(reason) = stop.run_until_cancelled(check).await
+                && !stop.is_cancelled()
+            {
+                fail(&failure, &reason);
+            }
+        });
     }
 
     fn bootstrap_task(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tiercel_raft::{Failure, Operation};
+use tiercel_raft::{Failure, Operation, SnapshotTriggers};
 use tiercel_state::{NotificationId, State, UserAction};
 
 use crate::agent::{Agent, BatchResponse};
@@ -357,5 +357,70 @@ fn old_quorum_stops_on_contact_with_recovered_cluster() {
             matches!(response, BatchResponse::Retry { expected: 1, .. }),
             "expected a request for the missing alerts: {response:?}"
         );
+    });
+}
+
+/// The new leader has purged its log, so it tries to overwrite the survivor with a snapshot.
+#[test]
+fn member_keeps_committed_entries_that_the_others_lost() {
+    run(async {
+        let mut harness = Harness::new(3).with_triggers(SnapshotTriggers {
+            entries: 5,
+            bytes: u64::MAX,
+            bytes_kept: 0,
+        });
+        harness.start_all().await;
+        let survivor = harness.settle().await;
+        let reverted = survivor % 3 + 1;
+        let absent = reverted % 3 + 1;
+
+        let data = harness.data_dir(reverted);
+        let copy = data.with_extension("copy");
+        harness.stop(reverted).await;
+        let mut cp = std::process::Command::new("cp");
+        assert!(
+            cp.arg("-a")
+                .args([&data, &copy])
+                .status()
+                .unwrap()
+                .success()
+        );
+        harness.start(reverted).await;
+        harness.settle().await;
+
+        // Two members store the alerts, and then one of them is reverted.
+        harness.stop(absent).await;
+        harness.settle().await;
+        let mut agent = Agent::connect(&harness, survivor, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["a", "b"]).await, BatchResponse::Ack(2));
+        harness.converged_state().await;
+        let committed = harness.member(survivor).cluster.status().applied_index;
+        drop(agent);
+        harness.stop(survivor).await;
+        harness.stop(reverted).await;
+        harness.wipe(reverted).await;
+        std::fs::rename(copy, data).unwrap();
+
+        // The others move on, far beyond the end of the survivor's log.
+        harness.start(reverted).await;
+        harness.start(absent).await;
+        let leader = harness.member(harness.settle().await).cluster.clone();
+        while leader.status().purged_index < committed.map(|index| index + 10) {
+            let tick = tiercel_state::Command::Tick { at: leader.now() };
+            leader.propose(tick).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+
+        harness.start(survivor).await;
+        let cluster = &harness.member(survivor).cluster;
+        let Failure::Removed(reason) = cluster.failed().await else {
+            panic!("a restart can't help")
+        };
+        assert!(
+            reason.starts_with("the other members lack committed"),
+            "{reason}"
+        );
+        assert_eq!(cluster.counters().accepted, 2);
+        assert!(leader.check_health().await.warnings.contains(&reason));
     });
 }

@@ -18,6 +18,7 @@ use tiercel_raft::testing::openraft::raft::{
 };
 use tokio_util::sync::CancellationToken;
 
+use super::invariant_checker::InvariantChecker;
 use tiercel_aggregator::ingest::AlertSubmitter;
 use tiercel_raft::testing::{Raft, RaftError, Snapshot, Vote};
 use tiercel_raft::{Cluster, Member, MemberId, TypeConfig};
@@ -38,6 +39,7 @@ pub(super) struct Host {
     pub(super) run: Run,
     pub(super) raft: Raft,
     pub(super) cluster: Cluster,
+    pub(super) checker: InvariantChecker,
     pub(super) submitter: AlertSubmitter,
     pub(super) history: Arc<tiercel_history::History>,
     /// Held while a batch is forwarded to the leader.
@@ -225,8 +227,17 @@ impl RaftNetwork<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<MemberId>, RpcError> {
+        let sender = self.network.lan.host(self.network.from.member_id);
+        let boundaries = sender.map_or_else(Vec::new, |host| host.cluster.term_boundaries());
+
         self.call(RPCTypes::AppendEntries, option, |host| async move {
-            host.raft.append_entries(request).await
+            let result = host.cluster.append_entries(request, boundaries).await;
+            result.unwrap_or_else(|error| {
+                let member_id = host.run.member_id;
+                host.checker
+                    .report_violation(format!("member {member_id} stopped: {error}"));
+                Err(Fatal::Stopped.into())
+            })
         })
         .await
     }

@@ -194,6 +194,7 @@ impl SimulatedMember {
             run,
             raft: raft.clone(),
             cluster: cluster.clone(),
+            checker: setup.checker.clone(),
             submitter,
             history: history.clone(),
             forward_lock: Arc::default(),

@@ -50,7 +50,7 @@ struct Survey {
 impl Cluster {
     /// Records that a message arrived from a leader, unless the message's `vote` shows that the
     /// leader has been superseded.
-    pub(crate) fn record_leader_contact(&self, vote: &Vote) {
+    pub(super) fn record_leader_contact(&self, vote: &Vote) {
         if *vote >= self.inner.raft.metrics().borrow().vote {
             *self.inner.last_leader_contact.lock() = Some(Instant::now());
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod config;
 mod elections;
+pub(crate) mod follower;
 pub(crate) mod leadership;
 pub(crate) mod read_index;
 pub(crate) mod status;
@@ -22,7 +23,7 @@ use tiercel_state::{
     Author, Batch, Command, Counters, HeartbeatReport, Reply, State, UserAction, UserActionError,
 };
 use tiercel_tls::Credentials;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 use uuid::Uuid;
@@ -89,6 +90,11 @@ pub(crate) struct Inner {
     pub(crate) apply_progress: Mutex<Option<(Option<u64>, Instant)>>,
     /// The highest applied index that this process has observed for each peer.
     pub(crate) applied_by_peers: Mutex<BTreeMap<MemberId, u64>>,
+    /// The index of an entry that this member has applied but a leader lacks, once one is found.
+    lost_commit: watch::Sender<Option<u64>>,
+    /// The `lost_commit` of each peer that stopped because of one.
+    pub(crate) lost_commits_by_peer: Mutex<BTreeMap<MemberId, u64>>,
+    append_permits: Arc<Semaphore>,
     /// When the last message from a leader arrived.
     last_leader_contact: Mutex<Option<Instant>>,
     /// The results of this member's scheduled backups. `None` if no schedule is configured.
@@ -159,6 +165,9 @@ impl Cluster {
             heartbeat: config.heartbeat,
             apply_progress: Mutex::default(),
             applied_by_peers: Mutex::default(),
+            lost_commit: watch::Sender::default(),
+            lost_commits_by_peer: Mutex::default(),
+            append_permits: Arc::new(Semaphore::new(follower::QUEUED_APPENDS_MAX)),
             last_leader_contact: Mutex::default(),
             backup_record: Mutex::default(),
             components: Components::default(),
@@ -220,6 +229,11 @@ impl Cluster {
         let (cluster, membership_status) = self.requester_membership(request, members);
         let divergence = &self.inner.state.divergence;
         self.update_raft_components();
+
+        if let (Some(index), MembershipStatus::Member) = (request.lost_commit, membership_status) {
+            let mut lost_commits = self.inner.lost_commits_by_peer.lock();
+            lost_commits.insert(request.member_id, index);
+        }
 
         PeerInfo {
             member_id: self.inner.member_id,

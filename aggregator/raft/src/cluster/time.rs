@@ -54,7 +54,7 @@ impl Cluster {
 
     /// Probes the other members, then returns [`Self::wall_time`].
     pub async fn measure_wall_time(&self) -> UnixMillis {
-        let others = other_members(&self.inner.raft, self.member_id()).await;
+        let others = other_members(&self.inner.raft, self.member_id());
         self.compare_clocks(&probe_peers(&self.inner.peers, others).await);
         self.wall_time()
     }

@@ -1,6 +1,7 @@
 //! Checks the health of every member and produces warnings for operators.
 
 use crate::cluster::Cluster;
+use crate::cluster::follower::describe_lost_commit;
 use crate::cluster::status::{ClusterStatus, MemberStatus};
 use crate::disk::disk_space;
 use crate::health::state_difference::find_difference;
@@ -44,7 +45,7 @@ impl Cluster {
         let reported_by = self.member_id();
         let status = self.status();
 
-        let mut others = other_members(&self.inner.raft, reported_by).await;
+        let mut others = other_members(&self.inner.raft, reported_by);
         if status.members.is_empty() {
             // The cluster hasn't formed yet, so probe the initial members instead.
             others.clone_from(&self.inner.initial_members);
@@ -109,6 +110,12 @@ impl Cluster {
             lease: self.inner.lease,
         };
         let mut warnings = probe_warnings(&probes, status, timeouts);
+
+        let lost_commits = self.inner.lost_commits_by_peer.lock().clone();
+        for MemberStatus { member_id, .. } in &status.members {
+            let index = lost_commits.get(member_id);
+            warnings.extend(index.map(|index| describe_lost_commit(*member_id, *index)));
+        }
 
         // A diverged member quarantines itself if a quorum agrees on a different state. If no state
         // has a quorum, an operator has to decide which member diverged.

@@ -48,7 +48,7 @@ impl Cluster {
         let keeps_claim = previous_claim.is_some()
             && !has_older_claim(&self.health().peers, local_id, target, since);
         let has_oldest_claim = keeps_claim || {
-            let members = other_members(&self.inner.raft, local_id).await;
+            let members = other_members(&self.inner.raft, local_id);
             let peers = probe_peers(&self.inner.peers, members).await;
             !has_older_claim(&peers, local_id, target, since)
         };

@@ -36,7 +36,7 @@ impl PeerMonitor {
     pub(crate) async fn run(self) {
         let inner = &self.cluster.inner;
         loop {
-            let members = other_members(&inner.raft, inner.member_id).await;
+            let members = other_members(&inner.raft, inner.member_id);
             let probes = probe_peers(&inner.peers, members).await;
             self.cluster.compare_clocks(&probes);
             self.compare_states(&probes);

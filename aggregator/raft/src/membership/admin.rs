@@ -411,7 +411,7 @@ impl Cluster {
         force: bool,
     ) -> Result<String, OperationError> {
         let peers = &self.inner.peers;
-        let members = other_members(&self.inner.raft, self.member_id()).await;
+        let members = other_members(&self.inner.raft, self.member_id());
         let request = PeerInfoRequest {
             with_history: true,
             ..peers.peer_info_request()
@@ -499,7 +499,7 @@ impl Cluster {
 
     /// Returns the peers that are responding and aren't quarantined.
     pub(crate) async fn available_peers(&self) -> BTreeSet<MemberId> {
-        let members = other_members(&self.inner.raft, self.member_id()).await;
+        let members = other_members(&self.inner.raft, self.member_id());
         let statuses = probe_peers(&self.inner.peers, members).await;
         statuses
             .into_iter()

@@ -22,7 +22,7 @@ impl Cluster {
 
         // For each member: the newest format that it supports, its ID and its release.
         let mut versions = vec![(FORMAT, self.member_id(), RELEASE.to_owned())];
-        let members = other_members(&self.inner.raft, self.member_id()).await;
+        let members = other_members(&self.inner.raft, self.member_id());
         for (member_id, peer_status) in probe_peers(&self.inner.peers, members).await {
             let response = peer_status.response.map_err(|error| {
                 rejected(format!(

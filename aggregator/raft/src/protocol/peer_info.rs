@@ -23,6 +23,9 @@ pub(crate) struct PeerInfoRequest {
     /// a history query.
     #[serde(default)]
     pub(crate) with_history: bool,
+    /// Set if the requester is stopping because the leader lacks the committed entry at this index.
+    #[serde(default)]
+    pub(crate) lost_commit: Option<u64>,
 }
 
 /// The responding member's status.

@@ -1,6 +1,6 @@
 //! Encoding and size limits for messages between members.
 
-use crate::protocol::types::{SnapshotMeta, Vote};
+use crate::protocol::types::{LogId, SnapshotMeta, Vote};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,7 @@ pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 pub(crate) struct SnapshotHeader {
     pub(crate) vote: Vote,
     pub(crate) meta: SnapshotMeta,
+    pub(crate) term_boundaries: Vec<LogId>,
 }
 
 /// Encodes a command for the log in the given cluster format.

@@ -138,6 +138,7 @@ mod tests {
     fn backup_round_trips_and_detects_corruption() {
         let contents = Contents {
             meta: crate::protocol::types::SnapshotMeta::default(),
+            term_boundaries: Vec::new(),
             state: State::default(),
         };
         let file = encode(&contents).unwrap();

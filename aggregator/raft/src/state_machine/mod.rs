@@ -28,6 +28,9 @@ const SINK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Delay before retrying a failed sink flush.
 const FLUSH_RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Number of term boundaries to keep, two for each leader change. Every append includes them.
+const TERM_BOUNDARIES_MAX: usize = 128;
+
 /// The applied state, shared with its readers.
 #[derive(Debug)]
 pub struct AppliedState {
@@ -35,6 +38,9 @@ pub struct AppliedState {
     pub state: State,
     pub(crate) last_log_id: Option<LogId>,
     membership: Membership,
+    /// The entries on either side of each recent leader change, oldest first. They show whether two
+    /// logs have diverged, even after the entries have been purged.
+    term_boundaries: Vec<LogId>,
 }
 
 /// Read access to the applied state. Clones share it.
@@ -66,8 +72,13 @@ impl SharedState {
         };
         Contents {
             meta,
+            term_boundaries: applied.term_boundaries.clone(),
             state: applied.state.clone(),
         }
+    }
+
+    pub(crate) fn term_boundaries(&self) -> Vec<LogId> {
+        self.read().term_boundaries.clone()
     }
 
     pub(crate) fn notifications_pending(&self) -> watch::Receiver<u64> {
@@ -140,15 +151,19 @@ impl StateMachine {
     /// Restores the state from the newest snapshot, if there is one.
     pub fn open(snapshots: SnapshotDir, sink: Arc<dyn AlertSink>) -> Result<Self, SnapshotError> {
         let (applied, current) = match snapshots.load()? {
-            Some((contents, file)) => (
-                AppliedState::from_snapshot(&contents.meta, contents.state),
-                Some((contents.meta, file)),
-            ),
+            Some((contents, file)) => {
+                let meta = contents.meta.clone();
+                (
+                    AppliedState::from_snapshot(&meta, contents),
+                    Some((meta, file)),
+                )
+            }
             None => (
                 AppliedState {
                     state: State::default(),
                     last_log_id: None,
                     membership: Membership::default(),
+                    term_boundaries: Vec::new(),
                 },
                 None,
             ),
@@ -201,7 +216,7 @@ impl StateMachine {
         };
 
         let mut applied = self.shared.write();
-        applied.last_log_id = Some(entry.log_id);
+        applied.advance_to(entry.log_id);
         if let EntryPayload::Membership(membership) = entry.payload {
             applied.state.set_members(
                 membership
@@ -242,11 +257,22 @@ impl StateMachine {
 }
 
 impl AppliedState {
-    fn from_snapshot(meta: &SnapshotMeta, state: State) -> Self {
+    fn from_snapshot(meta: &SnapshotMeta, contents: Contents) -> Self {
         Self {
-            state,
+            state: contents.state,
             last_log_id: meta.last_log_id,
             membership: meta.last_membership.clone(),
+            term_boundaries: contents.term_boundaries,
+        }
+    }
+
+    fn advance_to(&mut self, log_id: LogId) {
+        if let Some(previous) = self.last_log_id.replace(log_id)
+            && previous.leader_id != log_id.leader_id
+        {
+            let boundaries = &mut self.term_boundaries;
+            boundaries.extend([previous, log_id]);
+            boundaries.drain(..boundaries.len().saturating_sub(TERM_BOUNDARIES_MAX));
         }
     }
 
@@ -355,7 +381,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             StorageIOError::write_snapshot(Some(meta.signature()), flatten_error(&error))
         })?;
 
-        let applied = AppliedState::from_snapshot(meta, contents.state);
+        let applied = AppliedState::from_snapshot(meta, contents);
         applied.fast_forward_sink(&*self.shared.sink);
         *self.shared.write() = applied;
         replace_if_newer(&self.current_snapshot, meta, &file);

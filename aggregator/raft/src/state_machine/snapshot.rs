@@ -16,8 +16,8 @@ use crate::state_machine::state_checksum::DivergenceMonitor;
 /// First bytes of a snapshot file.
 const MAGIC: [u8; 8] = *b"TIERSNAP";
 /// Combined size of the magic bytes and the checksum. The checksum covers the rest of the file: the
-/// 4-byte [format version](tiercel_state::codec), the release that wrote the file, the metadata and
-/// the state.
+/// 4-byte [format version](tiercel_state::codec), the release that wrote the file, the metadata,
+/// the term boundaries and the state.
 const HEADER_BYTES: usize = 12;
 
 /// File extension for completed snapshots.
@@ -34,6 +34,7 @@ const NEXT_STEP: &str = "replace this member with `tiercelctl cluster replace`; 
 #[derive(Debug)]
 pub(crate) struct Contents {
     pub(crate) meta: SnapshotMeta,
+    pub(crate) term_boundaries: Vec<LogId>,
     pub(crate) state: State,
 }
 
@@ -240,7 +241,7 @@ fn encode_parts(contents: &Contents) -> Result<(Vec<u8>, Encoded), SnapshotError
     let state = Encoded::new(contents.state.format(), &contents.state).map_err(encode_error)?;
     // The four zero bytes are a placeholder for the checksum.
     let mut bytes = [&MAGIC[..], &[0; 4], &state.format().to_be_bytes()].concat();
-    bytes = postcard::to_extend(&(RELEASE, &contents.meta), bytes)
+    bytes = postcard::to_extend(&(RELEASE, &contents.meta, &contents.term_boundaries), bytes)
         .map_err(|error| encode_error(error.into()))?;
 
     let mut checksum = crc32fast::Hasher::new();
@@ -278,7 +279,7 @@ pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Contents, SnapshotErro
         return Err(corrupt("checksum mismatch".to_owned()));
     }
 
-    // Payload: format, release, metadata, state.
+    // Payload: format, release, metadata, term boundaries, state.
     let undecodable = |error: postcard::Error| corrupt(error.to_string());
     let (format, rest) = payload
         .split_first_chunk()
@@ -291,9 +292,13 @@ pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Contents, SnapshotErro
             reason,
         }
     })?;
-    let (meta, state) = postcard::take_from_bytes(rest).map_err(undecodable)?;
+    let ((meta, term_boundaries), state) = postcard::take_from_bytes(rest).map_err(undecodable)?;
     let state = State::from_format(format, state).map_err(|error| corrupt(error.to_string()))?;
-    Ok(Contents { meta, state })
+    Ok(Contents {
+        meta,
+        term_boundaries,
+        state,
+    })
 }
 
 fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
@@ -318,6 +323,7 @@ mod tests {
         };
         Contents {
             meta,
+            term_boundaries: vec![log_id],
             state: State::default(),
         }
     }
@@ -331,6 +337,7 @@ mod tests {
         snapshots.store(&contents(12)).unwrap();
         let (loaded, file) = snapshots.load().unwrap().unwrap();
         assert_eq!(loaded.meta, contents(12).meta);
+        assert_eq!(loaded.term_boundaries, contents(12).term_boundaries);
         assert!(file.len().unwrap() > HEADER_BYTES as u64);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }

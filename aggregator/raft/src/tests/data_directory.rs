@@ -70,6 +70,7 @@ fn write_snapshot(data: &Path, log: &LogStore, term: u64, index: u64) {
     SnapshotDir::open(&data.join(SNAPSHOT_DIR))
         .unwrap()
         .store(&Contents {
+            term_boundaries: Vec::new(),
             meta,
             state: State::default(),
         })

@@ -229,6 +229,7 @@ fn snapshot(index: u64) -> snapshot::Contents {
         ..SnapshotMeta::default()
     };
     snapshot::Contents {
+        term_boundaries: Vec::new(),
         meta,
         state: State::default(),
     }

@@ -166,7 +166,8 @@ impl RaftNetwork<TypeConfig> for Connection {
             self.traffic = Traffic::Entries;
         }
 
-        let result = self.call(Method::AppendEntries, &request, option).await;
+        let message = (request, self.peers.local_member.state.term_boundaries());
+        let result = self.call(Method::AppendEntries, &message, option).await;
         match &result {
             Ok(_) => self.append_limit.record_success(),
             // Nothing is recorded here: the next `AppendLimit::begin` sees the unfinished append
@@ -226,6 +227,7 @@ impl Connection {
         let header = SnapshotHeader {
             vote,
             meta: meta.clone(),
+            term_boundaries: self.peers.local_member.state.term_boundaries(),
         };
         let header = self
             .peers

@@ -53,17 +53,12 @@ impl PeerStatus {
 /// The latest probe result for each peer.
 pub(crate) type PeerStatuses = Arc<Mutex<BTreeMap<MemberId, PeerStatus>>>;
 
-/// Returns all members except `local_id`.
-pub(crate) async fn other_members(raft: &Raft, local_id: MemberId) -> BTreeMap<MemberId, Member> {
-    let members = raft.with_raft_state(|state| {
-        let members = state.membership_state.effective().nodes();
-        members
-            .map(|(id, member)| (*id, member.clone()))
-            .collect::<BTreeMap<_, _>>()
-    });
-    let mut members = members.await.unwrap_or_default();
-    members.remove(&local_id);
-    members
+/// Returns all members except `local_id`. Reads the metrics, because openraft doesn't respond to
+/// requests while the disk is hung.
+pub(crate) fn other_members(raft: &Raft, local_id: MemberId) -> BTreeMap<MemberId, Member> {
+    let membership = raft.metrics().borrow().membership_config.clone();
+    let others = membership.nodes().filter(|(id, _)| **id != local_id);
+    others.map(|(id, member)| (*id, member.clone())).collect()
 }
 
 /// Probes the given members concurrently.
@@ -82,6 +77,7 @@ impl Peers {
             disk: local.disk,
             cluster: local.cluster_id(),
             with_history: false,
+            lost_commit: None,
         }
     }
 }
