@@ -413,8 +413,8 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
         let stuck = cluster.wait_for_leader(TIMEOUT).unwrap();
         let pause_guard = cluster.member(stuck).daemon().pause_thread(thread).unwrap();
 
-        // Every stuck thread is reported. A stuck batcher or dispatcher also makes the leader step
-        // down and fail its readiness check.
+        // Every stuck thread is reported and fails the readiness check. A stuck batcher or
+        // dispatcher also makes the leader step down.
         let is_fatal = name != "history";
         // Another member reports the fault, and the webhook is notified.
         let check_reported = || {
@@ -435,7 +435,7 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
             check_notified(name, "component failed")
         };
         wait_for_success(name, TIMEOUT, check_reported).unwrap();
-        assert_eq!(cluster.get(stuck, "/readyz").is_err(), is_fatal, "{name}");
+        assert!(cluster.get(stuck, "/readyz").is_err(), "{name}");
         let metric = format!("component=\"{name}\",state=\"failed\"}} 1");
         assert!(cluster.metrics(stuck).unwrap().contains(&metric), "{name}");
 

@@ -250,6 +250,7 @@ fn status() -> ClusterStatus {
         snapshot_index: None,
         purged_index: None,
         last_quorum_contact_ms: Some(250),
+        lag: tiercel_raft::Lag::UpToDate(std::time::Duration::ZERO),
         members: vec![member(1), member(2), member(3)],
         joining: Vec::new(),
     }

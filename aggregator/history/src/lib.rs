@@ -51,6 +51,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 pub use backend::Backend;
 pub use backend::counts::FacetQuery;
@@ -396,6 +397,10 @@ impl AlertSink for History {
 
     fn skip_to(&self, latest: ArchiveCursor) {
         self.store.queue.skip_to(latest);
+    }
+
+    fn since_progress(&self) -> Duration {
+        self.store.segments.progress_at.lock().elapsed()
     }
 
     fn is_full(&self) -> bool {

@@ -26,6 +26,8 @@ pub struct Query {
     pub is_oldest_first: bool,
     /// Maximum number of alerts.
     pub limit: usize,
+    /// Set if this member isn't up to date, to the time of the last command that it applied.
+    pub stale_since: Option<UnixMillis>,
     /// Set when the client disconnects, to stop the search.
     pub canceled: Arc<AtomicBool>,
 }

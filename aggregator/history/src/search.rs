@@ -263,12 +263,25 @@ impl Store {
     }
 }
 
-/// Describes the gaps in the query's time range.
+/// Describes the gaps in the query's time range, including any alerts that this member hasn't
+/// received yet.
 fn describe_gaps(mut gaps: Vec<Span>, query: &Query) -> Option<String> {
     gaps.retain(|gap| {
         !query.starts_after(gap.through.into()) && !query.ends_before(gap.after.into())
     });
-    Span::describe(&gaps).map(|alerts| format!("this member's history is missing {alerts}"))
+    let known =
+        Span::describe(&gaps).map(|alerts| format!("this member's history is missing {alerts}"));
+
+    let is_in_range = |time: &UnixMillis| query.until.is_none_or(|until| until > *time);
+    let possible = query.stale_since.filter(is_in_range).map(|time| {
+        let time = rfc3339(time);
+        format!("this member is not up to date and may be missing alerts received since {time}")
+    });
+
+    known
+        .into_iter()
+        .chain(possible)
+        .reduce(|known, possible| format!("{known}; {possible}"))
 }
 
 /// Calls `visit` with each block's matching rows and requested `columns`, in query order, until

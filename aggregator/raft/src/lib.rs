@@ -17,6 +17,7 @@
 //!
 //! - `cluster/elections.rs` decides when to start an election.
 //! - `cluster/follower.rs` stops this member if the leader lacks committed entries.
+//! - `lag` decides whether this member is up to date.
 //! - `clock` derives cluster time from a majority of the voters' clocks.
 //! - `membership` bootstraps the cluster, changes its members and transfers leadership.
 //! - `health` probes peers to exchange component health and compare state checksums.
@@ -30,6 +31,7 @@ mod data_directory;
 mod disk;
 mod failure;
 mod health;
+mod lag;
 mod log;
 mod membership;
 mod protocol;
@@ -53,6 +55,7 @@ pub use disk::DiskSpace;
 pub use failure::Failure;
 pub use health::doctor::HealthReport;
 pub use health::{Health, MEMBERS_COMPONENT, describe_component};
+pub use lag::{LAG_MAX, Lag};
 pub use log::{LogError, LogOwner, WRITE_BUCKETS_SECONDS};
 pub use membership::admin::OPERATION_TIMEOUT;
 pub use membership::join::{JoinError, data_dir_owner, has_log, join};

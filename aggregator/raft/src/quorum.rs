@@ -22,7 +22,7 @@ pub(crate) fn describe_shortfall(
     (responding < needed).then(|| {
         format!(
             "the change would need a quorum of {} out of {} voters, but only {responding} \
-             responded (not responding: {})",
+             responded (unreachable or behind: {})",
             needed,
             voters.len(),
             unreachable.join(", ")
@@ -50,8 +50,8 @@ mod tests {
         let reason = describe_shortfall(&[1, 2].into(), &[1, 3].into()).unwrap();
         assert_eq!(
             reason,
-            "the change would need a quorum of 2 out of 2 voters, but only 1 responded (not \
-             responding: 2)"
+            "the change would need a quorum of 2 out of 2 voters, but only 1 responded \
+             (unreachable or behind: 2)"
         );
         assert_eq!(
             describe_fault_tolerance(2),

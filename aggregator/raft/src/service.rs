@@ -29,7 +29,7 @@ use crate::protocol::operation::{Operation, OperationRequest};
 use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::proposal::ProposalForwarding;
 use crate::protocol::types::{Member, MemberId, Raft, Snapshot};
-use crate::protocol::wire::{MESSAGE_BYTES_MAX, SnapshotHeader, decode, encode};
+use crate::protocol::wire::{IndexRequest, MESSAGE_BYTES_MAX, SnapshotHeader, decode, encode};
 
 const LIMITS: Limits = Limits {
     protocol: Protocol::Grpc {
@@ -332,8 +332,10 @@ impl v1::raft_server::Raft for Service {
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let () = self.open(&request.into_inner().body)?;
-        respond(&self.cluster.read_index().await)
+        match self.open(&request.into_inner().body)? {
+            IndexRequest::Committed => respond(&self.cluster.read_index().await),
+            IndexRequest::LastEntry => respond(&self.cluster.last_index_as_leader()),
+        }
     }
 
     async fn timeout_now(

@@ -62,6 +62,7 @@ impl Cluster {
             tokio::spawn(cluster.bootstrap_task(config, failure.clone()).run());
         }
         cluster.spawn_check(cluster.clone().wait_for_lost_commit(), failure.clone());
+        cluster.spawn_check(cluster.clone().probe_disk(), failure.clone());
         let monitor = PeerMonitor {
             cluster: cluster.clone(),
             membership_verified: verified_sender,
@@ -78,6 +79,8 @@ impl Cluster {
         ));
         let elections = cluster.clone().schedule_elections();
         tokio::spawn(inner.stop.clone().run_until_cancelled_owned(elections));
+        let tracking = cluster.clone().track_leader();
+        tokio::spawn(inner.stop.clone().run_until_cancelled_owned(tracking));
         Ok(cluster)
     }
 

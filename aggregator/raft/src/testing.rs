@@ -9,7 +9,7 @@ pub use crate::protocol::types::{
     Entry, LogId, Membership, Raft, RaftError, Snapshot, SnapshotMeta, StorageError, Vote,
 };
 pub use crate::state_machine::snapshot::SnapshotDir;
-pub use crate::state_machine::{SnapshotBuilder, StateMachine};
+pub use crate::state_machine::{SharedState, SnapshotBuilder, StateMachine};
 pub use crate::transport::guard::GuardedNetwork;
 pub use crate::transport::local_member::LocalMember;
 pub use crate::transport::peers::Peers;

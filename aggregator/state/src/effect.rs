@@ -1,6 +1,7 @@
 //! Side effects that a member performs after applying a command.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
@@ -139,6 +140,11 @@ pub trait AlertSink: Send + Sync + 'static {
     /// Returns whether the sink is full. The next log entry isn't applied until there is room.
     fn is_full(&self) -> bool {
         false
+    }
+
+    /// Returns how long ago the sink was last seen working or waiting for work.
+    fn since_progress(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// Makes all recorded alerts durable before a snapshot, because the log entries in a snapshot

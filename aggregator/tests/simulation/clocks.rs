@@ -256,7 +256,7 @@ impl SkewedClock {
 }
 
 /// Returns the leader half the time, and a random running member otherwise.
-fn choose_member(lan: &Lan) -> Option<MemberId> {
+pub(super) fn choose_member(lan: &Lan) -> Option<MemberId> {
     let leader = lan.leader().filter(|_| rand::random());
     let host = leader.or_else(|| lan.hosts().choose(&mut rand::rng()).cloned())?;
     Some(host.run.member_id)

@@ -18,9 +18,10 @@ use tiercel_raft::testing::openraft::raft::{
 };
 use tokio_util::sync::CancellationToken;
 
+use super::hung_disks::Hang;
 use super::invariant_checker::InvariantChecker;
 use tiercel_aggregator::ingest::AlertSubmitter;
-use tiercel_raft::testing::{Raft, RaftError, Snapshot, Vote};
+use tiercel_raft::testing::{Raft, RaftError, SharedState, Snapshot, Vote};
 use tiercel_raft::{Cluster, Member, MemberId, TypeConfig};
 
 /// The delay before retrying a peer that refused the connection.
@@ -39,6 +40,8 @@ pub(super) struct Host {
     pub(super) run: Run,
     pub(super) raft: Raft,
     pub(super) cluster: Cluster,
+    pub(super) state: SharedState,
+    pub(super) hang: Hang,
     pub(super) checker: InvariantChecker,
     pub(super) submitter: AlertSubmitter,
     pub(super) history: Arc<tiercel_history::History>,
@@ -228,16 +231,17 @@ impl RaftNetwork<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<MemberId>, RpcError> {
         let sender = self.network.lan.host(self.network.from.member_id);
-        let boundaries = sender.map_or_else(Vec::new, |host| host.cluster.term_boundaries());
+        let boundaries = sender.map_or_else(Vec::new, |host| host.state.term_boundaries());
 
         self.call(RPCTypes::AppendEntries, option, |host| async move {
-            let result = host.cluster.append_entries(request, boundaries).await;
-            result.unwrap_or_else(|error| {
-                let member_id = host.run.member_id;
-                host.checker
-                    .report_violation(format!("member {member_id} stopped: {error}"));
-                Err(Fatal::Stopped.into())
-            })
+            match host.cluster.append_entries(request, boundaries).await {
+                Ok(response) => response,
+                Err(error) => {
+                    let violation = format!("member {} stopped: {error}", host.run.member_id);
+                    host.checker.report_violation(violation);
+                    Err(Fatal::Stopped.into())
+                }
+            }
         })
         .await
     }

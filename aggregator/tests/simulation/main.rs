@@ -1,5 +1,5 @@
 //! A single-threaded simulation of a cluster, its agents and its receivers. It injects power
-//! failures, network faults, clock skew, VM reverts and a hostile agent.
+//! failures, hung disks, network faults, clock skew, VM reverts and a hostile agent.
 //!
 //! The log store, state machine, openraft, alert submission, dispatch and agent logic are
 //! production code. Disks, the network, spools and receivers are simulated. `tiercel_interpose`
@@ -15,6 +15,7 @@ mod disk;
 mod faults;
 mod history;
 mod hostile;
+mod hung_disks;
 mod invariant_checker;
 mod lan;
 mod ledger;
@@ -91,10 +92,13 @@ const SNAPSHOT_KINDS: [Option<SnapshotKind>; 3] =
 
 /// The faults and code paths that must be exercised at least once in any `COVERAGE_SEEDS`
 /// consecutive seeds. If one is missing, the simulation no longer tests that case.
-const COVERAGE_POINTS: [&str; 18] = [
+const COVERAGE_POINTS: [&str; 21] = [
     "clock skew",
     "leader clock skew",
     "skewed clock probed by a single member",
+    "hung leader disk",
+    "hung follower disk",
+    "disk hung for longer than the maximum lag",
     "reverted disk",
     "reverted memory",
     "cloned disk",
@@ -330,6 +334,10 @@ impl Simulation {
                 self.members.iter().map(applied).collect::<Vec<_>>()
             ));
         }
+        let mut hosts = self.setup.lan.hosts().into_iter();
+        if let Some(host) = hosts.find(|host| !host.cluster.status().lag.is_up_to_date()) {
+            return Some(format!("member {} is not up to date", host.run.member_id));
+        }
         let accepted = self.members[0].cluster().unwrap().counters().accepted;
         let stored = |member: &SimulatedMember| {
             member
@@ -475,6 +483,11 @@ async fn run_simulation(seed: u64) -> Summary {
         simulation.setup.checker.clone(),
         ends_at,
     ));
+    let hang = actix::spawn(hung_disks::inject(simulation.setup.lan.clone()));
+    actix::spawn(hung_disks::check_lag(
+        simulation.setup.lan.clone(),
+        simulation.setup.checker.clone(),
+    ));
 
     // Simulated users create silences and acknowledge and resolve incidents for as long as the
     // faults last.
@@ -505,6 +518,7 @@ async fn run_simulation(seed: u64) -> Summary {
         .behavior
         .set(receiver::Behavior::Healthy);
     simulation.power_on().await;
+    hang.await.unwrap();
     simulation.wait_until_idle().await;
 
     simulation.flush_groups().await;

@@ -27,7 +27,7 @@ use super::invariant_checker::InvariantChecker;
 use super::lan::{Host, Lan, NetworkFactory, Run};
 use super::receiver::{SharedBehavior, SimulatedReceiver};
 use super::stores::{CheckedStateMachine, SimulatedLog};
-use super::{route, up_to};
+use super::{hung_disks, route, up_to};
 
 /// Low thresholds, so that a short simulation takes many snapshots and a member has to catch up
 /// from a snapshot after even a brief outage.
@@ -137,10 +137,11 @@ impl SimulatedMember {
         self.history = Some(sink.clone());
         let history = sink.history.clone();
         let machine = StateMachine::open(snapshots, sink).unwrap();
+        let state = machine.shared();
         let local_member = LocalMember {
             member_id: self.id,
             disk: log.store.disk_id(),
-            state: machine.shared(),
+            state: state.clone(),
         };
         let peers = Peers::new(local_member, ClientTls::new(&setup.credentials));
         let store = log.store.clone();
@@ -158,7 +159,7 @@ impl SimulatedMember {
             self.id,
             Arc::new(config.build().unwrap()),
             network,
-            log,
+            log.clone(),
             machine,
         )
         .await
@@ -176,7 +177,7 @@ impl SimulatedMember {
             is_membership_verified,
         );
 
-        // Start the services: ingest, clock probes, history replication, archives and delivery.
+        // Start the services: ingest, probes, history replication, archives and delivery.
         let receivers = self.receivers(setup, &power);
         let config = CurrentConfig::from(SharedConfig {
             policy: POLICY,
@@ -194,6 +195,8 @@ impl SimulatedMember {
             run,
             raft: raft.clone(),
             cluster: cluster.clone(),
+            state,
+            hang: log.hang.clone(),
             checker: setup.checker.clone(),
             submitter,
             history: history.clone(),
@@ -201,6 +204,12 @@ impl SimulatedMember {
             power: power.clone(),
         };
         setup.lan.attach(host.clone());
+
+        let tracking = hung_disks::track_leader(setup.lan.clone(), host.clone());
+        actix::spawn(power.clone().run_until_cancelled_owned(tracking));
+        let disk_probes = cluster.clone().probe_disk();
+        let disk_probes = async move { log.with_writer(disk_probes).await };
+        actix::spawn(power.clone().run_until_cancelled_owned(disk_probes));
         let clocks = setup.clocks.clone();
         let probes = clocks.probe(setup.lan.clone(), host, setup.checker.clone());
         actix::spawn(power.clone().run_until_cancelled_owned(probes));

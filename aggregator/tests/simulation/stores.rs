@@ -6,12 +6,14 @@ use std::future::{Future, poll_fn};
 use std::ops::RangeBounds;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tiercel_raft::testing::openraft::storage::{LogFlushed, RaftLogStorage, RaftStateMachine};
 use tiercel_raft::testing::openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use tokio::sync::Notify;
 
 use super::disk::Disk;
+use super::hung_disks::Hang;
 use super::invariant_checker::InvariantChecker;
 use super::lan::Run;
 use super::{hostile, up_to};
@@ -25,10 +27,13 @@ use tiercel_state::Reply;
 /// The maximum write latency, modeling a busy disk.
 const WRITE_MS_MAX: u64 = 12;
 
+const HANG_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The log store, with its writer driven by a task.
 #[derive(Debug, Clone)]
 pub(super) struct SimulatedLog {
     pub(super) store: LogStore,
+    pub(super) hang: Hang,
     wakeup: Arc<Notify>,
 }
 
@@ -37,12 +42,22 @@ impl SimulatedLog {
     pub(super) fn open(disk: &Disk, run: Run) -> Self {
         let (store, writer) = LogStore::open_idle(disk.clone(), run.member_id).unwrap();
         let wakeup = Arc::new(Notify::new());
-        tokio::spawn(run_writer(writer, wakeup.clone(), disk.clone()));
-        Self { store, wakeup }
+        let hang = Hang::default();
+        tokio::spawn(run_writer(
+            writer,
+            wakeup.clone(),
+            disk.clone(),
+            hang.clone(),
+        ));
+        Self {
+            store,
+            hang,
+            wakeup,
+        }
     }
 
     /// Runs `work`, and wakes the writer after each poll in case the poll queued a write.
-    async fn with_writer<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(super) async fn with_writer<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         poll_fn(|context| {
             let result = work.as_mut().poll(context);
@@ -53,10 +68,13 @@ impl SimulatedLog {
     }
 }
 
-async fn run_writer(mut writer: Writer, wakeup: Arc<Notify>, disk: Disk) {
+async fn run_writer(mut writer: Writer, wakeup: Arc<Notify>, disk: Disk, hang: Hang) {
     while !disk.has_lost_power() {
         wakeup.notified().await;
         tokio::time::sleep(up_to(WRITE_MS_MAX)).await;
+        while hang.duration().is_some() && !disk.has_lost_power() {
+            tokio::time::sleep(HANG_POLL_INTERVAL).await;
+        }
         writer.catch_up();
     }
 }

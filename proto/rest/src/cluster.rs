@@ -167,6 +167,11 @@ pub struct MemberHealth {
     pub certificate_expires_at: Option<String>,
     /// Index of the last log entry that the member has applied.
     pub applied_index: Option<u64>,
+    /// Whether the member's storage works and it has applied all but the last few seconds of the
+    /// log. False if that is unknown.
+    pub up_to_date: bool,
+    /// Milliseconds since the member was last known to have working storage and the entire log.
+    pub lag_ms: Option<u64>,
     /// Median log write latency in microseconds.
     pub log_write_p50_us: Option<u64>,
     /// 99th percentile log write latency in microseconds.

@@ -150,6 +150,11 @@ pub struct Member {
     pub leader: bool,
     /// Index of the last log entry replicated to the member. Only reported by the leader.
     pub match_index: Option<u64>,
+    /// Whether the member's storage works and it has applied all but the last few seconds of the
+    /// log. False if that is unknown.
+    pub up_to_date: bool,
+    /// Milliseconds since the member was last known to have working storage and the entire log.
+    pub lag_ms: Option<u64>,
 }
 
 /// A member that has not joined yet.

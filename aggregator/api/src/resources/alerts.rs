@@ -8,7 +8,7 @@ use tiercel_rest as rest;
 use tiercel_state::{AlertOutcome, Sender, rfc3339};
 use tokio::task::spawn_blocking;
 
-use super::search::SHUTTING_DOWN;
+use super::search::{SHUTTING_DOWN, stale_since};
 use crate::auth::Principal;
 use crate::resources::to_rest;
 use crate::{Api, ApiError};
@@ -59,7 +59,11 @@ pub(crate) async fn find(
         }
 
         // If this member's history has any gaps, the alert could be in one of them.
-        Err(match api.backend.describe_missing(&Query::default()) {
+        let query = Query {
+            stale_since: stale_since(&api),
+            ..Query::default()
+        };
+        Err(match api.backend.describe_missing(&query) {
             Some(missing) => ApiError::NotFound {
                 message: format!("alert {id} not found, but {missing}"),
                 hint: "try another member",

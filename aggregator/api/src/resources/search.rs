@@ -45,6 +45,15 @@ pub(crate) fn attach_incident_states(api: &Api, query: &mut Query, facet_fields:
     query.filter.incidents = Arc::new(incidents);
 }
 
+/// Returns the value for [`Query::stale_since`].
+pub(crate) fn stale_since(api: &Api) -> Option<UnixMillis> {
+    let mut applied_at = None;
+    if !api.view.status().lag.is_up_to_date() {
+        api.view.read(&mut |state| applied_at = Some(state.now()));
+    }
+    applied_at
+}
+
 /// Runs a search on the blocking thread pool.
 pub(crate) async fn run<T: Send + 'static>(
     api: &Api,
@@ -65,6 +74,7 @@ pub(crate) async fn run_with_backend<T: Send + 'static>(
     if query.filter.incidents.is_empty() {
         attach_incident_states(api, &mut query, &[]);
     }
+    query.stale_since = stale_since(api);
 
     // Use a fresh cancellation flag. A cloned query may share its flag with an earlier search, and
     // that search set the flag when it finished.

@@ -1817,6 +1817,21 @@ async fn stale_reads_are_opt_in() {
 }
 
 #[tokio::test]
+async fn searches_are_partial_while_the_member_is_behind() {
+    let server = TestServer::with_alerts(1);
+    assert!(server.get("/api/v1/alerts").await.1["missing"].is_null());
+
+    server.cluster.status.lock().unwrap().lag = tiercel_raft::Lag::Behind(tiercel_raft::LAG_MAX);
+    let (_, page) = server.get("/api/v1/alerts").await;
+    assert_eq!(page["alerts"].as_array().unwrap().len(), 1);
+    let missing = page["missing"].as_str().unwrap();
+    assert!(
+        missing.starts_with("this member is not up to date"),
+        "{missing}"
+    );
+}
+
+#[tokio::test]
 async fn quarantined_member_serves_only_health_endpoints() {
     let server = TestServer::with_alerts(1);
     server.cluster.health.lock().unwrap().quarantine = Some("state diverged".to_owned());

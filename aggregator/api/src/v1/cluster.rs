@@ -307,6 +307,8 @@ pub(crate) async fn doctor(
                 version: Some(peer_info.version.clone()),
                 certificate_expires_at: Some(rfc3339(peer_info.certificate_expires_at)),
                 applied_index: peer_info.applied_index,
+                up_to_date: peer_info.lag.is_up_to_date(),
+                lag_ms: peer_info.lag.as_millis(),
                 log_write_p50_us: Some(peer_info.fsync.p50_us),
                 log_write_p99_us: Some(peer_info.fsync.p99_us),
                 log_write_trend_us: peer_info

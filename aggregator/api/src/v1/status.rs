@@ -7,6 +7,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tiercel_alert::Text;
+use tiercel_raft::{Lag, PeerStatus};
 use tiercel_rest::{
     Component, ComponentState, Counters, History, JoiningMember, LocalMember, Member,
     NotificationCounters, RejectedAlert, Status,
@@ -60,6 +61,13 @@ pub(crate) async fn status(
     }
 
     let history = api.history.stats();
+    let lag = |member_id| {
+        if member_id == status.member_id {
+            return status.lag;
+        }
+        let peer = health.peers.get(&member_id);
+        peer.map_or(Lag::Unknown, PeerStatus::lag)
+    };
     let members = status.members.into_iter().map(|member| Member {
         id: member.member_id,
         name: member.member.name,
@@ -68,6 +76,8 @@ pub(crate) async fn status(
         voter: member.is_voter,
         leader: status.leader == Some(member.member_id),
         match_index: member.match_index,
+        up_to_date: lag(member.member_id).is_up_to_date(),
+        lag_ms: lag(member.member_id).as_millis(),
     });
     let joining = status
         .joining

@@ -21,13 +21,8 @@ use crate::transport::probe::{PROBE_TIMEOUT, other_members, probe_peers_with};
 pub(super) const QUEUED_APPENDS_MAX: usize = 16;
 
 impl Cluster {
-    /// Returns the IDs of the applied entries on either side of each recent leader change.
-    pub fn term_boundaries(&self) -> Vec<LogId> {
-        self.inner.state.term_boundaries()
-    }
-
-    /// Handles an append from a leader that has the given [term boundaries](Self::term_boundaries).
-    /// The outer error means that the leader lacks committed entries.
+    /// Handles an append from a leader that has the given term boundaries. The outer error means
+    /// that the leader lacks committed entries.
     pub async fn append_entries(
         &self,
         request: AppendEntriesRequest<TypeConfig>,

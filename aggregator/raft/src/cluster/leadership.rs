@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::cluster::config::SnapshotTriggers;
 use crate::cluster::status::Leadership;
@@ -13,6 +13,7 @@ use crate::state_machine::SharedState;
 use metrics::Counter;
 use openraft::error::Fatal;
 use openraft::{AnyError, ChangeMembers};
+use parking_lot::Mutex;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tiercel_state::codec::{Encoded, FORMAT};
 use tiercel_state::{Command, LinkKey};
@@ -38,6 +39,7 @@ pub(crate) struct LeadershipWatcher {
     pub(crate) leader_changes: Counter,
     /// Publishes the log index of the last membership change.
     pub(crate) membership_index: watch::Sender<Option<u64>>,
+    pub(crate) metrics_updated_at: Arc<Mutex<Instant>>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -66,6 +68,7 @@ impl LeadershipWatcher {
         let mut last_leader = None;
         loop {
             let latest = metrics.borrow_and_update().clone();
+            *self.metrics_updated_at.lock() = Instant::now();
             if latest.current_leader.is_some() && latest.current_leader != last_leader {
                 last_leader = latest.current_leader;
                 self.leader_changes.increment(1);

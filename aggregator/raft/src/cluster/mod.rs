@@ -4,6 +4,7 @@ pub(crate) mod config;
 mod elections;
 pub(crate) mod follower;
 pub(crate) mod leadership;
+mod progress;
 pub(crate) mod read_index;
 pub(crate) mod status;
 mod time;
@@ -34,6 +35,7 @@ use crate::cluster::leadership::LeadershipWatcher;
 use crate::cluster::status::{ClusterStatus, Leadership};
 use crate::disk::DiskTrend;
 use crate::failure::Failure;
+use crate::lag::LagTracker;
 use crate::log::LogStore;
 use crate::protocol::peer_info::{
     BackupRecord, ExporterClaim, FsyncTimes, MembershipStatus, PeerInfo, PeerInfoRequest,
@@ -88,6 +90,9 @@ pub(crate) struct Inner {
     /// The applied index and the time when it last changed. `None` if no entries are waiting to be
     /// applied.
     pub(crate) apply_progress: Mutex<Option<(Option<u64>, Instant)>>,
+    lag_tracker: Mutex<LagTracker>,
+    /// When openraft last published its metrics.
+    metrics_updated_at: Arc<Mutex<Instant>>,
     /// The highest applied index that this process has observed for each peer.
     pub(crate) applied_by_peers: Mutex<BTreeMap<MemberId, u64>>,
     /// The index of an entry that this member has applied but a leader lacks, once one is found.
@@ -124,6 +129,7 @@ impl Cluster {
         let failure = Arc::new(failure);
         let (membership_index, membership_rx) = watch::channel(None);
         let state = peers.local_member.state.clone();
+        let metrics_updated_at = Arc::new(Mutex::new(Instant::now()));
 
         let watcher = LeadershipWatcher {
             raft: raft.clone(),
@@ -134,6 +140,7 @@ impl Cluster {
                 "tiercel_aggregator_raft_leader_changes_total",
             ),
             membership_index,
+            metrics_updated_at: metrics_updated_at.clone(),
             stop: stop.clone(),
         };
         let leadership = watcher.start(log.clone(), config.snapshot);
@@ -164,6 +171,8 @@ impl Cluster {
             lease: config.lease(),
             heartbeat: config.heartbeat,
             apply_progress: Mutex::default(),
+            lag_tracker: Mutex::new(LagTracker::new(Instant::now())),
+            metrics_updated_at,
             applied_by_peers: Mutex::default(),
             lost_commit: watch::Sender::default(),
             lost_commits_by_peer: Mutex::default(),
@@ -194,7 +203,11 @@ impl Cluster {
     /// Returns this member's current view of the cluster.
     pub fn status(&self) -> ClusterStatus {
         let metrics = self.inner.raft.metrics().borrow().clone();
-        let mut status = self.read(|state| ClusterStatus::new(&metrics, state));
+        let lag = self.lag();
+        let mut status = self.read(|state| ClusterStatus::new(&metrics, state, lag));
+        if self.is_raft_stuck() {
+            status.last_quorum_contact_ms = None;
+        }
 
         // openraft keeps reporting a leader after losing contact, even across restarts. After the
         // maximum election timeout, another member may have been elected, so report the leader as
@@ -254,6 +267,7 @@ impl Cluster {
             certificate_expires_at: self.inner.credentials.not_after().into(),
             applied_index: metrics.last_applied.map(|id| id.index),
             last_log_index: metrics.last_log_index,
+            lag: self.lag(),
             requester_stored_index: self.index_stored_by(request.member_id, &metrics),
             since_leader_contact: self.since_leader_contact(),
             fsync: FsyncTimes::from(&self.inner.log.write_stats()),
@@ -383,7 +397,8 @@ impl Cluster {
 
         match Leadership::new(&metrics) {
             Leadership::Local { .. }
-                if self.inner.transferring_leadership.load(Ordering::Relaxed) =>
+                if self.inner.transferring_leadership.load(Ordering::Relaxed)
+                    || self.is_raft_stuck() =>
             {
                 Err(ProposeError::NotLeader { leader: None })
             }

@@ -7,6 +7,7 @@ use crate::cluster::Cluster;
 use crate::protocol::operation::OperationError;
 use crate::protocol::proposal::ProposeError;
 use crate::protocol::types::LogId;
+use crate::protocol::wire::IndexRequest;
 use openraft::error::{CheckIsLeaderError, RaftError};
 
 /// How long to wait for quorum confirmation and for this member to catch up.
@@ -27,7 +28,12 @@ impl Cluster {
             Ok(_) => self.read_index().await?,
             Err(ProposeError::NotLeader {
                 leader: Some(leader),
-            }) => self.inner.peers.read_index(leader, READ_TIMEOUT).await?,
+            }) => {
+                self.inner
+                    .peers
+                    .read_index(leader, IndexRequest::Committed, READ_TIMEOUT)
+                    .await?
+            }
             Err(error) => return Err(error.into()),
         };
 

@@ -1,5 +1,6 @@
 //! Cluster status, for operators and other modules.
 
+use crate::lag::Lag;
 use crate::protocol::types::{Member, MemberId, RaftMetrics};
 use openraft::ServerState;
 use tiercel_state::{JoiningMember, State};
@@ -75,6 +76,8 @@ pub struct ClusterStatus {
     pub purged_index: Option<u64>,
     /// Milliseconds since the last quorum contact. `None` unless this member is the leader.
     pub last_quorum_contact_ms: Option<u64>,
+    /// How far this member is behind the cluster.
+    pub lag: Lag,
     /// Voters and learners.
     pub members: Vec<MemberStatus>,
     /// Members that were issued a join token but haven't joined yet.
@@ -94,7 +97,7 @@ pub struct MemberStatus {
 impl ClusterStatus {
     /// Combines openraft's metrics with the cluster ID and joining members from the replicated
     /// state.
-    pub(crate) fn new(metrics: &RaftMetrics, state: &State) -> Self {
+    pub(crate) fn new(metrics: &RaftMetrics, state: &State, lag: Lag) -> Self {
         let membership = metrics.membership_config.membership();
         let voters: Vec<_> = membership.voter_ids().collect();
         let members = membership.nodes().map(|(member_id, member)| MemberStatus {
@@ -115,6 +118,7 @@ impl ClusterStatus {
             snapshot_index: metrics.snapshot.map(|id| id.index),
             purged_index: metrics.purged.map(|id| id.index),
             last_quorum_contact_ms: metrics.millis_since_quorum_ack,
+            lag,
             members: members.collect(),
             joining: state
                 .membership()

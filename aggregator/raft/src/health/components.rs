@@ -11,9 +11,7 @@ use crate::clock::{PendingJump, SLEW_DIVISOR, STEP_MS_MAX, wall_clock};
 use crate::cluster::Cluster;
 use crate::cluster::status::{ClusterStatus, Role};
 use crate::disk::DiskSpace;
-
-/// Maximum backlog of unapplied entries. A busy member applies this many within a second.
-const LAG_ENTRIES_MAX: u64 = 10_000;
+use crate::lag::Lag;
 
 /// How long entries may wait with no commit progress. This is longer than an election takes.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -151,9 +149,6 @@ fn check_membership(status: &ClusterStatus, is_verified: bool) -> Verdict {
 }
 
 fn check_commits(status: &ClusterStatus, time_without_commit: Duration) -> Verdict {
-    let last = status.last_log_index.unwrap_or_default();
-    let backlog = last.saturating_sub(status.applied_index.unwrap_or_default());
-
     let reason = match (status.leader, status.last_quorum_contact_ms) {
         _ if status.role == Role::Stopping => "this member is shutting down".to_owned(),
         (None, Some(ms)) => format!("no quorum for {}s; start the other members", ms / 1000),
@@ -162,10 +157,11 @@ fn check_commits(status: &ClusterStatus, time_without_commit: Duration) -> Verdi
             "no commits for {}s, so alerts are not being stored",
             time_without_commit.as_secs()
         ),
-        (Some(_), _) if backlog > LAG_ENTRIES_MAX => {
-            format!("{backlog} log entries are waiting to be applied")
-        }
-        (Some(leader), _) => return (State::Ok, format!("member {leader} is the leader")),
+        (Some(leader), _) => match status.lag {
+            Lag::UpToDate(_) => return (State::Ok, format!("member {leader} is the leader")),
+            Lag::Unknown => "this member just started and is catching up".to_owned(),
+            Lag::Behind(lag) => format!("this member is {}s behind", lag.as_secs()),
+        },
     };
     (State::Failed, reason)
 }
@@ -295,11 +291,12 @@ mod tests {
             role: Role::Follower,
             term: 1,
             leader: Some(1),
-            last_log_index: Some(5 + LAG_ENTRIES_MAX),
+            last_log_index: Some(6),
             applied_index: Some(5),
             snapshot_index: None,
             purged_index: None,
             last_quorum_contact_ms: None,
+            lag: Lag::UpToDate(Duration::ZERO),
             members: Vec::new(),
             joining: Vec::new(),
         };
@@ -315,8 +312,12 @@ mod tests {
         };
         assert_eq!(failure(|status| status.leader = None), "no known leader");
         assert_eq!(
-            failure(|status| status.applied_index = Some(4)),
-            "10001 log entries are waiting to be applied"
+            failure(|status| status.lag = Lag::Behind(Duration::from_secs(12))),
+            "this member is 12s behind"
+        );
+        assert_eq!(
+            failure(|status| status.lag = Lag::Unknown),
+            "this member just started and is catching up"
         );
         assert_eq!(
             failure(|status| status.role = Role::Stopping),

@@ -6,6 +6,7 @@ use crate::cluster::status::{ClusterStatus, MemberStatus};
 use crate::disk::disk_space;
 use crate::health::state_difference::find_difference;
 use crate::health::{MEMBERS_COMPONENT, describe_component, merge_components};
+use crate::lag::Lag;
 use crate::membership::bootstrap::{Decision, decide};
 use crate::protocol::peer_info::PeerInfo;
 use crate::protocol::types::MemberId;
@@ -168,6 +169,17 @@ fn probe_warnings(
     for member in &status.members {
         if let Some(peer_status) = probes.get(&member.member_id) {
             warnings.extend(member_warnings(member, peer_status, timeouts));
+
+            // Without a leader, every member falls behind.
+            if let (Lag::Behind(lag), Some(_)) = (peer_status.lag(), status.leader) {
+                warnings.push(format!(
+                    "member {} ({}) is {}s behind: check its disk, CPU and connection to the \
+                     leader",
+                    member.member_id,
+                    member.member.raft,
+                    lag.as_secs()
+                ));
+            }
         }
     }
     for (member_id, member) in &status.joining {
@@ -211,8 +223,10 @@ fn member_warnings(
 /// Warns about a missing quorum, a missing leader or low fault tolerance.
 fn quorum_warnings(probes: &BTreeMap<MemberId, PeerStatus>, status: &ClusterStatus) -> Vec<String> {
     let voters = voter_ids(status);
-    let is_available = |id: &MemberId| probes.get(id).is_some_and(PeerStatus::is_available);
-    let available = voters.iter().filter(|id| is_available(id)).count();
+    let responses = voters.iter().filter_map(|id| probes.get(id));
+    let responses = responses.filter(|peer| peer.is_available());
+    let available = responses.clone().count();
+    let behind = responses.filter(|peer| peer.lag().is_behind()).count();
     let needed = majority(voters.len());
 
     let mut warnings = Vec::new();
@@ -228,7 +242,7 @@ fn quorum_warnings(probes: &BTreeMap<MemberId, PeerStatus>, status: &ClusterStat
              connectivity and latency between the voters' Raft addresses"
                 .to_owned(),
         );
-    } else if available == needed && voters.len() > 2 {
+    } else if available - behind <= needed && voters.len() > 2 {
         // A single voter never has fault tolerance, and two voters get the warning below.
         warnings.push(
             "no fault tolerance: if one more voter fails, the cluster loses quorum".to_owned(),
@@ -376,6 +390,7 @@ mod tests {
             snapshot_index: None,
             purged_index: None,
             last_quorum_contact_ms: None,
+            lag: Lag::Unknown,
             members: [1, 2, 3].map(member).into(),
             joining: Vec::new(),
         };
@@ -459,6 +474,20 @@ mod tests {
             &[
                 "member 3 (3:5051) is unreachable: connection refused",
                 "no quorum (1 of 3 voters available, 2 required): start the other voters",
+            ],
+        );
+    }
+
+    #[test]
+    fn member_that_is_behind_adds_no_fault_tolerance() {
+        let mut probes: BTreeMap<_, _> = [1, 2, 3].map(healthy).into();
+        let response = probes.get_mut(&2).unwrap().response.as_mut().unwrap();
+        response.lag = Lag::Behind(Duration::from_secs(12));
+        assert_warnings(
+            &probes,
+            &[
+                "member 2 (2:5051) is 12s behind: check its disk, CPU and connection to the leader",
+                "no fault tolerance: if one more voter fails, the cluster loses quorum",
             ],
         );
     }

@@ -25,7 +25,7 @@ const ISOLATION_MAX_MS: u64 = 30_000;
 
 impl Cluster {
     /// Decides whether to include the cluster-wide alert counters in the current scrape. The member
-    /// with the oldest claim exports them, unless it is isolated from the cluster.
+    /// with the oldest claim exports them, unless it is isolated from the cluster or behind it.
     ///
     /// `target` is the address that Prometheus scraped. Members that share a target are behind one
     /// load balancer, so they may all export.
@@ -54,14 +54,16 @@ impl Cluster {
         };
 
         let status = self.status();
-        let is_isolated = status.leader.is_none()
-            && status
+        let is_stale = match status.leader {
+            Some(_) => status.lag.is_behind(),
+            None => status
                 .last_quorum_contact_ms
-                .is_none_or(|ms| ms > ISOLATION_MAX_MS);
-        if !has_oldest_claim || is_isolated {
+                .is_none_or(|ms| ms > ISOLATION_MAX_MS),
+        };
+        if !has_oldest_claim || is_stale {
             *self.inner.exporter_claim.lock() = None;
         }
-        has_oldest_claim && !is_isolated
+        has_oldest_claim && !is_stale
     }
 
     pub(crate) fn exporter_claim(&self) -> Option<ExporterClaim> {

@@ -88,6 +88,9 @@ impl PeerMonitor {
             .confirmed_peers(probes)
             .filter_map(|peer| peer.requester_stored_index)
             .max()?;
+        if self.cluster.inner.log.last_index() >= Some(expected_index) {
+            return None;
+        }
 
         // The metrics can lag a few writes behind the log.
         let raft = &self.cluster.inner.raft;

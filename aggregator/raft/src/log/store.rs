@@ -184,6 +184,11 @@ impl LogStore {
         self.tail().purge_points(bytes_kept_max, index_max)
     }
 
+    /// Waits for a durable write that changes no entries.
+    pub(crate) async fn probe(&self) -> Result<(), LogError> {
+        self.write(|done| Job::Probe { done }).await
+    }
+
     /// Writes all pending jobs and waits for the writer thread to exit.
     pub(crate) async fn close(&self) -> Result<(), LogError> {
         let result = self.write(|done| Job::Close { done }).await;

@@ -39,6 +39,8 @@ pub(super) enum Job {
     /// Store the log ID of the last committed entry. Losing this value is harmless, so the write is
     /// deferred until another job needs a transaction.
     Committed(LogId),
+    /// Commit a transaction, even if it is empty, to check that the disk responds.
+    Probe { done: ResultSender },
     /// Stop the writer after all earlier jobs.
     Close { done: ResultSender },
 }
@@ -131,6 +133,10 @@ impl Writer {
             Err(LogError::Stopped)
         };
 
+        // The latency statistics cover only writes that Raft waits for.
+        let is_background = |job: &Job| matches!(job, Job::Probe { .. } | Job::Committed(_));
+        let is_measured = !jobs.iter().all(is_background);
+
         for job in jobs {
             if result.is_ok() {
                 result = self.add_to_transaction(&job, &mut transaction);
@@ -138,7 +144,8 @@ impl Writer {
             pending.add(job);
         }
         if result.is_ok() {
-            result = commit_transaction(transaction, &mut self.committed, &self.write_recorder);
+            let recorder = is_measured.then_some(&*self.write_recorder);
+            result = commit_transaction(transaction, &mut self.committed, recorder);
         }
         (pending, result.map_err(|error| self.report_failure(&error)))
     }
@@ -171,7 +178,7 @@ impl Writer {
             Job::Truncate { first, .. } => transaction.remove_from(*first),
             Job::Purge { through, .. } => transaction.purge(through),
             Job::Vote { vote, .. } => transaction.set_vote(vote),
-            Job::Committed(_) | Job::Close { .. } => Ok(()),
+            Job::Committed(_) | Job::Probe { .. } | Job::Close { .. } => Ok(()),
         }
     }
 
@@ -208,9 +215,10 @@ impl PendingReplies {
                 self.appends
                     .push((flushed, entries.last().map(|(index, _)| *index)));
             }
-            Job::Truncate { done, .. } | Job::Purge { done, .. } | Job::Vote { done, .. } => {
-                self.result_senders.push(done)
-            }
+            Job::Truncate { done, .. }
+            | Job::Purge { done, .. }
+            | Job::Vote { done, .. }
+            | Job::Probe { done } => self.result_senders.push(done),
             Job::Close { done } => {
                 self.result_senders.push(done);
                 self.should_close = true;
@@ -225,7 +233,7 @@ impl PendingReplies {
 fn commit_transaction(
     transaction: Option<Transaction>,
     committed: &mut Option<LogId>,
-    write_recorder: &WriteRecorder,
+    write_recorder: Option<&WriteRecorder>,
 ) -> Result<(), LogError> {
     let Some(transaction) = transaction else {
         return Ok(());
@@ -235,6 +243,8 @@ fn commit_transaction(
     }
     let started_at = Instant::now();
     transaction.commit()?;
-    write_recorder.record(started_at.elapsed());
+    if let Some(recorder) = write_recorder {
+        recorder.record(started_at.elapsed());
+    }
     Ok(())
 }

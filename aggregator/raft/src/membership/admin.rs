@@ -27,9 +27,8 @@ pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay between retries while there is no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// A learner can be promoted if it is at most this many entries behind. It can close a gap of this
-/// size quickly, even while new entries arrive.
-const LAG_ENTRIES_MAX: u64 = 1_000;
+/// How long a peer may take to store a new entry and still count as available.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of a membership change in openraft.
 pub(crate) type MembershipChangeResult =
@@ -222,7 +221,7 @@ impl Cluster {
         force: bool,
     ) -> Result<Outcome, OperationError> {
         let before = self.voters();
-        self.check_promotable(member_id, &before)?;
+        self.check_promotable(member_id, &before).await?;
 
         let mut after = before.clone();
         after.insert(member_id);
@@ -251,7 +250,7 @@ impl Cluster {
                 "`tiercelctl cluster status` lists the voters",
             ));
         }
-        self.check_promotable(new, &before)?;
+        self.check_promotable(new, &before).await?;
 
         // The only voter is also the leader, and there is no other voter to take over.
         if before.len() == 1 {
@@ -360,7 +359,7 @@ impl Cluster {
     }
 
     /// Checks that `member_id` is a learner that has caught up with the log.
-    fn check_promotable(
+    async fn check_promotable(
         &self,
         member_id: MemberId,
         voters: &BTreeSet<MemberId>,
@@ -379,20 +378,13 @@ impl Cluster {
             ));
         }
 
-        let status = self.status();
-        let Some(learner) = status
-            .members
-            .iter()
-            .find(|peer| peer.member_id == member_id)
-        else {
+        if !other_members(&self.inner.raft, self.member_id()).contains_key(&member_id) {
             return Err(unknown_member(member_id));
-        };
-        let last = status.last_log_index.unwrap_or_default();
-        let behind = last.saturating_sub(learner.match_index.unwrap_or_default());
-        if learner.match_index.is_none() || behind > LAG_ENTRIES_MAX {
-            let reason = format!("member {member_id} is {behind} log entries behind");
+        }
+
+        if !self.available_peers().await?.contains(&member_id) {
             return Err(OperationError::rejected(
-                reason,
+                format!("member {member_id} is not up to date"),
                 "check that it is running and reachable, then retry with --wait",
             ));
         }
@@ -410,21 +402,9 @@ impl Cluster {
         after: BTreeSet<MemberId>,
         force: bool,
     ) -> Result<String, OperationError> {
-        let peers = &self.inner.peers;
-        let members = other_members(&self.inner.raft, self.member_id());
-        let request = PeerInfoRequest {
-            with_history: true,
-            ..peers.peer_info_request()
-        };
-        let statuses = probe_peers_with(peers, members, &request, PROBE_TIMEOUT).await;
-
-        // Enough of the new voters must be running to form a quorum.
-        let available = statuses
-            .iter()
-            .filter(|(_, status)| status.is_available())
-            .map(|(id, _)| *id)
-            .chain([self.member_id()])
-            .collect();
+        // Enough of the new voters must be storing entries to form a quorum.
+        let mut available = self.available_peers().await?;
+        available.insert(self.member_id());
         let quorum_error = quorum::describe_shortfall(&after, &available);
         if !force && let Some(reason) = &quorum_error {
             let hint = "restart the unresponsive voters first; --force skips this check, but the cluster \
@@ -433,6 +413,13 @@ impl Cluster {
         }
 
         // Don't remove a voter that holds the only copy of an alert.
+        let peers = &self.inner.peers;
+        let members = other_members(&self.inner.raft, self.member_id());
+        let request = PeerInfoRequest {
+            with_history: true,
+            ..peers.peer_info_request()
+        };
+        let statuses = probe_peers_with(peers, members, &request, PROBE_TIMEOUT).await;
         let gaps = statuses
             .into_iter()
             .filter_map(|(id, status)| Some((id, status.response.ok()?.missing_alerts)))
@@ -497,15 +484,29 @@ impl Cluster {
             .collect()
     }
 
-    /// Returns the peers that are responding and aren't quarantined.
-    pub(crate) async fn available_peers(&self) -> BTreeSet<MemberId> {
+    /// Returns the peers that a quorum can rely on: they respond, aren't quarantined or behind, and
+    /// store an entry that this call commits. This member must be the leader.
+    pub(crate) async fn available_peers(&self) -> Result<BTreeSet<MemberId>, OperationError> {
+        let tick = self.propose(Command::Tick { at: self.now() }).await;
+        let (index, _) = tick.map_err(|error| OperationError::Unavailable {
+            reason: format!("failed to check which members are up to date: {error}"),
+        })?;
+
         let members = other_members(&self.inner.raft, self.member_id());
-        let statuses = probe_peers(&self.inner.peers, members).await;
-        statuses
-            .into_iter()
-            .filter(|(_, peer_status)| peer_status.is_available())
-            .map(|(id, _)| id)
-            .collect()
+        let mut candidates = probe_peers(&self.inner.peers, members).await;
+        candidates.retain(|_, peer| peer.is_available() && !peer.lag().is_behind());
+
+        let with_entry = || -> BTreeSet<MemberId> {
+            let members = self.status().members.into_iter();
+            members
+                .filter(|peer| peer.match_index >= Some(index))
+                .map(|peer| peer.member_id)
+                .filter(|id| candidates.contains_key(id))
+                .collect()
+        };
+        let is_replicated = || with_entry().len() == candidates.len();
+        self.poll_until(REPLICATION_TIMEOUT, is_replicated).await;
+        Ok(with_entry())
     }
 
     /// Commits a change to the membership records in the replicated state. Returns the value from

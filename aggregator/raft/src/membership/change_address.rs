@@ -72,7 +72,7 @@ impl Cluster {
         }
 
         // After the change, a member that does not respond at its new address is unreachable.
-        let mut available = self.available_peers().await;
+        let mut available = self.available_peers().await?;
         available.insert(self.member_id());
         if probe == AddressProbe::NoResponse && member_id != self.member_id() {
             available.remove(&member_id);

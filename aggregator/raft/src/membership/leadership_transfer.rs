@@ -52,7 +52,7 @@ impl Cluster {
         }
     }
 
-    /// Transfers leadership to `to`, which defaults to the reachable follower with the longest log.
+    /// Transfers leadership to `to`, which defaults to the available follower with the longest log.
     pub(crate) async fn transfer(
         &self,
         author: &Author,
@@ -98,28 +98,28 @@ impl Cluster {
         Ok(Outcome::for_member(leader, message))
     }
 
-    /// Returns the requested voter or, if none was requested, the reachable follower with the
+    /// Returns the requested voter or, if none was requested, the available follower with the
     /// longest log.
     async fn choose_target(&self, to: Option<MemberId>) -> Result<MemberId, OperationError> {
-        let available = self.available_peers().await;
-        let status = self.status();
-        let voters = status.members.iter().filter(|peer| peer.is_voter);
-        let target = match to {
-            Some(id) => voters.clone().find(|peer| peer.member_id == id),
-            None => voters
-                .clone()
-                .filter(|peer| available.contains(&peer.member_id))
-                .max_by_key(|peer| peer.match_index),
+        let available = self.available_peers().await?;
+        let members = self.status().members;
+        let mut voters = members.iter().filter(|peer| peer.is_voter);
+        let rejected = |reason: String| {
+            OperationError::rejected(reason, "`tiercelctl cluster status` lists the voters")
         };
-        target
-            .map(|target| target.member_id)
-            .ok_or_else(|| OperationError::Rejected {
-                reason: to.map_or_else(
-                    || "no other voter is responding".to_owned(),
-                    |id| format!("member {id} is not a voter"),
-                ),
-                hint: "`tiercelctl cluster status` lists the voters".to_owned(),
-            })
+
+        match to {
+            None => voters
+                .filter(|peer| available.contains(&peer.member_id))
+                .max_by_key(|peer| peer.match_index)
+                .map(|peer| peer.member_id)
+                .ok_or_else(|| rejected("no other voter is up to date".to_owned())),
+            Some(id) if !voters.any(|peer| peer.member_id == id) => {
+                Err(rejected(format!("member {id} is not a voter")))
+            }
+            Some(id) if id == self.member_id() || available.contains(&id) => Ok(id),
+            Some(id) => Err(rejected(format!("member {id} is not up to date"))),
+        }
     }
 
     /// Waits until this leader is willing to vote for another member. It rejects all vote requests
@@ -203,7 +203,11 @@ impl Cluster {
     }
 
     /// Polls until `condition` is true. Returns `None` on timeout.
-    async fn poll_until(&self, timeout: Duration, condition: impl Fn() -> bool) -> Option<()> {
+    pub(super) async fn poll_until(
+        &self,
+        timeout: Duration,
+        condition: impl Fn() -> bool,
+    ) -> Option<()> {
         let started_at = Instant::now();
         while !condition() {
             if started_at.elapsed() > timeout {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use crate::lag::Lag;
 use crate::protocol::types::MemberId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -65,6 +66,9 @@ pub struct PeerInfo {
     /// Log index of the last entry.
     #[serde(default)]
     pub last_log_index: Option<u64>,
+    /// How far the member is behind the cluster.
+    #[serde(default)]
+    pub lag: Lag,
     /// The highest log index that the requester is known to have stored. If the requester's log
     /// ends before this index, its disk was reverted to an earlier state.
     #[serde(default)]

@@ -27,6 +27,15 @@ pub(crate) struct SnapshotHeader {
     pub(crate) term_boundaries: Vec<LogId>,
 }
 
+/// Which log index a member requests from the leader.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum IndexRequest {
+    /// The commit index, confirmed by a quorum.
+    Committed,
+    /// The index of the last entry, whether or not it is committed.
+    LastEntry,
+}
+
 /// Encodes a command for the log in the given cluster format.
 pub(crate) fn encode_command(format: u32, command: &Command) -> Result<Encoded, WireError> {
     // A `RaiseFormat` command is itself encoded in the new format, so that a member that was

@@ -77,7 +77,8 @@ impl SharedState {
         }
     }
 
-    pub(crate) fn term_boundaries(&self) -> Vec<LogId> {
+    /// Returns the IDs of the entries on either side of each recent leader change.
+    pub fn term_boundaries(&self) -> Vec<LogId> {
         self.read().term_boundaries.clone()
     }
 
@@ -264,6 +265,11 @@ impl AppliedState {
             membership: meta.last_membership.clone(),
             term_boundaries: contents.term_boundaries,
         }
+    }
+
+    /// Returns the index of the last applied entry.
+    pub fn last_index(&self) -> Option<u64> {
+        self.last_log_id.map(|id| id.index)
     }
 
     fn advance_to(&mut self, log_id: LogId) {

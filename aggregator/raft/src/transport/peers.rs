@@ -23,7 +23,7 @@ use crate::protocol::operation::{OperationError, OperationRequest, Outcome};
 use crate::protocol::peer_info::{PeerInfo, PeerInfoRequest};
 use crate::protocol::proposal::{AdmitResult, ProposeError};
 use crate::protocol::types::{Member, MemberId};
-use crate::protocol::wire::{MESSAGE_BYTES_MAX, decode};
+use crate::protocol::wire::{IndexRequest, MESSAGE_BYTES_MAX, decode};
 use crate::transport::local_member::LocalMember;
 
 /// Timeout for reading a peer's history. Long enough to transfer a few megabytes across regions.
@@ -169,17 +169,18 @@ impl Peers {
         }
     }
 
-    /// Requests the read index from the leader. Reads are up to date once this member has applied
+    /// Requests a log index from the leader. Reads are up to date once this member has applied
     /// the log up to that index.
     pub(crate) async fn read_index(
         &self,
         leader: (MemberId, Member),
+        request: IndexRequest,
         timeout: Duration,
     ) -> Result<u64, OperationError> {
         let (id, member) = leader;
         let body = self
             .local_member
-            .seal(id, &member, &())
+            .seal(id, &member, &request)
             .map_err(OperationError::unreachable)?;
         let mut client = self
             .shared_client(&member.raft, Traffic::Other)

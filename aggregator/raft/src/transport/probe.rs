@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::clock::wall_clock;
+use crate::lag::Lag;
 use crate::protocol::peer_info::{PeerInfo, PeerInfoRequest};
 use crate::protocol::types::{Member, MemberId, Raft};
 use crate::transport::peers::Peers;
@@ -40,6 +41,11 @@ impl PeerStatus {
         Some(format!(
             "member {member_id} ({address}) is unreachable: {cause}"
         ))
+    }
+
+    /// Returns the lag that the member reported, which is unknown if it didn't respond.
+    pub fn lag(&self) -> Lag {
+        self.response.as_ref().map_or(Lag::Unknown, |info| info.lag)
     }
 
     /// Returns whether the member responded and isn't quarantined.

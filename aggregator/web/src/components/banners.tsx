@@ -32,7 +32,8 @@ export function Banners() {
       {staleAt.value !== null && status?.leader !== null && (
         <Notice>
           <p>
-            <b>The leader did not respond at {clock(staleAt.value)}.</b> Data may be out of date.
+            <b>This member could not catch up with the leader at {clock(staleAt.value)}.</b> Data
+            may be out of date.
           </p>
           <button
             type="button"

@@ -64,12 +64,25 @@ fn connected_member(status: &Status) -> Table {
 }
 
 fn members(status: &Status) -> Table {
-    let mut table = Table::new(&["MEMBER", "NAME", "ROLE", "MATCH INDEX", "RAFT", "INGEST"]);
+    let mut table = Table::new(&[
+        "MEMBER",
+        "NAME",
+        "ROLE",
+        "MATCH INDEX",
+        "RAFT",
+        "INGEST",
+        "UP TO DATE",
+    ]);
     for member in &status.members {
         let role = match (member.leader, member.voter) {
             (true, _) => "leader",
             (false, true) => "follower",
             (false, false) => "learner",
+        };
+        let up_to_date = match (member.up_to_date, member.lag_ms) {
+            (true, _) => "yes".to_owned(),
+            (false, Some(lag_ms)) => format!("no: {}s behind", lag_ms / 1_000),
+            (false, None) => "unknown".to_owned(),
         };
         table.row(&[
             &member.id.to_string(),
@@ -78,6 +91,7 @@ fn members(status: &Status) -> Table {
             &optional(member.match_index),
             &member.raft,
             &member.ingest,
+            &up_to_date,
         ]);
     }
 
@@ -89,6 +103,7 @@ fn members(status: &Status) -> Table {
             "-",
             &member.raft,
             &member.ingest,
+            "-",
         ]);
     }
     table
@@ -151,7 +166,7 @@ mod tests {
             "leader": 2, "term": 3, "applied_index": 41, "last_log_index": 42, "snapshot_index": null,
             "not_ready": "the cluster has no leader", "history": {"alerts": 7, "bytes": 700},
             "joining": [{"id": 4, "name": "four", "raft": "d:5051", "ingest": "d:5050"}],
-            "members": [{"id": 2, "name": "two", "raft": "a:5051", "ingest": "a:5050", "voter": true, "leader": true, "match_index": 40}],
+            "members": [{"id": 2, "name": "two", "raft": "a:5051", "ingest": "a:5050", "voter": true, "leader": true, "match_index": 40, "lag_ms": 12500}],
             "counters": {
                 "accepted": 10, "notified": 4, "suppressed": {"duplicate": 6}, "retransmitted": 1, "invalid": 0,
                 "acked_by_previous_cluster": 3, "dropped": {"over_quota": 5},
@@ -167,8 +182,8 @@ mod tests {
             "MEMBER    aggregator-1 (ID 1)",
             "APPLIED   41 of 42",
             "READY     no: the cluster has no leader",
-            "2       two   leader   40           a:5051  a:5050",
-            "4       four  joining  -            d:5051  d:5050",
+            "2       two   leader   40           a:5051  a:5050  no: 12s behind",
+            "4       four  joining  -            d:5051  d:5050  -",
             "  suppressed: duplicate        6",
             "acked by previous cluster      3",
             "dropped by agents: over_quota  5",

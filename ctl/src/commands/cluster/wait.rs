@@ -10,9 +10,9 @@ use crate::output::{Output, message};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The number of Raft log entries by which a member can lag and still count as up to date. A busy
-/// cluster always has some entries in flight.
-const LAG_ENTRIES_MAX: u64 = 1_000;
+/// Members confirm that they are up to date once per second, so even a healthy cluster can take
+/// this long. Until then, the command neither times out nor says what it is waiting for.
+const GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// Waits until it is safe to stop a member. Keeps polling after transient request errors.
 pub(super) async fn wait(
@@ -20,11 +20,13 @@ pub(super) async fn wait(
     timeout: Duration,
     output: &mut Output,
 ) -> anyhow::Result<()> {
+    let timeout = timeout.max(GRACE_PERIOD);
     let started_at = Instant::now();
     let mut last_reason = String::new();
     loop {
+        let waited = started_at.elapsed();
         let reason = match fetch(client).await {
-            Ok((status, report)) => match not_ready_reason(&status, &report) {
+            Ok((status, report)) => match not_ready_reason(&status, &report, waited) {
                 None => return output.document(&report, |_| vec![summary(&status)]),
                 Some(reason) => reason,
             },
@@ -38,7 +40,7 @@ pub(super) async fn wait(
                 humantime::format_duration(timeout)
             );
         }
-        if reason != last_reason {
+        if reason != last_reason && waited >= GRACE_PERIOD {
             message(&format!("waiting: {reason}"));
             last_reason = reason;
         }
@@ -54,27 +56,23 @@ async fn fetch(client: &Client) -> Result<(Status, HealthReport), RequestError> 
 }
 
 /// Returns why it isn't safe to stop a member yet, or `None` if the cluster is ready.
-fn not_ready_reason(status: &Status, report: &HealthReport) -> Option<String> {
+///
+/// Each member must have been up to date at some point since this command started, `waited` ago.
+/// Otherwise, a disk that has only just hung would go unnoticed.
+fn not_ready_reason(status: &Status, report: &HealthReport, waited: Duration) -> Option<String> {
     if status.leader.is_none() {
         return Some("no leader".to_owned());
     }
 
-    let highest_index = report
-        .members
-        .iter()
-        .filter_map(|member| member.applied_index)
-        .max()
-        .unwrap_or_default();
-    report.members.iter().find_map(|member| {
-        let lag = highest_index - member.applied_index.unwrap_or_default();
-        if !member.reachable {
-            Some(format!("member {} is unreachable", member.id))
-        } else if lag > LAG_ENTRIES_MAX {
-            Some(format!("member {} is {lag} log entries behind", member.id))
-        } else {
-            None
-        }
-    })
+    if let Some(member) = report.members.iter().find(|member| !member.reachable) {
+        return Some(format!("member {} is unreachable", member.id));
+    }
+
+    let is_recent = |lag_ms| Duration::from_millis(lag_ms) <= waited;
+    let mut members = report.members.iter();
+    let behind =
+        members.find(|member| !member.up_to_date || !member.lag_ms.is_some_and(is_recent))?;
+    Some(format!("member {} is not up to date", behind.id))
 }
 
 fn summary(status: &Status) -> String {
@@ -98,42 +96,43 @@ mod tests {
 
     #[test]
     fn every_member_must_be_reachable_and_up_to_date() {
-        let member = |id, applied| MemberHealth {
-            id,
+        let healthy = MemberHealth {
+            id: 1,
             reachable: true,
-            applied_index: Some(applied),
+            up_to_date: true,
+            lag_ms: Some(900),
             ..Default::default()
+        };
+        let reason = |leader, change: fn(&mut MemberHealth)| {
+            let mut third = MemberHealth {
+                id: 3,
+                ..healthy.clone()
+            };
+            change(&mut third);
+            let report = HealthReport {
+                members: vec![healthy.clone(), third],
+                ..Default::default()
+            };
+            let status = Status {
+                leader,
+                ..Default::default()
+            };
+            not_ready_reason(&status, &report, Duration::from_secs(2))
         };
 
-        // The reports differ only in member 3's state.
-        let report = |third| HealthReport {
-            members: vec![member(1, 5_000), third],
-            ..Default::default()
-        };
-        let up_to_date = report(member(3, 5_000));
-        let lagging = report(member(3, 5_000 - LAG_ENTRIES_MAX - 1));
-        let unreachable = report(MemberHealth {
-            reachable: false,
-            ..member(3, 0)
-        });
-        let with_leader = Status {
-            leader: Some(1),
-            ..Default::default()
-        };
-
-        // The default status has no leader.
+        assert_eq!(reason(Some(1), |_| {}), None);
+        assert_eq!(reason(None, |_| {}).unwrap(), "no leader");
         assert_eq!(
-            not_ready_reason(&Status::default(), &up_to_date).unwrap(),
-            "no leader"
-        );
-        assert_eq!(
-            not_ready_reason(&with_leader, &unreachable).unwrap(),
+            reason(Some(1), |third| third.reachable = false).unwrap(),
             "member 3 is unreachable"
         );
         assert_eq!(
-            not_ready_reason(&with_leader, &lagging).unwrap(),
-            "member 3 is 1001 log entries behind"
+            reason(Some(1), |third| third.up_to_date = false).unwrap(),
+            "member 3 is not up to date"
         );
-        assert_eq!(not_ready_reason(&with_leader, &up_to_date), None);
+        assert_eq!(
+            reason(Some(1), |third| third.lag_ms = Some(2_500)).unwrap(),
+            "member 3 is not up to date"
+        );
     }
 }

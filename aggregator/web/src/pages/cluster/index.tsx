@@ -134,7 +134,7 @@ function formatMicroseconds(us: number | null | undefined): string {
   return us ? `${(us / 1000).toFixed(1)} ms` : "–";
 }
 
-/** A member's health metrics. Lag is measured in log entries. */
+/** A member's health metrics. */
 function MemberRow({
   member,
   report,
@@ -144,7 +144,6 @@ function MemberRow({
   report: HealthReport;
   status: Status | null;
 }) {
-  const highestIndex = Math.max(...report.members.map(({ applied_index }) => applied_index ?? 0));
   const isLeader = status?.leader === member.id;
   const name =
     member.name ??
@@ -181,7 +180,9 @@ function MemberRow({
       </td>
       <td class={isLeader ? "" : "quiet"}>{role}</td>
       <Value isNormal={!leaderVersion || member.version === leaderVersion}>{member.version}</Value>
-      <td class="num quiet">{count(Math.max(0, highestIndex - (member.applied_index ?? 0)))}</td>
+      <td class={`num ${member.up_to_date ? "quiet" : "bad"}`}>
+        {member.lag_ms === null ? "–" : duration(member.lag_ms)}
+      </td>
       <Value isNumber>{isReporter ? "–" : formatMicroseconds(member.round_trip_us)}</Value>
       <Trend values={member.log_write_trend_us} unit="µs" />
       <Value isNumber isNormal={(member.log_write_p99_us ?? 0) < FSYNC_US_MAX}>
