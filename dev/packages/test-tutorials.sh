@@ -45,10 +45,10 @@ run_docs() {
   local commands
   commands=$(extract_doc_blocks "docs/tutorials/$tutorial.md" test-hosts "$2" | sed "${3:-}")
   as_root "$1" "$commands" | tee "$lab/output" |
-    sed -E 's/(--token|echo) [^ ]+/\1 TOKEN/; s/(#link=admin).*/\1.SECRET/'
+    sed -E 's/echo [^ ]+/echo TOKEN/; s/(#link=admin).*/\1.SECRET/'
 }
 
-printed_token() { grep -oP '(--token|^echo) \K\S+' "$lab/output"; }
+printed_token() { grep -oP '^ *echo \K\S+' "$lab/output"; }
 ctl() { on aggregator-1 tiercelctl "$@"; }
 is_in_chat() { grep -F '"receiver": "slack"' "$lab/received.jsonl" | grep -F "$1"; }
 

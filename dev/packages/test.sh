@@ -29,7 +29,7 @@ say 'join'
 limit_capture
 echo 'Environment=TIERCEL_AGENT__OUTPUTS__GRPC__ENABLED=true' >>"$root/$drop_in"
 inside systemctl daemon-reload
-token=$(inside tiercelctl agents token create | sed -n 's/.*--token //p')
+token=$(inside tiercelctl agents token create | awk '$1 == "echo" {print $2}')
 ! inside tiercel-agent join --server 127.0.0.2:2802 --token "$token" ||
   fail 'join accepted a certificate that is not valid for the server address'
 expect_failure 'Forbidden: unknown, used, revoked or expired agent token; ' inside tiercel-agent join --server aggregator-1.example.org:2802 \

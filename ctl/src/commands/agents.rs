@@ -140,7 +140,8 @@ fn print_join_command(
     output: &mut Output,
 ) -> anyhow::Result<()> {
     message(&format!(
-        "run this as root on the new host (max uses: {uses}, expires: {}):",
+        "run this in a root shell on the new host, or pipe it to `ssh HOST sudo sh` (max uses: \
+         {uses}, expires: {}):",
         added.expires_at
     ));
 

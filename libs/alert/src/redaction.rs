@@ -67,6 +67,14 @@ const PATTERNS: &[&str] = &[
     r"\b((?:gh[oprsu]_|github_pat_|glpat-|xox[abeprs]-|hv[bs]\.|npm_|[rs]k_live_|sk-|AIza)[A-Za-z0-9][\w-]{19,})",
     r"\b(eyJ[\w-]{8,}\.eyJ[\w-]{8,}\.[\w-]+)",
     r"hooks\.slack\.com/services/([\w/]+)",
+    // Our member join tokens, our other generated secrets, action links and age identities. The
+    // prefixes stay visible, so that an analyst can tell what was exposed.
+    r"tiercel-join-([\w-]{16,})",
+    r"\.tiercel-([0-9a-f]{16,})",
+    r"://{value}+/actions/([\w-]{64,})",
+    r"AGE-SECRET-KEY-((?:PQ-)?1[0-9A-Z]{16,})",
+    // Operators choose their own preloaded join tokens, so only the command identifies those.
+    r#"\becho ['"]?({value}+)['"]? *\| *(?:sudo )?tiercel-(?:agent|aggregator) join"#,
 ];
 
 /// The built-in patterns. They're compiled on the first alert, so an idle agent doesn't pay for
@@ -383,6 +391,8 @@ mod tests {
             "keytool -list -storepass @@",
             "sh -c echo ann:@@ | chpasswd",
             "sh -c echo '@@' | sudo -S id",
+            "sudo sh -c 'echo @@ | tiercel-aggregator join --server a:2802'",
+            "sh -c echo @@ | sudo tiercel-agent join --server a:2802",
             "psql -c ALTER USER shop WITH PASSWORD '@@'",
         ] {
             for secret in ["hunter2", "p4$$w0rd!#%^*_+=ä", "a@b"] {
@@ -405,6 +415,21 @@ mod tests {
     }
 
     #[test]
+    fn recognizes_our_own_secrets_in_any_command() {
+        for (template, secret) in [
+            (r"printf %s\ntiercel-join-@@:MIIB >token", "Ab-_9".repeat(8)),
+            ("deploy ada.tiercel-@@ now", "0f".repeat(16)),
+            ("open https://a/login#link=ada.tiercel-@@", "0f".repeat(16)),
+            ("curl https://a/tiercel/actions/@@", "Ab-_9".repeat(16)),
+            ("echo AGE-SECRET-KEY-@@ >identity", "1QZ".repeat(20)),
+            ("echo AGE-SECRET-KEY-@@", format!("PQ-{}", "1QZ".repeat(20))),
+        ] {
+            let text = template.replace("@@", &secret);
+            assert_eq!(masked(&text), template.replace("@@", MASK));
+        }
+    }
+
+    #[test]
     fn keeps_ordinary_arguments() {
         for text in [
             "cat /etc/passwd /etc/shadow",
@@ -417,6 +442,8 @@ mod tests {
             "mysql --password --host db",
             "curl --key /etc/ssl/private/a.key --token-file=/run/token http://db:80/a@b",
             "kubectl get secret admin",
+            "kubectl get secret tiercel-join-token",
+            "ping tiercel-aggregator-1.tiercel-aggregator",
             "env PWD=/root MONKEY=1 make",
         ] {
             assert_eq!(masked(text), text);

@@ -1,13 +1,14 @@
 //! `join`: adds this machine to a cluster.
 
 use std::fs::{self, OpenOptions};
-use std::io::Write as _;
+use std::io::{self, IsTerminal as _, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use clap::Args;
 use tiercel_agent::config::{DEFAULT_PATH, TlsFiles, UplinkConfig};
 use tiercel_agent_uplink::{has_valid_certificate, is_certificate_rejected};
@@ -35,13 +36,21 @@ const RULES_KEYS_PREFIX: &str = "rules: {public_keys: ";
 const CONFIG_MODE: u32 = 0o644;
 const TOKEN_MODE: u32 = 0o600;
 
+/// The token on standard input, which can be read only once.
+static PIPED_TOKEN: LazyLock<Option<String>> = LazyLock::new(|| {
+    let stdin = Some(io::stdin()).filter(|stdin| !stdin.is_terminal())?;
+    let line = stdin.lines().next()?.ok()?;
+    Some(line.trim().to_owned()).filter(|token| !token.is_empty())
+});
+
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     /// API address of any aggregator
     #[arg(long, value_name = "HOST:PORT")]
     server: String,
-    /// Join token from `tiercelctl agents token create`
-    #[arg(long, required_unless_present = "token_file")]
+    /// Join token from `tiercelctl agents token create`. Other users can read arguments, so prefer
+    /// standard input, which is the default
+    #[arg(long)]
     token: Option<String>,
     /// File containing the join token
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
@@ -291,7 +300,9 @@ impl Arguments {
         match (&self.token, &self.token_file) {
             (Some(token), _) => Ok(token.clone()),
             (None, Some(path)) => read_secret(path).map_err(anyhow::Error::msg),
-            (None, None) => bail!("--token or --token-file is required"),
+            (None, None) => PIPED_TOKEN
+                .clone()
+                .context("no join token; pipe it to standard input or set --token-file"),
         }
     }
 }

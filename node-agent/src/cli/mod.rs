@@ -34,7 +34,7 @@ const EXAMPLES: &str = "\
 Examples:
   tiercel-agent doctor                               check whether the agent can run on this machine
   tiercel-agent run --config /etc/tiercel/agent.yaml start the agent
-  tiercel-agent join --server HOST:2802 --token ...  add this machine to a cluster
+  tiercel-agent join --server HOST:2802 <TOKEN_FILE  add this machine to a cluster
   tiercel-agent rules check rules.d/*.yaml           validate rule files
   tiercel-agent rules list --rules                   list the built-in rules
   tiercel-agent record suspicious.tcap --seconds 30  record all events for 30 seconds

@@ -120,7 +120,8 @@ pub struct NewAgentToken {
 /// Returns the command that enrolls a host as an agent. `server` is a member's API address, as
 /// `host:port`.
 pub fn agent_join_command(server: &str, token: &Secret) -> String {
-    format!("tiercel-agent join --server {server} --token {}", token.0)
+    // `echo` is a shell builtin, which keeps the token out of process arguments.
+    format!("echo {} | tiercel-agent join --server {server}", token.0)
 }
 
 /// A host that could not be queried.

@@ -1,4 +1,5 @@
-//! Secrets for sessions, tokens and one-time links, in the format `USER.RANDOM`.
+//! Secrets for sessions, tokens and one-time links, in the format `USER.tiercel-RANDOM`. The
+//! fixed part lets redaction and secret scanners recognize them.
 
 use axum::http::header::{COOKIE, HeaderMap};
 use ring::digest;
@@ -37,7 +38,7 @@ pub(crate) fn new_oidc_name(name: &str) -> Text {
 
 /// Generates a secret for `user`. Only its hash is stored.
 pub(crate) fn new_secret(user: &str) -> (Secret, SecretHash) {
-    let secret = format!("{user}.{:032x}", rand::random::<u128>());
+    let secret = format!("{user}.tiercel-{:032x}", rand::random::<u128>());
     let hash = sha256(&secret);
     (Secret(secret), hash)
 }
@@ -79,5 +80,19 @@ pub(crate) fn set_session_cookie(secret: Option<&Secret>) -> String {
             format!("{SESSION_COOKIE}={secret}; Path=/; Secure; HttpOnly; SameSite=Strict")
         }
         None => format!("{SESSION_COOKIE}=; Path=/; Secure; HttpOnly; SameSite=Strict; Max-Age=0"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tiercel_alert::Redactor;
+
+    use super::*;
+
+    #[test]
+    fn secrets_are_redacted() {
+        let (Secret(secret), _) = new_secret("ada");
+        let masked = Redactor::default().mask(&secret);
+        assert_eq!(masked.as_deref(), Some("ada.tiercel-***"));
     }
 }

@@ -10,7 +10,7 @@ use ring::digest;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Makes join tokens recognizable to people and secret scanners.
+/// Makes join tokens recognizable to people, redaction and secret scanners.
 const PREFIX: &str = "tiercel-join-";
 
 /// One-time secret that admits one new member.

@@ -45,11 +45,12 @@ pub(super) async fn add(
     }
 
     message(&format!(
-        "run this as root on {} within 24 hours (keep it secret; it grants access to the \
-         cluster's keys):",
+        "this command hands over the cluster's keys and raises an alert; it works once, within 24 \
+         hours\nrun it in a root shell on {0}, or pipe it to `ssh {0} sudo sh`; don't pass it as \
+         an argument, which other users can read:",
         arguments.host
     ));
-    // `echo` is a shell builtin, so the token never appears in a process's arguments.
+    // `echo` is a shell builtin, which keeps the token out of process arguments.
     let server = client.join_address();
     Ok(output.line(&format!(
         "echo {token} | tiercel-aggregator join --server {server}"
