@@ -399,6 +399,11 @@ fn oidc_accounts_are_separate_from_password_and_proxy_users() {
 }
 
 #[test]
+fn oidc_client_secret_is_sent_with_a_supported_method() {
+    check_oidc("clientAuth", &json!({}));
+}
+
+#[test]
 fn unverified_email_is_not_used_as_oidc_username() {
     check_oidc("email", &json!({ "user_claim": "email" }));
 }

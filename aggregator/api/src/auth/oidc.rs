@@ -7,13 +7,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::future::BoxFuture;
 use openidconnect::core::{
-    CoreAuthenticationFlow, CoreClient, CoreGenderClaim, CoreJweContentEncryptionAlgorithm,
-    CoreJwsSigningAlgorithm, CoreProviderMetadata, CoreTokenResponse,
+    CoreAuthenticationFlow, CoreClient, CoreClientAuthMethod, CoreGenderClaim,
+    CoreJweContentEncryptionAlgorithm, CoreJwsSigningAlgorithm, CoreProviderMetadata,
+    CoreTokenResponse,
 };
 use openidconnect::{
-    AdditionalClaims, AsyncHttpClient, AuthorizationCode, ClientId, ClientSecret, CsrfToken,
-    EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest, HttpResponse, IssuerUrl, Nonce,
-    OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
+    AdditionalClaims, AsyncHttpClient, AuthType, AuthorizationCode, ClientId, ClientSecret,
+    CsrfToken, EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest, HttpResponse, IssuerUrl,
+    Nonce, OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
     TokenResponse as _, UserInfoClaims,
 };
 use serde::{Deserialize, Serialize};
@@ -193,11 +194,14 @@ impl Oidc {
             .map(read_secret)
             .transpose();
         let secret = secret?.map(ClientSecret::new);
+
+        let auth_type = auth_type(&provider);
         let client = CoreClient::from_provider_metadata(
             provider,
             ClientId::new(self.settings.client_id.clone()),
             secret,
-        );
+        )
+        .set_auth_type(auth_type);
         Ok(client.set_redirect_uri(RedirectUrl::from_url(ui_url.join(CALLBACK_PATH)?)))
     }
 
@@ -347,6 +351,21 @@ impl Claims {
 
     fn get_str(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.as_str().filter(|text| !text.is_empty())
+    }
+}
+
+/// Chooses how to send the client secret. `client_secret_basic` is preferred because it is the
+/// default for registered clients (OpenID Connect Core, section 9).
+fn auth_type(provider: &CoreProviderMetadata) -> AuthType {
+    let methods = provider.token_endpoint_auth_methods_supported();
+    let supports = |method| methods.is_some_and(|methods| methods.contains(&method));
+
+    if supports(CoreClientAuthMethod::ClientSecretPost)
+        && !supports(CoreClientAuthMethod::ClientSecretBasic)
+    {
+        AuthType::RequestBody
+    } else {
+        AuthType::BasicAuth
     }
 }
 

@@ -316,6 +316,24 @@ async function groupsClaim() {
   assertRejected(await logIn(withEmail(false)), "no role in `api.oidc.roles`", "no_role");
 }
 
+async function clientAuth() {
+  for (const clientAuthMethods of [
+    ["client_secret_post"],
+    ["client_secret_basic", "client_secret_post"],
+  ]) {
+    const [expected] = clientAuthMethods;
+    rotateKey({ clientAuthMethods, clientDefaults: { token_endpoint_auth_method: expected } });
+
+    // This provider accepts either method from any client, so inspect the request.
+    let method;
+    const recordMethod = intercept("/token", ({ headers }) => {
+      method = headers.authorization ? "client_secret_basic" : "client_secret_post";
+    });
+    const { status } = await logIn({ ...ada, ...recordMethod });
+    assert.deepEqual([status, method], [200, expected]);
+  }
+}
+
 async function faults() {
   const session = await logIn(ada);
   rotateKey();
@@ -367,7 +385,7 @@ async function faults() {
 
 setTimeout(() => assert.fail("timeout"), 120_000);
 await start();
-await { groups, sameName, otherUsers, email, audience, providers, groupsClaim, faults }[
+await { groups, sameName, otherUsers, email, audience, providers, groupsClaim, clientAuth, faults }[
   process.argv[2]
 ]();
 process.exit();

@@ -21,8 +21,8 @@ let handler;
 
 export const newKey = () => generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey;
 
-/** Restarts the provider with a new signing key. */
-export function rotateKey() {
+/** Restarts the provider with a new signing key and any additional settings. */
+export function rotateKey(settings = {}) {
   key = newKey();
   const provider = new Provider(ISSUER_URL, {
     clients: [{ client_id: "tiercel", client_secret: CLIENT_SECRET, redirect_uris: [CALLBACK] }],
@@ -33,6 +33,7 @@ export function rotateKey() {
       accountId: sub,
       claims: (use) => ({ sub, ...account.claims, ...account[use] }),
     }),
+    ...settings,
   });
   for (const event of ["server_error", "grant.error"])
     provider.on(event, (_, error) => console.error(error));
