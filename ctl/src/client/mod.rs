@@ -13,12 +13,13 @@ use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use reqwest::header::SET_COOKIE;
-use reqwest::{RequestBuilder, Response, StatusCode, Url};
+use reqwest::redirect::Policy;
+use reqwest::{ClientBuilder, RequestBuilder, Response, StatusCode, Url};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 use tiercel_config::pluralize;
-use tiercel_http_client::Proxies;
+use tiercel_http_client::{Proxies, TlsOptions};
 use tiercel_rest::{ErrorResponse, Login, Secret};
 use tiercel_tls::{ClientTls, Credentials, HandshakeError, Role, TlsFiles};
 
@@ -36,6 +37,8 @@ const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+const SESSION_COOKIE_PREFIX: &str = "__Host-tiercel-session=";
+
 const SERVER_DEFAULT: &str = "https://127.0.0.1:2802";
 
 /// Where `tiercel-aggregator init` and `join --server` store the admin credentials that the root
@@ -47,7 +50,7 @@ const MEMBER_CA: &str = "/etc/tiercel/certs/ca.pem";
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
-    /// API address of any cluster member.
+    /// API address of any cluster member, or the URL of a reverse proxy.
     #[arg(
         long,
         global = true,
@@ -57,7 +60,7 @@ pub(crate) struct Connection {
     )]
     pub(crate) server: String,
 
-    /// Cluster CA certificate (PEM).
+    /// CA certificate of the cluster or the reverse proxy (PEM) [default: the system trust store].
     #[arg(long, global = true, env = "TIERCEL_CA", value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
 
@@ -132,10 +135,11 @@ impl Client {
         let has_credentials = connection.cert.is_some()
             || connection.key.is_some()
             || connection.token_file.is_some();
-        if !has_credentials && let Some(ca) = &connection.ca {
-            let session = session_file(ca).filter(|path| path.exists());
+        if !has_credentials {
+            let session = session_file(&connection).filter(|path| path.exists());
             connection.token_file = Some(session.context(
-                "no credentials: run `tiercelctl login`, or set --cert and --key (TIERCEL_CERT, TIERCEL_KEY), or --token-file",
+                "no credentials: run `tiercelctl login`, or set --cert and --key (TIERCEL_CERT, \
+                 TIERCEL_KEY), or --token-file, or run as root on a member",
             )?);
         }
         Self::anonymous(&connection)
@@ -160,9 +164,10 @@ impl Client {
         // A reverse proxy may serve the API under a path prefix.
         server.set_path(&format!("{}/", server.path().trim_end_matches('/')));
 
-        let (tls, credentials) = load_tls(connection)?;
-        let builder = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls.web_config())
+        let credentials = load_credentials(connection)?;
+        let builder = builder_with_tls(connection, credentials.as_ref())?
+            // Following a redirect could send a password to another site, or over plain HTTP.
+            .redirect(Policy::none())
             .timeout(TIMEOUT)
             .connect_timeout(CONNECT_TIMEOUT)
             .user_agent(concat!("tiercelctl/", env!("CARGO_PKG_VERSION")));
@@ -322,9 +327,9 @@ impl Client {
         ))
     }
 
-    /// Converts a TLS handshake error into an actionable message. An unknown CA, a hostname
-    /// mismatch and a rejection by the server are `Rejected`, because retrying wouldn't help. All
-    /// other errors are `Transient`.
+    /// Converts a TLS handshake error into an actionable message. An unknown CA, a wrong hostname
+    /// or identity, and a rejection by the server are `Rejected`, because retrying wouldn't help.
+    /// All other errors are `Transient`.
     fn explain_handshake(&self, error: &HandshakeError) -> RequestError {
         let prefix = format!(
             "failed to connect to {}",
@@ -349,7 +354,10 @@ impl Client {
         }
 
         let hint = if *error == HandshakeError::UnknownAuthority {
-            "set --ca to this cluster's ca.pem"
+            "set --ca to this cluster's ca.pem (in /etc/tiercel/certs on any member), or to the \
+             reverse proxy's CA"
+        } else if matches!(error, HandshakeError::NoIdentity(_)) {
+            "if this is a reverse proxy, use a token or password instead of --cert"
         } else if matches!(error, HandshakeError::WrongName(_)) {
             "use a hostname listed in the server's certificate"
         } else if is_rejected_by_server {
@@ -375,28 +383,46 @@ pub(crate) fn encode_segment(name: &str) -> PercentEncode<'_> {
     utf8_percent_encode(name, NON_ALPHANUMERIC)
 }
 
-/// Loads the CA certificate and, if configured, the client certificate and key.
-fn load_tls(connection: &Connection) -> anyhow::Result<(ClientTls, Option<Credentials>)> {
-    let ca = connection.ca.clone().context(
-        "no CA certificate: set --ca or TIERCEL_CA to the cluster's ca.pem (in \
-             /etc/tiercel/certs on any member), or run as root on a member without specifying \
-             credentials",
-    )?;
-    match (&connection.cert, &connection.key) {
-        (Some(certificate), Some(key)) => {
-            let files = TlsFiles {
-                ca,
-                certificate: certificate.clone(),
-                key: key.clone(),
-            };
-            let credentials = Credentials::load(files, Role::Client)?;
-            warn_if_expiring(&credentials);
-            Ok((ClientTls::new(&credentials), Some(credentials)))
-        }
-        (None, None) => Ok((ClientTls::anonymous(&ca)?, None)),
+/// Loads the client certificate and key, if they are configured.
+fn load_credentials(connection: &Connection) -> anyhow::Result<Option<Credentials>> {
+    let (certificate, key) = match (&connection.cert, &connection.key) {
+        (Some(certificate), Some(key)) => (certificate.clone(), key.clone()),
+        (None, None) => return Ok(None),
         (Some(_), None) => bail!("--cert requires --key"),
         (None, Some(_)) => bail!("--key requires --cert"),
-    }
+    };
+    let ca = connection.ca.clone().context(
+        "--cert requires a CA certificate: set --ca or TIERCEL_CA to the cluster's ca.pem (in \
+         /etc/tiercel/certs on any member)",
+    )?;
+
+    let files = TlsFiles {
+        ca,
+        certificate,
+        key,
+    };
+    let credentials = Credentials::load(files, Role::Client)?;
+    warn_if_expiring(&credentials);
+    Ok(Some(credentials))
+}
+
+/// A client certificate works only with a member. Tokens and passwords also work through a proxy
+/// that terminates TLS, so in that case the server is verified like any other HTTPS server.
+fn builder_with_tls(
+    connection: &Connection,
+    credentials: Option<&Credentials>,
+) -> anyhow::Result<ClientBuilder> {
+    let config = if let Some(credentials) = credentials {
+        ClientTls::new(credentials).web_config()
+    } else {
+        let options = TlsOptions {
+            ca_file: connection.ca.clone(),
+            ..TlsOptions::default()
+        };
+        let config = options.client_config();
+        config.map_err(|error| anyhow!("{}; check --ca", error.reason))?
+    };
+    Ok(reqwest::Client::builder().tls_backend_preconfigured(config))
 }
 
 /// Prints a warning if the client certificate expires within 30 days.
@@ -429,11 +455,12 @@ fn read_token(path: &Path) -> anyhow::Result<String> {
     Ok(token.to_owned())
 }
 
-/// Returns the session cookie's value from a login response.
+/// Returns the session cookie's value from a login response. A proxy may add its own cookies.
 fn session_cookie(response: &Response) -> Option<Secret> {
-    let header = response.headers().get(SET_COOKIE)?.to_str().ok()?;
-    let (_, secret) = header.split(';').next()?.split_once('=')?;
-    Some(Secret(secret.to_owned()))
+    let mut headers = response.headers().get_all(SET_COOKIE).iter();
+    let cookie =
+        headers.find_map(|header| header.to_str().ok()?.strip_prefix(SESSION_COOKIE_PREFIX))?;
+    Some(Secret(cookie.split(';').next()?.to_owned()))
 }
 
 /// Converts an error response. Server errors other than 501 are `Transient`, because a retry may

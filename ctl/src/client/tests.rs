@@ -5,11 +5,14 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 use tiercel_certs::{Ca, Request, Validity};
-use tiercel_tls::{Credentials, Handshaker, PendingPeers, Role, ServerTls, TlsFiles};
+use tiercel_rest::{Login, Secret};
+use tiercel_tls::{
+    Credentials, Handshaker, HttpsFiles, PendingPeers, Rejections, Role, ServerTls, TlsFiles,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::{Client, Connection, RequestError, encode_segment};
+use super::{Client, Connection, RequestError, encode_segment, session_file};
 
 /// A CA with aggregator, client and agent certificates.
 struct TestCa(tempfile::TempDir);
@@ -73,23 +76,27 @@ impl TestCa {
         let credentials = Credentials::load(self.files("aggregator-a"), Role::Aggregator).unwrap();
         let config = ServerTls::new(&credentials, &[Role::Client]).web_config();
         let handshaker = Handshaker::new(config, PendingPeers::new(8), credentials.rejections());
-        let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-        let address = listener.local_addr().unwrap();
-        tokio::spawn(async move {
-            while let Ok((socket, address)) = listener.accept().await {
-                let Some((mut stream, _)) = handshaker.complete(socket, address).await else {
-                    continue;
-                };
-                let mut request = [0; 4096];
-                if stream.read(&mut request).await.is_ok()
-                    && stream.write_all(response.as_bytes()).await.is_ok()
-                {
-                    stream.shutdown().await.ok();
-                }
-            }
-        });
-        format!("https://{address}")
+        serve(handshaker, response).await
     }
+}
+
+async fn serve(handshaker: Handshaker, response: &'static str) -> String {
+    let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((socket, address)) = listener.accept().await {
+            let Some((mut stream, _)) = handshaker.complete(socket, address).await else {
+                continue;
+            };
+            let mut request = [0; 4096];
+            if stream.read(&mut request).await.is_ok()
+                && stream.write_all(response.as_bytes()).await.is_ok()
+            {
+                stream.shutdown().await.ok();
+            }
+        }
+    });
+    format!("https://{address}")
 }
 
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 8\r\nconnection: close\r\n\r\n{\"a\": 1}";
@@ -314,4 +321,64 @@ fn server_url_can_have_path_prefix() {
         url("https://node:1"),
         "https://node:1/api/v1/alerts/ab-1-1-7"
     );
+}
+
+fn without_certificate(server: &str, ca: Option<&Path>) -> Connection {
+    Connection {
+        server: server.to_owned(),
+        ca: ca.map(Path::to_owned),
+        cert: None,
+        key: None,
+        token_file: None,
+    }
+}
+
+#[tokio::test]
+async fn agent_certificate_is_not_accepted_from_a_server() {
+    let ca = TestCa::new();
+    let files = ca.files("agent-web-1");
+    let config = HttpsFiles::new(&files.certificate, &files.key, None).into_config();
+    let handshaker = Handshaker::new(config, PendingPeers::new(8), Rejections::default());
+    let server = serve(handshaker, OK).await;
+
+    let client = Client::anonymous(&without_certificate(&server, Some(&files.ca))).unwrap();
+    let error = client.get::<Value>("/x", &[]).await.unwrap_err();
+
+    assert_error_contains(&error, "issued for an agent or API client, not a server");
+}
+
+#[tokio::test]
+async fn login_ignores_proxy_cookies_and_redirects() {
+    let ca = TestCa::new();
+    let login = Login {
+        name: "ada".to_owned(),
+        password: Secret("password".to_owned()),
+        new_password: None,
+    };
+    let log_in = async |response| {
+        let server = ca.serve(response).await;
+        let connection = without_certificate(&server, Some(&ca.path().join("ca.pem")));
+        Client::anonymous(&connection).unwrap().log_in(&login).await
+    };
+
+    let cookies = "HTTP/1.1 204 No Content\r\nset-cookie: route=1\r\n\
+                   set-cookie: __Host-tiercel-session=ada.1; Secure\r\n\r\n";
+    assert_eq!(log_in(cookies).await.unwrap().0, "ada.1");
+
+    let redirect = "HTTP/1.1 307 Temporary Redirect\r\nlocation: http://127.0.0.1:9/\r\n\r\n";
+    assert_error_contains(&log_in(redirect).await.unwrap_err(), "HTTP status 307");
+}
+
+#[test]
+fn only_a_cluster_ca_shares_a_session_between_servers() {
+    let shares_session = |ca: Option<&Path>| {
+        let file = |server| session_file(&without_certificate(server, ca)).unwrap();
+        file("https://one") == file("https://two")
+    };
+
+    let ca = TestCa::new();
+    let files = ca.files("aggregator-a");
+    assert!(shares_session(Some(&files.ca)));
+    assert!(!shares_session(Some(&files.certificate)));
+    assert!(!shares_session(None));
 }

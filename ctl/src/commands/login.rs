@@ -30,10 +30,8 @@ pub(crate) async fn log_in(
     connection: &Connection,
     arguments: &LoginArguments,
 ) -> anyhow::Result<()> {
-    // Each cluster has its own session file, keyed by its CA.
-    let path = connection.ca.as_deref().and_then(session_file);
-    let path =
-        path.context("cannot determine the session directory; set HOME or XDG_CONFIG_HOME")?;
+    let path = session_file(connection)
+        .context("cannot determine the session directory; set HOME or XDG_CONFIG_HOME")?;
 
     let (name, secret) = match (&arguments.name, client.token()) {
         (Some(name), _) => {
@@ -81,7 +79,7 @@ pub(crate) async fn log_out(client: &Client, connection: &Connection) -> anyhow:
     };
 
     // Remove the file even if the request failed.
-    if let Some(path) = connection.ca.as_deref().and_then(session_file)
+    if let Some(path) = session_file(connection)
         && path.exists()
     {
         fs::remove_file(&path).with_context(|| format!("failed to remove {}", path.display()))?;

@@ -15,7 +15,9 @@ use rustls::{
     RootCertStore, SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use tiercel_tls::{HandshakeError, TlsFileError, check_validity, read_certificates, read_key_pair};
+use tiercel_tls::{
+    HandshakeError, TlsFileError, check_validity, is_client_only, read_certificates, read_key_pair,
+};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::options::{HttpOptions, OptionError, TlsOptions};
@@ -118,6 +120,8 @@ impl ResolvesClientCert for ClientCertificate {
     }
 }
 
+const CLIENT_ONLY_MESSAGE: &str = "certificate was issued for an agent or API client, not a server";
+
 const NOT_PINNED_MESSAGE: &str =
     "certificate is self-signed or uses X.509 v1; add the certificate itself to ca_file";
 
@@ -137,7 +141,8 @@ impl ServerVerifier {
         provider: &Arc<CryptoProvider>,
     ) -> Result<Self, OptionError> {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted.iter().cloned());
+        let server_cas = trusted.iter().filter(|ca| !is_client_only(ca));
+        roots.add_parsable_certificates(server_cas.cloned());
         let ca_verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider))
                 .build();
@@ -180,6 +185,11 @@ impl ServerCertVerifier for ServerVerifier {
         if let Some(certificate) = self.parse_if_pinned(end_entity) {
             verify_pinned(end_entity, &certificate, server_name, now)?;
             return Ok(ServerCertVerified::assertion());
+        }
+
+        // The trusted CAs may include the cluster's, which also vouches for every monitored node.
+        if is_client_only(end_entity) || intermediates.iter().any(|ca| is_client_only(ca)) {
+            return Err(HandshakeError::Other(CLIENT_ONLY_MESSAGE.to_owned()).into_tls_error());
         }
 
         let result = self.ca_verifier.verify_server_cert(

@@ -248,12 +248,35 @@ fn uris<'a>(certificate: &X509Certificate<'a>) -> Result<Vec<&'a str>, IdentityE
 /// The restriction is a SAN URI in the CA certificate, such as `spiffe://<trust domain>/agent`.
 /// X.509 name constraints can't express it, because they ignore the URI path.
 pub(super) fn ca_role_constraint(der: &[u8]) -> Option<String> {
-    let (_, certificate) = X509Certificate::from_der(der).ok()?;
-    let constraint = uris(&certificate)
-        .ok()?
-        .into_iter()
-        .find_map(|uri| uri.strip_prefix("spiffe://")?.split_once('/'));
-    constraint.map(|(_, role)| role.to_owned())
+    spiffe_ids(der)
+        .iter()
+        .find_map(|id| Some(id.split_once('/')?.1.to_owned()))
+}
+
+/// Returns whether a certificate belongs to an agent or API client, or to a CA that is restricted
+/// to one of those roles. Such a certificate must never vouch for a server, even if the tool that
+/// issued it allowed server authentication.
+pub fn is_client_only(der: &[u8]) -> bool {
+    spiffe_ids(der).iter().any(|id| {
+        let role = id.split('/').nth(1);
+        role == Some(Role::Agent.name()) || role == Some(Role::Client.name())
+    })
+}
+
+/// Returns whether a certificate is the root of a trust domain, as opposed to a general-purpose CA.
+pub fn is_cluster_ca(der: &[u8]) -> bool {
+    spiffe_ids(der).iter().any(|id| !id.contains('/'))
+}
+
+/// Returns a certificate's SPIFFE IDs without their scheme.
+fn spiffe_ids(der: &[u8]) -> Vec<String> {
+    let Ok((_, certificate)) = X509Certificate::from_der(der) else {
+        return Vec::new();
+    };
+    let uris = uris(&certificate).unwrap_or_default();
+    uris.iter()
+        .filter_map(|uri| Some(uri.strip_prefix("spiffe://")?.to_owned()))
+        .collect()
 }
 
 /// Returns whether two names appear to refer to the same host, differing only in case or a domain

@@ -36,7 +36,10 @@ pub use files::{
 pub use handshake_error::HandshakeError;
 pub use handshakes::Handshaker;
 pub use https::HttpsFiles;
-pub use identity::{ClientRole, Identity, IdentityError, Role, check_trust_domain, is_same_host};
+pub use identity::{
+    ClientRole, Identity, IdentityError, Role, check_trust_domain, is_client_only, is_cluster_ca,
+    is_same_host,
+};
 pub use peer::{Peer, peer};
 pub use pending::{PENDING_MAX, PendingPeer, PendingPeers, source_network};
 pub use rejections::Rejections;
