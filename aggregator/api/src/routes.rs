@@ -9,9 +9,9 @@ use axum::routing::get;
 use serde_json::{Map, Value};
 
 use crate::auth::Permission::{
-    Acknowledge, AddAlerts, Backup, FinalizeUpgrade, ManageAgents, ManageConfig, ManageMembers,
-    ManageNotifications, ManageOwnAccount, ManageRules, ManageUsers, Public, Read, Respond,
-    RevokeCertificates, SearchActivity, Silence,
+    Acknowledge, AddAlerts, Backup, CreateJoinTokens, FinalizeUpgrade, ManageAgents, ManageConfig,
+    ManageMembers, ManageNotifications, ManageOwnAccount, ManageRules, ManageUsers, Public, Read,
+    Respond, RevokeCertificates, SearchActivity, Silence,
 };
 use crate::compat::{events, pagerduty, silences};
 use crate::server::assets::{self, no_route};
@@ -314,7 +314,7 @@ fn agents() -> Vec<Endpoint> {
             POST,
             "/agent-tokens",
             "Create agent token",
-            ManageAgents,
+            CreateJoinTokens,
             agent_tokens::create,
         ),
         route(
@@ -457,7 +457,7 @@ fn cluster() -> Vec<Endpoint> {
             POST,
             "/cluster/members",
             "Add member",
-            ManageMembers,
+            CreateJoinTokens,
             cluster::add,
         ),
         route(

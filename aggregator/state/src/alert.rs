@@ -264,6 +264,14 @@ pub enum DecodeAlertError {
 /// resolves the incident for the component named in `origin.name`.
 pub const COMPONENT_STATE_FIELD: &str = "component.state";
 
+pub(crate) const KEY_HANDOVER_RULE: &str = "Tiercel internal: cluster keys handed over";
+
+/// Silences don't apply to key handovers. Otherwise, an analyst who found a join token could
+/// silence the alert before using the token.
+pub(crate) fn can_be_silenced(sender: &Sender, rule: &str) -> bool {
+    sender.kind != SenderKind::Cluster || rule != KEY_HANDOVER_RULE
+}
+
 /// Creates an alert about the cluster itself, with no hostname or fields.
 pub fn internal_alert(rule: &str, priority: Priority, message: &str, now: UnixMillis) -> Alert {
     Alert {

@@ -51,6 +51,7 @@ mod effect;
 mod error;
 mod fleet;
 mod format;
+mod handover;
 mod keys;
 mod notification;
 mod policy;
@@ -96,6 +97,7 @@ pub use fleet::rule_bundles::{
     Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage,
 };
 pub use fleet::rule_sets::{RuleSet, RuleSets};
+pub use handover::{KeyGrant, KeyHandover};
 pub use keys::{GroupKey, InhibitionKey, MessageKey};
 pub use notification::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, LinkKey,

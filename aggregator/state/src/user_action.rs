@@ -6,8 +6,8 @@ use tiercel_proto::AlertId;
 use uuid::Uuid;
 
 use super::{
-    AccountChange, AgentTokenChange, BundleChange, Change, Decision, NewConfig, NewRevocation,
-    NotificationId, RuleSet, SeenIncident, Silence, UnixMillis,
+    AccountChange, AgentTokenChange, BundleChange, Change, Decision, KeyHandover, NewConfig,
+    NewRevocation, NotificationId, RuleSet, SeenIncident, Silence, UnixMillis,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,4 +78,6 @@ pub enum UserAction {
     SuspendResponse {
         is_suspended: bool,
     },
+    /// Gives someone access to the cluster's keys and raises an alert.
+    HandOverKeys(Box<KeyHandover>),
 }

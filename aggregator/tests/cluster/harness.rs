@@ -356,6 +356,7 @@ impl Harness {
             name: name.clone(),
             raft,
             ingest,
+            needs_keys: false,
         };
 
         // Create a join token and use it to initialize the new member's data directory.

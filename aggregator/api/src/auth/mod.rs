@@ -118,7 +118,7 @@ impl Authenticator {
         }
     }
 
-    /// Returns the client address used to rate-limit logins.
+    /// Returns the client address, as reported by a trusted proxy if there is one.
     pub(crate) fn client_address(&self, request: &Parts) -> IpAddr {
         self.proxies
             .client_address(remote_address(request).ip(), &request.headers)
@@ -158,12 +158,12 @@ impl Principal {
         }
     }
 
-    /// Returns whether the caller has `permission`. Tokens can never manage accounts. Otherwise, a
-    /// stolen token could be used to create credentials that survive its revocation.
+    /// Returns whether the caller has `permission`. Tokens can never create other credentials,
+    /// which would survive the revocation of a stolen token.
     pub(crate) fn has_permission(&self, permission: Permission) -> bool {
         let is_allowed_for_tokens = !matches!(
             permission,
-            Permission::ManageOwnAccount | Permission::ManageUsers
+            Permission::ManageOwnAccount | Permission::ManageUsers | Permission::CreateJoinTokens
         );
         (is_allowed_for_tokens || self.author.kind != AuthorKind::Token)
             && permission.role() <= self.access.role

@@ -28,9 +28,11 @@ pub(crate) enum Permission {
     ManageNotifications,
     /// Add, change and remove users, and revoke their tokens.
     ManageUsers,
-    /// Remove agents, create join tokens, and resume response actions.
+    /// Remove agents, revoke join tokens, and resume response actions.
     ManageAgents,
-    /// Add, change and remove members, and transfer leadership.
+    /// Create join tokens for agents and members.
+    CreateJoinTokens,
+    /// Change and remove members, and transfer leadership.
     ManageMembers,
     /// Revoke the certificates of agents, clients and former members.
     RevokeCertificates,
@@ -70,6 +72,7 @@ const ROLE_PERMISSIONS: [(ClientRole, &[Permission]); 4] = [
         &[
             Permission::ManageUsers,
             Permission::ManageAgents,
+            Permission::CreateJoinTokens,
             Permission::ManageMembers,
             Permission::RevokeCertificates,
             Permission::ManageConfig,

@@ -1890,7 +1890,7 @@ async fn every_route_requires_its_permission() {
             "{url}"
         );
 
-        // The lowest role that has the permission. Tokens can never manage accounts or users.
+        // The lowest role that has the permission. Tokens can never create credentials.
         let required_role = match permission {
             Permission::Public | Permission::Read | Permission::ManageOwnAccount => {
                 ClientRole::Viewer
@@ -1903,6 +1903,7 @@ async fn every_route_requires_its_permission() {
             Permission::Respond => ClientRole::Responder,
             Permission::ManageUsers
             | Permission::ManageAgents
+            | Permission::CreateJoinTokens
             | Permission::ManageMembers
             | Permission::RevokeCertificates
             | Permission::ManageConfig
@@ -1912,7 +1913,7 @@ async fn every_route_requires_its_permission() {
         };
         let excludes_tokens = matches!(
             permission,
-            Permission::ManageOwnAccount | Permission::ManageUsers
+            Permission::ManageOwnAccount | Permission::ManageUsers | Permission::CreateJoinTokens
         );
         for role in ClientRole::ALL {
             let is_forbidden = status(server.client(role)).await == StatusCode::FORBIDDEN;

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::State;
+use axum::http::request::Parts;
 use tiercel_raft::{JoinToken, MemberId, Operation, OperationError};
 use tiercel_rest::{
     ClusterChange, ConfirmedTime, MemberAddresses, MemberHealth, MemberKeys, MemberKeysRequest,
     MembershipOptions, NewMember, Replacement, Snapshot, TimeConfirmation, TransferTarget,
 };
-use tiercel_state::{Author, AuthorKind, Change, UserAction, rfc3339};
+use tiercel_state::{Author, AuthorKind, Change, KeyGrant, KeyHandover, UserAction, rfc3339};
 use tiercel_tls::Identity;
 
 use crate::auth::Principal;
@@ -39,8 +40,13 @@ pub(crate) async fn add(
     check_addresses(&raft, &ingest)?;
     let keys = needs_keys.then(|| cluster_keys(&api)).transpose()?;
 
-    let Json(mut response) =
-        run_operation(&principal, &api, Operation::Add { name, raft, ingest }).await?;
+    let operation = Operation::Add {
+        name,
+        raft,
+        ingest,
+        needs_keys,
+    };
+    let Json(mut response) = run_operation(&principal, &api, operation).await?;
     if let (Some(keys), Some(token)) = (keys, &mut response.token) {
         *token = keys
             .append_ca_to_token(token)
@@ -49,16 +55,19 @@ pub(crate) async fn add(
     Ok(Json(response))
 }
 
-/// Returns both CA keys to a host that presents an unused join token.
+/// Returns both CA keys to a host that presents a join token created with `needs_keys`. This works
+/// once per token and raises an alert.
 pub(crate) async fn keys(
     State(api): State<Arc<Api>>,
-    Json(request): Json<MemberKeysRequest>,
+    request: Parts,
+    Json(body): Json<MemberKeysRequest>,
 ) -> Result<Json<MemberKeys>, ApiError> {
     let rejected = || ApiError::Forbidden {
         message: "unknown, used or expired join token".to_owned(),
-        hint: "create a token with `tiercelctl cluster add`".to_owned(),
+        hint: "each token works once; run `tiercelctl cluster add HOST` to get a new one"
+            .to_owned(),
     };
-    let token: JoinToken = request.token.0.parse().map_err(|_| rejected())?;
+    let token: JoinToken = body.token.0.parse().map_err(|_| rejected())?;
 
     // Anyone can send a bogus token, so limit how many of these requests wait on the leader.
     let _permit = api.auth.lookups.acquire().await.ok();
@@ -77,12 +86,19 @@ pub(crate) async fn keys(
         .read_for(&member)
         .map_err(|error| key_read_error(&error))?;
 
-    // Don't send the keys unless the request is recorded in the audit log.
+    // The token is checked again when the handover is applied, so only one request can succeed.
     let author = Author::new(AuthorKind::Member, &*member.name);
-    let change = Change::new("fetch cluster keys", token.member_id, "", "");
+    let grant = KeyGrant::Member {
+        member_id: token.member_id,
+        token_hash: token.secret_hash(),
+    };
+    let client = Some(api.auth.client_address(&request));
+    let config = api.config.get();
+    let handover = KeyHandover::new(grant, &author, client, &config.router, config.policy, now);
     api.view
-        .apply_user_action(author, UserAction::Audit(change))
-        .await??;
+        .apply_user_action(author, UserAction::HandOverKeys(handover.into()))
+        .await?
+        .map_err(|_| rejected())?;
     Ok(Json(keys))
 }
 

@@ -86,8 +86,14 @@ impl Cluster {
         self.ensure_leader()?;
 
         match operation {
-            Operation::Add { name, raft, ingest } => {
-                self.add_member(author, name, raft, ingest).await
+            Operation::Add {
+                name,
+                raft,
+                ingest,
+                needs_keys,
+            } => {
+                self.add_member(author, name, raft, ingest, needs_keys)
+                    .await
             }
             Operation::Join {
                 member_id,
@@ -122,6 +128,7 @@ impl Cluster {
         name: String,
         raft: String,
         ingest: String,
+        needs_keys: bool,
     ) -> Result<Outcome, OperationError> {
         let status = self.status();
         if let Some(member) = status
@@ -135,7 +142,8 @@ impl Cluster {
             );
             return Err(OperationError::rejected(
                 reason,
-                "each member needs its own certificate and address",
+                "each member needs its own certificate and address; to add the same host again, \
+                 first run `tiercelctl cluster remove`",
             ));
         }
 
@@ -151,6 +159,7 @@ impl Cluster {
             raft: raft.as_str().into(),
             ingest: ingest.as_str().into(),
             token_hash: token.secret_hash(),
+            needs_keys,
         };
 
         // Committing the change assigns the member ID.

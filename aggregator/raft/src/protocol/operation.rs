@@ -18,6 +18,8 @@ pub enum Operation {
         raft: String,
         /// The address that agents connect to.
         ingest: String,
+        /// Whether the token can be exchanged for the cluster's keys.
+        needs_keys: bool,
     },
     /// Admit a new member that presents its join token. Sent by the new member itself.
     Join {

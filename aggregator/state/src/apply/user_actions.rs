@@ -4,8 +4,8 @@ use tiercel_config::pluralize;
 use tiercel_tls::Role;
 
 use crate::{
-    Author, Change, Effect, NewRevocation, Revocation, Silence, State, UserAction, UserActionError,
-    rfc3339,
+    Author, Change, Effect, Item, KeyGrant, KeyHandover, NewRevocation, Revocation, Silence, State,
+    UserAction, UserActionError, rfc3339,
 };
 
 /// How long `UserAction::AuditOnce` deduplicates identical changes by the same author. Agents
@@ -114,6 +114,12 @@ impl State {
                 };
                 Change::new(action, "all nodes", "", "")
             }
+            UserAction::HandOverKeys(handover) => {
+                match self.hand_over_keys(*handover, &author, effects)? {
+                    Some(change) => change,
+                    None => return Ok(()),
+                }
+            }
             UserAction::ChangeBundles(change) => {
                 match self
                     .rule_bundles
@@ -127,6 +133,38 @@ impl State {
 
         self.record_change(author, change);
         Ok(())
+    }
+
+    /// Returns the audit log entry, or `None` if nothing changed.
+    fn hand_over_keys(
+        &mut self,
+        handover: KeyHandover,
+        author: &Author,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Option<Change>, UserActionError> {
+        let source = format!("from {}", handover.source);
+        let change = match handover.grant {
+            KeyGrant::Member {
+                member_id,
+                token_hash,
+            } => {
+                self.membership
+                    .redeem_for_keys(member_id, token_hash, self.now)?;
+                Change::new("fetch cluster keys", member_id, "", source)
+            }
+            KeyGrant::Backups { config, recipients } => {
+                let version = |state: &Self| state.config.current().map(|version| version.number);
+                let previous_version = version(self);
+                self.apply_user_action(author.clone(), UserAction::ApplyConfig(config), effects)?;
+                if version(self) == previous_version {
+                    return Ok(None);
+                }
+                Change::new("change backup recipients", recipients, "", source)
+            }
+        };
+
+        self.accept_direct(Item::Alert(handover.alert), &handover.policy, effects);
+        Ok(Some(change))
     }
 
     fn was_recently_recorded(&self, author: &Author, change: &Change) -> bool {

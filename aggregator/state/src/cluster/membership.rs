@@ -7,7 +7,7 @@ use tiercel_alert::Text;
 use uuid::Uuid;
 
 use crate::format::FORMAT;
-use crate::{Change, UnixMillis};
+use crate::{Change, UnixMillis, UserActionError};
 
 /// The maximum number of joining members, and therefore of unused join tokens. A cluster has only a
 /// few members.
@@ -45,6 +45,8 @@ pub struct JoiningMember {
     pub ingest: Text,
     /// The join token's SHA-256 hash.
     pub token_hash: [u8; 32],
+    /// Whether the token can still be exchanged for the cluster's keys.
+    pub needs_keys: bool,
     /// The disk ID of the member that redeemed the token. Only that member can retry the join
     /// request.
     pub disk: Option<Uuid>,
@@ -55,7 +57,7 @@ pub struct JoiningMember {
 /// A membership or format change. Every change is recorded in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipChange {
-    /// Creates a join token for a new member ID.
+    /// Creates a join token for a new member ID, and revokes any earlier token for the same name.
     Add {
         /// The name that the member's certificate must have.
         name: Text,
@@ -64,6 +66,8 @@ pub enum MembershipChange {
         /// The address that agents connect to.
         ingest: Text,
         token_hash: [u8; 32],
+        /// Whether the token can be exchanged for the cluster's keys.
+        needs_keys: bool,
     },
     /// Redeems a join token.
     Join {
@@ -115,8 +119,8 @@ impl Membership {
         self.joining.get(&id)
     }
 
-    /// Returns the joining member with this ID if its token matches `token_hash` and is unused and
-    /// unexpired.
+    /// Returns the joining member with this ID if its token matches `token_hash` and can still be
+    /// exchanged for the cluster's keys.
     pub fn verify_token(
         &self,
         id: u64,
@@ -125,7 +129,22 @@ impl Membership {
     ) -> Option<&JoiningMember> {
         let member = self.joining_member(id)?;
         let is_usable = member.disk.is_none() && now.since_ms(member.at) < JOIN_TOKEN_TTL_MS;
-        (is_usable && member.token_hash == token_hash).then_some(member)
+        (is_usable && member.needs_keys && member.token_hash == token_hash).then_some(member)
+    }
+
+    /// Records that a token was exchanged for the keys. The member can still use it to join.
+    pub(crate) fn redeem_for_keys(
+        &mut self,
+        id: u64,
+        token_hash: [u8; 32],
+        now: UnixMillis,
+    ) -> Result<(), UserActionError> {
+        self.verify_token(id, token_hash, now)
+            .ok_or(UserActionError::NotFound)?;
+        self.joining
+            .entry(id)
+            .and_modify(|member| member.needs_keys = false);
+        Ok(())
     }
 
     /// Returns whether the member was removed. IDs are never reused.
@@ -172,6 +191,8 @@ impl Membership {
     pub(crate) fn start_new_cluster(&mut self, ancestor: Option<Uuid>, member_id: u64) {
         self.ancestors.extend(ancestor);
         self.set_members([member_id].into());
+        // A new host starts with the first ID, which the old cluster may have removed.
+        self.removed.remove(&member_id);
 
         // Tokens may have been used or revoked since the backup.
         self.joining.clear();
@@ -193,7 +214,9 @@ impl Membership {
                 raft,
                 ingest,
                 token_hash,
+                needs_keys,
             } => {
+                self.joining.retain(|_, earlier| earlier.name != name);
                 if self.joining.len() >= JOINING_MAX {
                     return Err(MembershipError::TooManyTokens);
                 }
@@ -213,6 +236,7 @@ impl Membership {
                         raft,
                         ingest,
                         token_hash,
+                        needs_keys,
                         disk: None,
                         at,
                     },
@@ -279,12 +303,17 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     fn add_member(membership: &mut Membership, at: u64) -> u64 {
+        add_named_member(membership, "four", at)
+    }
+
+    fn add_named_member(membership: &mut Membership, name: &str, at: u64) -> u64 {
         let (raft, ingest) = ("four:5051".into(), "four:5050".into());
         let change = MembershipChange::Add {
-            name: "four".into(),
+            name: name.into(),
             raft,
             ingest,
             token_hash: [7; 32],
+            needs_keys: true,
         };
         membership.apply(UnixMillis(at), change).unwrap().0
     }
@@ -352,6 +381,37 @@ mod tests {
                 .verify_token(member_id, token_hash, UnixMillis(0))
                 .is_none()
         );
+    }
+
+    #[test]
+    fn token_yields_keys_once_and_still_admits_the_member() {
+        let mut membership = Membership::default();
+        let id = add_member(&mut membership, 0);
+
+        let results = [(); 2].map(|()| membership.redeem_for_keys(id, [7; 32], UnixMillis(0)));
+
+        assert_eq!(results, [Ok(()), Err(UserActionError::NotFound)]);
+        assert_eq!(join(&mut membership, 0, id, 7, "four", 1), Ok((id, true)));
+    }
+
+    #[test]
+    fn new_token_replaces_the_earlier_one_for_the_same_name() {
+        let mut membership = Membership::default();
+        let [_, other, retry] =
+            ["four", "five", "four"].map(|name| add_named_member(&mut membership, name, 0));
+
+        assert!(membership.joining().map(|(id, _)| id).eq([other, retry]));
+    }
+
+    #[test]
+    fn restored_member_can_have_a_removed_id() {
+        let mut membership = Membership::default();
+        membership.set_members([1, 2].into());
+        membership.set_members([2].into());
+
+        membership.start_new_cluster(None, 1);
+
+        assert!(!membership.was_removed(1) && membership.was_removed(2));
     }
 
     #[test]
@@ -423,14 +483,15 @@ mod tests {
     #[test]
     fn join_tokens_are_limited() {
         let mut membership = Membership::default();
-        for _ in 0..JOINING_MAX {
-            add_member(&mut membership, 0);
+        for number in 0..JOINING_MAX {
+            add_named_member(&mut membership, &number.to_string(), 0);
         }
         let change = MembershipChange::Add {
             name: "x".into(),
             raft: "x:1".into(),
             ingest: "x:2".into(),
             token_hash: [0; 32],
+            needs_keys: false,
         };
         assert_eq!(
             membership.apply(UnixMillis(0), change),

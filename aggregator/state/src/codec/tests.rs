@@ -433,6 +433,7 @@ fn type_layouts() -> String {
         Stage,
         BundleResult,
         BundleChange,
+        crate::KeyGrant,
         UserAction
     );
     trace!(tiercel_health::State, std::net::SocketAddr);

@@ -12,6 +12,7 @@ use tiercel_detection::search::matcher::{Matcher, MatcherError};
 use uuid::Uuid;
 
 use super::silence_index::SilenceIndex;
+use crate::alert::can_be_silenced;
 use crate::delivery::digest::{CountKey, DigestEntry};
 use crate::{StoredAlert, UnixMillis, UserActionError, decode_alert};
 
@@ -333,6 +334,10 @@ impl Silences {
     /// Finds an active silence that matches the alert, increments the silence's alert count, and
     /// returns the silence.
     pub(crate) fn suppress(&mut self, alert: &StoredAlert, now: UnixMillis) -> Option<&Silence> {
+        if !can_be_silenced(&alert.sender, &alert.rule) {
+            return None;
+        }
+
         let index = self
             .index
             .get_or_insert_with(|| Arc::new(SilenceIndex::new(self.by_id.values())));
@@ -358,14 +363,14 @@ impl Silences {
         now: UnixMillis,
     ) -> bool {
         let labels = Labels::new(&entry.rule, &entry.hostname, entry.priority, &entry.body);
-        self.covers(&labels, has_other_hosts, now)
+        can_be_silenced(&entry.sender, &entry.rule) && self.covers(&labels, has_other_hosts, now)
     }
 
     /// Like [`Self::covers_entry`], but for findings that a notification only counts instead of
     /// listing them individually.
     pub(crate) fn covers_counted_findings(&self, key: &CountKey, now: UnixMillis) -> bool {
         let labels = Labels::new(&key.rule, &key.hostname, key.priority, &[]);
-        self.covers(&labels, key.can_span_hosts, now)
+        can_be_silenced(&key.sender, &key.rule) && self.covers(&labels, key.can_span_hosts, now)
     }
 
     fn covers(&self, labels: &Labels<'_>, has_other_hosts: bool, now: UnixMillis) -> bool {

@@ -11,6 +11,7 @@ const REQUIRED_ROLES = {
   manage_notifications: "analyst",
   respond: "responder",
   manage_agents: "admin",
+  create_join_tokens: "admin",
   manage_members: "admin",
   manage_rules: "admin",
   backup: "admin",

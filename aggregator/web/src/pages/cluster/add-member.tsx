@@ -102,7 +102,8 @@ function JoinCommand({ result }: { result: ClusterChange }) {
       />
       <p class="field">
         Keep this command secret: it grants access to the cluster's keys. If you're connected
-        through a proxy, replace <code>{server}</code> with a member's hostname and API port.
+        through a proxy, replace <code>{server}</code> with a member's hostname and API port. The
+        command works once and raises an alert.
       </p>
     </>
   );

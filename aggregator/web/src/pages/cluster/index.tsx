@@ -66,7 +66,7 @@ function Members({ report, status }: { report: HealthReport; status: Status | nu
           {reachableCount} of {plural(report.members.length, "member")} reachable
         </span>
         <span class="end">
-          {can("manage_members") && (
+          {can("create_join_tokens") && (
             <button type="button" onClick={() => setAdding(true)}>
               Add member
             </button>
