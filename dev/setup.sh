@@ -182,6 +182,8 @@ need_packages() {
     need unshare util-linux
   fi
   if [ "$task" = test-all ]; then
+    need age age
+    need nginx nginx-light
     need clickhouse-server CLICKHOUSE
     need influxd influxdb
     need rabbitmq-server rabbitmq-server

@@ -16,7 +16,7 @@ pub struct NewMember {
     /// The address that agents connect to, as `host:port`.
     pub ingest: String,
     /// Whether the new member still needs the cluster's keys to issue its certificate. If true, the
-    /// returned join token also identifies the CA, for use with `tiercel-aggregator join --server`.
+    /// returned join token can be exchanged for the keys once, by `tiercel-aggregator join --server`.
     #[serde(default)]
     pub needs_keys: bool,
 }

@@ -40,7 +40,13 @@ pub(in crate::cli) fn join(server: &str, token_file: &Path) -> anyhow::Result<()
     let member = fetch_keys(&waiter, server, &token)?;
     new_host.issue_certificates(&member)?;
 
-    become_learner(&waiter, &token)?;
+    become_learner(&waiter, &token).inspect_err(|_| {
+        eprintln!(
+            "This join token has been used. To try again, get a new command from `tiercelctl \
+             cluster add {}`.",
+            member.host
+        );
+    })?;
     new_host.chown_to_service_user()?;
     new_host.commit(&member)?;
 

@@ -5,6 +5,7 @@
 mod agents;
 mod conversations;
 mod groups;
+mod handovers;
 mod incidents;
 mod notification_history;
 mod outbox;

@@ -1,0 +1,58 @@
+#!/usr/bin/env bash
+# Neither a viewer nor an API token can obtain the CA key, and every handover raises an alert.
+source "$(dirname "$0")/../hosts.sh"
+
+readonly member='{"name": "x", "raft": "x.test:5051", "ingest": "x.test:5050"}'
+
+api() { # api PATH [CURL_ARGUMENT...]
+  curl --silent --show-error --fail-with-body --noproxy '*' --cacert ca.pem \
+    --header 'Content-Type: application/json' "${@:2}" "https://10.0.0.1:2802/api/v1/$1"
+}
+api_as() { api "${@:2}" --oauth2-bearer "$(cat "$1.token")"; } # api_as ROLE PATH [CURL_ARGUMENT...]
+fetch_keys() { api cluster/keys --data "{\"token\": \"$1\"}"; }
+secret_in() { grep -oP '^ *echo \K[^:]+' <<<"$1"; }
+
+create_cluster 1
+add_agent 2
+add_webhook 1 http://10.0.0.254/chat chat
+on 1 cat /etc/tiercel/certs/ca.pem >ca.pem
+for role in viewer admin; do
+  on 1 tiercelctl token create $role --user admin --role $role --expires-in 1h >$role.token
+done
+
+step 'a viewer sees a join command, but none of our secrets'
+join_command=$(on 1 tiercelctl cluster add 10.0.0.2)
+secrets=("$(secret_in "$join_command")" "$(secret_in "$(cat init.txt)")" "$(cat admin.token)")
+raise_alert 2 "sudo sh -c '$join_command'; printf %s ${secrets[*]}"
+expect has_received chat 'tiercel-aggregator join'
+for incident in $(api_as viewer incidents | jq -r '.incidents[].id'); do api_as viewer "incidents/$incident"; done >seen
+api_as viewer alerts >>seen
+grep -qF 'tiercel-join-***' seen
+for secret in "${secrets[@]}"; do refute grep -qF "$secret" seen received; done
+
+step 'an API token cannot get credentials that outlive it'
+expect_failure 'not available to tokens' api_as admin cluster/members --data "$member"
+expect_failure 'not available to tokens' api_as admin agent-tokens --data '{}'
+expect_failure 'only encrypted backups' api_as admin cluster/backup
+
+step 'a token for a preconfigured member yields no keys'
+token=$(on 1 tiercelctl cluster add x --raft x.test:5051 --ingest x.test:5050)
+expect_failure 'unknown, used or expired' fetch_keys "$token"
+
+step 'a stolen token works once, and a silence does not hide the alert'
+api_as admin ../v2/silences --data '{"matchers": ["source = internal"], "endsAt": "2999-01-01T00:00:00Z"}'
+for attempt in {1..8}; do
+  fetch_keys "${secrets[0]}" >"attempt-$attempt" 2>&1 &
+  pids+=($!)
+done
+wait "${pids[@]}" || true
+[ "$(grep -l 'PRIVATE KEY' attempt-* | wc -l)" = 1 ] || fail 'expected exactly one handover'
+expect has_received chat 'A client at 10.0.0.254 fetched the CA keys'
+prints 'key handover to member' api_as viewer queue
+prints 'from 10.0.0.254' api_as viewer audit
+
+step 'the real host is told how to retry, and its handover raises another alert'
+expect_failure 'tiercelctl cluster add' on 2 sh -c "$join_command"
+add_member 2 1
+expect has_received chat 'A client at 10.0.0.2 fetched the CA keys'
+api_as viewer status | jq -e '[.joining[].name] == ["x"]'
