@@ -58,13 +58,15 @@ are_agents_healthy() { # are_agents_healthy COUNT
 }
 
 check_quiet() {
-  local machine
+  local machine handover='^Critical Tiercel internal: cluster keys handed over'
   eventually are_agents_healthy 4
   for machine in "${aggregators[@]}"; do eventually on "$machine" tiercelctl cluster doctor; done
   ctl alerts list --output json --limit 1000 |
     jq --raw-output '"\(.priority) \(.rule) on \(.hostname): \(.output)"' >"$lab/alerts"
   grep -q 'Payment key read' "$lab/alerts"
-  ! grep -vE "^\w+ ($expected_rules) on (test-2|web-[12]):" "$lab/alerts" || fail 'found unexpected alerts'
+  [ "$(grep -c "$handover" "$lab/alerts")" = 2 ] || fail 'expected one alert for each new member'
+  ! grep -vE -e "$handover" -e "^\w+ ($expected_rules) on (test-2|web-[12]):" "$lab/alerts" ||
+    fail 'found unexpected alerts'
 }
 
 [ -e target/packages/SHA256SUMS ] || fail "no packages; run 'make packages'"
