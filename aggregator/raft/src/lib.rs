@@ -70,6 +70,7 @@ pub use protocol::snapshot_file::SnapshotFile;
 pub use protocol::types::{InvalidAddress, Member, MemberId, TypeConfig, check_address};
 pub use quorum::majority;
 pub use recovery::backup::{BackupError, Manifest, verify_backup};
+pub use recovery::encryption::{Backup, BackupRecipients, CA_FILES, DecryptError, RecipientError};
 pub use recovery::{Losses, RestoreError, RestoreOptions, RestoreSummary, recover, restore};
 pub use service::{
     AgentQueryHandler, HistoryRequestHandler, PeerRequestError, SecretRequestHandler,

@@ -5,6 +5,7 @@
 //! lost.
 
 pub(crate) mod backup;
+pub(crate) mod encryption;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
