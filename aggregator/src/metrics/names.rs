@@ -111,7 +111,7 @@ pub(super) const NOTIFICATIONS_FAILED: Family = counter(
 );
 pub(super) const INCIDENTS: Family = gauge(
     "tiercel_aggregator_incidents",
-    "Incidents by status. Closed incidents are kept for 90 days, and true positives indefinitely (replicated).",
+    "Incidents by status. Closed incidents are kept for 90 days, and true positives longer (replicated).",
 );
 pub(super) const INCIDENTS_OPENED: Family = counter(
     "tiercel_aggregator_incidents_opened_total",

@@ -230,6 +230,32 @@ fn quota_pressure_expires_least_severe_incidents_after_a_day() {
 }
 
 #[test]
+fn quota_pressure_evicts_confirmed_incidents_only_after_90_days() {
+    let mut state = State::default();
+    state.expiry_clock.confirm(UnixMillis(91 * DAY_MS));
+    for (day, origin) in [(0, "old"), (89, "recent")] {
+        let seconds = day * DAY_MS / 1_000;
+        for line in [
+            format!("{seconds}s direct {origin}/a+lab-7"),
+            format!("{seconds}s resolve {origin}+lab-7 true_positive"),
+        ] {
+            run_line(&mut state, &line, &mut String::new());
+        }
+    }
+
+    flood(&mut state, 45_000, "none", with_new_origin);
+    state.apply(command(UnixMillis(91 * DAY_MS), "tick", &[]));
+
+    assert!(latest_incident(&state, "old+lab-7").is_none());
+    assert!(
+        latest_incident(&state, "recent+lab-7")
+            .unwrap()
+            .is_confirmed()
+    );
+    assert!(state.incidents.quotas_are_consistent());
+}
+
+#[test]
 fn delivery_quota_is_per_sender_and_receiver() {
     let mut state = State::default();
     flood(&mut state, 100, "down", with_large_body);

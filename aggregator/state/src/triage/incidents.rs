@@ -35,7 +35,8 @@ const LIMITS: QuotaLimits = QuotaLimits {
     sender: 48 << 20,
 };
 
-/// A closed incident is kept this long after its last alert or log entry, unless it is confirmed.
+/// A closed incident is kept this long after its last alert or log entry. After that, a confirmed
+/// incident is kept until its sender needs the space.
 const CLOSED_RETENTION_MS: u64 = 90 * DAY_MS;
 /// An incident can be evicted only after this long without alerts or decisions, so that a flood
 /// can't push out the attack that preceded it.
@@ -345,9 +346,9 @@ impl Incidents {
     /// Reclaims memory from senders that are close to their quota, and returns the incidents that
     /// expired.
     ///
-    /// Old resolved incidents are removed first, and then old open incidents expire. Both steps
-    /// start with the least severe incidents, oldest first. Confirmed incidents and incidents with
-    /// multiple senders are never touched.
+    /// Old resolved incidents are removed first, ending with the confirmed ones, and then old open
+    /// incidents expire. Each step starts with the least severe incidents, oldest first. Incidents
+    /// with multiple senders are never touched.
     fn make_room(&mut self, now: UnixMillis) -> Vec<AlertId> {
         let mut candidates: Vec<Arc<Incident>> = self
             .iter()
@@ -355,8 +356,7 @@ impl Incidents {
                 matches!(
                     incident.status,
                     IncidentStatus::Open | IncidentStatus::Resolved
-                ) && now.since_ms(last_active_at(incident)) >= EVICTABLE_AFTER_MS
-                    && !incident.is_confirmed()
+                ) && now.since_ms(last_active_at(incident)) >= evictable_after_ms(incident)
                     && !incident.has_several_senders()
                     && self.quotas.is_near_quota(&incident.sender, LIMITS)
             })
@@ -366,6 +366,7 @@ impl Incidents {
         candidates.sort_by_key(|incident| {
             (
                 incident.status == IncidentStatus::Open,
+                incident.is_confirmed(),
                 Reverse(incident.priority),
                 incident.last_at,
             )
@@ -502,6 +503,14 @@ fn fallback_id(number: u64) -> AlertId {
         generation: Generation(1),
         lane: Lane::Critical,
         sequence: Sequence(number),
+    }
+}
+
+fn evictable_after_ms(incident: &Incident) -> u64 {
+    if incident.is_confirmed() {
+        CLOSED_RETENTION_MS
+    } else {
+        EVICTABLE_AFTER_MS
     }
 }
 

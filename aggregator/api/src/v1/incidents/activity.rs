@@ -43,6 +43,10 @@ struct StoredActivity {
     truncated_at: BTreeMap<Text, UnixMillis>,
     /// Whether this member's history has a gap in the incident's time range.
     has_history_gap: bool,
+    /// How many of the messages that the cluster accepted for the incident weren't found.
+    missing_messages: u64,
+    /// Whether the attempt to find the missing messages in the database failed.
+    is_database_unavailable: bool,
 }
 
 /// Returns the incident activity that the user is allowed to see.
@@ -87,68 +91,52 @@ async fn read_stored(
     incident: &Incident,
     alerts: &[IncidentAlert],
 ) -> Result<(StoredActivity, Vec<String>), ApiError> {
-    let query = activity_query(incident, principal.filter()?);
-    let source = Source::choose(api, incident).await?;
+    let filter = principal.filter()?;
+    let mut stored = read_from(api, api.history.activity(), incident, &filter).await?;
 
-    let partitions = host_conditions(incident);
-    let stored = search::run_with_backend(api, source.backend, query, move |history, query| {
-        StoredActivity::read(history, query, &partitions)
-    })
-    .await?;
-
-    let mut gaps = describe_gaps(api, incident, alerts, &stored);
-    if source.missing_messages > 0 {
-        let gap = "Some of this incident's activity was lost or deleted by the retention policy.";
-        gaps.push(gap.to_owned());
+    // A database keeps activity longer than the local history does.
+    if stored.missing_messages > 0
+        && let Some(database) = api.backend.activity()
+    {
+        match read_from(api, database, incident, &filter).await {
+            Ok(archived) if archived.missing_messages < stored.missing_messages => {
+                stored = archived
+            }
+            Ok(_) => {}
+            // The error has already been logged.
+            Err(_) => stored.is_database_unavailable = true,
+        }
     }
+
+    let gaps = describe_gaps(api, incident, alerts, &stored);
     Ok((stored, gaps))
 }
 
-/// A store that an incident's activity can be read from.
-struct Source {
+async fn read_from(
+    api: &Api,
     backend: Arc<dyn Backend>,
-    /// How many of the messages that the cluster accepted for the incident aren't in this store.
-    missing_messages: u64,
-}
+    incident: &Incident,
+    filter: &Filter,
+) -> Result<StoredActivity, ApiError> {
+    // Count the messages without the user's scope, which may have narrowed the incident.
+    let original = incidents::get(api, incident.id);
+    let unscoped = activity_query(original.as_deref().unwrap_or(incident), Filter::default());
+    let accepted = incident.activity_messages;
 
-impl Source {
-    /// Uses the database if there is one, unless the local history has more of the activity. That
-    /// is the case until the latest messages are archived.
-    async fn choose(api: &Api, incident: &Incident) -> Result<Self, ApiError> {
-        // The user's scope may have narrowed the incident's time range.
-        let original = incidents::get(api, incident.id);
-        let incident = original.as_deref().unwrap_or(incident);
-
-        let local = Self::check(api, api.history.activity(), incident).await?;
-        let Some(database) = api.backend.activity() else {
-            return Ok(local);
-        };
-        let database = Self::check(api, database, incident).await?;
-        Ok(std::cmp::min_by_key(database, local, |source| {
-            source.missing_messages
-        }))
-    }
-
-    async fn check(
-        api: &Api,
-        backend: Arc<dyn Backend>,
-        incident: &Incident,
-    ) -> Result<Self, ApiError> {
-        let query = activity_query(incident, Filter::default());
-        let (counts, _) =
-            search::run_with_backend(api, Arc::clone(&backend), query, |history, query| {
-                history.incidents(query)
-            })
-            .await?;
-
+    let query = activity_query(incident, filter.clone());
+    let partitions = host_conditions(incident);
+    search::run_with_backend(api, backend, query, move |history, query| {
+        let (counts, _) = history.incidents(&unscoped)?;
         let stored = counts
-            .get(&incident.id)
-            .map_or(0, |counts| counts.occurrences.alerts);
-        Ok(Self {
-            backend,
-            missing_messages: incident.activity_messages.saturating_sub(stored),
+            .values()
+            .map(|counts| counts.occurrences.alerts)
+            .sum();
+        Ok(StoredActivity {
+            missing_messages: accepted.saturating_sub(stored),
+            ..StoredActivity::read(history, query, &partitions)?
         })
-    }
+    })
+    .await
 }
 
 fn activity_query(incident: &Incident, filter: Filter) -> Query {
@@ -309,6 +297,13 @@ fn describe_gaps(
     gaps.extend(describe_reported_gaps(&stored.entries));
     if stored.has_history_gap {
         gaps.push("This member is missing some activity from this period.".to_owned());
+    }
+    if stored.is_database_unavailable {
+        let gap = "Some activity couldn't be read from ClickHouse. See this member's log.";
+        gaps.push(gap.to_owned());
+    } else if stored.missing_messages > 0 {
+        let gap = "Some of this incident's activity was lost or deleted by the retention policy.";
+        gaps.push(gap.to_owned());
     }
     for (host, time) in &stored.truncated_at {
         let time = rfc3339(*time);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tiercel_alert::Text;
 use tiercel_detection::search::{SearchCondition, quote};
-use tiercel_history::{HistoryError, Query};
+use tiercel_history::{Backend, HistoryError, Query};
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
 use tiercel_state::{Incident, Sender, SenderKind, State};
@@ -140,11 +140,7 @@ async fn find_by_indicators(
         filter: principal.filter()?,
         ..Query::default()
     };
-    let activity = api
-        .backend
-        .activity()
-        .unwrap_or_else(|| api.history.activity());
-    search::run_with_backend(api, activity, query, move |history, query| {
+    let find_shared = move |history: &dyn Backend, query: &Query| -> Result<_, HistoryError> {
         // Stored activity is tagged with its hashes and URLs.
         let find_other_incidents = |indicators: &[rest::Indicator]| {
             let tags = Vec::from_iter(indicators.iter().map(|indicator| quote(&indicator.value)))
@@ -175,8 +171,16 @@ async fn find_by_indicators(
             }
         }
         Ok(shared)
-    })
-    .await
+    };
+
+    // A database keeps activity longer, but the page must not depend on it. Errors are logged.
+    if let Some(database) = api.backend.activity()
+        && let Ok(shared) =
+            search::run_with_backend(api, database, query.clone(), find_shared.clone()).await
+    {
+        return Ok(shared);
+    }
+    search::run_with_backend(api, api.history.activity(), query, find_shared).await
 }
 
 /// Returns the strongest link between two incidents, if any.
