@@ -17,11 +17,13 @@ pub mod journal;
 pub mod response;
 mod truncate;
 pub mod view;
+mod window;
 
 pub use convert::ConvertError;
 pub use envelope::{AlertId, Envelope, Generation, Lane, Sequence, SpoolId};
 pub use error::{ErrorCode, WireError};
 pub use truncate::{ALERT_BYTES_MAX, NAME_BYTES_MAX, TRUNCATED_FIELD};
+pub use window::SendWindow;
 
 /// Size limit for the rule set description that an agent sends to the cluster. The limit is needed
 /// because every cluster member stores several descriptions. A typical description is about 45 KiB.

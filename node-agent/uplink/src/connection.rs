@@ -9,8 +9,8 @@ use tiercel_certs::is_service_account_token;
 use tiercel_health::State;
 use tiercel_http_client::read_secret;
 use tiercel_proto::error::{Chain, WireError};
-use tiercel_proto::v1;
 use tiercel_proto::v1::ingest_client::IngestClient;
+use tiercel_proto::{SendWindow, v1};
 use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -20,12 +20,11 @@ use super::config::JoinConfig;
 use super::join::{CERTIFICATE_REJECTED, has_valid_certificate, is_expired_but_renewable, join};
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
 use super::request_handler::SharedHandler;
-use super::state_machine::WINDOW_BATCHES_MAX;
 
 /// The command queue's capacity. It fits a full send window for each of the three priority lanes,
 /// plus the hello, heartbeats and one activity message. The worker never has more than this in
 /// flight, so the queue never fills up.
-pub(super) const COMMANDS_MAX: usize = 3 * WINDOW_BATCHES_MAX + 8;
+pub(super) const COMMANDS_MAX: usize = 3 * SendWindow::BATCHES_MAX + 8;
 
 /// How long an aggregator may take to open the stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);

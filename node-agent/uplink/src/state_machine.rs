@@ -7,13 +7,9 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use tiercel_proto::{Lane, Sequence};
+use tiercel_proto::{Lane, SendWindow, Sequence};
 
 use super::spool::StreamId;
-
-/// The size of the send window: the maximum number of unacked batches per lane. Four is enough to
-/// hide quorum latency, and limits retransmissions after a failure to 1,000 alerts per lane.
-pub(super) const WINDOW_BATCHES_MAX: usize = 4;
 
 /// The minimum reconnect delay, short enough that users don't notice a failover.
 const RECONNECT_DELAY_MIN: Duration = Duration::from_millis(250);
@@ -44,7 +40,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) enum Input {
     /// Time has passed, or the spool has changed.
     Tick {
-        /// Which lanes have unsent alerts.
+        /// Which lanes have unsent alerts that the aggregator has room for.
         unsent: [bool; 3],
     },
     /// The requested connection is established.
@@ -176,7 +172,7 @@ struct Window {
 
 impl Window {
     fn may_send(&self, now: Instant) -> bool {
-        self.unacked.len() < WINDOW_BATCHES_MAX
+        self.unacked.len() < SendWindow::BATCHES_MAX
             && self.paused_until.is_none_or(|until| now >= until)
     }
 }
@@ -264,6 +260,10 @@ impl StateMachine {
             .iter()
             .position(|address| *address == current)
             .unwrap_or(0);
+    }
+
+    pub(super) fn unacked_batches(&self, lane: Lane) -> usize {
+        self.windows[lane.index()].unacked.len()
     }
 
     /// Returns when the next [`Input::Tick`] is due if nothing else happens.

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant, SystemTime};
 use parking_lot::Mutex;
 use tiercel_alert::Timestamp;
 use tiercel_proto::v1::{self, forward_request, forward_response};
-use tiercel_proto::{Generation, Lane, RULES_BYTES_MAX, Sequence, SpoolId, description_sha256};
+use tiercel_proto::{
+    Generation, Lane, RULES_BYTES_MAX, SendWindow, Sequence, SpoolId, description_sha256,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::config::UplinkConfig;
@@ -30,12 +32,8 @@ pub(super) const COMMANDS_MAX: usize = 256;
 /// this many takes a few milliseconds.
 const BULK_ALERTS_PER_ITERATION_MAX: usize = 1_024;
 
-/// Large enough to amortize the cluster's fsync over many alerts, but well below the gRPC message
-/// size limit.
-const BATCH_LIMITS: BatchLimits = BatchLimits {
-    items_max: 256,
-    bytes_max: 512 * 1024,
-};
+/// Limits retransmissions after a failure to about 1,000 alerts per lane.
+const BATCH_ITEMS_MAX: usize = 256;
 
 /// How long non-critical alerts may remain unsynced in the page cache. This bounds the loss from a
 /// power failure.
@@ -78,6 +76,7 @@ pub(super) struct Worker {
     spool: Spool,
     fallback: Option<Fallback>,
     state_machine: StateMachine,
+    send_windows: [SendWindow; 3],
     members: KnownMembers,
     inbox: mpsc::Receiver<WorkerCommand>,
     /// Non-critical alerts have their own queue so that a flood can't delay critical alerts or
@@ -145,6 +144,7 @@ impl Worker {
             spool,
             fallback,
             state_machine,
+            send_windows: [SendWindow::INITIAL; 3],
             members,
             inbox,
             bulk,
@@ -341,6 +341,7 @@ impl Worker {
                 }
 
                 self.logged_rejection = None;
+                self.send_windows[stream.lane.index()] = SendWindow::new(ack.window_bytes as usize);
                 Some(Input::Acked { stream, through })
             }
             forward_response::Kind::Retry(retry) if retry.is_conflict => {
@@ -468,11 +469,24 @@ impl Worker {
     fn send_all(&mut self, now: Instant) {
         // A heartbeat after the goodbye would mark the agent as connected again.
         while !self.has_sent_goodbye {
-            let unsent = Lane::ALL.map(|lane| self.spool.has_unsent(lane, now));
+            let unsent =
+                Lane::ALL.map(|lane| self.has_room(lane) && self.spool.has_unsent(lane, now));
             if !self.apply(Input::Tick { unsent }, now) {
-                return;
+                break;
             }
         }
+
+        // A lane that is idle, paused or disconnected gives up its window. Otherwise, an event that
+        // affects the whole fleet would make all agents send full windows at once.
+        for lane in Lane::ALL {
+            if self.state_machine.unacked_batches(lane) == 0 {
+                self.send_windows[lane.index()] = SendWindow::INITIAL;
+            }
+        }
+    }
+
+    fn has_room(&self, lane: Lane) -> bool {
+        self.state_machine.unacked_batches(lane) < self.send_windows[lane.index()].batches()
     }
 
     /// Queues journal activity behind the alerts received so far, so that the alert that opens an
@@ -544,7 +558,11 @@ impl Worker {
                 });
             }
             Command::Send(lane) => {
-                if let Some(batch) = self.spool.next_batch(lane, BATCH_LIMITS, now) {
+                let limits = BatchLimits {
+                    items_max: BATCH_ITEMS_MAX,
+                    bytes_max: self.send_windows[lane.index()].batch_bytes(),
+                };
+                if let Some(batch) = self.spool.next_batch(lane, limits, now) {
                     self.send_batch(batch, now);
                 }
             }
