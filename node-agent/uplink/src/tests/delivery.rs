@@ -368,8 +368,8 @@ async fn killed_agent_sends_pending_alerts_after_the_restart() {
     let silent = setup.start_aggregator("a1", ResponseMode::NeverAcks);
     let agent = setup.start_agent(&[&silent.address]);
     send(&agent, 0..2000).await;
-    wait_until("some batches to arrive", || {
-        setup.cluster.read(|state| state.batches >= 4)
+    wait_until("each lane's first batch to arrive", || {
+        setup.cluster.read(|state| state.batches >= 3)
     })
     .await;
     wait_until("all alerts to be spooled", || {
@@ -387,6 +387,23 @@ async fn killed_agent_sends_pending_alerts_after_the_restart() {
         .cluster
         .read(|state| state.hellos.iter().map(|hello| hello.generation).collect());
     assert_eq!(generations, BTreeSet::from([1, 2]));
+}
+
+#[actix::test]
+async fn backlog_stays_in_the_spool_until_an_ack_opens_the_window() {
+    let setup = Setup::new();
+    let silent = setup.start_aggregator("a1", ResponseMode::NeverAcks);
+    let agent = setup.start_agent(&[&silent.address]);
+
+    send(&agent, 0..4000).await;
+    wait_until("the agent to send", || {
+        let status = agent.status();
+        status.spool.spooled == 4000 && status.sent > 0
+    })
+    .await;
+
+    // Each alert is larger than 20 bytes, so fewer than 100 fit in a lane's initial window.
+    assert!(agent.status().sent < 300);
 }
 
 #[actix::test]

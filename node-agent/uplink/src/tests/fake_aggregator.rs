@@ -100,7 +100,7 @@ pub(super) enum ResponseMode {
     AlwaysAcks,
     /// Counts every batch, but sends no acks.
     NeverAcks,
-    /// Closes the stream on every third batch instead of acking it.
+    /// Closes the stream on every sixth batch instead of acking it.
     ClosesStreams,
     /// Rejects a pseudorandom half of the batches.
     Busy,
@@ -340,7 +340,7 @@ async fn serve(
 
         match mode {
             ResponseMode::NeverAcks => continue,
-            ResponseMode::ClosesStreams if batch_number.is_multiple_of(3) => return,
+            ResponseMode::ClosesStreams if batch_number.is_multiple_of(6) => return,
             ResponseMode::AlwaysAcks | ResponseMode::Busy | ResponseMode::ClosesStreams => {}
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -372,6 +372,7 @@ fn response(batch: &v1::Batch, result: Result<u64, u64>) -> v1::ForwardResponse 
             sequence,
             log_index: 1,
             unverified_time_unix_nanos: None,
+            window_bytes: tiercel_proto::SendWindow::MAX.bytes(),
         }),
         Err(expected_sequence) => forward_response::Kind::Retry(v1::Retry {
             spool_id,
