@@ -15,6 +15,7 @@ use tokio::time::{Sleep, sleep};
 
 use crate::ledger::{Account, Charge};
 use crate::limits::{Limits, Protocol};
+use crate::unread::UnreadData;
 
 /// An error reading a request body.
 #[derive(Debug, thiserror::Error)]
@@ -101,6 +102,7 @@ pub(crate) struct RequestBody {
     progress: Progress,
     /// The charge for the bytes received so far. The server holds it until the handler responds.
     charge: Arc<Charge>,
+    unread: Option<UnreadData>,
     /// The maximum charge for a gRPC message whose length prefix has arrived, but whose content
     /// hasn't. Without this cap, a client could get others evicted by announcing a huge message
     /// that the gRPC service would reject anyway.
@@ -125,6 +127,7 @@ impl RequestBody {
         inner: Incoming,
         limits: &Limits,
         charge: Arc<Charge>,
+        unread: Option<UnreadData>,
         on_timeout: impl Fn() + Send + Sync + 'static,
     ) -> Self {
         let progress = match limits.protocol {
@@ -135,6 +138,7 @@ impl RequestBody {
             inner,
             progress,
             charge,
+            unread,
             announced_bytes_max: limits.buffered_bytes_max / 8,
             read_buffer_bytes_max: limits.headers_bytes_max as usize,
             timeout: limits.body_timeout,
@@ -144,6 +148,10 @@ impl RequestBody {
     }
 
     fn record(&mut self, data: &[u8]) {
+        if let Some(unread) = &self.unread {
+            unread.release(data.len());
+        }
+
         match &mut self.progress {
             Progress::Buffered(received) => {
                 *received += data.len();
@@ -156,7 +164,7 @@ impl RequestBody {
                     self.deadline = None;
                 }
 
-                // tonic allocates the whole message as soon as it knows the length.
+                // The handler allocates the whole message as soon as it knows the length.
                 let announced = message.announced_len().min(self.announced_bytes_max);
                 self.charge.set(announced.max(message.received));
             }

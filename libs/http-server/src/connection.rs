@@ -32,6 +32,7 @@ use crate::body::{RequestBody, ResponseBody};
 use crate::ledger::{Account, Charge, Client, Ledger};
 use crate::limits::{HEADERS_TIMEOUT, Limits, Protocol, Violation};
 use crate::listener::Socket;
+use crate::unread::UnreadData;
 
 /// The first byte of a TLS connection: the `handshake` content type (RFC 8446, section 5.1). No
 /// HTTP request starts with this byte.
@@ -145,6 +146,7 @@ pub(crate) struct Shared {
     pub(crate) handshaker: Option<Handshaker>,
     pub(crate) anonymous_peers: PendingPeers,
     pub(crate) ledger: Ledger,
+    pub(crate) charges_unread_data: bool,
     pub(crate) rejections: Rejections,
     pub(crate) stop: CancellationToken,
 }
@@ -177,6 +179,7 @@ struct Connection {
     peer: Option<Peer>,
     account: Arc<Account>,
     received: Option<ReceivedBytesCharge>,
+    unread: Option<UnreadData>,
     has_seen_request: AtomicBool,
     close_watcher: CloseWatcher,
 }
@@ -276,6 +279,14 @@ impl Shared {
             (stream, None)
         };
 
+        let unread = self
+            .charges_unread_data
+            .then(|| UnreadData::new(account.clone()));
+        let stream: Box<dyn Stream> = match &unread {
+            Some(unread) => Box::new(InspectReader::new(stream, unread.meter())),
+            None => stream,
+        };
+
         let (unreachable_tx, unreachable_rx) = watch::channel(false);
         let connection = Arc::new(Connection {
             close_watcher: CloseWatcher(unreachable_rx),
@@ -284,6 +295,7 @@ impl Shared {
             peer: credential.peer().cloned(),
             account,
             received,
+            unread,
             has_seen_request: AtomicBool::new(false),
         });
 
@@ -461,7 +473,8 @@ impl Connection {
             // The body charge grows as the handler reads, and is released when the handler returns.
             let body_charge = Arc::new(Charge::new(self.account.clone(), 0));
             let connection = self.clone();
-            let body = RequestBody::new(body, limits, body_charge.clone(), move || {
+            let unread = self.unread.clone();
+            let body = RequestBody::new(body, limits, body_charge.clone(), unread, move || {
                 connection
                     .shared
                     .report(connection.address, Violation::SlowBody);

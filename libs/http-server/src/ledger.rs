@@ -33,12 +33,14 @@ pub(crate) enum Client<'a> {
 pub(crate) struct Ledger(Arc<Mutex<Accounts>>);
 
 impl Ledger {
-    pub(crate) fn new(limits: &Limits) -> Self {
+    pub(crate) fn new(limits: &Limits, connections_max: Option<usize>) -> Self {
         Self(Arc::new(Mutex::new(Accounts {
+            connections_max,
             connections_per_certificate_max: limits.connections_per_certificate_max,
             buffered_bytes_max: limits.buffered_bytes_max,
             hasher: RandomState::new(),
             by_client: HashMap::new(),
+            connections: 0,
             buffered_bytes: 0,
             last_connection_id: 0,
         })))
@@ -105,6 +107,11 @@ impl Charge {
         let total = *self.bytes.get_mut() + bytes;
         self.set(total);
     }
+
+    pub(crate) fn subtract(&mut self, bytes: usize) {
+        let total = self.bytes.get_mut().saturating_sub(bytes);
+        self.set(total);
+    }
 }
 
 impl Drop for Charge {
@@ -132,11 +139,13 @@ struct AccountState {
 
 #[derive(Debug)]
 struct Accounts {
+    connections_max: Option<usize>,
     connections_per_certificate_max: usize,
     buffered_bytes_max: usize,
     hasher: RandomState,
     /// Each client's connections, oldest first.
     by_client: HashMap<ClientKey, BTreeMap<u64, AccountState>>,
+    connections: usize,
     /// The total across all accounts.
     buffered_bytes: usize,
     last_connection_id: u64,
@@ -156,6 +165,7 @@ impl Accounts {
 
         let connections = self.by_client.entry(key.client).or_default();
         connections.insert(key.connection_id, AccountState { bytes: 0, evict });
+        self.connections += 1;
 
         // An authenticated client with too many connections loses its oldest one, which may be left
         // over from before the client restarted.
@@ -169,7 +179,30 @@ impl Accounts {
             };
             self.evict(oldest, Violation::CertificateConnections);
         }
+
+        // If every client has one connection, evicting one of them would only make it reconnect.
+        if self
+            .connections_max
+            .is_some_and(|max| self.connections > max)
+        {
+            let victim = self.find_extra_connection().unwrap_or(key);
+            self.evict(victim, Violation::FleetConnections);
+        }
         key
+    }
+
+    /// Returns the oldest connection of the client that has the most, unless it has only one.
+    fn find_extra_connection(&self) -> Option<AccountKey> {
+        let (client, connections) = self
+            .by_client
+            .iter()
+            .filter(|(_, connections)| connections.len() > 1)
+            .max_by_key(|(_, connections)| connections.len())?;
+
+        Some(AccountKey {
+            client: *client,
+            connection_id: *connections.keys().next()?,
+        })
     }
 
     /// Resizes a charge from `previous` to `bytes`, then evicts connections until usage is within
@@ -236,6 +269,7 @@ impl Accounts {
             self.by_client.remove(&key.client);
         }
 
+        self.connections -= 1;
         self.buffered_bytes -= account.bytes;
         Some(account)
     }
@@ -287,7 +321,7 @@ mod tests {
 
     #[test]
     fn evicts_from_heaviest_client() {
-        let ledger = Ledger::new(&LIMITS);
+        let ledger = Ledger::new(&LIMITS, None);
         let mut operator = Connection::open(&ledger, anonymous("192.0.2.1"), 400);
         // A single host can use every address in an IPv6 network.
         let mut attacker = ["2001:db8::1", "2001:db8::2", "2001:db8::3"]
@@ -304,7 +338,7 @@ mod tests {
 
     #[test]
     fn spares_small_and_new_connections() {
-        let ledger = Ledger::new(&LIMITS);
+        let ledger = Ledger::new(&LIMITS, None);
         let mut connections = [0, 10, 450, 450, 500]
             .map(|bytes| Connection::open(&ledger, anonymous("192.0.2.1"), bytes));
 
@@ -316,7 +350,7 @@ mod tests {
 
     #[test]
     fn old_connections_make_room_for_a_larger_one() {
-        let ledger = Ledger::new(&LIMITS);
+        let ledger = Ledger::new(&LIMITS, None);
         let mut connections = [300, 300, 300, 500]
             .map(|bytes| Connection::open(&ledger, anonymous("192.0.2.1"), bytes));
 
@@ -329,10 +363,13 @@ mod tests {
 
     #[test]
     fn one_client_cannot_fill_a_large_listener() {
-        let ledger = Ledger::new(&Limits {
-            buffered_bytes_max: 8 * CLIENT_BYTES_MAX,
-            ..LIMITS
-        });
+        let ledger = Ledger::new(
+            &Limits {
+                buffered_bytes_max: 8 * CLIENT_BYTES_MAX,
+                ..LIMITS
+            },
+            None,
+        );
         let mut connections = [b"a", b"b", b"b"].map(|identity| {
             Connection::open(&ledger, Client::Authenticated(identity), CLIENT_BYTES_MAX)
         });
@@ -345,7 +382,7 @@ mod tests {
 
     #[test]
     fn per_certificate_limit_evicts_oldest_connection() {
-        let ledger = Ledger::new(&LIMITS);
+        let ledger = Ledger::new(&LIMITS, None);
         let mut connections = [b"a", b"b", b"b", b"b"]
             .map(|identity| Connection::open(&ledger, Client::Authenticated(identity), 0));
 
@@ -356,8 +393,25 @@ mod tests {
     }
 
     #[test]
+    fn full_listener_evicts_extra_connections_before_it_rejects_clients() {
+        let ledger = Ledger::new(&LIMITS, Some(3));
+        let open =
+            |identity: &[u8; 1]| Connection::open(&ledger, Client::Authenticated(identity), 0);
+        let mut connections = [b"a", b"b", b"b", b"c", b"d"].map(open);
+
+        let evicted = Some(Violation::FleetConnections);
+        assert_eq!(
+            connections.each_mut().map(Connection::eviction),
+            [None, evicted, None, None, evicted]
+        );
+
+        drop(connections);
+        assert_eq!(open(b"d").eviction(), None);
+    }
+
+    #[test]
     fn closed_and_evicted_connections_do_not_leak() {
-        let ledger = Ledger::new(&LIMITS);
+        let ledger = Ledger::new(&LIMITS, None);
         let connections =
             [600, 600].map(|bytes| Connection::open(&ledger, anonymous("::1"), bytes));
         connections[0].charge.set(700);

@@ -8,7 +8,7 @@
 //!
 //! Start with `limits.rs`, which lists the ways a client can abuse a server. `server.rs` accepts
 //! connections, and `connection.rs` serves each one with hyper. `ledger.rs` tracks per-client
-//! usage, and `body.rs` charges request and response bodies to the ledger.
+//! usage, and `body.rs` and `unread.rs` charge request and response bodies to the ledger.
 //!
 //! The only workspace crate that this crate may depend on is `tiercel-tls`.
 
@@ -18,6 +18,7 @@ mod ledger;
 mod limits;
 mod listener;
 mod server;
+mod unread;
 
 pub use body::{BodyError, read_body};
 pub use connection::{CloseWatcher, mark_authenticated, remote_address};

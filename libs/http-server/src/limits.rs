@@ -54,6 +54,9 @@ pub(crate) enum Violation {
     #[error("too many connections with the same client certificate")]
     #[strum(serialize = "too_many_per_certificate")]
     CertificateConnections,
+    #[error("too many connections for this member's `memory_limit`")]
+    #[strum(serialize = "memory_limit")]
+    FleetConnections,
     #[error(
         "memory limit for requests and unread responses exceeded; this client is the largest \
          consumer"

@@ -39,6 +39,7 @@ pub struct Server {
     rejections: Rejections,
     tls: Option<ServerConfig>,
     redirects_to_https: bool,
+    fleet_connections_max: Option<usize>,
 }
 
 impl Server {
@@ -53,6 +54,7 @@ impl Server {
             rejections,
             tls: None,
             redirects_to_https: false,
+            fleet_connections_max: None,
         }
     }
 
@@ -70,6 +72,17 @@ impl Server {
     pub fn with_redirect_to_https(self) -> Self {
         Self {
             redirects_to_https: true,
+            ..self
+        }
+    }
+
+    /// Prepares a gRPC listener for thousands of certificates, where per-certificate limits no
+    /// longer bound memory. Limits the total number of connections, and counts the data in their
+    /// flow control windows toward [`Limits::buffered_bytes_max`].
+    #[must_use]
+    pub fn for_fleet(self, connections_max: usize) -> Self {
+        Self {
+            fleet_connections_max: Some(connections_max),
             ..self
         }
     }
@@ -98,7 +111,8 @@ impl Server {
             router: self.router,
             handshaker,
             anonymous_peers,
-            ledger: Ledger::new(&self.limits),
+            ledger: Ledger::new(&self.limits, self.fleet_connections_max),
+            charges_unread_data: self.fleet_connections_max.is_some(),
             rejections: self.rejections,
             stop,
         };
