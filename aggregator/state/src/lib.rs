@@ -116,3 +116,9 @@ pub use triage::decision::{
 };
 pub use triage::incident::{Contributor, Incident, IncidentLocation, IncidentRule};
 pub use user_action::UserAction;
+
+/// The combined limits of the tables that grow with alerts: incidents, dead letters, and one
+/// receiver's backlog. They can't depend on a machine's memory, because replicas must be identical.
+pub const ALERT_TABLES_BYTES_MAX: usize = triage::incidents::LIMITS.total()
+    + delivery::conversations::LIMITS.total()
+    + delivery::dead_letters::BYTES_MAX;

@@ -23,6 +23,40 @@ pub(crate) struct QuotaLimits {
     pub(crate) sender: usize,
 }
 
+/// A table's limits in bytes for each kind of sender.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TableLimits {
+    pub(crate) agent: QuotaLimits,
+    pub(crate) http_input: QuotaLimits,
+    pub(crate) cluster: QuotaLimits,
+}
+
+impl QuotaLimits {
+    pub(crate) const fn from_mib(pool: usize, sender: usize) -> Self {
+        // Otherwise, senders could run out of room without ever being near their quota, and their
+        // old entries would never be evicted.
+        assert!(sender <= pool / 3);
+        Self {
+            pool: pool << 20,
+            sender: sender << 20,
+        }
+    }
+}
+
+impl TableLimits {
+    pub(crate) fn for_sender(&self, sender: &Sender) -> QuotaLimits {
+        match sender.kind {
+            SenderKind::Agent => self.agent,
+            SenderKind::HttpInput => self.http_input,
+            SenderKind::Cluster => self.cluster,
+        }
+    }
+
+    pub(crate) const fn total(&self) -> usize {
+        self.agent.pool + self.http_input.pool + self.cluster.pool
+    }
+}
+
 /// How much of a table each sender uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Quotas {

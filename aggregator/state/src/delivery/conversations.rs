@@ -12,16 +12,17 @@ use tiercel_alert::Text;
 use super::conversation::{Conversation, Message, SubjectKey};
 use super::digest::REFERENCE_BYTES;
 use super::outbox::Outbox;
-use crate::collections::quotas::{QuotaLimits, Quotas};
+use crate::collections::quotas::{QuotaLimits, Quotas, TableLimits};
 use crate::triage::incidents::Incidents;
 use crate::{MessageKey, Sender, UnixMillis};
 
 /// Byte limits for one receiver's conversations, messages and pending notifications. They allow
-/// about 4,000 pending notifications per sender. Once a sender exceeds its quota, for example after
+/// about 4,000 pending notifications per agent. Once a sender exceeds its quota, for example after
 /// hours of receiver downtime, its alerts are summarized.
-const LIMITS: QuotaLimits = QuotaLimits {
-    pool: 64 << 20,
-    sender: 16 << 20,
+pub(crate) const LIMITS: TableLimits = TableLimits {
+    agent: QuotaLimits::from_mib(48, 16),
+    http_input: QuotaLimits::from_mib(24, 8),
+    cluster: QuotaLimits::from_mib(12, 4),
 };
 
 /// The quota cost of a conversation, message or notification, excluding its findings.
@@ -111,7 +112,7 @@ impl Conversations {
     /// Returns whether the sender may add a finding for the receiver.
     pub(crate) fn has_room(&self, receiver: &Text, sender: &Sender) -> bool {
         self.receiver(receiver)
-            .is_none_or(|receiver| receiver.quotas.has_room(sender, LIMITS))
+            .is_none_or(|receiver| receiver.quotas.has_room(sender, LIMITS.for_sender(sender)))
     }
 
     /// Returns whether the rule in `subject` can have its own rate-limit summary for the receiver.
@@ -255,7 +256,8 @@ impl Receiver {
             .messages
             .iter()
             .filter(|(key, message)| {
-                self.quotas.is_near_quota(&message.owner, LIMITS)
+                self.quotas
+                    .is_near_quota(&message.owner, LIMITS.for_sender(&message.owner))
                     && !outbox.has_entries_for(name, **key)
                     && !involves_other_senders(message)
             })
@@ -266,7 +268,10 @@ impl Receiver {
         let mut evicted = 0;
         for (is_open, _, key) in candidates {
             let message = &self.messages[&key];
-            if self.quotas.is_near_quota(&message.owner, LIMITS) {
+            if self
+                .quotas
+                .is_near_quota(&message.owner, LIMITS.for_sender(&message.owner))
+            {
                 evicted += u64::from(is_open && message.reference.is_some());
                 self.quotas.release(&message.owner, message_bytes(message));
                 self.messages.remove(&key);

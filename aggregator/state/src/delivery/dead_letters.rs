@@ -13,7 +13,7 @@ use crate::{FailureReason, NotificationId, Sender, UnixMillis};
 /// oldest dead letter.
 pub(crate) const DEAD_LETTERS_MAX: usize = 1_000;
 /// Maximum total size of the alerts in dead letters.
-const BYTES_MAX: usize = 16 << 20;
+pub(crate) const BYTES_MAX: usize = 16 << 20;
 
 /// Dead letters ordered by notification ID, oldest first.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

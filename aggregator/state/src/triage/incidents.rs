@@ -19,7 +19,7 @@ use tiercel_proto::response::Record;
 use super::finding::Finding;
 use super::incident::Novelty;
 use crate::collections::persistent_map::PersistentMap;
-use crate::collections::quotas::{QuotaLimits, Quotas};
+use crate::collections::quotas::{QuotaLimits, Quotas, TableLimits};
 use crate::keys::hash_strings;
 use crate::policy::OTHER_RULES;
 use crate::{DIRECT_SPOOL, Incident, IncidentStatus, Sender, StoredAlert, UnixMillis};
@@ -27,12 +27,13 @@ use crate::{DIRECT_SPOOL, Incident, IncidentStatus, Sender, StoredAlert, UnixMil
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// Memory limits for incidents and their findings, in bytes. One sender can have about 34,000
-/// incidents or 150,000 findings, which is enough for a proxy that forwards alerts from a thousand
-/// hosts to the HTTP input.
-const LIMITS: QuotaLimits = QuotaLimits {
-    pool: 256 << 20,
-    sender: 48 << 20,
+/// Memory limits for incidents and their findings. One agent can have about 34,000 incidents or
+/// 150,000 findings. An HTTP input client can have half as many, which is enough for a proxy that
+/// forwards alerts from a thousand hosts.
+pub(crate) const LIMITS: TableLimits = TableLimits {
+    agent: QuotaLimits::from_mib(192, 48),
+    http_input: QuotaLimits::from_mib(72, 24),
+    cluster: QuotaLimits::from_mib(24, 8),
 };
 
 /// A closed incident is kept this long after its last alert or log entry. After that, a confirmed
@@ -126,7 +127,9 @@ impl Incidents {
         let accepts_record = |incident: &Arc<Incident>| {
             incident.has_contributor(agent) && incident.status != IncidentStatus::Expired
         };
-        if !self.get(id).is_some_and(accepts_record) || !self.quotas.has_room(agent, LIMITS) {
+        if !self.get(id).is_some_and(accepts_record)
+            || !self.quotas.has_room(agent, LIMITS.for_sender(agent))
+        {
             return;
         }
 
@@ -174,7 +177,8 @@ impl Incidents {
         let ongoing = self.ongoing(alert.origin.key, now);
         let is_within_rule_limit =
             ongoing.is_none_or(|incident| !incident.is_flooded_by(&sender, &alert.rule));
-        let has_room = is_within_rule_limit && self.quotas.has_room(&sender, LIMITS);
+        let has_room =
+            is_within_rule_limit && self.quotas.has_room(&sender, LIMITS.for_sender(&sender));
         if has_room || ongoing.is_some_and(|incident| incident.has_occurrence(alert)) {
             return None;
         }
@@ -182,7 +186,10 @@ impl Incidents {
         // Overflow incidents use memory too. Once the combined limit for this kind of sender is
         // exhausted, all senders of that kind share one overflow incident.
         let mut sender = sender;
-        if self.quotas.is_exhausted(sender.kind, LIMITS) {
+        if self
+            .quotas
+            .is_exhausted(sender.kind, LIMITS.for_sender(&sender))
+        {
             sender.name = Text::default();
         }
         let origin = Origin::overflow(sender.kind.name(), &sender.name);
@@ -358,7 +365,9 @@ impl Incidents {
                     IncidentStatus::Open | IncidentStatus::Resolved
                 ) && now.since_ms(last_active_at(incident)) >= evictable_after_ms(incident)
                     && !incident.has_several_senders()
-                    && self.quotas.is_near_quota(&incident.sender, LIMITS)
+                    && self
+                        .quotas
+                        .is_near_quota(&incident.sender, LIMITS.for_sender(&incident.sender))
             })
             .cloned()
             .collect();
@@ -374,7 +383,10 @@ impl Incidents {
 
         let mut expired = Vec::new();
         for incident in candidates {
-            if !self.quotas.is_near_quota(&incident.sender, LIMITS) {
+            if !self
+                .quotas
+                .is_near_quota(&incident.sender, LIMITS.for_sender(&incident.sender))
+            {
                 continue;
             }
             if incident.status == IncidentStatus::Resolved {
