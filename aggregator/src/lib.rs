@@ -38,6 +38,8 @@
 //! - [`retention`] tells the history which incidents need their evidence.
 //! - [`history`] fills gaps in this member's history, [`backups`] writes scheduled backups, and
 //!   [`watchdog`] notifies a dead man's switch.
+//! - [`memory`] divides `memory_limit` among the subsystems and monitors actual usage.
+//!   `ingest/windows.rs` shares the alert queue among the agents, and `grpc` frames their messages.
 //! - [`metrics`](mod@crate::metrics) serves the counters and histograms from the `metrics` facade,
 //!   plus values that are read at scrape time, such as replicated counters and per-receiver series.
 //!
@@ -57,10 +59,12 @@ pub mod app;
 pub mod backups;
 mod certificates;
 pub mod dispatch;
+mod grpc;
 pub mod health;
 pub mod history;
 pub mod http_input;
 pub mod ingest;
+pub mod memory;
 pub mod metrics;
 mod progress;
 pub mod requests;

@@ -8,13 +8,14 @@
 //! its response is replaced with an error. One agent can't delay the result past the deadline or
 //! affect other agents' responses.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BinaryHeap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
 use prost::{DecodeError, Message as _};
 use tiercel_alert::Text;
@@ -135,20 +136,7 @@ impl AgentRequests {
                 (name, v1::AgentResponse { id: 0, kind })
             }
         });
-        let mut responses = join_all(calls).await;
-
-        // Keep the smallest responses, so that a few large ones can't crowd out the rest.
-        responses.sort_by_cached_key(|(_, response)| response.encoded_len());
-        let mut bytes = 0;
-        for (_, response) in &mut responses {
-            bytes += response.encoded_len();
-            if bytes > TOTAL_RESPONSE_BYTES_MAX {
-                response.kind = Some(error_reply("the combined agent responses are too large"));
-            }
-        }
-        v1::AgentResponses {
-            responses: responses.into_iter().collect(),
-        }
+        collect_responses(calls.collect()).await
     }
 
     /// Queries another member's agents. Returns no responses if the member fails; cluster health
@@ -294,6 +282,32 @@ impl Drop for Registration {
             channels.remove(&self.agent);
         }
     }
+}
+
+/// Collects responses as they arrive. Over the size limit, replaces the largest ones with errors,
+/// so that a few large responses can't crowd out the rest.
+async fn collect_responses(
+    mut calls: FuturesUnordered<impl Future<Output = (String, v1::AgentResponse)>>,
+) -> v1::AgentResponses {
+    let mut responses = BTreeMap::new();
+    let mut by_size = BinaryHeap::new();
+    let mut total_bytes = 0;
+
+    while let Some((name, response)) = calls.next().await {
+        let bytes = response.encoded_len();
+        total_bytes += bytes;
+        by_size.push((bytes, name.clone()));
+        responses.insert(name, response);
+
+        if total_bytes > TOTAL_RESPONSE_BYTES_MAX
+            && let Some((bytes, largest)) = by_size.pop()
+        {
+            total_bytes -= bytes;
+            let kind = Some(error_reply("the combined agent responses are too large"));
+            responses.insert(largest, v1::AgentResponse { id: 0, kind });
+        }
+    }
+    v1::AgentResponses { responses }
 }
 
 fn build_query(

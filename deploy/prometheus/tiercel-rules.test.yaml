@@ -95,6 +95,8 @@ tests:
       - {series: 'tiercel_aggregator_backup_interval_seconds{instance="a-1"}', values: '600x90'}
       - {series: 'tiercel_aggregator_accounting_imbalance{instance="a-1"}', values: '1x90'}
       - {series: 'tiercel_aggregator_quarantined{instance="a-1"}', values: '1x90'}
+      - {series: 'tiercel_aggregator_memory_used_bytes{instance="a-1"}', values: '95x90'}
+      - {series: 'tiercel_aggregator_memory_limit_bytes{instance="a-1"}', values: '100x90'}
       - {series: 'tiercel_aggregator_notifications_oldest_pending_timestamp_seconds{instance="a-1",receiver="pager"}', values: '60x90'}
       - {series: 'tiercel_aggregator_notifications_failed_total{instance="a-1",reason="expired"}', values: '0x85 1x5'}
     promql_expr_test:
@@ -117,6 +119,7 @@ tests:
           - {labels: '{alertname="TiercelClockSkew"}', value: 1}
           - {labels: '{alertname="TiercelDiskAlmostFull"}', value: 1}
           - {labels: '{alertname="TiercelDiskFillingUp"}', value: 1}
+          - {labels: '{alertname="TiercelMemoryAlmostFull"}', value: 1}
           - {labels: '{alertname="TiercelRaftLogTooLarge"}', value: 1}
           - {labels: '{alertname="TiercelHistoryIncomplete"}', value: 1}
           - {labels: '{alertname="TiercelHistoryFull"}', value: 1}

@@ -23,6 +23,9 @@ use futures::StreamExt as _;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rustls::ClientConfig;
 use serde_json::{Value, json};
+use tiercel_proto::v1;
+use tiercel_proto::v1::forward_request::Kind;
+use tiercel_proto::v1::ingest_client::IngestClient;
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scope, Scratch, builtin_rules_dir,
     free_address, get, metric_sum, missing_kernel_support, peak_resident_mib, resident_mib, skip,
@@ -642,6 +645,43 @@ fn ingest_withstands_a_hostile_agent() {
     aggregator.attack(|victim| {
         victim.withstand_authenticated_grpc(&target, "/tiercel.v1.Ingest/Forward", 2 << 20)
     });
+}
+
+#[test]
+fn idle_agent_streams_release_their_buffers() {
+    let aggregator = Aggregator::start("idle-streams");
+    let address = aggregator.cluster.ingest_addresses()[0].to_string();
+
+    // The member ignores unsolicited rules. Its response to the batch shows that it has read them.
+    let rules = v1::Rules {
+        description: vec![0; 2_000_000].into(),
+    };
+    let batch = v1::Batch {
+        spool_id: vec![8; 16].into(),
+        generation: 1,
+        first_sequence: 1,
+        items: vec![v1::Item::default()],
+        ..v1::Batch::default()
+    };
+    let requests = [Kind::Rules(rules), Kind::Batch(batch)]
+        .map(|kind| v1::ForwardRequest { kind: Some(kind) });
+
+    let open_streams = async {
+        let mut streams = Vec::new();
+        for _ in 0..100 {
+            let channel = aggregator.agent_tls.connect(&address, Some("localhost"));
+            let mut client = IngestClient::new(channel.await.unwrap());
+            let requests =
+                futures::stream::iter(requests.clone()).chain(futures::stream::pending());
+            let mut responses = client.forward(requests).await.unwrap().into_inner();
+            while let Some(v1::forward_response::Kind::Members(_)) =
+                responses.message().await.unwrap().unwrap().kind
+            {}
+            streams.push(Box::new(responses) as ConnectionGuard);
+        }
+        streams
+    };
+    aggregator.attack_ignoring_rejections(|victim| victim.withstand("idle streams", open_streams));
 }
 
 #[test]

@@ -141,7 +141,8 @@ impl std::fmt::Debug for Api {
 /// Searches run on the blocking pool, so two threads are enough to handle requests.
 const THREADS: usize = 2;
 
-const LIMITS: Limits = Limits {
+/// The limits of each API listener.
+pub const LIMITS: Limits = Limits {
     protocol: Protocol::Http {
         cancel_on_disconnect: true,
     },

@@ -100,6 +100,8 @@ pub struct Config {
     pub backups: Option<BackupSchedule>,
     /// REST API authentication.
     pub api: ApiSettings,
+    /// In bytes.
+    pub memory_limit: Option<u64>,
     /// Warnings for the operator, supplied by whatever generated the file, such as the Helm chart.
     pub notes: Vec<String>,
     /// The full contents of the file.

@@ -31,6 +31,10 @@ pub(super) struct RawConfig {
     pub(super) backup: Option<RawBackup>,
     #[serde(default)]
     pub(super) api: RawApi,
+    /// How much memory this member plans to use, which determines its queue sizes and how many
+    /// agents it accepts. A lower cgroup limit takes precedence. Default: the cgroup limit, or 1GiB
+    /// if there is none.
+    pub(super) memory_limit: Option<Located<ByteSize>>,
     /// Messages to show as warnings in `tiercelctl cluster doctor` and the web UI. The Helm chart
     /// uses this to list values that have no effect.
     #[serde(default)]

@@ -140,6 +140,7 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
         },
         ca_key_file: raw.tls.ca_key_file,
         agent_ca: raw.agent_ca.map(|ca| agent_ca(ca, document)),
+        memory_limit: raw.memory_limit.map(|limit| memory_limit(limit, document)),
         notes: raw.notes,
         file_errors: Vec::new(),
         // Filled in by the caller.
@@ -712,6 +713,11 @@ fn inhibit_rule(raw: RawInhibitRule, document: &mut Document) -> InhibitRule {
             RESOLVE_TIMEOUT_DEFAULT,
         )),
     }
+}
+
+fn memory_limit(limit: Located<ByteSize>, document: &mut Document) -> u64 {
+    const MIN: ByteSize = ByteSize(128 << 20);
+    document.in_range(Some(limit), MIN.., MIN).0
 }
 
 fn retention(raw: RawHistory, document: &mut Document) -> Retention {

@@ -8,7 +8,7 @@ use crate::record::Key;
 
 /// The cache is cleared when it exceeds this size, which is enough for a few thousand alerts. A web
 /// UI page needs up to 600.
-const BYTES_MAX: usize = 8 << 20;
+pub(crate) const BYTES_MAX: usize = 8 << 20;
 
 /// Reads of more than this many alerts from a single block aren't cached. Such a read already
 /// spreads the cost of decompression over many alerts, and caching it would let an export evict

@@ -78,6 +78,13 @@ use record::{Row, Span};
 use segment::Segments;
 use store::{Store, StoreKind};
 
+/// The size limit for activity that is waiting to be written.
+const QUEUED_ACTIVITY_BYTES_MAX: usize = 8 << 20;
+
+/// The combined limits of the write queues and caches for alerts and activity.
+pub const MEMORY_BYTES_MAX: usize =
+    QUEUED_BYTES_MAX + QUEUED_ACTIVITY_BYTES_MAX + 2 * cache::BYTES_MAX;
+
 /// Number of blocks that a backup copies between progress reports.
 const COPY_BATCH_BLOCKS: usize = 1_000;
 
@@ -384,7 +391,7 @@ impl AlertSink for History {
     /// is skipped, leaving a gap that is later filled from other members.
     fn record_activity(&self, log_index: u64, records: Vec<Record>) {
         let queue = &self.activity.queue;
-        if !queue.exceeds(QUEUED_BYTES_MAX) {
+        if !queue.exceeds(QUEUED_ACTIVITY_BYTES_MAX) {
             queue.push(rows(log_index, records));
         } else if let Some(last) = rows(log_index, records).last() {
             queue.skip_to(last.cursor);

@@ -78,3 +78,6 @@ pub use service::{
 pub use start_error::StartError;
 pub use state_machine::snapshot::SnapshotError;
 pub use transport::probe::PeerStatus;
+
+/// The combined limits of the log's caches and the peer listener's buffers.
+pub const MEMORY_BYTES_MAX: usize = log::CACHES_BYTES_MAX + service::LIMITS.buffered_bytes_max;

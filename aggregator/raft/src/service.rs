@@ -31,7 +31,7 @@ use crate::protocol::proposal::ProposalForwarding;
 use crate::protocol::types::{Member, MemberId, Raft, Snapshot};
 use crate::protocol::wire::{IndexRequest, MESSAGE_BYTES_MAX, SnapshotHeader, decode, encode};
 
-const LIMITS: Limits = Limits {
+pub(crate) const LIMITS: Limits = Limits {
     protocol: Protocol::Grpc {
         keep_alive_interval: Duration::from_secs(5),
     },
@@ -42,7 +42,7 @@ const LIMITS: Limits = Limits {
     headers_bytes_max: 8 << 10,
     // Long enough to transfer the largest message at about 0.5 Mbit/s.
     body_timeout: Duration::from_mins(2),
-    buffered_bytes_max: 8 * MESSAGE_BYTES_MAX,
+    buffered_bytes_max: 4 * MESSAGE_BYTES_MAX,
 };
 
 /// Handles [`Cluster::read_history`] requests from peers. May block.

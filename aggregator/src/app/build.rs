@@ -28,6 +28,7 @@ use crate::agents::{self, RULE_DRIFT_GRACE};
 use crate::dispatch::archives::{self, Archives};
 use crate::http_input::{self, HttpInput};
 use crate::ingest::{self, AlertSubmitter, CustomData, MemorySpool, Parser};
+use crate::memory::{self, Budget};
 use crate::metrics::{Metrics, install_recorder};
 use crate::{backups, certificates, dispatch, health, history, retention, watchdog};
 
@@ -168,6 +169,7 @@ impl Core {
         // The recorder must exist before any component registers its metrics.
         let recorder = install_recorder(runtimes.ingest.handle())?;
 
+        let budget = Budget::for_this_process(config.memory_limit);
         let history = Arc::new(open_history(config)?);
         let cluster =
             start_cluster(settings, credentials, &history, runtimes.consensus.handle()).await?;
@@ -182,7 +184,7 @@ impl Core {
         sync::activate_current_version(&cluster, &config, is_reload).await;
 
         let parser = Parser::new(config.clone()).with_custom_data(custom_alert_data);
-        let submitter = ingest::start(cluster.clone(), parser, Some(history.clone()));
+        let submitter = ingest::start(cluster.clone(), parser, Some(history.clone()), budget);
         Ok(Self {
             recorder,
             cluster,
@@ -286,6 +288,7 @@ impl Core {
             move || uses_database,
             stop.clone(),
         );
+        memory::start(cluster.clone(), submitter.budget, stop.clone());
         watchdog::start(cluster.clone(), self.parser(), stop.clone());
         sync::start(cluster, &self.config, config, config_file, stop)
     }

@@ -48,7 +48,7 @@ const LIMITS: Limits = Limits {
     // Keep this small, because the listener allows many connections.
     headers_bytes_max: 8 << 10,
     body_timeout: Duration::from_secs(60),
-    buffered_bytes_max: 5 * body::BODY_BYTES_MAX,
+    buffered_bytes_max: crate::memory::HTTP_INPUT_BUFFERED_BYTES_MAX,
 };
 
 /// The maximum length of the `Host` header in a `/metrics` request. The value identifies the scrape

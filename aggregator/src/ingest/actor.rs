@@ -52,9 +52,10 @@ impl BatcherActor {
         proposer: Proposer,
         metrics: Arc<IngestMetrics>,
         history: Option<Arc<History>>,
+        queue_bytes: usize,
     ) -> Self {
         Self {
-            batcher: Batcher::new(),
+            batcher: Batcher::new(queue_bytes),
             proposer,
             metrics,
             history,
@@ -146,10 +147,13 @@ impl Handler<Submit> for BatcherActor {
     type Result = ();
 
     fn handle(&mut self, submit: Submit, ctx: &mut Self::Context) {
-        if let Err(handle) = self
-            .batcher
-            .add(submit.handle, submit.batches, Instant::now())
-        {
+        let Submit { handle, batches } = submit;
+        let added = if handle.forwarded {
+            self.batcher.add_forwarded(handle, batches, Instant::now())
+        } else {
+            self.batcher.add(handle, batches, Instant::now())
+        };
+        if let Err(handle) = added {
             drop(handle.sender.send(Err(ProposeError::Busy)));
         }
         self.flush(ctx);

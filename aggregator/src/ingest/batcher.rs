@@ -24,15 +24,13 @@ pub(super) const LEADER_IN_FLIGHT_MAX: usize = 4;
 /// look like a gap in an agent's sequence.
 pub(super) const FOLLOWER_IN_FLIGHT_MAX: usize = 1;
 
-/// The maximum total size of pending submissions. Past this limit, agents must keep their alerts on
-/// disk and retry later.
-const PENDING_BYTES_MAX: usize = 64 << 20;
-/// The part of [`PENDING_BYTES_MAX`] that is reserved for critical alerts.
-const CRITICAL_BYTES_MAX: usize = PENDING_BYTES_MAX / 4;
+/// The number of followers in a five-member cluster. Even a full queue accepts this many forwarded
+/// proposals, so that the leader's own agents can't shut the followers out.
+const FOLLOWERS_MAX: usize = 4;
 
 /// An item's size in the log, excluding its strings and body. Covers the fingerprint, lengths and
 /// numbers.
-const ITEM_OVERHEAD_BYTES: usize = 200;
+pub(super) const ITEM_OVERHEAD_BYTES: usize = 200;
 
 /// The size of a string's length prefix in the log.
 const LENGTH_PREFIX_BYTES: usize = 3;
@@ -50,6 +48,16 @@ pub(super) struct Batcher<T> {
 pub(super) enum Urgency {
     Critical,
     Normal,
+}
+
+impl Urgency {
+    /// Returns this queue's part of the batcher's capacity.
+    pub(super) fn part_of(self, bytes_max: usize) -> usize {
+        match self {
+            Self::Critical => bytes_max / 4,
+            Self::Normal => bytes_max / 4 * 3,
+        }
+    }
 }
 
 /// Submissions that are proposed in order.
@@ -71,6 +79,7 @@ pub(super) struct Submission<T> {
     pub(super) batches: Vec<Batch>,
     size: Size,
     enqueued_at: Instant,
+    is_forwarded: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -80,21 +89,41 @@ struct Size {
 }
 
 impl<T> Batcher<T> {
-    pub(super) fn new() -> Self {
+    /// Creates a batcher for up to `bytes_max` of pending submissions. Past this limit, agents must
+    /// keep their alerts on disk and retry later.
+    pub(super) fn new(bytes_max: usize) -> Self {
         Self {
-            critical: Queue::new(Duration::ZERO, CRITICAL_BYTES_MAX),
-            normal: Queue::new(LINGER, PENDING_BYTES_MAX - CRITICAL_BYTES_MAX),
+            critical: Queue::new(Duration::ZERO, Urgency::Critical.part_of(bytes_max)),
+            normal: Queue::new(LINGER, Urgency::Normal.part_of(bytes_max)),
         }
     }
 
     /// Adds a submission, or returns its handle if there is no room.
     pub(super) fn add(&mut self, handle: T, batches: Vec<Batch>, now: Instant) -> Result<(), T> {
-        let urgency = if batches.iter().any(is_critical) {
+        self.enqueue(Submission::new(handle, batches, now))
+    }
+
+    /// Like [`Self::add`], but for a follower's proposal, which goes ahead of local submissions. It
+    /// has already waited in the follower's queue, and all of that follower's agents are behind it.
+    pub(super) fn add_forwarded(
+        &mut self,
+        handle: T,
+        batches: Vec<Batch>,
+        now: Instant,
+    ) -> Result<(), T> {
+        self.enqueue(Submission {
+            is_forwarded: true,
+            ..Submission::new(handle, batches, now)
+        })
+    }
+
+    fn enqueue(&mut self, submission: Submission<T>) -> Result<(), T> {
+        let urgency = if submission.batches.iter().any(is_critical) {
             Urgency::Critical
         } else {
             Urgency::Normal
         };
-        self.queue(urgency).add(handle, batches, now)
+        self.queue(urgency).add(submission)
     }
 
     /// Returns the submissions for the next proposal, if one is due. `in_flight_max` applies per
@@ -144,6 +173,18 @@ impl<T> Batcher<T> {
     }
 }
 
+impl<T> Submission<T> {
+    fn new(handle: T, batches: Vec<Batch>, now: Instant) -> Self {
+        Self {
+            handle,
+            size: Size::from_batches(&batches),
+            batches,
+            enqueued_at: now,
+            is_forwarded: false,
+        }
+    }
+}
+
 impl<T> Queue<T> {
     fn new(linger: Duration, bytes_max: usize) -> Self {
         Self {
@@ -156,19 +197,20 @@ impl<T> Queue<T> {
         }
     }
 
-    fn add(&mut self, handle: T, batches: Vec<Batch>, now: Instant) -> Result<(), T> {
-        let size = Size::from_batches(&batches);
-        // Accept an oversized submission when the queue is empty, or it would never get through.
-        if !self.pending.is_empty() && self.size.bytes + size.bytes > self.bytes_max {
-            return Err(handle);
+    fn add(&mut self, submission: Submission<T>) -> Result<(), T> {
+        let (position, is_exempt) = if submission.is_forwarded {
+            let forwarded = self.pending.partition_point(|other| other.is_forwarded);
+            (forwarded, forwarded < FOLLOWERS_MAX)
+        } else {
+            // An oversized submission would never get through if an empty queue rejected it.
+            (self.pending.len(), self.pending.is_empty())
+        };
+        if !is_exempt && self.size.bytes + submission.size.bytes > self.bytes_max {
+            return Err(submission.handle);
         }
-        self.size = self.size.plus(size);
-        self.pending.push_back(Submission {
-            handle,
-            batches,
-            size,
-            enqueued_at: now,
-        });
+
+        self.size = self.size.plus(submission.size);
+        self.pending.insert(position, submission);
         Ok(())
     }
 
@@ -320,6 +362,9 @@ mod tests {
     use super::*;
     use tiercel_state::{Grouping, Inhibition, Sender, SenderKind, StoredAlert};
 
+    const PENDING_BYTES_MAX: usize = 64 << 20;
+    const CRITICAL_BYTES_MAX: usize = PENDING_BYTES_MAX / 4;
+
     fn batch(lane: Lane, items: u64) -> Vec<Batch> {
         let numbering = Numbering::Spool {
             node: "web-1".into(),
@@ -348,7 +393,7 @@ mod tests {
     #[test]
     fn single_submission_does_not_wait() {
         let now = Instant::now();
-        let mut batcher = Batcher::new();
+        let mut batcher = Batcher::new(PENDING_BYTES_MAX);
         batcher.add(1, batch(Lane::Rest, 1), now).unwrap();
         assert_eq!(handles(batcher.take(4, now)), [1]);
     }
@@ -356,7 +401,7 @@ mod tests {
     #[test]
     fn submissions_are_batched_while_a_proposal_is_in_flight() {
         let now = Instant::now();
-        let mut batcher = Batcher::new();
+        let mut batcher = Batcher::new(PENDING_BYTES_MAX);
         batcher.add(1, batch(Lane::Rest, 1), now).unwrap();
         batcher.take(4, now).unwrap();
         batcher.add(2, batch(Lane::Rest, 1), now).unwrap();
@@ -371,9 +416,26 @@ mod tests {
     }
 
     #[test]
+    fn followers_do_not_wait_behind_a_full_queue() {
+        let now = Instant::now();
+        let mut batcher = Batcher::new(4 * ITEM_OVERHEAD_BYTES);
+        batcher.add(1, batch(Lane::Rest, 3), now).unwrap();
+        assert_eq!(batcher.add(2, batch(Lane::Rest, 1), now), Err(2));
+
+        let accepted = (3..100).filter(|handle| {
+            batcher
+                .add_forwarded(*handle, batch(Lane::Rest, 1), now)
+                .is_ok()
+        });
+
+        assert_eq!(accepted.count(), FOLLOWERS_MAX);
+        assert_eq!(handles(batcher.take(4, now)), [3, 4, 5, 6, 1]);
+    }
+
+    #[test]
     fn critical_submission_jumps_queue_without_lingering() {
         let now = Instant::now();
-        let mut batcher = Batcher::new();
+        let mut batcher = Batcher::new(PENDING_BYTES_MAX);
         batcher.add(1, batch(Lane::Rest, 1), now).unwrap();
         batcher.take(4, now).unwrap();
         batcher.add(2, batch(Lane::Rest, 1), now).unwrap();
@@ -393,7 +455,7 @@ mod tests {
     #[test]
     fn pause_holds_back_all_but_critical_submissions() {
         let now = Instant::now();
-        let mut batcher = Batcher::new();
+        let mut batcher = Batcher::new(PENDING_BYTES_MAX);
         batcher.set_paused(true);
         batcher.add(1, batch(Lane::Rest, 1), now).unwrap();
         batcher.add(2, batch(Lane::Critical, 1), now).unwrap();
@@ -411,7 +473,7 @@ mod tests {
     #[test]
     fn proposals_respect_their_limits() {
         let now = Instant::now();
-        let mut batcher = Batcher::new();
+        let mut batcher = Batcher::new(PENDING_BYTES_MAX);
         for (handle, items) in [(1, 1_500), (2, 500), (3, 1), (4, 2_500), (5, 1)] {
             batcher.add(handle, batch(Lane::Rest, items), now).unwrap();
         }
@@ -427,7 +489,7 @@ mod tests {
     #[test]
     fn submission_above_the_limit_is_rejected() {
         let now = Instant::now();
-        let mut batcher = Batcher::new();
+        let mut batcher = Batcher::new(PENDING_BYTES_MAX);
         let per_submission = 20_000 * ITEM_OVERHEAD_BYTES;
         let capacity =
             u32::try_from((PENDING_BYTES_MAX - CRITICAL_BYTES_MAX) / per_submission).unwrap();

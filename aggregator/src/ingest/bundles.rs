@@ -1,7 +1,10 @@
 //! Sends rule bundles to agents and commits the results that they report.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use parking_lot::Mutex;
+use prost::Message as _;
 use tiercel_alert::Text;
 use tiercel_proto::v1;
 use tiercel_raft::Cluster;
@@ -15,6 +18,14 @@ pub(super) const CONCURRENT_CHANGES_MAX: usize = 16;
 
 /// The maximum length of a failure reason, which every member keeps in memory.
 const FAILURE_REASON_BYTES_MAX: usize = 512;
+
+/// The rate at which each of the concurrent changes sends bundles. Every bundle in transit is a
+/// separate copy, so a rollout must not get far ahead of the network.
+const SEND_BYTES_PER_SECOND: f64 = (1 << 20) as f64;
+
+/// The status in the latest heartbeat. [`BundleSync`] takes it out, so that an idle stream doesn't
+/// keep its node's labels in memory.
+pub(super) type PendingStatus = Mutex<Option<v1::BundleStatus>>;
 
 /// Sends an agent its assigned rule bundle and reports the agent's status to the cluster.
 pub(super) struct BundleSync {
@@ -36,10 +47,11 @@ struct Changes {
 impl BundleSync {
     /// Processes the bundle status from each heartbeat until the session ends. The status is `None`
     /// if the agent doesn't accept bundles.
-    pub(super) async fn run(self, mut statuses: watch::Receiver<Option<v1::BundleStatus>>) {
+    pub(super) async fn run(self, mut statuses: watch::Receiver<PendingStatus>) {
         while statuses.changed().await.is_ok() {
-            let status = statuses.borrow_and_update().clone();
-            if let Err(error) = self.sync(status.as_ref()).await {
+            let status = statuses.borrow_and_update().lock().take();
+            // Boxed so that the task is small while it waits.
+            if let Err(error) = Box::pin(self.sync(status.as_ref())).await {
                 tracing::debug!(agent = &*self.agent, %error, "failed to update agent's rule bundle, retrying");
             }
         }
@@ -78,10 +90,12 @@ impl BundleSync {
         }
 
         // Recompute the changes, since the report may have triggered a rollback.
-        match self.changes(status).for_agent {
-            Some(bundle) => self.send(v1::forward_response::Kind::UseBundle(bundle)),
-            None => Ok(()),
+        if let Some(bundle) = self.changes(status).for_agent {
+            let seconds = bundle.encoded_len() as f64 / SEND_BYTES_PER_SECOND;
+            self.send(v1::forward_response::Kind::UseBundle(bundle))?;
+            tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
         }
+        Ok(())
     }
 
     /// Compares the agent's bundle status with the cluster state and returns the updates that each

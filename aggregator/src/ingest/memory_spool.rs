@@ -23,9 +23,6 @@ use super::submit::AlertSubmitter;
 /// time, so this is also how many Falco instances can wait for a leader.
 const REQUESTS_MAX: usize = 1024;
 
-/// The maximum total size of pending alerts. Requests that would exceed it are rejected.
-const PENDING_KIB_MAX: usize = 64 << 10;
-
 /// A batch stops accepting requests at this size, and larger requests are split. A batch is
 /// therefore at most twice this size, which fits in one proposal.
 const BATCH_BYTES_MAX: usize = 256 << 10;
@@ -40,6 +37,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone)]
 pub struct MemorySpool {
     requests: mpsc::Sender<Request>,
+    /// The maximum total size of pending alerts. Requests that would exceed it are rejected.
+    capacity_kib: usize,
     /// One permit per KiB of free space.
     free_space: Arc<Semaphore>,
 }
@@ -59,6 +58,7 @@ impl MemorySpool {
     pub fn start(submitter: AlertSubmitter) -> Self {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
         let owner = format!("http_input/{}", submitter.cluster.member_id()).into();
+        let capacity_kib = submitter.budget.http_input_bytes >> 10;
         let forwarder = Forwarder {
             submitter,
             owner,
@@ -68,13 +68,14 @@ impl MemorySpool {
         tokio::spawn(forwarder.run(requests));
         Self {
             requests: sender,
-            free_space: Arc::new(Semaphore::new(PENDING_KIB_MAX)),
+            capacity_kib,
+            free_space: Arc::new(Semaphore::new(capacity_kib)),
         }
     }
 
     /// Size of the pending alerts.
     pub fn pending_bytes(&self) -> usize {
-        (PENDING_KIB_MAX - self.free_space.available_permits()) << 10
+        (self.capacity_kib - self.free_space.available_permits()) << 10
     }
 
     /// Enqueues alerts as one request and returns a channel for the result.

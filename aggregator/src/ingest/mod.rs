@@ -19,6 +19,7 @@ mod session;
 mod shared_certificates;
 mod submit;
 mod suspension;
+mod windows;
 
 pub(crate) use admission::REVOCATION_COMPONENT;
 pub use custom::CustomData;

@@ -7,6 +7,7 @@ use tiercel_state::{Admission, Batch, BatchReply, Command, Reply};
 use tokio::sync::oneshot;
 
 use super::batcher::Submission;
+use super::windows::Reservation;
 
 /// Where to send the result of a submission.
 #[derive(Debug)]
@@ -14,6 +15,8 @@ pub(super) struct ReplyHandle {
     pub(super) sender: oneshot::Sender<Result<AdmitResult, ProposeError>>,
     /// Whether another member forwarded the batches here. Batches are forwarded at most once.
     pub(super) forwarded: bool,
+    /// Held here rather than by the session, because a batch stays queued if its stream closes.
+    pub(super) _reservation: Option<Reservation>,
 }
 
 /// Proposes submissions locally or forwards them to the leader.

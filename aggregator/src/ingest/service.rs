@@ -2,29 +2,33 @@
 
 use std::io;
 use std::net::TcpListener;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::Stream;
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request as HttpRequest, State};
+use axum::response::Response as HttpResponse;
+use axum::routing::post;
 use tiercel_api::{AgentCa, IssueError, IssueTimes};
 use tiercel_history::Replica;
 use tiercel_http_server::{CloseWatcher, Limits, Protocol, Server};
 use tiercel_proto::v1;
-use tiercel_proto::v1::ingest_server::{Ingest, IngestServer};
+use tiercel_proto::v1::ingest_server::SERVICE_NAME;
 use tiercel_tls::{Credentials, PENDING_MAX, Role, ServerTls, peer};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 use tracing::info;
 
 use super::admission::Rejection;
 use super::session::Session;
 use super::submit::AlertSubmitter;
+use crate::grpc::{self, MessageReader};
 use crate::history::Peers;
+use crate::memory::Budget;
 
 /// The maximum size of a message from an agent. A batch holds up to 512 KiB plus one 256 KiB alert;
 /// the rest is headroom for skipped ranges.
@@ -33,21 +37,28 @@ const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// The maximum number of unsent responses per stream.
 const QUEUED_RESPONSES_MAX: usize = 64;
 
-const LIMITS: Limits = Limits {
-    protocol: Protocol::Grpc {
-        keep_alive_interval: Duration::from_secs(15),
-    },
-    anonymous_connections_max: PENDING_MAX,
-    // Up to 64 agents can share a certificate, and each may have a stale connection.
-    connections_per_certificate_max: 128,
-    // An agent uses one stream for alerts, and occasionally another to renew its certificate.
-    streams_max: 4,
-    headers_bytes_max: 8 << 10,
-    // Long enough to transfer a full batch at 35 kbit/s.
-    body_timeout: Duration::from_mins(2),
-    // Idle streams from 10,000 agents use a third of this. The rest is for batches in transit.
-    buffered_bytes_max: 512 << 20,
-};
+/// The maximum size of a certificate renewal request.
+const RENEWAL_BYTES_MAX: usize = 16 << 10;
+
+/// What the listener charges for an idle stream. The budget counts it as part of the connection.
+const IDLE_STREAM_BYTES: usize = 18 << 10;
+
+fn limits(budget: &Budget) -> Limits {
+    Limits {
+        protocol: Protocol::Grpc {
+            keep_alive_interval: Duration::from_secs(15),
+        },
+        anonymous_connections_max: PENDING_MAX,
+        // Up to 64 agents can share a certificate, and each may have a stale connection.
+        connections_per_certificate_max: 128,
+        // An agent uses one stream for alerts, and occasionally another to renew its certificate.
+        streams_max: 4,
+        headers_bytes_max: 8 << 10,
+        // Long enough to transfer a full batch at 35 kbit/s.
+        body_timeout: Duration::from_mins(2),
+        buffered_bytes_max: budget.agents_max * IDLE_STREAM_BYTES + budget.transit_bytes,
+    }
+}
 
 /// Serves agents on `listener` until `stop` is canceled. The task exits once every stream has
 /// received its final responses.
@@ -62,21 +73,31 @@ pub fn serve(
     agent_ca: Option<Arc<AgentCa>>,
     stop: CancellationToken,
 ) -> io::Result<JoinHandle<()>> {
-    let service = IngestServer::new(Service {
+    let budget = submitter.budget;
+    let service = Arc::new(Service {
         submitter,
         history,
         agent_ca,
         stop: stop.clone(),
-    })
-    .max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let router = Routes::new(service).into_axum_router();
+    });
+    let router = Router::new()
+        .route(&format!("/{SERVICE_NAME}/Forward"), post(forward))
+        .route(&format!("/{SERVICE_NAME}/RenewCertificate"), post(renew))
+        .fallback(async || Status::unimplemented("unknown method").into_http::<Body>())
+        .with_state(service);
 
     // Let expired certificates through the handshake so that they can be renewed. Both RPCs check
     // for expiration themselves, using `Rejection::for_peer`.
     let tls = ServerTls::new(credentials, &[Role::Agent]).allow_expired();
-    let server = Server::new("listen.ingest", LIMITS, router, credentials.rejections())
-        .with_tls(tls.grpc_config())
-        .serve(listener.into(), stop)?;
+    let server = Server::new(
+        "listen.ingest",
+        limits(&budget),
+        router,
+        credentials.rejections(),
+    )
+    .with_tls(tls.grpc_config())
+    .for_fleet(budget.agents_max)
+    .serve(listener.into(), stop)?;
     Ok(tokio::spawn(server))
 }
 
@@ -87,14 +108,28 @@ struct Service {
     stop: CancellationToken,
 }
 
-#[tonic::async_trait]
-impl Ingest for Service {
-    type ForwardStream = Pin<Box<dyn Stream<Item = Result<v1::ForwardResponse, Status>> + Send>>;
+async fn forward(State(service): State<Arc<Service>>, request: HttpRequest) -> HttpResponse {
+    let response = service.open_session(Request::from_http(request));
+    response.unwrap_or_else(Status::into_http)
+}
 
-    async fn forward(
-        &self,
-        request: Request<Streaming<v1::ForwardRequest>>,
-    ) -> Result<Response<Self::ForwardStream>, Status> {
+async fn renew(State(service): State<Arc<Service>>, request: HttpRequest) -> HttpResponse {
+    let (head, body) = request.into_parts();
+    let renewal = async {
+        let received = MessageReader::new(body, RENEWAL_BYTES_MAX).next().await?;
+        let received = received.ok_or_else(|| Status::invalid_argument("request is empty"))?;
+        let request = Request::from_http(HttpRequest::from_parts(head, received.message));
+        service.renew_certificate(request).await
+    };
+
+    match renewal.await {
+        Ok(response) => grpc::respond(tokio_stream::once(Ok(response.into_inner()))),
+        Err(status) => status.into_http(),
+    }
+}
+
+impl Service {
+    fn open_session(&self, request: Request<Body>) -> Result<HttpResponse, Status> {
         // Agents are identified by their certificate, never by a name in a message.
         let agent = peer(&request)?.clone();
         let ca = self.agent_ca.as_deref();
@@ -105,8 +140,9 @@ impl Ingest for Service {
         let close_watcher = request.extensions().get::<CloseWatcher>().cloned();
         let (sender, responses) = mpsc::channel(QUEUED_RESPONSES_MAX);
         let session = Session::new(self.submitter.clone(), self.history.clone(), agent, sender);
-        tokio::spawn(session.run(request.into_inner(), close_watcher, self.stop.clone()));
-        Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
+        let requests = MessageReader::new(request.into_inner(), MESSAGE_BYTES_MAX);
+        tokio::spawn(session.run(requests, close_watcher, self.stop.clone()));
+        Ok(grpc::respond(ReceiverStream::new(responses)))
     }
 
     async fn renew_certificate(

@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesOrdered, StreamExt as _};
+use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_history::{Lookup, Replica};
 use tiercel_http_server::CloseWatcher;
-use tiercel_proto::envelope::{Generation, Sequence, SpoolId};
+use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::error::Chain;
-use tiercel_proto::v1;
+use tiercel_proto::{SendWindow, v1};
 use tiercel_raft::{AdmitResult, ProposeError};
 use tiercel_state::{AgentReport, BatchReply, HeartbeatReport, Presence, State};
 use tiercel_tls::Peer;
@@ -20,13 +21,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, Streaming};
+use tonic::Status;
 use tracing::{debug, info, trace, warn};
 
 use super::admission::{Rejection, is_revoked};
-use super::bundles::BundleSync;
+use super::bundles::{BundleSync, PendingStatus};
 use super::submit::AlertSubmitter;
 use super::{EarlierBatch, activity, heartbeats, rules, suspension};
+use crate::grpc::{MessageReader, Received};
 use crate::history::Peers;
 use crate::requests::Registration;
 
@@ -41,6 +43,13 @@ const BUSY_RETRY_DELAY: Duration = Duration::from_millis(200);
 const UNKNOWN_OUTCOME_RETRY_DELAY: Duration = Duration::from_millis(100);
 const FULL_RETRY_DELAY: Duration = Duration::from_secs(30);
 const NO_DELAY: Duration = Duration::ZERO;
+
+/// The retry delay for non-critical batches grows with the number of agents to stay below this
+/// rate, so that a large fleet's retries don't take the CPU time that an election needs.
+const RETRIES_PER_SECOND_MAX: u64 = 2_500;
+
+/// The maximum size of a `Hello`, which is kept for the life of the stream.
+const HELLO_BYTES_MAX: usize = 4 << 10;
 
 /// How long an agent can go without reading responses before its stream is closed. The timeout is
 /// needed because revocations aren't checked while a send is blocked.
@@ -58,7 +67,6 @@ const UNCONFIRMED: &str = "cannot verify alerts from an earlier run because the 
      too slow; they may be stored twice";
 
 type Response = Result<v1::ForwardResponse, Status>;
-type Requests = Streaming<v1::ForwardRequest>;
 
 /// One connected agent.
 pub(super) struct Session {
@@ -81,7 +89,7 @@ pub(super) struct Session {
     last_heartbeat_at: Option<Instant>,
     rules_requested: bool,
     /// Passes the latest bundle status to [`BundleSync`].
-    bundle_status: watch::Sender<Option<v1::BundleStatus>>,
+    bundle_status: watch::Sender<PendingStatus>,
     /// The most recent task spawned by `sync_suspension`.
     suspension_task: Option<JoinHandle<()>>,
 }
@@ -125,7 +133,7 @@ impl Session {
     /// batches before returning.
     pub(super) async fn run(
         mut self,
-        requests: Requests,
+        requests: MessageReader,
         connection: Option<CloseWatcher>,
         stop: CancellationToken,
     ) {
@@ -200,7 +208,7 @@ impl Session {
     /// Handles the agent's requests until the stream closes or the agent is revoked.
     async fn serve(
         &mut self,
-        mut requests: Requests,
+        mut requests: MessageReader,
         stop: CancellationToken,
     ) -> Result<(), Status> {
         // After the last request, keep going until every batch has a response.
@@ -239,12 +247,12 @@ impl Session {
                 Ok(()) = membership.changed() => self.send_members(),
                 request = requests.next(), if !ended && self.in_flight.len() < IN_FLIGHT_BATCHES_MAX => {
                     match request {
-                        Some(Ok(request)) => self.handle(request)?,
-                        Some(Err(status)) => {
+                        Ok(Some(request)) => self.handle(request)?,
+                        Err(status) => {
                             debug!(agent = &*self.agent, error = %Chain(&status), "connection to agent failed");
                             ended = true;
                         }
-                        None => ended = true,
+                        Ok(None) => ended = true,
                     }
                 }
             }
@@ -252,10 +260,13 @@ impl Session {
         Ok(())
     }
 
-    fn handle(&mut self, request: v1::ForwardRequest) -> Result<(), Status> {
-        match request.kind {
+    fn handle(&mut self, request: Received<v1::ForwardRequest>) -> Result<(), Status> {
+        match request.message.kind {
+            Some(v1::forward_request::Kind::Hello(_)) if request.bytes > HELLO_BYTES_MAX => {
+                Err(Status::invalid_argument("hello message is too large"))
+            }
             Some(v1::forward_request::Kind::Hello(hello)) => self.handle_hello(hello),
-            Some(v1::forward_request::Kind::Batch(batch)) => self.submit(batch),
+            Some(v1::forward_request::Kind::Batch(batch)) => self.submit(batch, request.bytes),
             Some(v1::forward_request::Kind::Heartbeat(heartbeat)) => {
                 self.handle_heartbeat(heartbeat)
             }
@@ -322,7 +333,8 @@ impl Session {
         self.send_members();
         self.request_rules();
         self.sync_suspension(heartbeat.is_response_suspended);
-        self.bundle_status.send_replace(heartbeat.bundle);
+        self.bundle_status
+            .send_replace(Mutex::new(heartbeat.bundle));
 
         if self.submitter.heartbeats().is_cut_off(Instant::now()) {
             return Err(Status::unavailable(
@@ -416,17 +428,26 @@ impl Session {
         Ok(())
     }
 
-    fn submit(&mut self, batch: v1::Batch) -> Result<(), Status> {
+    fn submit(&mut self, batch: v1::Batch, bytes: usize) -> Result<(), Status> {
         let address = LaneAddress {
             spool_id: batch.spool_id.clone(),
             generation: batch.generation,
             lane: batch.lane,
         };
+        let Some(reservation) = self.submitter.windows.reserve(&self.agent, &batch, bytes) else {
+            let outcome = address.batch_outcome(&self.agent, Err(ProposeError::Busy), None);
+            let response = finish_batch(&self.submitter, outcome, 0);
+            self.in_flight
+                .push_back(std::future::ready(response).boxed());
+            return Ok(());
+        };
+        let lane_bytes = reservation.lane_bytes;
+
         let final_sequence = batch.final_sequence;
         let batch = self.submitter.parser.parse_batch(&self.agent, batch)?;
         let earlier = EarlierBatch::new(&batch, final_sequence)
             .map(|earlier| (earlier, self.history.clone()));
-        let admitted = self.submitter.submit(vec![batch], false);
+        let admitted = self.submitter.submit_reserved(batch, reservation);
 
         let submitter = self.submitter.clone();
         let agent = self.agent.clone();
@@ -437,14 +458,13 @@ impl Session {
                 if let Some((batch, history)) = earlier {
                     let cluster = &submitter.cluster;
                     let acquire_lock = submitter.verification_locks.acquire(&agent);
-                    lookup = batch
-                        .verify(&mut result, cluster, history, acquire_lock)
-                        .await;
+                    // Boxed so that the other batches don't pay for this large future.
+                    lookup =
+                        Box::pin(batch.verify(&mut result, cluster, history, acquire_lock)).await;
                 }
 
                 let outcome = address.batch_outcome(&agent, result, lookup);
-                record_metrics(&submitter, &outcome);
-                outcome.response
+                finish_batch(&submitter, outcome, lane_bytes)
             }
             .boxed(),
         );
@@ -458,6 +478,27 @@ struct BatchOutcome {
     busy: bool,
     outcome_unknown: bool,
     unconfirmed: bool,
+}
+
+/// Counts a batch's outcome, and adapts its response to this member's current load. `lane_bytes` is
+/// how much the lane had in flight.
+fn finish_batch(
+    submitter: &AlertSubmitter,
+    outcome: BatchOutcome,
+    lane_bytes: usize,
+) -> v1::ForwardResponse {
+    record_metrics(submitter, &outcome);
+
+    let mut response = outcome.response;
+    if let Some(v1::forward_response::Kind::Ack(ack)) = &mut response.kind {
+        ack.window_bytes = submitter.windows.grant(ack.lane, lane_bytes).bytes();
+    } else if let Some(v1::forward_response::Kind::Retry(retry)) = &mut response.kind
+        && retry.lane != Lane::Critical.number()
+    {
+        let agents = submitter.cluster.connected_agents().load(Ordering::Relaxed);
+        retry.delay_millis += agents * 1_000 / RETRIES_PER_SECOND_MAX;
+    }
+    response
 }
 
 fn record_metrics(submitter: &AlertSubmitter, outcome: &BatchOutcome) {
@@ -548,6 +589,7 @@ impl LaneAddress {
             sequence: through.0,
             log_index: admitted.log_index,
             unverified_time_unix_nanos,
+            window_bytes: SendWindow::INITIAL.bytes(),
         })
     }
 

@@ -19,7 +19,9 @@ use super::metrics::IngestMetrics;
 use super::parse::Parser;
 use super::proposer::{Proposer, ReplyHandle};
 use super::rules::RuleRequests;
+use super::windows::{Reservation, Windows};
 use super::{activity, bundles};
+use crate::memory::Budget;
 use crate::requests::AgentRequests;
 
 /// Submits alerts to the cluster. Clones share the same batcher.
@@ -27,6 +29,8 @@ use crate::requests::AgentRequests;
 pub struct AlertSubmitter {
     batcher: Addr<BatcherActor>,
     pub(super) cluster: Cluster,
+    pub(crate) budget: Budget,
+    pub(super) windows: Windows,
     pub(super) parser: Arc<Parser>,
     pub(super) metrics: Arc<IngestMetrics>,
     heartbeats: Arc<HeartbeatBuffer>,
@@ -40,8 +44,13 @@ pub struct AlertSubmitter {
 
 /// Starts the batcher on a dedicated thread. While `history` is congested, the leader proposes only
 /// critical alerts.
-pub fn start(cluster: Cluster, parser: Parser, history: Option<Arc<History>>) -> AlertSubmitter {
-    start_in(&Arbiter::new().handle(), cluster, parser, history)
+pub fn start(
+    cluster: Cluster,
+    parser: Parser,
+    history: Option<Arc<History>>,
+    budget: Budget,
+) -> AlertSubmitter {
+    start_in(&Arbiter::new().handle(), cluster, parser, history, budget)
 }
 
 /// Like [`start`], but runs the batcher on the given actix arbiter.
@@ -50,6 +59,7 @@ pub fn start_in(
     cluster: Cluster,
     parser: Parser,
     history: Option<Arc<History>>,
+    budget: Budget,
 ) -> AlertSubmitter {
     let metrics = Arc::new(IngestMetrics::register());
     let heartbeats = Arc::new(HeartbeatBuffer::new(Instant::now()));
@@ -59,13 +69,15 @@ pub fn start_in(
         cluster: cluster.clone(),
         config,
     };
-    let actor = BatcherActor::new(proposer, metrics.clone(), history);
+    let actor = BatcherActor::new(proposer, metrics.clone(), history, budget.queue_bytes);
     let batcher = BatcherActor::start_in_arbiter(arbiter, |_| actor);
 
     AlertSubmitter {
         batcher,
         agent_requests: AgentRequests::new(cluster.clone()),
         cluster,
+        budget,
+        windows: Windows::new(budget.queue_bytes),
         parser: Arc::new(parser),
         metrics,
         heartbeats,
@@ -141,11 +153,33 @@ impl AlertSubmitter {
         batches: Vec<Batch>,
         forwarded: bool,
     ) -> impl Future<Output = Result<AdmitResult, ProposeError>> + Send + use<> {
+        self.enqueue(batches, forwarded, None)
+    }
+
+    /// Like [`Self::submit`], but for an agent's batch.
+    pub(super) fn submit_reserved(
+        &self,
+        batch: Batch,
+        reservation: Reservation,
+    ) -> impl Future<Output = Result<AdmitResult, ProposeError>> + Send + use<> {
+        self.enqueue(vec![batch], false, Some(reservation))
+    }
+
+    fn enqueue(
+        &self,
+        batches: Vec<Batch>,
+        forwarded: bool,
+        reservation: Option<Reservation>,
+    ) -> impl Future<Output = Result<AdmitResult, ProposeError>> + Send + use<> {
         self.metrics.batches.increment(batches.len() as u64);
         let (sender, receiver) = oneshot::channel();
         let submit = Submit {
             batches,
-            handle: ReplyHandle { sender, forwarded },
+            handle: ReplyHandle {
+                sender,
+                forwarded,
+                _reservation: reservation,
+            },
         };
         let sent = self.batcher.try_send(submit).map_err(|error| match error {
             actix::prelude::SendError::Full(_) => ProposeError::Busy,

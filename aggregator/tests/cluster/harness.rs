@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use tiercel_aggregator::agents;
 use tiercel_aggregator::dispatch::{self, Dispatch, archives};
 use tiercel_aggregator::ingest::{self, AlertSubmitter, Parser};
+use tiercel_aggregator::memory::Budget;
 use tiercel_aggregator_config::{Config, CurrentConfig, SharedConfig, sync};
 use tiercel_api::AgentCa;
 use tiercel_certs::{Ca, DEFAULT_TRUST_DOMAIN, KeyPairFiles, Names, Request, Validity};
@@ -232,7 +233,12 @@ impl Harness {
 
         // Serve peers and agents. The ingest service isn't given the history, so it never defers
         // alerts when the history lags.
-        let submitter = ingest::start(cluster.clone(), Parser::new(current.clone()), None);
+        let submitter = ingest::start(
+            cluster.clone(),
+            Parser::new(current.clone()),
+            None,
+            Budget::default(),
+        );
         let stop = CancellationToken::new();
         {
             let _entered = runtime.enter();

@@ -10,6 +10,7 @@ use rand::Rng as _;
 use tempfile::TempDir;
 use tiercel_aggregator::dispatch::archives;
 use tiercel_aggregator::ingest::{self, AlertSubmitter, Parser};
+use tiercel_aggregator::memory::Budget;
 use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
 use tiercel_notify::{DeliveryGuarantee, Receivers};
 use tiercel_raft::testing::openraft::ServerState;
@@ -189,6 +190,7 @@ impl SimulatedMember {
             cluster.clone(),
             Parser::new(config.clone()),
             None,
+            Budget::default(),
         );
         self.submitters.push(submitter.clone());
         let host = Host {

@@ -155,6 +155,15 @@ groups:
           action: Free up disk space or reduce history.retention_size.
           runbook_url: docs/reference/alerts.md#tierceldiskfillingup
 
+      - alert: TiercelMemoryAlmostFull
+        expr: tiercel_aggregator_memory_used_bytes / tiercel_aggregator_memory_limit_bytes > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The aggregator on {{ $labels.instance }} is using more than 90% of its memory limit.
+          action: Raise memory_limit or the container's memory limit.
+          runbook_url: docs/reference/alerts.md#tiercelmemoryalmostfull
+
       - alert: TiercelRaftLogTooLarge
         expr: tiercel_aggregator_raft_log_size_bytes > 2 * 1024 * 1024 * 1024
         for: 15m

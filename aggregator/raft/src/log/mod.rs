@@ -22,3 +22,6 @@ pub(crate) use write_marker::marker_path;
 pub use write_stats::WRITE_BUCKETS_SECONDS;
 pub(crate) use write_stats::WriteStats;
 pub use writer::Writer;
+
+/// The combined limits of the database cache and the cache of recent entries.
+pub(crate) const CACHES_BYTES_MAX: usize = tables::CACHE_BYTES + tail::CACHED_BYTES_MAX;

@@ -42,7 +42,7 @@ const CHECKSUM_BYTES: usize = 4;
 
 /// Page cache size. Recent entries are already in memory, so entries are mostly read from the file
 /// after a restart and for peers that lag far behind.
-const CACHE_BYTES: usize = 16 << 20;
+pub(super) const CACHE_BYTES: usize = 16 << 20;
 
 /// The open log file.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use crate::protocol::types::{Entry, LogId};
 /// Maximum size of the cache. The cache serves peers that are nearly caught up. Entries that aren't
 /// durable yet are never evicted, so they can exceed this limit. The `ingest` settings bound their
 /// size instead.
-const CACHED_BYTES_MAX: usize = 16 << 20;
+pub(super) const CACHED_BYTES_MAX: usize = 16 << 20;
 
 /// Limits for one purge step. Purging blocks openraft and delays acks, and purging everything in
 /// one step takes about 250ms.
