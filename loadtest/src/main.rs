@@ -21,7 +21,7 @@ enum Command {
     /// production.
     Attacks(attacks::AttacksArguments),
     /// Measure the throughput, failover and memory usage of a local three-member cluster, and
-    /// compare it with Alertmanager. Takes about five minutes; `make bench-cluster` runs an
+    /// compare it with Alertmanager. Takes about ten minutes; `make bench-cluster` runs an
     /// optimized build.
     Bench(bench::BenchArguments),
     /// Inject faults into a three-member cluster, then check for lost alerts, phantom alerts and

@@ -25,7 +25,7 @@ pub(super) struct FloodProfile {
 const NEW_FINDINGS: FloodProfile = FloodProfile {
     mix: Mix::NewFindings,
     description: "all-new findings",
-    alerts_max: 600_000,
+    alerts_max: 450_000,
 };
 
 const DAY: FloodProfile = FloodProfile {

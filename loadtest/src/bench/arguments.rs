@@ -17,12 +17,17 @@ pub struct BenchArguments {
     /// alerts, in seconds.
     #[arg(long, default_value_t = 15)]
     pub seconds: u64,
-    /// Number of connected agents in the `agents` benchmark.
+    /// Number of agents in the `agents` and `reconnect` benchmarks. The `buffers` benchmark uses at
+    /// most 2,000.
     #[arg(long, default_value_t = 10_000)]
     pub agents: u64,
-    /// Number of findings in the `findings` benchmark. The agents' quotas allow about 700,000 in
+    /// Make the agents in the `reconnect` benchmark ignore their send windows, as compromised
+    /// agents could.
+    #[arg(long)]
+    pub ignore_windows: bool,
+    /// Number of findings in the `findings` benchmark. The agents' quotas allow about 525,000 in
     /// total.
-    #[arg(long, default_value_t = 600_000)]
+    #[arg(long, default_value_t = 450_000)]
     pub findings: u64,
     /// Duration of the outage in the `archive` benchmark, in seconds.
     #[arg(long, default_value_t = 120)]
@@ -73,4 +78,9 @@ pub enum Benchmark {
     Storm,
     /// Lost and duplicate notifications when a route is changed under load.
     Routes,
+    /// Memory usage of one member as its agents each send a full batch and then go idle.
+    Buffers,
+    /// Peak memory usage, drain time and critical alert delay when all agents reconnect with a
+    /// backlog and the leader is killed.
+    Reconnect,
 }

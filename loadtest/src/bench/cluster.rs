@@ -6,15 +6,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use serde_json::json;
+use tiercel_proto::Lane;
 use tiercel_tests::harness::{
     Cluster, ClusterSetup, Host, Pki, WebhookReceiver, cpu_time_ns, metric_sum, peak_resident_mib,
     resident_mib, watch_for,
 };
 
 use super::arguments::{BenchArguments, Benchmark};
-use super::fleet;
+use super::fleet::Fleet;
 use super::load::{self, Content, Load, LoadLimits, LoadStats, STEADY_SENDERS, Senders};
 use super::report::{Report, Target, milliseconds, quantile};
+use super::uplink::Workload;
 use crate::recorded::Mix;
 use crate::storm::AckWait;
 
@@ -128,6 +130,8 @@ impl<'a> Testbed<'a> {
             rate_per_minute: 60,
         };
         let mut settings = json!({
+            // Lets one member accept all agents.
+            "memory_limit": "2GiB",
             // Keeps all findings for the whole run.
             "dedup": { "window": "1h" },
             // Prevents alerts about agents that go offline.
@@ -360,11 +364,13 @@ impl<'a> Testbed<'a> {
     fn measure_connected_agents(&self, agents: u64) -> anyhow::Result<()> {
         self.wait_ready()?;
         let before = resident_mib(self.pid(0))?;
-        let fleet = fleet::connect(
-            self.directory,
-            agents,
-            &self.cluster.ingest_addresses()[0].to_string(),
-        )?;
+        let workload = Workload {
+            members: vec![self.cluster.ingest_addresses()[0]],
+            lane: Lane::Important,
+            alerts: Vec::new(),
+            ignores_window: false,
+        };
+        let fleet = Fleet::start(self.directory, "fleet", agents, workload, 0)?;
         let connected = || {
             let metrics = self.cluster.metrics(0).ok()?;
             (metric_sum(&metrics, "tiercel_aggregator_ingest_streams") >= agents).then_some(())
@@ -380,7 +386,7 @@ impl<'a> Testbed<'a> {
         );
         self.report.print_result(
             "agents connected, including TLS handshake",
-            fleet.connections_per_second(),
+            agents as f64 / fleet.elapsed().as_secs_f64(),
             "/s",
             Target::None,
         );

@@ -42,7 +42,7 @@ pub(super) const STEADY_SENDERS: Senders = Senders {
     content: Content::Recorded(Mix::NewFindings),
 };
 
-/// Number of agents in an unthrottled load. With this many agents, the cluster can store 600,000
+/// Number of agents in an unthrottled load. With this many agents, the cluster can store 450,000
 /// findings without any agent exceeding its quota.
 pub(super) const FLOOD_AGENTS: usize = 12;
 

@@ -1,13 +1,15 @@
 //! Benchmarks for a three-member cluster, and for Alertmanager under the same load.
 //!
 //! The report flags missed targets and includes the disk's fsync latency. A missed performance
-//! target doesn't fail the command, but a lost or duplicated alert does.
+//! target doesn't fail the command, but a lost or duplicated alert does, and so does a member that
+//! exceeds its memory limit.
 
 mod accept;
 mod alertmanager;
 mod archive;
 mod archive_servers;
 mod arguments;
+mod backlog;
 mod cluster;
 mod disk;
 mod faults;
@@ -17,6 +19,7 @@ mod outage;
 mod report;
 mod routes;
 mod storm;
+mod uplink;
 
 use std::path::Path;
 use std::time::Duration;
@@ -45,7 +48,7 @@ pub fn run(arguments: &BenchArguments) -> anyhow::Result<()> {
     cluster::measure(&scratch.join("cluster"), arguments, &is_selected, &report)?;
 
     let outage = Duration::from_secs(arguments.outage);
-    let others: [(Benchmark, &BenchmarkFn<'_>); 7] = [
+    let others: [(Benchmark, &BenchmarkFn<'_>); 9] = [
         (Benchmark::Accept, &|directory, report| {
             accept::measure(directory, arguments, report)
         }),
@@ -62,6 +65,12 @@ pub fn run(arguments: &BenchArguments) -> anyhow::Result<()> {
         }),
         (Benchmark::Routes, &|directory, report| {
             routes::measure(directory, arguments.rate / 2, report)
+        }),
+        (Benchmark::Buffers, &|directory, report| {
+            backlog::measure_buffers(directory, arguments, report)
+        }),
+        (Benchmark::Reconnect, &|directory, report| {
+            backlog::measure_reconnect(directory, arguments, report)
         }),
     ];
     for (benchmark, measure) in others

@@ -20,6 +20,8 @@ pub(super) struct Report<'a> {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Target {
     AtMost(f64),
+    /// Like `AtMost`, but a higher value fails the command.
+    Limit(f64),
     /// A correctness requirement, such as zero lost alerts. Any other value fails the command.
     Exactly(f64),
     None,
@@ -48,12 +50,14 @@ impl<'a> Report<'a> {
     /// Prints one table row.
     pub(super) fn print_result(&self, label: &str, value: f64, unit: &str, target: Target) {
         let (target_text, is_met) = match target {
-            Target::AtMost(limit) => (format!("<= {}", format_number(limit)), value <= limit),
+            Target::AtMost(limit) | Target::Limit(limit) => {
+                (format!("<= {}", format_number(limit)), value <= limit)
+            }
             Target::Exactly(expected) => (format_number(expected), value == expected),
             Target::None => (String::new(), true),
         };
 
-        if !is_met && matches!(target, Target::Exactly(_)) {
+        if !is_met && matches!(target, Target::Exactly(_) | Target::Limit(_)) {
             self.failures.set(self.failures.get() + 1);
         }
 

@@ -10,32 +10,34 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
-/// Holds either a `Hello` or a batch.
+/// Holds a `Hello`, a batch or a heartbeat.
 #[derive(prost::Message)]
-pub(super) struct EncodedRequest {
+pub(crate) struct EncodedRequest {
     #[prost(message, optional, tag = "1")]
-    pub(super) hello: Option<v1::Hello>,
+    pub(crate) hello: Option<v1::Hello>,
     #[prost(message, optional, tag = "2")]
-    pub(super) batch: Option<EncodedBatch>,
+    pub(crate) batch: Option<EncodedBatch>,
+    #[prost(message, optional, boxed, tag = "3")]
+    pub(crate) heartbeat: Option<Box<v1::Heartbeat>>,
 }
 
 #[derive(prost::Message)]
-pub(super) struct EncodedBatch {
+pub(crate) struct EncodedBatch {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) spool_id: Vec<u8>,
+    pub(crate) spool_id: Vec<u8>,
     #[prost(uint32, tag = "2")]
-    pub(super) generation: u32,
+    pub(crate) generation: u32,
     #[prost(uint32, tag = "3")]
-    pub(super) lane: u32,
+    pub(crate) lane: u32,
     #[prost(uint64, tag = "4")]
-    pub(super) first_sequence: u64,
+    pub(crate) first_sequence: u64,
     /// Encoded `Item` messages.
     #[prost(bytes = "bytes", repeated, tag = "5")]
-    pub(super) items: Vec<prost::bytes::Bytes>,
+    pub(crate) items: Vec<prost::bytes::Bytes>,
 }
 
 /// Calls `Ingest.Forward` and returns the response stream.
-pub(super) async fn forward(
+pub(crate) async fn forward(
     channel: Channel,
     requests: mpsc::Receiver<EncodedRequest>,
 ) -> anyhow::Result<Streaming<v1::ForwardResponse>> {

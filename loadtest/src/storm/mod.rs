@@ -15,9 +15,11 @@ use anyhow::Context;
 use tiercel_proto::envelope::SpoolId;
 use tiercel_tls::{Credentials, Role, TlsFiles};
 
+pub(crate) use encoded::{EncodedBatch, EncodedRequest, forward};
 pub use send_window::{Counters, SendWindow};
 pub use sender::{AckWait, Storm};
 pub use traffic::Traffic;
+pub(crate) use traffic::encode_item;
 
 /// Arguments for `tiercel-loadtest storm`.
 #[derive(Debug, Clone, clap::Args)]

@@ -289,8 +289,8 @@ impl Storm {
             items: self.alerts.items(sequences),
         };
         EncodedRequest {
-            hello: None,
             batch: Some(batch),
+            ..EncodedRequest::default()
         }
     }
 
@@ -412,7 +412,7 @@ impl Storm {
         };
         EncodedRequest {
             hello: Some(hello),
-            batch: None,
+            ..EncodedRequest::default()
         }
     }
 }

@@ -88,7 +88,7 @@ impl Alerts {
     }
 }
 
-fn encode_item(alert: v1::Alert) -> Vec<u8> {
+pub(crate) fn encode_item(alert: v1::Alert) -> Vec<u8> {
     let kind = Some(v1::item::Kind::Alert(alert));
     v1::Item { kind }.encode_to_vec()
 }
