@@ -1,6 +1,5 @@
 //! An installation's certificate authority (CA).
 
-use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -175,9 +174,11 @@ impl Ca {
         }
 
         let certificate_pem =
-            fs::read_to_string(&files.certificate).map_err(|source| CertsError::Read {
-                path: files.certificate.clone(),
-                source,
+            tiercel_disk::read_to_string(&files.certificate).map_err(|source| {
+                CertsError::Read {
+                    path: files.certificate.clone(),
+                    source,
+                }
             })?;
 
         // During a CA rotation, the file contains both the old and the new root certificate. Keep

@@ -1,8 +1,8 @@
 //! Certificate and key files. Keys are readable only by their owner.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt, PermissionsExt as _, fchown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use tiercel_disk::{AtomicFile, Durability, TEMPORARY_EXTENSION, create_private_directory};
@@ -64,12 +64,7 @@ pub(crate) fn create(
 }
 
 fn create_file(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
-    let mut file = match OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(mode)
-        .open(path)
-    {
+    let mut file = match tiercel_disk::create_new(path, mode) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             return Err(CertsError::Exists {
@@ -105,7 +100,7 @@ pub(crate) fn replace(
         return replace_file(&key, &format!("{key_pem}{certificate_pem}"), KEY_MODE);
     }
 
-    let old = fs::read_to_string(&certificate).unwrap_or_default();
+    let old = tiercel_disk::read_to_string(&certificate).unwrap_or_default();
     replace_file(
         &certificate,
         &format!("{certificate_pem}{old}"),
@@ -116,7 +111,7 @@ pub(crate) fn replace(
     // Keep only the certificate that matches the key on disk. The new key may be in place even
     // after an error, if the rename succeeded but the sync failed.
     let has_new_key =
-        key_result.is_ok() || fs::read_to_string(&key).is_ok_and(|text| text == key_pem);
+        key_result.is_ok() || tiercel_disk::read_to_string(&key).is_ok_and(|text| text == key_pem);
     let matching = if has_new_key { certificate_pem } else { &old };
     let cleanup_result = replace_file(&certificate, matching, CERTIFICATE_MODE);
     key_result.and(cleanup_result)
@@ -133,19 +128,7 @@ pub fn replace_ca_file(path: &Path, ca_pem: &str) -> Result<(), CertsError> {
 /// Returns the absolute path with symlinks resolved, so that a symlink isn't replaced by a regular
 /// file.
 fn resolve(path: &Path) -> Result<PathBuf, CertsError> {
-    let absolute = std::path::absolute(path).map_err(|source| write_error(path, source))?;
-    if let Ok(resolved) = absolute.canonicalize() {
-        return Ok(resolved);
-    }
-
-    // The file may not exist yet, but its parent path can still contain symlinks.
-    let directory = absolute
-        .parent()
-        .and_then(|parent| parent.canonicalize().ok());
-    match (directory, absolute.file_name()) {
-        (Some(directory), Some(name)) => Ok(directory.join(name)),
-        _ => Ok(absolute),
-    }
+    tiercel_disk::resolve(path).map_err(|source| write_error(path, source))
 }
 
 /// Replaces a file atomically. The owner and mode are preserved so that a service can still read
@@ -163,8 +146,11 @@ fn replace_file(path: &Path, text: &str, default_mode: u32) -> Result<(), CertsE
 }
 
 fn copy_owner_and_mode(file: &File, from: &Path, default_mode: u32) -> io::Result<()> {
-    let Ok(old) = fs::metadata(from) else {
-        return file.set_permissions(Permissions::from_mode(default_mode));
+    let old = match tiercel_disk::open(from) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return file.set_permissions(Permissions::from_mode(default_mode));
+        }
+        result => result?.metadata()?,
     };
 
     let new = file.metadata()?;

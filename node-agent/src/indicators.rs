@@ -257,7 +257,7 @@ fn files_at(path: &Path) -> io::Result<Vec<(PathBuf, FileVersion)>> {
 /// returned message.
 fn read_list(path: &Path) -> anyhow::Result<(IndicatorList, Option<String>)> {
     let read_error = || format!("failed to read {}", path.display());
-    let mut reader = BufReader::new(File::open(path).with_context(read_error)?);
+    let mut reader = BufReader::new(tiercel_disk::open(path).with_context(read_error)?);
     let mut builder = IndicatorListBuilder::default();
     let mut first_error = None;
     let mut invalid_lines = 0_u64;

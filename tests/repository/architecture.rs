@@ -336,10 +336,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("libs/disk", ""),
     ("libs/health", ""),
     ("libs/read-buffer", ""),
-    ("libs/tls", ""),
-    ("libs/http-client", "tls"),
-    ("libs/http-server", "tls"),
-    ("libs/oci", "http-client tls"),
+    ("libs/tls", "disk"),
+    ("libs/http-client", "disk tls"),
+    ("libs/http-server", "disk tls"),
+    ("libs/oci", "disk http-client tls"),
     ("proto", "alert"),
     ("proto/rest", ""),
     ("detection", "alert config"),
@@ -359,7 +359,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ),
     (
         "node-agent/enrich",
-        "agent-capture agent-host alert config detection ebpf health http-client tls",
+        "agent-capture agent-host alert config detection disk ebpf health http-client tls",
     ),
     (
         "node-agent/uplink",
@@ -376,11 +376,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("node-agent/scap", "alert config detection read-buffer"),
     (
         "aggregator/state",
-        "alert config detection health proto tls",
+        "alert config detection disk health proto tls",
     ),
     (
         "aggregator/notify",
-        "alert config detection health http-client proto state tls",
+        "alert config detection disk health http-client proto state tls",
     ),
     (
         "aggregator/raft",

@@ -443,7 +443,7 @@ fn warn_if_expiring(credentials: &Credentials) {
 }
 
 fn read_token(path: &Path) -> anyhow::Result<String> {
-    let text = fs::read_to_string(path)
+    let text = tiercel_disk::read_to_string(path)
         .with_context(|| format!("failed to read token file {}", path.display()))?;
     let token = text.trim();
     if token.is_empty() || token.contains(char::is_whitespace) {

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::converter::Converter;
 use super::options::{discard_receiver, merge, remove};
+use super::secrets::write_private;
 use super::section::text;
 use crate::output::yaml;
 
@@ -115,8 +116,7 @@ impl Checker<'_> {
     fn validation_error(&self, part: Value) -> anyhow::Result<Option<String>> {
         let mut config = self.base.clone();
         merge(&mut config, part);
-        std::fs::write(self.file, yaml(&config)?)
-            .with_context(|| format!("failed to write {}", self.file.display()))?;
+        write_private(self.file, &yaml(&config)?)?;
 
         let output = Command::new(self.binary)
             .args(["check", "--config"])

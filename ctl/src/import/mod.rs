@@ -54,7 +54,8 @@ pub(crate) struct ImportArguments {
     /// Secret, ConfigMap, HelmRelease or Compose file.
     file: PathBuf,
 
-    /// Directory on the aggregators that will hold the secret files.
+    /// Directory on the aggregators that will hold the secret files. Any other than the default
+    /// must be listed in `directories.secrets` in aggregator.yaml.
     #[arg(long, default_value = "/etc/tiercel/secrets", value_name = "DIRECTORY")]
     secrets_dir: PathBuf,
 
@@ -138,8 +139,7 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
 
     if let Some(directory) = output_dir {
         let path = directory.join(format!("{}.yaml", daemon.unwrap_or("aggregator")));
-        std::fs::write(&path, yaml(&config)?)
-            .with_context(|| format!("failed to write {}", path.display()))?;
+        secrets::write_private(&path, &yaml(&config)?)?;
     } else {
         print(&config, arguments, output)?;
     }

@@ -1,9 +1,7 @@
 //! Detects secrets, which must never be printed, and stores them in files.
 
-use std::fs::OpenOptions;
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use base64::Engine as _;
@@ -43,17 +41,16 @@ pub(super) struct SecretFile {
 }
 
 impl SecretFile {
-    /// Writes the file. New files are readable only by the owner.
     pub(super) fn write(&self) -> anyhow::Result<()> {
-        OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&self.path)
-            .and_then(|mut file| file.write_all(self.content.0.as_bytes()))
-            .with_context(|| format!("failed to write {}", self.path.display()))
+        write_private(&self.path, &self.content.0)
     }
+}
+
+/// Writes a file that only its owner can read. Even a configuration may have secrets in its URLs.
+pub(super) fn write_private(path: &Path, text: &str) -> anyhow::Result<()> {
+    tiercel_disk::create(path, tiercel_disk::PRIVATE_FILE_MODE)
+        .and_then(|mut file| file.write_all(text.as_bytes()))
+        .with_context(|| format!("failed to write {}", path.display()))
 }
 
 /// Returns the secret file contents for `setting`, in the format that `note` describes.

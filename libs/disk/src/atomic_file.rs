@@ -1,14 +1,15 @@
 //! Atomic file replacement: readers see either the old content or all of the new content.
 
-use std::fs::{self, File, OpenOptions};
+use std::ffi::OsString;
+use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::directory::rename_durably;
+use nix::fcntl::{OFlag, renameat};
+use nix::unistd::{UnlinkatFlags, unlinkat};
 
-/// Owner-only access. Our files hold secrets, or alerts with other users' command lines.
-pub const PRIVATE_FILE_MODE: u32 = 0o600;
+use crate::file::{PRIVATE_FILE_MODE, create_at};
+use crate::lookup::Location;
 
 /// The extension that is appended to the destination's name to form the temporary file's name.
 /// After a crash, the temporary file remains until the next write to the same destination, so
@@ -41,8 +42,9 @@ pub fn write_atomically(path: &Path, content: &[u8], durability: Durability) -> 
 #[derive(Debug)]
 pub struct AtomicFile {
     file: File,
-    temporary: PathBuf,
-    destination: PathBuf,
+    temporary: Location,
+    temporary_path: PathBuf,
+    destination_name: OsString,
     durability: Durability,
     unsynced_bytes: usize,
     is_committed: bool,
@@ -51,21 +53,20 @@ pub struct AtomicFile {
 impl AtomicFile {
     /// Creates an empty temporary file with [`PRIVATE_FILE_MODE`] next to `destination`.
     pub fn create(destination: &Path, durability: Durability) -> io::Result<Self> {
-        let temporary = destination.with_added_extension(TEMPORARY_EXTENSION);
+        let destination_name = destination.file_name().ok_or(io::ErrorKind::IsADirectory)?;
+        let temporary_path = destination.with_added_extension(TEMPORARY_EXTENSION);
+        let temporary = Location::of(&temporary_path)?;
 
         // Never reuse a leftover temporary file: it could be a symlink or have looser permissions.
         // If it can't be removed, the open fails.
-        drop(fs::remove_file(&temporary));
-        let file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(PRIVATE_FILE_MODE)
-            .open(&temporary)?;
+        try_remove(&temporary);
+        let file = create_at(&temporary, OFlag::O_WRONLY, PRIVATE_FILE_MODE)?;
 
         Ok(Self {
             file,
             temporary,
-            destination: destination.to_owned(),
+            temporary_path,
+            destination_name: destination_name.to_owned(),
             durability,
             unsynced_bytes: 0,
             is_committed: false,
@@ -74,7 +75,7 @@ impl AtomicFile {
 
     /// Returns the path at which the content can be read back before the commit.
     pub fn temporary_path(&self) -> &Path {
-        &self.temporary
+        &self.temporary_path
     }
 
     /// Returns the temporary file, for changing its owner or mode.
@@ -90,13 +91,35 @@ impl AtomicFile {
         match self.durability {
             Durability::Synced => {
                 self.file.sync_all()?;
-                rename_durably(&self.temporary, &self.destination)?;
+                self.rename()?;
+                self.temporary.sync_directory()?;
             }
-            Durability::Cached => fs::rename(&self.temporary, &self.destination)?,
+            Durability::Cached => self.rename()?,
         }
         self.is_committed = true;
         Ok(())
     }
+
+    fn rename(&self) -> io::Result<()> {
+        let Location {
+            directory, name, ..
+        } = &self.temporary;
+        Ok(renameat(
+            directory,
+            name.as_os_str(),
+            directory,
+            self.destination_name.as_os_str(),
+        )?)
+    }
+}
+
+fn try_remove(file: &Location) {
+    unlinkat(
+        &file.directory,
+        file.name.as_os_str(),
+        UnlinkatFlags::NoRemoveDir,
+    )
+    .ok();
 }
 
 impl Write for AtomicFile {
@@ -126,13 +149,14 @@ impl Drop for AtomicFile {
     fn drop(&mut self) {
         if !self.is_committed {
             // Best effort: this only frees disk space.
-            drop(fs::remove_file(&self.temporary));
+            try_remove(&self.temporary);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::{MetadataExt as _, symlink};
 
     use super::*;

@@ -1,9 +1,16 @@
 //! Durable directory changes. Syncing a file persists its content, but not its name.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
+
+use nix::errno::Errno;
+use nix::fcntl::OFlag;
+use nix::sys::stat::{Mode, mkdirat};
+
+use crate::file::{has_mode, undo_umask};
+use crate::lookup::Location;
 
 /// Persists the directory's entries, so that they survive a power failure.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
@@ -22,16 +29,53 @@ pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
 /// Durably creates a directory and any missing parents, with mode 0700. Existing directories keep
 /// their mode.
 pub fn create_private_directory(path: &Path) -> io::Result<()> {
-    let missing: Vec<&Path> = path
-        .ancestors()
-        .take_while(|ancestor| !ancestor.exists())
-        .collect();
+    create_directory(path, 0o700)
+}
 
-    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    for directory in missing {
-        sync_directory(parent(directory))?;
+/// Like [`create_private_directory`], but with mode 0755, for directories that other users have to
+/// pass through. For example, the agent and the aggregator share `/var/lib/tiercel`.
+pub fn create_public_directory(path: &Path) -> io::Result<()> {
+    create_directory(path, 0o755)
+}
+
+/// Removes a directory's permissions for others, unless it is meant to be shared, like `/tmp`. The
+/// group keeps its permissions, because Kubernetes grants access to volumes through `fsGroup`.
+pub fn deny_world_access(path: &Path) -> io::Result<()> {
+    let directory = open_directory(path, OFlag::O_RDONLY)?;
+    let metadata = directory.metadata()?;
+
+    let mode = metadata.mode() & !Mode::S_IRWXO.bits();
+    if mode == metadata.mode() || has_mode(&metadata, Mode::S_ISVTX) {
+        return Ok(());
     }
-    Ok(())
+    directory.set_permissions(Permissions::from_mode(mode))
+}
+
+fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
+    // The empty path, which stands for the current directory, and `/` have no parent.
+    let Some(parent) = path.parent() else {
+        return Ok(());
+    };
+    match open_directory(path, OFlag::O_PATH) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => create_directory(parent, mode)?,
+        result => return result.map(drop),
+    }
+
+    let location = Location::of(path)?;
+    match mkdirat(
+        &location.directory,
+        location.name.as_os_str(),
+        Mode::from_bits_truncate(mode),
+    ) {
+        Err(Errno::EEXIST) => return open_directory(path, OFlag::O_PATH).map(drop),
+        result => result?,
+    }
+    undo_umask(&location.open(OFlag::O_DIRECTORY, 0)?, mode)?;
+    location.sync_directory()
+}
+
+fn open_directory(path: &Path, flags: OFlag) -> io::Result<File> {
+    Location::of_target(path)?.open(flags | OFlag::O_DIRECTORY, 0)
 }
 
 /// Unlike [`Path::parent`], returns a path that can be opened even for a bare file name.
@@ -43,8 +87,6 @@ fn parent(path: &Path) -> &Path {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::MetadataExt as _;
-
     use super::*;
 
     #[test]

@@ -6,7 +6,7 @@
 //! indicates whether a retry could succeed and whether the request may have arrived. [`TlsOptions`]
 //! provides the same TLS settings for other protocols.
 //!
-//! The only workspace crate that this crate may depend on is `tiercel-tls`.
+//! The only workspace crates that this crate may depend on are `tiercel-disk` and `tiercel-tls`.
 
 mod client;
 mod options;

@@ -1,7 +1,6 @@
 //! Options shared by all HTTP outputs and receivers. Names follow Prometheus's `http_config`.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -195,7 +194,7 @@ pub enum SecretFileError {
 
 /// Reads a file with one password, key or token, and trims surrounding whitespace.
 pub fn read_secret(path: &Path) -> Result<String, SecretFileError> {
-    let text = fs::read_to_string(path).map_err(|error| SecretFileError::Read {
+    let text = tiercel_disk::read_to_string(path).map_err(|error| SecretFileError::Read {
         path: path.to_owned(),
         error,
     })?;

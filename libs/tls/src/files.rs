@@ -392,7 +392,7 @@ pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileEr
 }
 
 fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsFileError> {
-    fs::read(path).map_err(|source| TlsFileError::Read {
+    tiercel_disk::read(path).map_err(|source| TlsFileError::Read {
         what,
         path: path.to_owned(),
         source,

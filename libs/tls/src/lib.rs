@@ -10,7 +10,7 @@
 //! never by what it claims in a message. It is accepted if the certificate was issued by our CA, is
 //! currently valid, and has our trust domain and an allowed role.
 //!
-//! This crate must not depend on other workspace crates.
+//! The only workspace crate that this crate may depend on is `tiercel-disk`.
 
 mod client;
 mod credentials;

@@ -11,10 +11,9 @@
 //! Files aren't indexed or held open. If they're deleted, the journal detects the loss and keeps
 //! running.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::ops::{ControlFlow, Range};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -22,7 +21,10 @@ use prost::Message as _;
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::health::components;
 use tiercel_disk::record::{self, ParseResult};
-use tiercel_disk::{Durability, PRIVATE_FILE_MODE, write_atomically};
+use tiercel_disk::{
+    Access, Durability, PRIVATE_FILE_MODE, create_private_directory, open_or_create,
+    write_atomically,
+};
 
 use tiercel_health::LOSS_WARNING_DURATION;
 use tiercel_proto::v1::JournalEntry;
@@ -208,7 +210,7 @@ impl<'a> SegmentFile<'a> {
     /// Treats a missing file as empty, since it may have been sealed, evicted or not yet created.
     fn read(path: &'a Path) -> io::Result<Self> {
         let mut bytes = Vec::new();
-        match File::open(path) {
+        match tiercel_disk::open(path) {
             Ok(file) => {
                 let length = file.metadata()?.len().min(FILE_BYTES_MAX);
 
@@ -414,18 +416,9 @@ impl Store {
 
     fn write(&mut self, stream: Stream, records: &[u8]) -> io::Result<()> {
         let path = self.reader.open_segment_path(stream);
-        let open = || {
-            let mut options = OpenOptions::new();
-            options
-                .append(true)
-                .create(true)
-                .mode(PRIVATE_FILE_MODE)
-                .open(&path)
-        };
+        let open = || open_or_create(&path, Access::Append, PRIVATE_FILE_MODE);
         let mut file = open().or_else(|_| {
-            let mut builder = DirBuilder::new();
-            builder.recursive(true).mode(0o700);
-            builder.create(&self.reader.directory)?;
+            create_private_directory(&self.reader.directory)?;
             open()
         })?;
 
@@ -557,7 +550,7 @@ impl Store {
 /// than a record header.
 fn length_and_start_time(path: &Path) -> io::Result<Option<(u64, u64)>> {
     let mut header = [0; record::HEADER_BYTES];
-    let result = File::open(path).and_then(|mut file| {
+    let result = tiercel_disk::open(path).and_then(|mut file| {
         file.read_exact(&mut header)?;
         Ok(file.metadata()?.len())
     });

@@ -3,9 +3,8 @@
 //! activity.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,7 +17,7 @@ use tiercel_agent_host::health::components;
 use tiercel_agent_host::metrics::{counter, gauge};
 use tiercel_agent_uplink::UplinkHandle;
 use tiercel_detection::event::HashedFile;
-use tiercel_disk::{Durability, PRIVATE_FILE_MODE, write_atomically};
+use tiercel_disk::{Access, Durability, OUTPUT_FILE_MODE, open_or_create, write_atomically};
 use tiercel_health::LOSS_WARNING_DURATION;
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::activity_ack::Outcome;
@@ -333,12 +332,7 @@ impl Writer {
             .iter()
             .map(|entry| json_line(entry, &self.config.hostname));
 
-        let mut options = OpenOptions::new();
-        let mut file = options
-            .append(true)
-            .create(true)
-            .mode(PRIVATE_FILE_MODE)
-            .open(path)?;
+        let mut file = open_or_create(path, Access::Append, OUTPUT_FILE_MODE)?;
         file.write_all(String::from_iter(lines).as_bytes())
     }
 

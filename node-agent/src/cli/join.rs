@@ -1,9 +1,8 @@
 //! `join`: adds this machine to a cluster.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
@@ -322,14 +321,9 @@ fn is_temporary(error: &anyhow::Error) -> bool {
 /// Writes a file, creating its parent directory if necessary.
 fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     let write_error = || format!("failed to write {}", path.display());
-    fs::create_dir_all(path.parent().unwrap_or(Path::new(""))).with_context(write_error)?;
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(mode)
-        .open(path)
+    tiercel_disk::create_public_directory(path.parent().unwrap_or(Path::new("")))
         .with_context(write_error)?;
+    let mut file = tiercel_disk::create(path, mode).with_context(write_error)?;
     file.write_all(text.as_bytes()).with_context(write_error)
 }
 

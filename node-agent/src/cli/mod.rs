@@ -111,6 +111,9 @@ pub(crate) fn main() -> ExitCode {
         eprintln!("warning: failed to disable core dumps: {error}");
     }
 
+    // Our own files get explicit modes. This covers sockets and the `outputs.program` command.
+    tiercel_disk::restrict_umask(0o007);
+
     // `Ok(false)` means that the command failed and already printed the reason.
     let result = match cli.command {
         Command::Run(arguments) => run::run(&arguments),

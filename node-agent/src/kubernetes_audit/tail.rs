@@ -124,7 +124,7 @@ impl Tail {
     }
 
     fn open(&mut self, at_end: bool) -> io::Result<()> {
-        let mut file = File::open(&self.path)?;
+        let mut file = tiercel_disk::open(&self.path)?;
         self.position = if at_end {
             file.seek(SeekFrom::End(0))?
         } else {

@@ -174,10 +174,11 @@ impl ServerFactory {
     }
 }
 
-/// Binds the Unix socket. With a typical umask, only its owner can connect.
+/// Binds the Unix socket. Only its owner can connect, and its group if the umask allows that.
 fn listen(path: &Path) -> anyhow::Result<UnixListener> {
     if let Some(directory) = path.parent() {
-        fs::create_dir_all(directory).context("failed to create socket directory")?;
+        tiercel_disk::create_public_directory(directory)
+            .context("failed to create socket directory")?;
     }
     if fs::symlink_metadata(path).is_ok_and(|metadata| metadata.file_type().is_socket()) {
         fs::remove_file(path).context("failed to remove stale socket")?;

@@ -1,20 +1,17 @@
 //! The stdout and file outputs.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::SyncSender;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
-use nix::unistd::geteuid;
+use tiercel_disk::{Access, OUTPUT_FILE_MODE, open_or_create};
 use tracing::info;
 
 use super::worker::{Failure, LineWriter};
-
-/// Not world-readable, because alerts include command lines, which may contain secrets.
-const FILE_MODE: u32 = 0o640;
 
 /// An unbuffered line writer.
 pub(super) struct Lines<W> {
@@ -107,15 +104,8 @@ impl LineWriter for LogFile {
 
 impl OpenFile {
     fn new(path: &Path) -> io::Result<Self> {
-        // Without `O_NONBLOCK`, opening a named pipe would block until it has a reader. The flag is
-        // cleared below, because we want writes to block.
-        let flags = libc::O_NONBLOCK | symlink_flags(path)?;
-        let file = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .mode(FILE_MODE)
-            .custom_flags(flags)
-            .open(path)?;
+        let file = open_or_create(path, Access::Append, OUTPUT_FILE_MODE)?;
+        // Writes should block even if this is a log shipper's named pipe.
         fcntl(&file, FcntlArg::F_SETFL(OFlag::O_APPEND))?;
 
         let identity = identity(&file.metadata()?);
@@ -139,23 +129,6 @@ impl OpenFile {
         has_lost_alerts
             && resolve_path(file)
                 == Path::new(&format!("{} (deleted)", self.resolved_path.display()))
-    }
-}
-
-/// Returns the `open` flags that control whether a symlink at `path` is followed. Fails if `path`
-/// is a symlink that isn't owned by root or the agent's user. Without this check, anyone with write
-/// access to the directory could redirect alerts, which contain attacker-controlled text, into any
-/// file.
-fn symlink_flags(path: &Path) -> io::Result<i32> {
-    let link = fs::symlink_metadata(path)
-        .ok()
-        .filter(fs::Metadata::is_symlink);
-    match link.map(|link| link.uid()) {
-        None => Ok(libc::O_NOFOLLOW),
-        Some(owner) if owner == 0 || owner == geteuid().as_raw() => Ok(0),
-        Some(owner) => Err(io::Error::other(format!(
-            "path is a symlink owned by user {owner}; remove the symlink"
-        ))),
     }
 }
 

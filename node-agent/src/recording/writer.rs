@@ -19,16 +19,10 @@ pub struct Writer<W: Write> {
 }
 
 impl Writer<BufWriter<File>> {
-    /// Creates or truncates the file. A new file is readable only by its owner, because command
-    /// lines may contain secrets.
+    /// Creates or truncates the file. It is readable only by its owner, because command lines may
+    /// contain secrets.
     pub fn create(path: &Path, snapshot: &Snapshot) -> Result<Self, RecordingError> {
-        use std::os::unix::fs::OpenOptionsExt;
-        let file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(path);
+        let file = tiercel_disk::create(path, tiercel_disk::PRIVATE_FILE_MODE);
         let file = file.map_err(|source| RecordingError::Open {
             path: path.to_owned(),
             source,

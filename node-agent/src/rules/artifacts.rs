@@ -287,7 +287,7 @@ impl Artifacts {
 
         let path = directory.join(FILE_NAME);
         let bytes = serde_json::to_vec(&self.cache)?;
-        let result = fs::create_dir_all(directory)
+        let result = tiercel_disk::create_public_directory(directory)
             .and_then(|()| write_atomically(&path, &bytes, Durability::Synced));
         self.is_dirty = result.is_err();
         result.with_context(|| format!("failed to write rule cache {}", path.display()))

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::io::{self, Read as _};
-use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tiercel_agent_capture::capturable_kinds;
@@ -443,10 +444,9 @@ fn expand(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, ReadError> {
 /// Opens a rule file for the daemon in non-blocking mode, and rejects named pipes. Blocking on a
 /// pipe or terminal would stall all future reloads.
 pub(super) fn open_without_blocking(path: &Path) -> io::Result<fs::File> {
-    let file = fs::File::options()
-        .read(true)
-        .custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY)
-        .open(path)?;
+    let file = tiercel_disk::open(path)?;
+    fcntl(&file, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+
     if file.metadata()?.file_type().is_fifo() {
         Err(io::Error::other(
             "named pipes are not supported; use a regular file",

@@ -38,7 +38,7 @@ impl SavedRules {
 
     /// Saves these rules in place of the previous ones.
     pub(super) fn write(&self, directory: &Path) -> io::Result<()> {
-        fs::create_dir_all(directory)?;
+        tiercel_disk::create_public_directory(directory)?;
         write_atomically(
             &directory.join(FILE_NAME),
             &serde_json::to_vec(self)?,

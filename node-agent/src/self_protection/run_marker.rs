@@ -14,6 +14,7 @@ use std::time::UNIX_EPOCH;
 use tiercel_agent_host::internal_alert::{self, number};
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_detection::OutputContext;
+use tiercel_disk::{Access, PRIVATE_FILE_MODE, open_or_create};
 
 use super::limits::LimitsSnapshot;
 use super::tamper::TamperAttempt;
@@ -52,14 +53,9 @@ impl RunMarker {
         directory: &Path,
         boot_id: &str,
     ) -> io::Result<(Self, Option<UncleanShutdown>)> {
-        fs::create_dir_all(directory)?;
+        tiercel_disk::create_public_directory(directory)?;
         let path = directory.join(FILE_NAME);
-        let mut file = File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(&path)?;
+        let mut file = open_or_create(&path, Access::ReadWrite, PRIVATE_FILE_MODE)?;
 
         file.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => io::Error::other("directory is in use by another agent"),

@@ -11,6 +11,7 @@ use tiercel_agent_host::health::report_problem;
 use tiercel_agent_host::internal_alert::{self, number, text};
 use tiercel_alert::{Alert, FieldValue, Priority, Text};
 use tiercel_detection::OutputContext;
+use tiercel_disk::{Access, OUTPUT_FILE_MODE, open_or_create};
 
 use super::process;
 use super::versions::{VERSION, kernel_release};
@@ -221,10 +222,7 @@ fn append(file: &Path, sample: u64, alert: &Alert) -> anyhow::Result<()> {
     let document: serde_json::Value = serde_json::from_str(&alert.to_falco_json())?;
     let line = serde_json::json!({"sample": sample, "output_fields": document["output_fields"]});
 
-    let mut file = std::fs::File::options()
-        .create(true)
-        .append(true)
-        .open(file)?;
+    let mut file = open_or_create(file, Access::Append, OUTPUT_FILE_MODE)?;
     file.write_all(format!("{line}\n").as_bytes())?;
     Ok(())
 }

@@ -1,7 +1,6 @@
 //! Obtains the agent's certificate by joining the cluster, and checks whether an existing
 //! certificate is still usable.
 
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -81,7 +80,7 @@ pub async fn join(
     // A token can embed the cluster's CA certificate.
     let (secret, ca) = split_token(token);
     if let Some(ca) = ca {
-        fs::create_dir_all(tls.ca.parent().unwrap_or(Path::new("")))
+        tiercel_disk::create_public_directory(tls.ca.parent().unwrap_or(Path::new("")))
             .with_context(|| format!("failed to write {}", tls.ca.display()))?;
         replace_ca_file(&tls.ca, &ca)?;
     }

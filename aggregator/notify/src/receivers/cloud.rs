@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{env, fmt, fs};
+use std::{env, fmt};
 
 use anyhow::Context as _;
 use bytes::Bytes;
@@ -154,7 +154,7 @@ struct FileReader;
 
 impl FileRead for FileReader {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>, Error> {
-        let text = fs::read_to_string(path);
+        let text = tiercel_disk::read_to_string(path.as_ref());
         let text =
             text.map_err(|error| Error::config_invalid(format!("failed to read {path}: {error}")))?;
 

@@ -1,7 +1,6 @@
 //! The `cluster backup` and `cluster verify-backup` commands. A backup's first line is a JSON
 //! manifest that records the size and checksum of the rest of the file.
 
-use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::path::Path;
 
@@ -70,7 +69,7 @@ pub(super) fn verify_and_print(file: &Path, output: &mut Output) -> anyhow::Resu
 fn verify(path: &Path) -> anyhow::Result<Value> {
     let name = path.display();
     let read_context = || format!("failed to read {name}");
-    let mut file = BufReader::new(File::open(path).with_context(read_context)?);
+    let mut file = BufReader::new(tiercel_disk::open(path).with_context(read_context)?);
 
     let mut manifest_line = Vec::new();
     io::Read::take(&mut file, MANIFEST_BYTES_MAX as u64)

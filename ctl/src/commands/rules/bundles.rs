@@ -1,8 +1,6 @@
 //! The rule bundle commands: `rules keygen`, `push`, `status`, `diff`, `promote` and `rollback`.
 
-use std::fs::OpenOptions;
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -99,11 +97,7 @@ pub(crate) struct PushArguments {
 /// Creates a signing key unless the file exists, and prints its public key.
 pub(super) fn keygen(file: &Path, output: &mut Output) -> anyhow::Result<()> {
     if !file.exists() {
-        OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(file)
+        tiercel_disk::create_new(file, tiercel_disk::PRIVATE_FILE_MODE)
             .and_then(|mut key_file| key_file.write_all(SigningKey::generate_pem().as_bytes()))
             .with_context(|| format!("failed to write {}", file.display()))?;
         message(&format!(

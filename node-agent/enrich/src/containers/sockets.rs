@@ -142,7 +142,8 @@ impl RuntimeSockets {
     }
 }
 
-/// Returns the expected rootless Podman socket path for each user in `directory`.
+/// Returns the expected rootless Podman socket path for each user in `directory`. Skips symlinks,
+/// which a user could point at a socket that only root may use.
 fn rootless_sockets(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(host_path(directory))
         .into_iter()
@@ -151,6 +152,7 @@ fn rootless_sockets(directory: &Path) -> Vec<PathBuf> {
         .filter_map(Result::ok);
     let mut paths: Vec<_> = entries
         .map(|entry| directory.join(entry.file_name()).join("podman/podman.sock"))
+        .filter(|path| resolve_on_host(path).is_none_or(|resolved| resolved == *path))
         .collect();
     paths.sort();
     paths

@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::io::Read as _;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::SystemTime;
 
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
+use nix::sys::stat::Mode;
 use serde::{Deserialize, Serialize};
 use tiercel_agent_host::helper::Lookup;
 use tiercel_agent_host::host_files::{host_path, host_proc, host_root_for};
@@ -192,12 +194,18 @@ pub(super) fn read_text(root: &fs::File, path: &str, bytes_max: u64) -> Option<S
 /// Reads a file under `root`, which a container may control. Symlinks are resolved within `root`,
 /// only regular files are read, and the size is capped.
 fn read_in_root(root: &fs::File, path: &str, bytes_max: u64) -> Option<Vec<u8>> {
-    let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC);
+    // Check the type first, because merely opening a device such as a watchdog has effects.
+    let how = OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC);
     let file = openat2(root, path, how.resolve(ResolveFlag::RESOLVE_IN_ROOT)).ok()?;
     let file = fs::File::from(file);
     if !file.metadata().ok()?.is_file() {
         return None;
     }
+
+    // Without `O_NONBLOCK`, the container could delay the open by holding a lease on the file.
+    let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
+    let fd_path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let file = fs::File::from(nix::fcntl::open(fd_path.as_str(), flags, Mode::empty()).ok()?);
 
     let mut bytes = Vec::new();
     file.take(bytes_max).read_to_end(&mut bytes).ok()?;

@@ -4,10 +4,10 @@
 //! a hung filesystem, so the responder forks a *collector* to read them. The responder waits only
 //! briefly, until the collector has captured the state that a kill would destroy.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -267,10 +267,7 @@ impl EvidenceStore {
 
         let name = format!("{}-{pid}-{:x}", seconds_now(), std::process::id());
         let directory = self.directory.join(name);
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&directory)?;
+        tiercel_disk::create_private_directory(&directory)?;
         for (name, bytes) in process_details {
             create_evidence_file(&directory.join(name))?.write_all(&bytes)?;
         }
@@ -395,11 +392,7 @@ fn open_script(fd: &OwnedFd, effective_uid: u32) -> anyhow::Result<(File, u64)> 
 
 /// Creates a read-only, non-executable evidence file.
 fn create_evidence_file(path: &Path) -> anyhow::Result<File> {
-    let file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o400)
-        .open(path);
+    let file = tiercel_disk::create_new(path, 0o400);
     file.with_context(|| format!("failed to create {}", path.display()))
 }
 

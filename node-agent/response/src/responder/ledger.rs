@@ -7,9 +7,9 @@
 //! files aren't synced, because a power failure also ends every pause and isolation.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,7 @@ use ring::digest::{SHA256, digest};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
 use tiercel_agent_host::clock::now;
+use tiercel_disk::{Access, PRIVATE_FILE_MODE, create_private_directory, open_or_create};
 use tiercel_proto::response::{Action, Outcome, Record};
 
 use super::cgroups::{Cgroup, CgroupRoot};
@@ -106,11 +107,7 @@ impl Ledger {
     /// Returns `None` if another process has the ledger open.
     pub(super) fn try_open(directory: &Path) -> anyhow::Result<Option<Self>> {
         let context = || format!("failed to open the ledger in {}", directory.display());
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(directory)
-            .with_context(context)?;
+        create_private_directory(directory).with_context(context)?;
 
         let lock = File::open(directory).with_context(context)?;
         match lock.try_lock() {
@@ -322,13 +319,7 @@ impl Ledger {
 
     fn write(&self, file: &Path) -> io::Result<()> {
         let spare_path = self.directory.join(SPARE_FILE);
-        let mut options = OpenOptions::new();
-        let spare = options
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600)
-            .open(&spare_path)?;
+        let spare = open_or_create(&spare_path, Access::ReadWrite, PRIVATE_FILE_MODE)?;
 
         let mut bytes = serde_json::to_vec(&self.state)?;
         let old_length = usize::try_from(spare.metadata()?.len()).map_err(io::Error::other)?;

@@ -13,7 +13,6 @@ mod settings;
 mod translation;
 mod versions;
 
-use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
@@ -86,7 +85,8 @@ fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
     }
 
     if let Some(path) = &arguments.pidfile {
-        fs::write(path, format!("{}\n", std::process::id()))
+        tiercel_disk::create(path, 0o644)
+            .and_then(|mut file| writeln!(file, "{}", std::process::id()))
             .with_context(|| format!("failed to write the process ID to {}", path.display()))?;
     }
 

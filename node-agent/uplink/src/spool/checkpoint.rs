@@ -8,13 +8,13 @@
 //! lists the alerts that are only in memory, so that the next run can report them as lost if the
 //! agent is killed.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use tiercel_disk::{Durability, PRIVATE_FILE_MODE, write_atomically};
+use tiercel_disk::{Access, Durability, PRIVATE_FILE_MODE, open_or_create, write_atomically};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId};
 
 use super::segment::StreamId;
@@ -159,13 +159,7 @@ impl CheckpointFile {
 
 /// Opens the reserve, preallocating it if it is new so that later overwrites need no free space.
 fn open_reserve(path: &Path) -> io::Result<File> {
-    let file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .mode(PRIVATE_FILE_MODE)
-        .open(path)?;
+    let file = open_or_create(path, Access::ReadWrite, PRIVATE_FILE_MODE)?;
     if file.metadata()?.len() < RESERVE_BYTES as u64 {
         file.write_all_at(&vec![0; RESERVE_BYTES], 0)?;
     }

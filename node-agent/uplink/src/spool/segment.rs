@@ -7,8 +7,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use tiercel_disk::PRIVATE_FILE_MODE;
 use tiercel_disk::record::{self, ParseResult};
+use tiercel_disk::{Access, PRIVATE_FILE_MODE, open_or_create};
 use tiercel_proto::{Generation, Lane, Sequence, SpoolId};
 
 const EXTENSION: &str = "segment";
@@ -110,9 +110,7 @@ impl Segment {
         let scan = scan(&bytes, first);
         let torn_bytes = bytes.len() - scan.length;
         if torn_bytes > 0 {
-            OpenOptions::new()
-                .write(true)
-                .open(&path)?
+            open_or_create(&path, Access::ReadWrite, PRIVATE_FILE_MODE)?
                 .set_len(scan.length as u64)?;
         }
 

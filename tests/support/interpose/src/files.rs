@@ -290,16 +290,21 @@ impl Recording {
     }
 }
 
-/// Converts a C string to a path.
+/// Converts a C string that is relative to a directory descriptor to a path.
 ///
 /// # Safety
 ///
 /// `path` must be null-terminated.
-unsafe fn path_from_ptr(path: *const c_char) -> PathBuf {
+unsafe fn path_at(directory: c_int, path: *const c_char) -> PathBuf {
     use std::os::unix::ffi::OsStrExt as _;
     // SAFETY: guaranteed by the caller.
     let text = unsafe { CStr::from_ptr(path) };
-    Path::new(std::ffi::OsStr::from_bytes(text.to_bytes())).to_owned()
+
+    let directory = match directory {
+        libc::AT_FDCWD => PathBuf::new(),
+        _ => fs::read_link(format!("/proc/self/fd/{directory}")).unwrap_or_default(),
+    };
+    directory.join(std::ffi::OsStr::from_bytes(text.to_bytes()))
 }
 
 /// Makes a syscall without going through this module's overrides, and converts the result to the
@@ -319,11 +324,27 @@ macro_rules! raw_syscall {
 /// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
-    let descriptor = raw_syscall!(SYS_openat, libc::AT_FDCWD, path, flags, mode);
-    if descriptor >= 0 {
+    // SAFETY: guaranteed by the caller.
+    unsafe { openat(libc::AT_FDCWD, path, flags, mode) }
+}
+
+/// Opens a file relative to a directory.
+///
+/// # Safety
+///
+/// Same requirements as the libc function.
+#[unsafe(no_mangle)]
+pub(crate) unsafe extern "C" fn openat(
+    directory: c_int,
+    path: *const c_char,
+    flags: c_int,
+    mode: c_uint,
+) -> c_int {
+    let descriptor = raw_syscall!(SYS_openat, directory, path, flags, mode);
+    if descriptor >= 0 && flags & libc::O_PATH == 0 {
         with_recording(|recording| {
             // SAFETY: the kernel has just read the same string.
-            recording.on_open(descriptor, &unsafe { path_from_ptr(path) }, flags);
+            recording.on_open(descriptor, &unsafe { path_at(directory, path) }, flags);
         });
     }
     descriptor
@@ -435,11 +456,27 @@ pub(crate) unsafe extern "C" fn fdatasync(descriptor: c_int) -> c_int {
 /// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
-    let result = raw_syscall!(SYS_renameat2, libc::AT_FDCWD, from, libc::AT_FDCWD, to, 0);
+    // SAFETY: guaranteed by the caller.
+    unsafe { renameat(libc::AT_FDCWD, from, libc::AT_FDCWD, to) }
+}
+
+/// Renames a file relative to two directories.
+///
+/// # Safety
+///
+/// Same requirements as the libc function.
+#[unsafe(no_mangle)]
+pub(crate) unsafe extern "C" fn renameat(
+    from_dir: c_int,
+    from: *const c_char,
+    to_dir: c_int,
+    to: *const c_char,
+) -> c_int {
+    let result = raw_syscall!(SYS_renameat2, from_dir, from, to_dir, to, 0);
     if result == 0 {
         // SAFETY: the kernel has just read the same strings.
         with_recording(|recording| unsafe {
-            recording.on_rename(&path_from_ptr(from), &path_from_ptr(to))
+            recording.on_rename(&path_at(from_dir, from), &path_at(to_dir, to))
         });
     }
     result
@@ -452,10 +489,25 @@ pub(crate) unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -
 /// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn unlink(path: *const c_char) -> c_int {
-    let result = raw_syscall!(SYS_unlinkat, libc::AT_FDCWD, path, 0);
+    // SAFETY: guaranteed by the caller.
+    unsafe { unlinkat(libc::AT_FDCWD, path, 0) }
+}
+
+/// Removes a file relative to a directory.
+///
+/// # Safety
+///
+/// Same requirements as the libc function.
+#[unsafe(no_mangle)]
+pub(crate) unsafe extern "C" fn unlinkat(
+    directory: c_int,
+    path: *const c_char,
+    flags: c_int,
+) -> c_int {
+    let result = raw_syscall!(SYS_unlinkat, directory, path, flags);
     if result == 0 {
         // SAFETY: the kernel has just read the same string.
-        with_recording(|recording| recording.on_unlink(&unsafe { path_from_ptr(path) }));
+        with_recording(|recording| recording.on_unlink(&unsafe { path_at(directory, path) }));
     }
     result
 }

@@ -16,8 +16,8 @@ use crate::options::{BuiltReceiver, Context, Mode, NoOptions, ReceiverConfig};
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FileConfig {
-    /// Output file, created with mode 0600 if it doesn't exist. It is safe to rename the file at
-    /// any time, for example with logrotate.
+    /// Output file in /var/log/tiercel or `directories.outputs`, created with mode 0640 if it
+    /// doesn't exist. It is safe to rename the file at any time, for example with logrotate.
     path: PathBuf,
 }
 

@@ -1,9 +1,9 @@
 //! All-or-nothing appends to a file.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
 use std::io::Write;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +11,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tiercel_alert::Text;
+use tiercel_disk::{Access, OUTPUT_FILE_MODE, open_or_create};
 use tiercel_state::{ArchiveAlert, Notification};
 
 use crate::message::document;
 use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
-
-/// Owner-only, because alerts contain usernames, paths and command lines.
-const FILE_MODE: u32 = 0o600;
 
 /// How long to wait for a write. A write that times out can't be canceled and may still succeed
 /// later.
@@ -111,12 +109,7 @@ pub(super) fn parent_dir(path: &Path) -> &Path {
 
 fn open(path: &Path) -> io::Result<File> {
     let is_new = !path.exists();
-    let file = OpenOptions::new()
-        .read(true)
-        .append(true)
-        .create(true)
-        .mode(FILE_MODE)
-        .open(path)?;
+    let file = open_or_create(path, Access::ReadAppend, OUTPUT_FILE_MODE)?;
     if is_new {
         // Sync the directory too, or a power failure could lose the new file even though its
         // contents are on disk.

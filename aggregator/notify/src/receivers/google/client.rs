@@ -1,6 +1,5 @@
 //! The authenticated client and options shared by all Google Cloud receivers.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -183,7 +182,8 @@ impl TokenSource {
 impl CredentialsFile {
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let name = path.display();
-        let text = fs::read_to_string(path).with_context(|| format!("failed to read {name}"))?;
+        let text =
+            tiercel_disk::read_to_string(path).with_context(|| format!("failed to read {name}"))?;
         // The parser's error is discarded, because it could quote the private key.
         let file = serde_json::from_str(&text).ok();
         let file = file.with_context(|| {

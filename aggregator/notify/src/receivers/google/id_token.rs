@@ -172,7 +172,7 @@ impl IdTokenSource {
             credentials_file,
             ..
         } = &self.access_tokens;
-        let file = std::fs::read(
+        let file = tiercel_disk::read(
             credentials_file
                 .as_ref()
                 .expect("external accounts always come from a file"),

@@ -3,7 +3,6 @@
 //! email may have arrived.
 
 use std::fmt;
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -34,7 +33,8 @@ pub(super) enum Secret {
 
 pub(super) fn read_password(file: &Path) -> anyhow::Result<String> {
     let path = file.display();
-    let text = fs::read_to_string(file).with_context(|| format!("failed to read {path}"))?;
+    let text =
+        tiercel_disk::read_to_string(file).with_context(|| format!("failed to read {path}"))?;
     let password = text.trim_end_matches(['\r', '\n']);
     ensure!(!password.is_empty(), "{path} is empty");
     Ok(password.to_owned())

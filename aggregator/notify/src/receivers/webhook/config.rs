@@ -1,6 +1,5 @@
 //! Webhook receiver configuration.
 
-use std::fs;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
@@ -176,7 +175,7 @@ impl WebhookConfig {
 }
 
 fn load_signer(path: &Path) -> Result<Signer, String> {
-    let text = fs::read_to_string(path)
+    let text = tiercel_disk::read_to_string(path)
         .map_err(|error| format!("failed to read {}: {error}", path.display()))?;
     Signer::parse(&text).map_err(|reason| format!("{}: {reason}", path.display()))
 }
