@@ -77,35 +77,51 @@ pub(crate) async fn reject_if_quarantined(
     }
 }
 
-/// Responds with 200 or 503 and the result of each check. A parameter such as `?exclude=disk` skips
-/// a check.
-pub fn respond(view: &dyn ClusterView, url: &Uri) -> Response {
-    let excluded: Vec<&str> = url
-        .query()
-        .unwrap_or_default()
-        .split('&')
-        .filter_map(|pair| pair.strip_prefix("exclude="))
-        .collect();
-    let checks = checks(view)
-        .into_iter()
-        .filter(|check| !excluded.contains(&&*check.name))
-        .collect::<Vec<_>>();
+/// Responds with 200 or 503 and no details, for listeners that may be public.
+pub(crate) fn respond_with_status(view: &dyn ClusterView, url: &Uri) -> Response {
+    let checks = requested_checks(view, url);
+    let (status, document) = summarize(&checks);
+    (status, Json(document)).into_response()
+}
 
-    let failure = checks.iter().find(|check| check.state == State::Fail);
-    let mut document = json!({"status": if failure.is_some() { "not ready" } else { "ok" }});
-    if let Some(failure) = failure {
+/// Responds with 200 or 503 and the result of each check.
+pub fn respond(view: &dyn ClusterView, url: &Uri) -> Response {
+    let checks = requested_checks(view, url);
+    let (status, mut document) = summarize(&checks);
+
+    if let Some(failure) = checks.iter().find(|check| check.state == State::Fail) {
         document["reason"] = failure.detail.as_str().into();
     }
     document["checks"] = checks
         .iter()
         .map(|check| (check.name.clone(), check_json(check)))
         .collect();
-
-    let status = match failure {
-        Some(_) => StatusCode::SERVICE_UNAVAILABLE,
-        None => StatusCode::OK,
-    };
     (status, Json(document)).into_response()
+}
+
+/// A parameter such as `?exclude=disk` skips a check.
+fn requested_checks(view: &dyn ClusterView, url: &Uri) -> Vec<Check> {
+    let excluded: Vec<&str> = url
+        .query()
+        .unwrap_or_default()
+        .split('&')
+        .filter_map(|pair| pair.strip_prefix("exclude="))
+        .collect();
+    checks(view)
+        .into_iter()
+        .filter(|check| !excluded.contains(&&*check.name))
+        .collect()
+}
+
+fn summarize(checks: &[Check]) -> (StatusCode, Value) {
+    if checks.iter().any(|check| check.state == State::Fail) {
+        (
+            StatusCode::SERVICE_UNAVAILABLE,
+            json!({"status": "not ready"}),
+        )
+    } else {
+        (StatusCode::OK, json!({"status": "ok"}))
+    }
 }
 
 fn check_json(check: &Check) -> Value {

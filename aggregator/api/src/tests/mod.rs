@@ -1676,10 +1676,12 @@ async fn leaderless_member_is_live_but_not_ready() {
         server.get("/healthz").await,
         (StatusCode::OK, json!({"status": "ok"}))
     );
-    let (status, body) = server.get("/readyz").await;
     assert_eq!(
-        (status, &body["status"]),
-        (StatusCode::SERVICE_UNAVAILABLE, &json!("not ready"))
+        server.get("/readyz").await,
+        (
+            StatusCode::SERVICE_UNAVAILABLE,
+            json!({"status": "not ready"})
+        )
     );
 
     // The member is ready only if the failed component is excluded.

@@ -170,7 +170,7 @@ pub(crate) async fn healthz() -> impl IntoResponse {
 
 /// Readiness check.
 pub(crate) async fn readyz(State(api): State<Arc<Api>>, url: axum::http::Uri) -> Response {
-    readiness::respond(&*api.view, &url)
+    readiness::respond_with_status(&*api.view, &url)
 }
 
 /// Converts the counters to their REST representation. `accepted` equals `notified` plus all
