@@ -15,7 +15,7 @@ services:
         rm -rf ca aggregator-1.*
         tiercel-certs init --dir ca
         tiercel-certs issue aggregator aggregator-1 --dir ca --out . --dns aggregator
-        head -c 24 /dev/urandom | base64 >agent-token
+        (umask 077 && head -c 24 /dev/urandom | base64 >agent-token)
         cp ca/agent-ca.* .
         chown 65532 . ./*.key agent-token
         cp ca/ca.pem .

@@ -44,6 +44,7 @@ start_aggregator() {
   cat >"$demo/aggregator.yaml" <<YAML
 member: {id: 1, name: one}
 data_dir: $demo/data
+directories: {outputs: [$demo/log]}
 listen: {ingest: 127.0.0.1:$ingest_port, raft: 127.0.0.1:$raft_port, http_input: 127.0.0.1:$input_port, api: 127.0.0.1:$api_port}
 tls: {ca_file: $demo/certs/ca.pem, cert_file: $demo/certs/aggregator-one.pem, key_file: $demo/certs/aggregator-one.key}
 cluster:

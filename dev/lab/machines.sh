@@ -53,6 +53,7 @@ start_servers() {
   cat - "${TIERCEL_LAB_ROUTING:-$scripts/routing.yaml}" <<YAML | sed "s|@LAB@|$lab|" >"$lab/aggregator.yaml"
 member: {id: 1, name: one}
 data_dir: $lab/data
+directories: {secrets: [$lab/keys]}
 listen: {ingest: $gateway:5050, raft: 127.0.0.1:5051, http_input: 127.0.0.1:2801, api: 127.0.0.1:$api_port}
 tls: {ca_file: $certs/ca.pem, cert_file: $certs/aggregator-one.pem, key_file: $certs/aggregator-one.key}
 cluster:

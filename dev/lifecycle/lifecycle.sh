@@ -30,6 +30,7 @@ configure() { # configure NUMBER EXTRA_YAML: writes a member's aggregator.yaml
   mkdir -p "aggregator-$1"
   cat >"aggregator-$1/aggregator.yaml" <<YAML
 data_dir: aggregator-$1/data
+directories: {outputs: [notifications.jsonl]}
 listen: {ingest: "$address:5050", raft: "$address:5051", http_input: "$address:2801", api: "$address:2802"}
 tls: {ca_file: aggregator-$1/ca.pem, cert_file: aggregator-$1/aggregator-$1.pem, key_file: aggregator-$1/aggregator-$1.key}
 $2

@@ -29,6 +29,13 @@ struct Location {
 }
 
 impl Config {
+    /// Returns the file's `data_dir`, even if the file is invalid, without opening any other file.
+    pub fn load_data_dir(path: &Path) -> anyhow::Result<PathBuf> {
+        let text = tiercel_disk::read_to_string(path)
+            .with_context(|| format!("failed to read configuration {}", path.display()))?;
+        Ok(find_data_dir(path, &text))
+    }
+
     /// Like [`Self::load`], but falls back to the saved copy if the file is invalid, and records
     /// the errors in [`Self::file_errors`].
     ///
@@ -56,7 +63,12 @@ impl Config {
 fn fall_back_to_copy(path: &Path, text: &str, errors: &[String]) -> Option<Config> {
     let copy = read_copy(path, text)?;
     let shared = if has_shared_sections(&parse(path, &copy)) {
-        read_shared(FILE_NAME, &copy).0?
+        read_shared(
+            FILE_NAME,
+            &copy,
+            &read_local_sections(path, &copy)?.directories,
+        )
+        .0?
     } else {
         SharedConfig::absent()
     };
@@ -98,6 +110,11 @@ fn parse(path: &Path, text: &str) -> Document {
 
 /// Returns the last valid version of the file at `path`, given its current `text`.
 fn read_copy(path: &Path, text: &str) -> Option<String> {
+    let copy = fs::read_to_string(find_data_dir(path, text).join(FILE_NAME)).ok()?;
+    copy.strip_prefix(&header(path)).map(str::to_owned)
+}
+
+fn find_data_dir(path: &Path, text: &str) -> PathBuf {
     // If a syntax error prevents parsing the whole file, try the `data_dir` line on its own.
     let line = text.lines().find(|line| line.starts_with("data_dir:"));
     let data_dir = [text, line.unwrap_or("{}")].into_iter().find_map(|text| {
@@ -105,9 +122,7 @@ fn read_copy(path: &Path, text: &str) -> Option<String> {
         document.read::<Location>(&document.root())?.data_dir
     });
 
-    let data_dir = data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into());
-    let copy = fs::read_to_string(data_dir.join(FILE_NAME)).ok()?;
-    copy.strip_prefix(&header(path)).map(str::to_owned)
+    data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into())
 }
 
 /// Returns the saved copy's first line, which records the original file's path. This prevents a

@@ -14,9 +14,11 @@
 //! - [`sync`] submits file changes to the cluster and activates each new version.
 //! - `last_valid` lets a member start with an invalid file.
 //! - `shared_cache` saves the active version to disk for `tiercel-aggregator check`.
+//! - `directories` confines and watches the files that the shared configuration names.
 //! - `secrets` keeps receiver secrets out of the Raft log by storing them as files, which members
 //!   copy from each other.
 
+mod directories;
 mod last_valid;
 mod raw;
 mod secrets;
@@ -48,6 +50,7 @@ use tracing::warn;
 
 use self::raw::{RawConfig, RawSharedConfig};
 
+pub use directories::{Directories, WatchedFiles};
 pub use secrets::SecretFiles;
 pub use shared::{ConfigStatus, CurrentConfig, SharedConfig, Watchdog};
 pub use shared_cache::SharedCheck;
@@ -70,6 +73,8 @@ pub struct Config {
     pub member_name: Option<String>,
     /// Directory for all persistent data.
     pub data_dir: PathBuf,
+    /// The paths that the shared configuration may use.
+    pub directories: Arc<Directories>,
     /// Listen addresses.
     pub listen: Listen,
     /// TLS settings for the HTTP input, or `None` for plain HTTP.
@@ -284,7 +289,13 @@ impl Config {
         let root = document.root();
         let sections = if has_shared_sections(&document) {
             let raw = document.read_both(&root);
-            raw.map(|(local, shared)| (local, validate::validate_shared(shared, &mut document)))
+            raw.map(|(local, shared)| {
+                let directories = validate::directories(&local, &document);
+                (
+                    local,
+                    validate::validate_shared(shared, &directories, &mut document),
+                )
+            })
         } else {
             let local = document.read_part::<RawConfig, RawSharedConfig>(&root);
             if local.as_ref().is_some_and(|local| local.cluster.bootstrap) {
@@ -322,10 +333,11 @@ fn has_shared_sections(document: &Document) -> bool {
 pub fn read_shared(
     file: &str,
     text: &str,
+    directories: &Directories,
 ) -> (Option<SharedConfig>, ConfigErrors, Vec<ConfigWarning>) {
     let mut document = Document::parse(file, text, "", []);
     let raw = document.read_part::<RawSharedConfig, RawConfig>(&document.root());
-    let config = raw.map(|raw| validate::validate_shared(raw, &mut document));
+    let config = raw.map(|raw| validate::validate_shared(raw, directories, &mut document));
     let warnings = document.warnings();
     (config, document.into_errors(), warnings)
 }

@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 use tiercel_config::{ByteSize, Located, Section, TimeSpan};
 use tiercel_http_client::HttpOptions;
 
+use crate::directories::RawDirectories;
+
 /// The member-specific sections of `aggregator.yaml`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -18,6 +20,8 @@ pub(super) struct RawConfig {
     pub(super) member: RawLocalMember,
     /// Directory for all persistent data. Default: /var/lib/tiercel/aggregator.
     pub(super) data_dir: Option<PathBuf>,
+    #[serde(default)]
+    pub(super) directories: RawDirectories,
     #[serde(default)]
     pub(super) listen: RawListen,
     #[serde(default)]

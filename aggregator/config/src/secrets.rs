@@ -26,7 +26,7 @@ const GRACE_PERIOD: Duration = Duration::from_hours(1);
 /// The `secrets` directory in `data_dir`.
 #[derive(Debug, Clone)]
 pub struct SecretFiles {
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
 }
 
 impl SecretFiles {

@@ -11,6 +11,8 @@ use tiercel_state::{NewConfig, Policy, Route, Router};
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use crate::{Directories, WatchedFiles};
+
 /// The shared sections of `aggregator.yaml`, validated and with defaults applied.
 #[derive(Debug)]
 pub struct SharedConfig {
@@ -30,6 +32,8 @@ pub struct SharedConfig {
     pub watchdog: Option<Watchdog>,
     /// The web UI's externally reachable URL.
     pub external_url: Option<String>,
+    /// The files that this configuration was built from.
+    pub files: WatchedFiles,
     /// The source text of the shared sections.
     pub source: Part,
 }
@@ -62,6 +66,7 @@ impl From<Route> for SharedConfig {
             unused_receivers: Vec::new(),
             watchdog: None,
             external_url: None,
+            files: WatchedFiles::default(),
             source: Part::default(),
         }
     }
@@ -108,6 +113,7 @@ pub struct CurrentConfig(Arc<Inner>);
 struct Inner {
     config: watch::Sender<Arc<SharedConfig>>,
     status: Mutex<ConfigStatus>,
+    directories: Arc<Directories>,
 }
 
 /// This member's configuration status, as reported to operators.
@@ -127,17 +133,18 @@ pub struct ConfigStatus {
 
 impl<T: Into<SharedConfig>> From<T> for CurrentConfig {
     fn from(config: T) -> Self {
-        Self::new(Arc::new(config.into()))
+        Self::new(Arc::new(config.into()), Arc::default())
     }
 }
 
 impl CurrentConfig {
     /// Creates a handle with the configuration from this member's file.
-    pub fn new(config: Arc<SharedConfig>) -> Self {
+    pub fn new(config: Arc<SharedConfig>, directories: Arc<Directories>) -> Self {
         config.receivers.register_metrics();
         Self(Arc::new(Inner {
             config: watch::Sender::new(config),
             status: Mutex::default(),
+            directories,
         }))
     }
 
@@ -151,6 +158,11 @@ impl CurrentConfig {
         config.receivers.inherit_stats(&self.get().receivers);
         config.receivers.register_metrics();
         self.0.config.send_replace(Arc::new(config));
+    }
+
+    /// Returns the paths that the configuration may use on this member.
+    pub fn directories(&self) -> Arc<Directories> {
+        self.0.directories.clone()
     }
 
     /// Subscribes to configuration changes.

@@ -47,7 +47,7 @@ impl Config {
             result => result.with_context(|| format!("failed to read {}", path.display()))?,
         };
 
-        let (_, errors, warnings) = read_shared("tiercelctl config show", &text);
+        let (_, errors, warnings) = read_shared("tiercelctl config show", &text, &self.directories);
         if !errors.lines().is_empty() {
             return Err(errors.into());
         }
@@ -86,7 +86,11 @@ mod tests {
 
     fn config_with_receiver(name: &str) -> Arc<SharedConfig> {
         let text = format!("{{receivers: [{{name: {name}}}], route: {{receiver: {name}}}}}");
-        Arc::new(read_shared("shared.yaml", &text).0.unwrap())
+        Arc::new(
+            read_shared("shared.yaml", &text, &crate::Directories::default())
+                .0
+                .unwrap(),
+        )
     }
 
     #[tokio::test]

@@ -119,6 +119,7 @@ async fn follow_versions(
         let is_reload = tokio::select! {
             Ok(()) = version.changed() => false,
             () = sleep(POLL_INTERVAL), if has_errors => false,
+            () = wait_for_file_change(&current) => false,
             Some(()) = hangup.recv() => true,
             () = stop.cancelled() => return,
         };
@@ -126,6 +127,17 @@ async fn follow_versions(
         activate_current_version(&cluster, &current, is_reload).await;
         report_health(&cluster, &current);
         shared_cache::save(current.get(), &data_dir).await;
+    }
+}
+
+/// Waits until a file that the active configuration reads has changed.
+async fn wait_for_file_change(current: &CurrentConfig) {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let config = current.get();
+        if let Ok(true) = tokio::task::spawn_blocking(move || config.files.have_changed()).await {
+            return;
+        }
     }
 }
 
@@ -183,7 +195,9 @@ pub async fn activate_current_version(cluster: &Cluster, current: &CurrentConfig
     let number = version.number;
     let text = version.text.unwrap_or_default();
     let name = format!("shared configuration version {number}");
-    let parsed = tokio::task::spawn_blocking(move || crate::read_shared(&name, &text)).await;
+    let directories = current.directories();
+    let parsed =
+        tokio::task::spawn_blocking(move || crate::read_shared(&name, &text, &directories)).await;
     let Ok((config, errors, _)) = parsed else {
         return;
     };
@@ -196,7 +210,10 @@ pub async fn activate_current_version(cluster: &Cluster, current: &CurrentConfig
     // `config` is `None` if the version came from a newer release and can't be parsed.
     let has_new_version = config.is_some() && current.status().version != number;
     let has_new_errors = previous_errors != errors;
-    if !has_new_version && !has_new_errors && !is_reload {
+    let has_new_files = config
+        .as_ref()
+        .is_some_and(|config| config.files != current.get().files);
+    if !has_new_version && !has_new_errors && !has_new_files && !is_reload {
         return;
     }
 

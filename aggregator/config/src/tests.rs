@@ -65,7 +65,7 @@ fn checks_heartbeat_interval_against_default_election_timeout() {
 #[test]
 fn backup_retention_is_a_count_or_an_age() {
     let keep = |keep: &str| {
-        let text = format!("{MINIMAL}backup: {{directory: /backups, keep: {keep}}}\n");
+        let text = format!("{MINIMAL}backup: {{directory: /var/backups/tiercel, keep: {keep}}}\n");
         parse(&text, &[]).map(|config| config.backups.unwrap().keep)
     };
     assert_eq!(keep("3").unwrap(), BackupRetention::Newest(3));
@@ -158,6 +158,7 @@ fn example_is_valid() {
     let logs = tempfile::tempdir().unwrap();
     let text = std::fs::read_to_string(&path).unwrap();
     let text = text.replace("/var/log/tiercel/aggregator", logs.path().to_str().unwrap());
+    let text = text + "directories: {outputs: [/]}\n";
     let config = Config::parse(&path, &text, []).unwrap();
     assert_eq!(config.cluster.members.len(), 3);
     assert_eq!(
@@ -628,7 +629,7 @@ receivers:
     .assert_eq(&source.text);
 
     // Another member that reads the extracted text gets the same configuration.
-    let (parsed, errors, _) = read_shared("version 1", &source.text);
+    let (parsed, errors, _) = read_shared("version 1", &source.text, &Directories::default());
     assert_eq!(
         (parsed.unwrap().digest(), errors.lines()),
         (config.shared.digest(), Vec::new())
@@ -647,8 +648,8 @@ receivers:
 #[test]
 fn shared_config_reports_errors_and_keeps_usable_receivers() {
     // The file for `b` is missing, but `a` still works.
-    let text = "route: {receiver: a}\nreceivers:\n  - {name: a, stdout: {}}\n  - {name: b, webhook: {url_file: /nowhere}}\n";
-    let (config, errors, _) = read_shared("version 1", text);
+    let text = "route: {receiver: a}\nreceivers:\n  - {name: a, stdout: {}}\n  - {name: b, webhook: {url_file: /etc/tiercel/secrets/nowhere}}\n";
+    let (config, errors, _) = read_shared("version 1", text, &Directories::default());
     let config = config.unwrap();
     assert!(config.notifier("a").is_some() && config.notifier("b").is_none());
 
@@ -667,6 +668,7 @@ fn shared_config_reports_errors_and_keeps_usable_receivers() {
     let (_, errors, _) = read_shared(
         "posted",
         "route: {receiver: a}\nrout: {}\nmember: {id: 1}\nreceivers: [{name: a, stdout: {}}]",
+        &Directories::default(),
     );
     assert!(
         errors.to_string().contains("did you mean `route`?"),
@@ -674,7 +676,11 @@ fn shared_config_reports_errors_and_keeps_usable_receivers() {
     );
 
     // An oversized configuration is an error.
-    let (_, errors, _) = read_shared("posted", &format!("{text}# {}\n", "x".repeat(300_000)));
+    let (_, errors, _) = read_shared(
+        "posted",
+        &format!("{text}# {}\n", "x".repeat(300_000)),
+        &Directories::default(),
+    );
     assert!(
         errors.to_string().contains("expected at most 131072"),
         "{errors}"

@@ -27,8 +27,8 @@ use crate::raw::{
 use crate::time_intervals::{find_intervals, parse_intervals};
 use crate::{
     AgentCaSettings, ApiProxy, ApiSettings, ApiToken, BackupRetention, BackupSchedule, Cluster,
-    Config, DEFAULT_DATA_DIR, HttpInputTls, KubernetesSettings, Listen, OidcRole, OidcSettings,
-    SharedConfig, TlsFiles, Watchdog,
+    Config, DEFAULT_DATA_DIR, Directories, HttpInputTls, KubernetesSettings, Listen, OidcRole,
+    OidcSettings, SharedConfig, TlsFiles, Watchdog,
 };
 
 const fn seconds(seconds: u64) -> TimeSpan {
@@ -102,6 +102,7 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
     let agent_token_file = raw.agent_ca.as_ref().and_then(|ca| ca.token_file.clone());
 
     Config {
+        directories: Arc::new(directories(&raw, document)),
         member_id: raw.member.id.map(|id| id.value),
         member_name: raw.member.name,
         data_dir: raw.data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into()),
@@ -152,9 +153,24 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
     }
 }
 
+pub(super) fn directories(raw: &RawConfig, document: &Document) -> Directories {
+    let data_dir = raw
+        .data_dir
+        .as_deref()
+        .unwrap_or(Path::new(DEFAULT_DATA_DIR));
+    Directories::new(raw.directories.clone(), data_dir, document)
+}
+
 /// Validates the shared sections. Invalid values are reported to `document` and replaced with
 /// defaults.
-pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> SharedConfig {
+pub(super) fn validate_shared(
+    raw: RawSharedConfig,
+    directories: &Directories,
+    document: &mut Document,
+) -> SharedConfig {
+    // This comes first, because validating a section opens its files.
+    let files = directories.confine(document);
+
     let source = document.part::<RawSharedConfig>();
     if source.text.len() > SHARED_BYTES_MAX {
         let message = format!(
@@ -208,6 +224,7 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
         receivers,
         unused_receivers: Vec::new(),
         external_url,
+        files,
         source,
     };
 
@@ -748,6 +765,10 @@ fn clickhouse(raw: &RawHistory, document: &mut Document) -> Option<ClickHouseOpt
         );
         return None;
     };
+
+    if document.is_forbidden(section) {
+        return None;
+    }
 
     let (http, extra) = document.read_with_extra_keys::<HttpOptions>(section, &["table"])?;
     if let Err(OptionError { key, reason }) = http.client(&[]) {

@@ -260,6 +260,11 @@ fn build_entry(
         .map(|mode| mode.value)
         .or(kind.modes().first().copied())?;
 
+    // Building a receiver opens its files.
+    if document.is_forbidden(section) {
+        return Some((kind, None));
+    }
+
     Some((
         kind,
         kind.build(document, section, &Context { mode, external_url }),

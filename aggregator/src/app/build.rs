@@ -179,7 +179,7 @@ impl Core {
         let custom_alert_data = custom_data(config);
         // The cluster-wide settings in the configuration file apply only until the cluster has
         // stored its own version of them.
-        let config = CurrentConfig::new(config.shared.clone());
+        let config = CurrentConfig::new(config.shared.clone(), config.directories.clone());
         let is_reload = false;
         sync::activate_current_version(&cluster, &config, is_reload).await;
 

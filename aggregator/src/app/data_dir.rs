@@ -12,6 +12,17 @@ use tiercel_tls::Credentials;
 /// The ID used in a single-member cluster when `member.id` isn't set.
 pub const FIRST_MEMBER_ID: MemberId = 1;
 
+/// Creates `data_dir` if necessary, and keeps other users out of it.
+pub fn prepare_data_dir(config: &Config) -> anyhow::Result<()> {
+    let data_dir = &config.data_dir;
+    tiercel_disk::create_private_directory(data_dir)
+        .with_context(|| format!("failed to create {}", data_dir.display()))?;
+
+    // This fails in a pod, where root owns the volume. The files in it are private either way.
+    drop(tiercel_disk::deny_world_access(data_dir));
+    Ok(())
+}
+
 /// Opens the history in `data_dir` and creates the directory if necessary.
 pub fn open_history(config: &Config) -> anyhow::Result<History> {
     History::open(&config.data_dir, config.retention).context("failed to open history")
@@ -45,6 +56,7 @@ pub(super) async fn resolve_identity(
     config: &Config,
     credentials: &Credentials,
 ) -> anyhow::Result<MemberIdentity> {
+    prepare_data_dir(config)?;
     let owner = find_owner(config)?;
 
     // Even without a log, `data_dir` may hold a previous cluster's history. Keep it.
@@ -72,7 +84,7 @@ pub(super) async fn resolve_identity(
 
     match &config.cluster.join_token_file {
         Some(path) => Ok(MemberIdentity {
-            member_id: join(config, credentials, path).await?,
+            member_id: join(config, credentials, &read_join_token(path)?).await?,
             has_joined: true,
         }),
         None if !config.cluster.bootstrap && config.cluster.members.len() <= 1 => {
@@ -100,16 +112,16 @@ fn no_cluster_message(config: &Config) -> String {
 pub(super) async fn join(
     config: &Config,
     credentials: &Credentials,
-    token_file: &Path,
+    token: &JoinToken,
 ) -> anyhow::Result<MemberId> {
-    let token = read_join_token(token_file)?;
-    tiercel_raft::join(&config.data_dir, &token, credentials)
+    tiercel_raft::join(&config.data_dir, token, credentials)
         .await
         .context("failed to join the cluster")
 }
 
-pub(super) fn read_join_token(file: &Path) -> anyhow::Result<JoinToken> {
-    let text = std::fs::read_to_string(file).map_err(anyhow::Error::from);
+/// Reads a token from `tiercelctl cluster add`.
+pub fn read_join_token(file: &Path) -> anyhow::Result<JoinToken> {
+    let text = tiercel_disk::read_to_string(file).map_err(anyhow::Error::from);
     let token = text.and_then(|text| Ok(text.parse()?));
     token.with_context(|| format!("failed to read token file {}", file.display()))
 }

@@ -11,13 +11,16 @@ use std::path::Path;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tiercel_aggregator_config::Config;
-use tiercel_raft::MemberId;
+use tiercel_raft::{JoinToken, MemberId};
 use tracing::{error, info, warn};
 
 pub use self::credentials::load_credentials;
 use self::credentials::{Secrets, advertised_address};
-pub use self::data_dir::{FIRST_MEMBER_ID, carry_over_history, find_owner, open_history};
-use self::data_dir::{join, read_join_token, resolve_identity};
+pub use self::data_dir::{
+    FIRST_MEMBER_ID, carry_over_history, find_owner, open_history, prepare_data_dir,
+    read_join_token,
+};
+use self::data_dir::{join, resolve_identity};
 use self::listeners::Listeners;
 use self::running::STEP_TIMEOUT;
 use self::runtimes::Runtimes;
@@ -96,14 +99,15 @@ fn raise_open_file_limit() {
 }
 
 /// Joins a cluster and returns the assigned member ID.
-pub fn join_now(config: &Config, token_file: &Path) -> anyhow::Result<MemberId> {
+pub fn join_now(config: &Config, token: &JoinToken) -> anyhow::Result<MemberId> {
     anyhow::ensure!(
         config.member_id.is_none(),
         "a joining member gets its ID from the cluster; remove `member.id`"
     );
+    prepare_data_dir(config)?;
     if find_owner(config)?.is_none() {
         carry_over_history(config, tiercel_raft::wall_clock())?;
     }
     let credentials = load_credentials(&config.tls)?;
-    runtime("join", 1)?.block_on(join(config, &credentials, token_file))
+    runtime("join", 1)?.block_on(join(config, &credentials, token))
 }

@@ -1,5 +1,6 @@
 //! The command-line interface.
 
+mod privileges;
 mod recovery;
 mod setup;
 
@@ -81,6 +82,18 @@ struct ConfigArguments {
     config: PathBuf,
 }
 
+impl ConfigArguments {
+    /// Call this before loading the configuration, which reads files in `data_dir`.
+    fn become_data_dir_owner(&self) -> anyhow::Result<()> {
+        privileges::become_owner(&Config::load_data_dir(&self.config)?)
+    }
+
+    fn load_as_data_dir_owner(&self) -> anyhow::Result<Config> {
+        self.become_data_dir_owner()?;
+        Config::load(&self.config)
+    }
+}
+
 #[derive(Debug, Args)]
 struct JoinArguments {
     /// API address of any existing member. If set, this host is set up as with `init` and joins
@@ -127,6 +140,9 @@ struct RecoverArguments {
 
 /// Runs the command given by the arguments.
 pub(crate) fn main() -> ExitCode {
+    // Everything that a member writes is private, unless it is given another mode explicitly.
+    tiercel_disk::restrict_umask(0o077);
+
     let cli = Cli::parse();
     if let Err(error) = logging::start(cli.log_format, &cli.log_level) {
         eprintln!("error: {error:#}");
@@ -157,6 +173,7 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn run(arguments: &ConfigArguments) -> anyhow::Result<()> {
+    arguments.become_data_dir_owner()?;
     app::run(
         Config::load_for_startup(&arguments.config)?,
         &arguments.config,
@@ -168,18 +185,19 @@ fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
         return setup::join(server, &arguments.token_file);
     }
 
-    let config_file = &arguments.config.config;
-    let member_id = app::join_now(&Config::load(config_file)?, &arguments.token_file)?;
+    // Read the token first, because only root may be able to.
+    let token = app::read_join_token(&arguments.token_file)?;
+    let member_id = app::join_now(&arguments.config.load_as_data_dir_owner()?, &token)?;
     println!(
         "joined the cluster as member {member_id}; start the aggregator with `tiercel-aggregator run --config {}`",
-        config_file.display()
+        arguments.config.config.display()
     );
     Ok(())
 }
 
 /// Restores a backup and prints a summary of its pending notifications and alert history.
 fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
-    let config = Config::load(&arguments.config.config)?;
+    let config = arguments.config.load_as_data_dir_owner()?;
     let (summary, history) = recovery::restore(&config, &arguments.backup)?;
     println!("{}", recovery::describe(&summary));
 
@@ -235,7 +253,7 @@ fn recover(arguments: &RecoverArguments) -> anyhow::Result<()> {
         members: arguments.lost_members.iter().copied().collect(),
         log: arguments.lost_log,
     };
-    let config = Config::load(&arguments.config.config)?;
+    let config = arguments.config.load_as_data_dir_owner()?;
     let summary = recovery::recover(&config, &losses, arguments.set_clock_back)?;
     println!("{}", recovery::describe(&summary));
     Ok(())
@@ -247,7 +265,7 @@ fn check(arguments: &ConfigArguments) -> anyhow::Result<()> {
         eprintln!("checking as the tiercel user");
     }
 
-    let config = Config::load(&arguments.config)?;
+    let config = arguments.load_as_data_dir_owner()?;
     for warning in &config.warnings {
         eprintln!("{warning}\n");
     }

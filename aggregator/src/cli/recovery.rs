@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use tiercel_aggregator::app::{
-    FIRST_MEMBER_ID, carry_over_history, find_owner, load_credentials, open_history, runtime,
+    FIRST_MEMBER_ID, carry_over_history, find_owner, load_credentials, open_history,
+    prepare_data_dir, runtime,
 };
 use tiercel_aggregator::backups::history_dir;
 use tiercel_aggregator_config::Config;
@@ -19,8 +20,7 @@ pub(super) fn restore(
     config: &Config,
     backup: &Path,
 ) -> anyhow::Result<(RestoreSummary, Option<CopySummary>)> {
-    std::fs::create_dir_all(&config.data_dir)
-        .with_context(|| format!("failed to create {}", config.data_dir.display()))?;
+    prepare_data_dir(config)?;
 
     // Set the cluster's clock back if it's ahead of this machine's. The backup isn't modified, so
     // nothing is lost if this machine's clock turns out to be wrong.

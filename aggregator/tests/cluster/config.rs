@@ -28,6 +28,7 @@ fn write_config(harness: &Harness, member: u64, receiver: &str) {
 fn config_yaml(receiver: &str, path: &Path) -> String {
     format!(
         "tls: {{ca_file: a, cert_file: b, key_file: c}}
+directories: {{outputs: [/]}}
 rate_limit: {{per_minute: 100000, burst: 100000}}
 route: {{receiver: {receiver}}}
 receivers: [{{name: {receiver}, mode: notify, file: {{path: {}}}}}]

@@ -177,8 +177,11 @@ impl Harness {
     pub(crate) async fn start_with_file(&mut self, id: MemberId) {
         let file = self.config_file(id);
         let config = Config::load(&file).unwrap();
-        self.start_member(id, CurrentConfig::new(config.shared.clone()))
-            .await;
+        self.start_member(
+            id,
+            CurrentConfig::new(config.shared.clone(), config.directories.clone()),
+        )
+        .await;
         let member = self.member(id);
         let _entered = member.runtime.as_ref().unwrap().enter();
         sync::start(

@@ -31,6 +31,11 @@ pub struct Located<T> {
 }
 
 impl<T> Located<T> {
+    /// Returns the full key path, such as `receivers[0].name`.
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
     /// Returns the location of a child key, for error reporting.
     pub fn child(&self, name: &str) -> Located<IgnoredAny> {
         Located {

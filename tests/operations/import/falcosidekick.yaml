@@ -8,7 +8,7 @@ templatedfields: {team: '{{ or (index . "k8s.ns.labels.team") "none" }}'}
 bracketreplacer: "_"
 outputFieldFormat: "<timestamp>: <priority> <output>"
 mutualtlsfilespath: /etc/certs
-mutualtlsclient: {certfile: CERT_FILE, keyfile: KEY_FILE, cacertfile: CA_FILE}
+mutualtlsclient: {certfile: CLIENT_CERT, keyfile: CLIENT_KEY, cacertfile: CA_FILE}
 tlsclient: {cacertfile: CA_FILE}
 tlsserver:
   deploy: true

@@ -22,18 +22,19 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 #[track_caller]
 fn check_import(tool: &str, text: &str) {
     let scratch = Scratch::new("import").unwrap();
-    let files = Pki::create(&scratch.join("pki"))
-        .unwrap()
-        .issue(Role::Aggregator, "aggregator-1")
-        .unwrap();
+    let pki = Pki::create(&scratch.join("pki")).unwrap();
+    let files = pki.issue(Role::Aggregator, "aggregator-1").unwrap();
     let [ca, certificate, key] =
         [&files.ca, &files.certificate, &files.key].map(|file| file.display().to_string());
 
     // Fill in the placeholders.
     let text = text.replace("SECRET", SECRET).replace("CA_FILE", &ca);
+    let client = pki.issue(Role::Client, "receiver").unwrap();
     let text = text
         .replace("CERT_FILE", &certificate)
-        .replace("KEY_FILE", &key);
+        .replace("KEY_FILE", &key)
+        .replace("CLIENT_CERT", client.certificate.to_str().unwrap())
+        .replace("CLIENT_KEY", client.key.to_str().unwrap());
     let file = scratch.write("source", &text).unwrap();
     let secrets = scratch.join("secrets");
     let mut import = Command::new(binary("tiercelctl").unwrap());
@@ -76,7 +77,8 @@ fn check_import(tool: &str, text: &str) {
 
     // Add the settings that can't be imported.
     let base = format!(
-        "member: {{id: 1}}\ntls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}\n"
+        "member: {{id: 1}}\ndirectories: {{secrets: [/]}}\n\
+         tls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}\n"
     );
 
     // The test doesn't run in a pod, so set the Kubernetes API URL explicitly.
@@ -115,6 +117,7 @@ fn invalid_falco_values_are_skipped_with_notes() {
         .unwrap();
     let base = serde_json::json!({
         "member": {"id": 1}, "tls": {"ca_file": tls.ca, "cert_file": tls.certificate, "key_file": tls.key},
+        "directories": {"secrets": [scratch.path()]},
         "route": {"receiver": "log"}, "receivers": [{"name": "log", "stdout": {}}],
     });
 

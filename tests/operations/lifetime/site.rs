@@ -141,6 +141,7 @@ impl Site {
         let mut config = json!({
             "member": {"name": name},
             "data_dir": file("data"),
+            "directories": {"secrets": ["/"], "outputs": ["/"], "backups": ["/"]},
             "listen": {"ingest": ingest, "raft": raft, "http_input": http_input, "api": api},
             "tls": {
                 "ca_file": file("ca.pem"),

@@ -354,6 +354,7 @@ impl Member {
         let mut config = json!({
             "member": { "id": id, "name": name },
             "data_dir": host.disk.as_ref().unwrap_or(&directory).join("data"),
+            "directories": { "secrets": ["/"], "outputs": ["/"], "backups": ["/"] },
             "listen": own_addresses.listen_section(),
             "tls": tls_section(&pki.issue_for_ip(Role::Aggregator, &name, host.address)?),
             "cluster": { "bootstrap": true, "members": members.collect::<Vec<_>>() },

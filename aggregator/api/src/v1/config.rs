@@ -82,10 +82,11 @@ pub(crate) async fn apply(
         current_text = text.map(ToString::to_string).unwrap_or_default();
     });
 
+    let directories = api.config.directories();
     // The current version is parsed only to find the changed keys, so its errors are ignored.
     let parsed = spawn_blocking(move || {
-        let (current, ..) = read_shared("current version", &current_text);
-        (current, read_shared(&file, &text))
+        let (current, ..) = read_shared("current version", &current_text, &directories);
+        (current, read_shared(&file, &text, &directories))
     })
     .await;
     let (current, (config, errors, warnings)) = parsed.map_err(|_| SHUTTING_DOWN)?;

@@ -1,14 +1,13 @@
 //! Creates a member's files and directories.
 
-use std::fs::{self, OpenOptions, Permissions};
+use std::fs::{self, Permissions};
 use std::io::Write as _;
 use std::net::IpAddr;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, chown, lchown};
+use std::os::unix::fs::{PermissionsExt as _, chown, lchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context as _, bail, ensure};
-use nix::fcntl::OFlag;
 use nix::unistd::User;
 use tiercel_aggregator_config::{DEFAULT_DATA_DIR, DEFAULT_PATH};
 use tiercel_certs::{CERTIFICATE_DAYS, Ca, KeyPairFiles, Request, Validity};
@@ -59,38 +58,23 @@ impl NewHost {
              tiercel-aggregator.conf`",
         )?;
 
-        for path in [DEFAULT_PATH, CERTS_DIR, ADMIN_DIR, DEFAULT_DATA_DIR] {
-            if Path::new(path).is_file() || dir_entries(path).next().is_some() {
-                bail!(
-                    "this host has already been set up: {path} exists; to discard its data and \
-                     start over, stop the service and remove {DEFAULT_PATH}, {CERTS_DIR}, \
-                     {ADMIN_DIR} and {DEFAULT_DATA_DIR}"
-                );
-            }
+        ensure_not_set_up()?;
+        for (directory, group, mode) in [
+            (ADMIN_DIR, 0, 0o700),
+            (CERTS_DIR, 0, 0o700),
+            (SECRETS_DIR, user.gid.as_raw(), 0o2750),
+            (DEFAULT_DATA_DIR, 0, 0o700),
+        ] {
+            claim_directory(Path::new(directory), group, mode)
+                .with_context(|| format!("failed to create {directory}"))?;
         }
 
-        let host = Self {
+        // A directory's previous owner could have planted something since the first check.
+        ensure_not_set_up()?;
+        Ok(Self {
             user,
             is_committed: false,
-        };
-        for (directory, mode) in [
-            ("/etc/tiercel", 0o755),
-            ("/var/lib/tiercel", 0o755),
-            (ADMIN_DIR, 0o700),
-            (CERTS_DIR, 0o700),
-            (SECRETS_DIR, 0o2750),
-            (DEFAULT_DATA_DIR, 0o750),
-        ] {
-            create_directory(directory, mode)?;
-        }
-        chown(SECRETS_DIR, None, Some(host.user.gid.as_raw()))?;
-
-        // Keep the service user from planting symlinks in these directories while root writes to
-        // them.
-        for directory in [CERTS_DIR, DEFAULT_DATA_DIR] {
-            chown(directory, Some(0), None)?;
-        }
-        Ok(host)
+        })
     }
 
     /// Issues the member's certificate and an admin client certificate for the root user, using the
@@ -220,26 +204,31 @@ fn admin_files() -> KeyPairFiles {
 
 /// Writes a file with exactly this mode, regardless of the umask.
 pub(super) fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(mode);
-    options.custom_flags(OFlag::O_NOFOLLOW.bits());
-
-    let result = options.open(path).and_then(|mut file| {
-        file.set_permissions(Permissions::from_mode(mode))?;
+    let result = tiercel_disk::create(path, mode).and_then(|mut file| {
         file.write_all(text.as_bytes())?;
         file.sync_all()
     });
     result.with_context(|| format!("failed to write {}", path.display()))
 }
 
-/// Creates a directory with this mode. An existing directory keeps its mode.
-fn create_directory(path: &str, mode: u32) -> anyhow::Result<()> {
-    if Path::new(path).is_dir() {
-        return Ok(());
+fn ensure_not_set_up() -> anyhow::Result<()> {
+    for path in [DEFAULT_PATH, CERTS_DIR, ADMIN_DIR, DEFAULT_DATA_DIR] {
+        if Path::new(path).is_file() || dir_entries(path).next().is_some() {
+            bail!(
+                "this host has already been set up: {path} exists; to discard its data and \
+                 start over, stop the service and remove {DEFAULT_PATH}, {CERTS_DIR}, \
+                 {ADMIN_DIR} and {DEFAULT_DATA_DIR}"
+            );
+        }
     }
-    fs::create_dir(path)
-        .and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode)))
-        .with_context(|| format!("failed to create {path}"))
+    Ok(())
+}
+
+/// Creates a directory or takes over an existing one, so that only root can write to it.
+fn claim_directory(path: &Path, group: u32, mode: u32) -> std::io::Result<()> {
+    tiercel_disk::create_public_directory(path)?;
+    chown(path, Some(0), Some(group))?;
+    fs::set_permissions(path, Permissions::from_mode(mode))
 }
 
 /// Lists a directory, skipping `lost+found`, which exists even on a new volume.
@@ -250,6 +239,7 @@ fn dir_entries<P: AsRef<Path>>(directory: P) -> impl Iterator<Item = PathBuf> + 
         .map(|entry| entry.path())
 }
 
+/// A directory changes hands after its contents, so its new owner can't redirect the walk.
 fn chown_recursively(path: &Path, user: &User) -> std::io::Result<()> {
     if fs::symlink_metadata(path)?.is_dir() {
         for entry in dir_entries(path) {

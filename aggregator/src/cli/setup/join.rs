@@ -24,7 +24,7 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_mins(10);
 /// promotes the new member to a voter. `server` is the API address of any existing member. The
 /// token in `token_file` includes the CA certificate.
 pub(in crate::cli) fn join(server: &str, token_file: &Path) -> anyhow::Result<()> {
-    let text = std::fs::read_to_string(token_file)
+    let text = tiercel_disk::read_to_string(token_file)
         .with_context(|| format!("failed to read token file {}", token_file.display()))?;
     let (secret, ca) = split_token(text.trim());
     let token: JoinToken = secret.parse()?;

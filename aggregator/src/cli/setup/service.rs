@@ -4,7 +4,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use nix::unistd::{User, geteuid, initgroups, setgid, setuid};
+use nix::unistd::{User, geteuid};
+
+use crate::cli::privileges::switch_user;
 
 /// This directory exists if the machine was booted with systemd (`sd_booted(3)`).
 const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
@@ -21,10 +23,7 @@ pub(in crate::cli) fn become_service_user() -> anyhow::Result<bool> {
         return Ok(false);
     };
 
-    initgroups(c"tiercel", user.gid)
-        .and_then(|()| setgid(user.gid))
-        .and_then(|()| setuid(user.uid))
-        .context("failed to switch to the tiercel user")?;
+    switch_user(user.uid, user.gid).context("failed to switch to the tiercel user")?;
     Ok(true)
 }
 

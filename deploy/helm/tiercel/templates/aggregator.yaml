@@ -6,6 +6,7 @@
 {{- $selector := include "tiercel.selector" $aggregator }}
 {{- $config := mergeOverwrite (include "tiercel.aggregatorConfig" . | fromYaml) .Values.aggregator.config }}
 {{- $imported := include "tiercel.importedValues" $aggregator }}
+{{- $_ := set $config "directories" (include "tiercel.directories" . | fromYaml) }}
 {{- $sidekick := .Values.sidekickValues }}
 {{- $outputsSecret := ($sidekick.config).existingSecret }}
 {{- $writesReports := eq (toString (($sidekick.config).policyreport).enabled) "true" }}
@@ -97,6 +98,7 @@ spec:
             # is promoted to voter.
             - |
               trap exit TERM
+              umask 077
               {{- if $imported }}
               {{ include "tiercel.import" "aggregator" }} --check-with=tiercel-aggregator
               {{- end }}
@@ -235,6 +237,19 @@ spec:
   resources: [policyreports, clusterpolicyreports]
   resourceNames: [falco-policy-report, falco-cluster-policy-report]
   verbs: [get, update]
+{{- end }}
+{{- end }}
+
+{{- /* Lets the shared configuration use the chart's secrets for it, and the volumes that the user mounts. */}}
+{{- define "tiercel.directories" -}}
+{{- $readable := list "/etc/tiercel/certs/http-input-token" "/etc/tiercel/falco/outputs" "/run/tiercel" }}
+{{- $writable := list }}
+{{- range .Values.aggregator.volumeMounts }}
+  {{- $readable = append $readable .mountPath }}
+  {{- if not .readOnly }}{{ $writable = append $writable .mountPath }}{{ end }}
+{{- end }}
+{{- range $key, $paths := dict "secrets" $readable "outputs" $writable "backups" $writable }}
+{{ $key }}: {{ dig "directories" $key list ($.Values.aggregator.config | default dict) | concat $paths | toJson }}
 {{- end }}
 {{- end }}
 

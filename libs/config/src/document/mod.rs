@@ -47,6 +47,7 @@ pub struct Document {
     /// values are treated as empty, and additional errors for these keys and their descendants are
     /// suppressed.
     hidden_keys: BTreeSet<String>,
+    forbidden_keys: Vec<String>,
     errors: Vec<ConfigError>,
     warnings: Vec<ConfigError>,
 }
@@ -67,6 +68,7 @@ impl Document {
             root: Node::synthetic(NodeValue::Null),
             variables: Vec::new(),
             hidden_keys: BTreeSet::new(),
+            forbidden_keys: Vec::new(),
             errors: Vec::new(),
             warnings: Vec::new(),
         };
@@ -128,6 +130,11 @@ impl Document {
                 help: None,
             }),
         }
+    }
+
+    /// Returns the name of the file.
+    pub fn file(&self) -> &str {
+        &self.file
     }
 
     /// Returns the section for the entire document.
@@ -404,19 +411,22 @@ impl Document {
 
     /// Returns all scalar values in a section, at any depth.
     pub fn scalars(&self, section: &Section) -> Vec<Located<String>> {
-        let node = self.find(&section.key).value;
-        let text = node.scalar().map(|text| Located {
-            value: text.to_owned(),
-            key: section.key.clone(),
-        });
-        let nested = children(node, &section.key).into_iter();
-        let nested = nested.flat_map(|child| {
-            self.scalars(&Section {
-                value: IgnoredAny,
-                key: child.key,
-            })
-        });
-        text.into_iter().chain(nested).collect()
+        let mut scalars = Vec::new();
+        collect_scalars(&self.root, "", &section.key, &mut scalars);
+        scalars
+    }
+
+    /// Reports an error for a value that must not be used, even to look for more errors.
+    pub fn forbid<T>(&mut self, at: &Located<T>, message: impl Into<String>) {
+        self.error(at, message);
+        self.forbidden_keys.push(at.key.clone());
+    }
+
+    /// Returns whether a section is or contains a [forbidden](Self::forbid) value.
+    pub fn is_forbidden<T>(&self, section: &Located<T>) -> bool {
+        self.forbidden_keys
+            .iter()
+            .any(|key| is_same_or_ancestor(&section.key, key))
     }
 
     /// Returns a hash of each key's value.
@@ -620,6 +630,24 @@ impl Document {
             nearest = child;
         }
         nearest
+    }
+}
+
+/// Collects the scalars under `node` that belong to `section`. This walks the tree instead of
+/// looking up keys, because `a.b: 1` and `a: {b: 2}` have the same key and both must be found.
+fn collect_scalars(node: &Node, key: &str, section: &str, scalars: &mut Vec<Located<String>>) {
+    let is_inside = is_same_or_ancestor(section, key);
+    if is_inside && let Some(text) = node.scalar() {
+        scalars.push(Located {
+            value: text.to_owned(),
+            key: key.to_owned(),
+        });
+    }
+
+    if is_inside || is_same_or_ancestor(key, section) {
+        for child in children(node, key) {
+            collect_scalars(child.value, &child.key, section, scalars);
+        }
     }
 }
 

@@ -38,6 +38,14 @@ impl ReceiverConfig for PolicyReportConfig {
         context: &Context<'_>,
     ) -> Result<BuiltReceiver, OptionError> {
         if http.url.is_none() && http.url_file.is_none() {
+            // With its own CA and a proxy, a configuration could intercept the pod's token.
+            if http.ca_file.is_some() && http.bearer_token_file.is_none() {
+                return Err(OptionError::new(
+                    "ca_file",
+                    "cannot be used with the pod's service account; set `bearer_token_file` too",
+                ));
+            }
+
             http.url = Some("https://kubernetes.default.svc".to_owned());
             http.ca_file
                 .get_or_insert_with(|| Path::new(SERVICE_ACCOUNT_DIR).join("ca.crt"));

@@ -1,0 +1,359 @@
+//! Confines the paths in the shared configuration to the directories that this member allows.
+//!
+//! Anyone who can edit the shared configuration can make a receiver send a file to their own server.
+//! [`Directories::confine`] therefore checks every path before anything is opened. It recognizes
+//! paths by their keys, which end in `_file`, so new options are covered automatically.
+
+#[cfg(test)]
+mod tests;
+mod watch;
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Component, Path, PathBuf};
+use std::{fs, io};
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tiercel_config::{Document, Located};
+
+pub use self::watch::WatchedFiles;
+use crate::SecretFiles;
+
+/// Public CA certificates, which any `ca_file` may name.
+const CA_BUNDLES: [&str; 8] = [
+    "/etc/ca-certificates",
+    "/etc/pki/ca-trust",
+    "/etc/pki/tls/certs",
+    "/etc/ssl/certs",
+    "/usr/local/share/ca-certificates",
+    "/usr/share/ca-certificates",
+    "/var/lib/ca-certificates",
+    "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt",
+];
+
+const OUTPUT_DEVICES: [&str; 3] = ["/dev/null", "/dev/stdout", "/dev/stderr"];
+
+/// These hold credentials that `aggregator.yaml` doesn't name.
+const PRIVATE_DIRECTORIES: [&str; 4] = [
+    "/etc/tiercel/admin",
+    "/etc/tiercel/certs",
+    "/proc",
+    "/var/run/secrets/kubernetes.io/serviceaccount",
+];
+
+/// The cluster's own credentials in the shared configuration. No other key may name their files.
+const EXCLUSIVE_KEYS: [&str; 2] = ["oidc.client_secret_file", "http_input.token_file"];
+
+/// Mappings with user-defined keys, such as a label named `source_file`.
+const FREE_FORM_MAPPINGS: [&str; 6] = [
+    "annotations",
+    "custom_fields",
+    "headers",
+    "labels",
+    "lists",
+    "templated_fields",
+];
+
+/// The member-specific sections that name files.
+const LOCAL_SECTIONS: [&str; 6] = [
+    "agent_ca.",
+    "api.",
+    "cluster.",
+    "http_input.tls.",
+    "http_input_tls.",
+    "tls.",
+];
+
+/// Where the shared configuration may read and write files on this member. An entry can also be a
+/// single file. The files that `aggregator.yaml` names are never allowed.
+#[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct RawDirectories {
+    /// Directories for keys that end in `_file`, in addition to /etc/tiercel/secrets.
+    secrets: Vec<PathBuf>,
+    /// Directories for `file` receivers, in addition to /var/log/tiercel.
+    outputs: Vec<PathBuf>,
+    /// Directories for `backup.directory`, in addition to /var/backups/tiercel.
+    backups: Vec<PathBuf>,
+}
+
+/// What the shared configuration uses a path for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Secret,
+    CaBundle,
+    Output,
+    Backup,
+}
+
+impl Purpose {
+    /// Returns `None` if the key's value isn't a path.
+    fn of(key: &str) -> Option<Self> {
+        let mut names = key.rsplit('.');
+        let (name, parent) = (names.next()?, names.next().unwrap_or_default());
+        match (parent, name) {
+            _ if FREE_FORM_MAPPINGS.contains(&parent) => None,
+            ("file", "path") => Some(Self::Output),
+            ("backup", "directory") => Some(Self::Backup),
+            (_, "ca_file" | "client_ca_file") => Some(Self::CaBundle),
+            _ => name.ends_with("_file").then_some(Self::Secret),
+        }
+    }
+
+    fn default_directory(self) -> &'static str {
+        match self {
+            Self::Secret | Self::CaBundle => "/etc/tiercel/secrets",
+            Self::Output => "/var/log/tiercel",
+            Self::Backup => "/var/backups/tiercel",
+        }
+    }
+
+    fn setting(self) -> &'static str {
+        match self {
+            Self::Secret | Self::CaBundle => "directories.secrets",
+            Self::Output => "directories.outputs",
+            Self::Backup => "directories.backups",
+        }
+    }
+}
+
+/// A path in a configuration.
+struct Reference {
+    text: Located<String>,
+    purpose: Purpose,
+}
+
+impl Reference {
+    fn all(document: &Document) -> Vec<Self> {
+        let scalars = document.scalars(&document.root()).into_iter();
+        scalars
+            .filter_map(|text| Purpose::of(text.key()).map(|purpose| Self { text, purpose }))
+            .collect()
+    }
+
+    fn path(&self) -> &Path {
+        Path::new(&self.text.value)
+    }
+
+    fn is_local(&self) -> bool {
+        LOCAL_SECTIONS
+            .iter()
+            .any(|section| self.text.key().starts_with(section))
+    }
+}
+
+/// The paths that the shared configuration may use on this member.
+#[derive(Debug, Clone, Default)]
+pub struct Directories {
+    additional: RawDirectories,
+    data_dir: Option<PathBuf>,
+    /// `aggregator.yaml` and the files that it names, except for `ca_files`.
+    private_files: Vec<PathBuf>,
+    ca_files: Vec<PathBuf>,
+}
+
+impl Directories {
+    /// `document` is this member's `aggregator.yaml`.
+    pub(crate) fn new(additional: RawDirectories, data_dir: &Path, document: &Document) -> Self {
+        let mut private_files = vec![document.file().into()];
+        let mut ca_files = Vec::new();
+        for reference in Reference::all(document)
+            .into_iter()
+            .filter(Reference::is_local)
+        {
+            if reference.purpose == Purpose::CaBundle {
+                ca_files.push(reference.path().to_owned());
+            } else {
+                private_files.push(reference.path().to_owned());
+            }
+        }
+
+        Self {
+            additional,
+            data_dir: Some(data_dir.to_owned()),
+            private_files,
+            ca_files,
+        }
+    }
+
+    /// [Forbids](Document::forbid) each path in a shared configuration that isn't allowed, and
+    /// returns the files that the rest of it reads.
+    pub(crate) fn confine(&self, document: &mut Document) -> WatchedFiles {
+        let mut references = Reference::all(document);
+        references.retain(|reference| !reference.is_local());
+
+        let mut files = WatchedFiles::default();
+        for reference in &references {
+            let result = self
+                .check(reference)
+                .and_then(|()| check_exclusive(reference, &references));
+            match (result, reference.purpose) {
+                (Err(message), _) => document.forbid(&reference.text, message),
+                (Ok(()), Purpose::Secret | Purpose::CaBundle) => files.add(reference.path()),
+                (Ok(()), Purpose::Output | Purpose::Backup) => {}
+            }
+        }
+        files
+    }
+
+    /// The error reveals nothing about a file outside the allowed directories, not even whether it
+    /// exists.
+    fn check(&self, reference: &Reference) -> Result<(), String> {
+        let (path, purpose) = (reference.path(), reference.purpose);
+        if purpose == Purpose::Output && OUTPUT_DEVICES.map(Path::new).contains(&path) {
+            return Ok(());
+        }
+        if path.components().any(|name| name == Component::ParentDir) {
+            return Err("expected a path without `..`".to_owned());
+        }
+
+        let name = path.display();
+        let (resolved, lookup) = resolve_partially(path);
+        if !self.allows(&resolved, purpose) {
+            return Err(format!(
+                "{name} is outside the allowed directories; use {}, or add a directory to `{}` in \
+                 every member's aggregator.yaml",
+                purpose.default_directory(),
+                purpose.setting()
+            ));
+        }
+        lookup.map_err(|error| format!("failed to open {name}: {error}"))?;
+
+        let ca_files = self
+            .ca_files
+            .iter()
+            .filter(|_| purpose != Purpose::CaBundle);
+        if self
+            .private_files
+            .iter()
+            .chain(ca_files)
+            .any(|file| is_same_file(file, path))
+        {
+            return Err(format!(
+                "{name} is one of this member's own files; use a separate file"
+            ));
+        }
+
+        let is_uploaded = longest_match(self.uploads(), &resolved).is_some();
+        if is_uploaded && reference.text.key().ends_with(".credentials_file") {
+            check_self_contained(path)?;
+        }
+        Ok(())
+    }
+
+    /// The most specific directory decides, so allowing `/var/lib` doesn't expose `data_dir`.
+    fn allows(&self, resolved: &Path, purpose: Purpose) -> bool {
+        let private = PRIVATE_DIRECTORIES
+            .map(Path::new)
+            .into_iter()
+            .chain(self.data_dir.as_deref());
+        longest_match(self.allowed(purpose), resolved) > longest_match(private, resolved)
+    }
+
+    fn allowed(&self, purpose: Purpose) -> Vec<PathBuf> {
+        let RawDirectories {
+            secrets,
+            outputs,
+            backups,
+        } = &self.additional;
+
+        let mut allowed = vec![PathBuf::from(purpose.default_directory())];
+        match purpose {
+            Purpose::Secret | Purpose::CaBundle => {
+                allowed.extend(secrets.iter().cloned().chain(self.uploads()))
+            }
+            Purpose::Output => allowed.extend_from_slice(outputs),
+            Purpose::Backup => allowed.extend_from_slice(backups),
+        }
+        if purpose == Purpose::CaBundle {
+            allowed.extend(CA_BUNDLES.map(PathBuf::from));
+            allowed.extend_from_slice(&self.ca_files);
+        }
+        allowed
+    }
+
+    fn uploads(&self) -> Option<PathBuf> {
+        Some(SecretFiles::new(self.data_dir.as_ref()?).directory)
+    }
+}
+
+fn check_exclusive(reference: &Reference, all: &[Reference]) -> Result<(), String> {
+    // Earlier keys take precedence, so that a conflict doesn't disable both.
+    for key in EXCLUSIVE_KEYS
+        .into_iter()
+        .take_while(|key| *key != reference.text.key())
+    {
+        let mut owners = all.iter().filter(|owner| owner.text.key() == key);
+        if owners.any(|owner| is_same_file(owner.path(), reference.path())) {
+            let name = reference.path().display();
+            return Err(format!(
+                "{name} is reserved for `{key}`; use a separate file"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// AWS and Google credential files can name another file, whose content is then sent to a server.
+/// Only files that an operator installed on this machine may do that.
+fn check_self_contained(path: &Path) -> Result<(), String> {
+    let text = tiercel_http_client::read_secret(path).map_err(|error| error.to_string())?;
+
+    // Escape sequences could disguise a key. Google's key files need only these two.
+    let text = text
+        .replace("\\n", " ")
+        .replace("\\u003d", "=")
+        .to_lowercase();
+    let indirections = ["credential_source", "web_identity_token_file", "\\"];
+    if indirections
+        .iter()
+        .any(|indirection| text.contains(indirection))
+    {
+        return Err(
+            "an uploaded credentials file cannot refer to other credentials; install it in \
+                    /etc/tiercel/secrets on every member instead"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+/// Returns the depth of the innermost directory that contains `resolved`, if there is one.
+fn longest_match(
+    directories: impl IntoIterator<Item: AsRef<Path>>,
+    resolved: &Path,
+) -> Option<usize> {
+    directories
+        .into_iter()
+        .map(|directory| resolve_partially(directory.as_ref()).0)
+        .filter(|directory| directory.is_absolute() && resolved.starts_with(directory))
+        .map(|directory| directory.components().count())
+        .max()
+}
+
+/// Resolves symlinks in as much of `path` as possible. Also returns the error that prevented
+/// resolving the rest, unless the rest just doesn't exist yet.
+fn resolve_partially(path: &Path) -> (PathBuf, io::Result<()>) {
+    let path = std::path::absolute(path).unwrap_or_default();
+    let mut lookup = Ok(());
+
+    for ancestor in path.ancestors() {
+        match tiercel_disk::resolve(ancestor) {
+            Ok(mut resolved) => {
+                resolved.extend(path.iter().skip(ancestor.iter().count()));
+                return (resolved, lookup);
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !ancestor.is_symlink() => {}
+            Err(error) => lookup = Err(error),
+        }
+    }
+    (path, lookup)
+}
+
+/// Compares inodes to detect hard links and bind mounts, and paths for files that don't exist yet.
+fn is_same_file(left: &Path, right: &Path) -> bool {
+    match (fs::metadata(left), fs::metadata(right)) {
+        (Ok(left), Ok(right)) if (left.dev(), left.ino()) == (right.dev(), right.ino()) => true,
+        _ => resolve_partially(left).0 == resolve_partially(right).0,
+    }
+}

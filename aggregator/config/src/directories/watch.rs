@@ -1,0 +1,42 @@
+//! Detects changes to the files that the shared configuration reads, such as a rotated secret.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+/// Files and their versions just before they were read. A missing file has no version.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct WatchedFiles(BTreeMap<PathBuf, Option<Version>>);
+
+impl WatchedFiles {
+    pub(super) fn add(&mut self, path: &Path) {
+        self.0.insert(path.to_owned(), Version::of(path));
+    }
+
+    /// Returns whether a file was created, modified, replaced or removed. May block.
+    pub(crate) fn have_changed(&self) -> bool {
+        self.0
+            .iter()
+            .any(|(path, version)| Version::of(path) != *version)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Version {
+    inode: u64,
+    bytes: u64,
+    /// Unlike the modification time, this changes even with `cp -p` or `chmod`.
+    changed_at: (i64, i64),
+}
+
+impl Version {
+    fn of(path: &Path) -> Option<Self> {
+        let metadata = fs::metadata(path).ok()?;
+        Some(Self {
+            inode: metadata.ino(),
+            bytes: metadata.len(),
+            changed_at: (metadata.ctime(), metadata.ctime_nsec()),
+        })
+    }
+}
