@@ -36,11 +36,7 @@ services:
     image: localhost/tiercel-agent:0.1.0
     depends_on: [aggregator]
     restart: unless-stopped
-    entrypoint: [sh, -ec]
-    command:
-      - |
-        tiercel-agent join --server aggregator:2802 --token-file /certs/agent-token
-        exec tiercel-agent run
+    entrypoint: [tiercel-agent, run]
     # Share the host's namespaces so that the agent can monitor the whole host.
     pid: host
     cgroup: host
@@ -54,6 +50,8 @@ services:
       HOST_ROOT: /host
       TIERCEL_AGENT__NODE__NAME: ${HOSTNAME:-docker-host}
       TIERCEL_AGENT__UPLINK__AGGREGATORS: '["aggregator:5050"]'
+      TIERCEL_AGENT__UPLINK__JOIN__SERVER: aggregator:2802
+      TIERCEL_AGENT__UPLINK__JOIN__TOKEN_FILE: /certs/agent-token
       TIERCEL_AGENT__UPLINK__TLS__CA_FILE: /certs/ca.pem
       TIERCEL_AGENT__UPLINK__TLS__CERT_FILE: /var/lib/tiercel/agent.pem
       TIERCEL_AGENT__UPLINK__TLS__KEY_FILE: /var/lib/tiercel/agent.pem

@@ -28,6 +28,13 @@ tests:
       - {series: 'tiercel_agent_events_dropped_total{instance="web-1",class="rate_limited"}', values: '0+100x90'}
       - {series: 'tiercel_agent_queue_alerts_dropped_total{instance="web-1",reason="uplink_stopped"}', values: '0x90'}
       - {series: 'tiercel_agent_spool_alerts_dropped_total{instance="web-1",reason="acked_by_previous_cluster"}', values: '0+1x90'}
+      # A reboot, a node that an autoscaler removed, and a target that isn't an agent.
+      - {series: 'up{instance="web-1"}', values: '1x30 0x10 1x50'}
+      - {series: 'up{instance="web-2"}', values: '1x30 0x2 stale'}
+      - {series: 'up{instance="printer"}', values: '0x90'}
+      - {series: 'tiercel_agent_rules_enabled{instance="web-1"}', values: '90x90'}
+      - {series: 'tiercel_agent_rules_enabled{instance="web-2"}', values: '90x30'}
+      - {series: 'tiercel_aggregator_agents{instance="a-1",state="stopped"}', values: '0x30 1x60'}
       # Disconnected for only one minute.
       - {series: 'tiercel_agent_uplink_connected{instance="web-1"}', values: '1x30 0 1x60'}
       - {series: 'tiercel_agent_spool_write_errors_total{instance="web-1"}', values: '0x90'}
@@ -70,6 +77,8 @@ tests:
       - {series: 'tiercel_agent_events_dropped_total{instance="web-1",class="critical"}', values: '0x85 1x5'}
       - {series: 'tiercel_agent_queue_alerts_dropped_total{instance="web-1",reason="uplink_stopped"}', values: '0x90'}
       - {series: 'tiercel_agent_spool_alerts_dropped_total{instance="web-1",reason="over_quota"}', values: '0x85 1x5'}
+      - {series: 'up{instance="web-2"}', values: '1x30 0x60'}
+      - {series: 'tiercel_agent_rules_enabled{instance="web-2"}', values: '90x30'}
       - {series: 'tiercel_agent_uplink_connected{instance="web-1"}', values: '0x90'}
       - {series: 'tiercel_agent_spool_write_errors_total{instance="web-1"}', values: '0x85 1x5'}
       - {series: 'tiercel_agent_rule_reloads_total{instance="web-1",result="failed"}', values: '0x85 1x5'}
@@ -106,6 +115,7 @@ tests:
           - {labels: '{alertname="TiercelAgentHookFailed"}', value: 1}
           - {labels: '{alertname="TiercelAgentDroppingEvents"}', value: 1}
           - {labels: '{alertname="TiercelAgentDroppingAlerts"}', value: 1}
+          - {labels: '{alertname="TiercelAgentDown"}', value: 1}
           - {labels: '{alertname="TiercelAgentDisconnected"}', value: 1}
           - {labels: '{alertname="TiercelAgentSpoolWriteErrors"}', value: 1}
           - {labels: '{alertname="TiercelAgentRulesReloadFailed"}', value: 1}

@@ -120,6 +120,10 @@ start_agent() { # start_agent NUMBER [VARIABLE=VALUE...]
   agent_pids[$1]=$(head -n 1 "agent-$1.out")
 }
 
+has_agent() { # has_agent NUMBER STATE [MEMBER_TO_ASK]
+  on "${3:-1}" tiercelctl agents list --state "$2" | grep -w "host-$1"
+}
+
 post_json() { # post_json NUMBER URL BODY
   on "$1" curl --silent --show-error --fail-with-body --header 'Content-Type: application/json' --data "$3" "$2"
 }

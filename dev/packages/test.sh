@@ -46,7 +46,7 @@ END
 expect_failure 'the service is not running' inside tiercel-agent join --config /root/elsewhere.yaml \
   --server aggregator-1.example.org:2802 --token "$token"
 
-inside tiercel-agent join --server wrong.example.org:2802 --token "$token" | grep 'not joined yet'
+expect_failure 'not joined yet' inside tiercel-agent join --server wrong.example.org:2802 --token "$token"
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
 inside systemd-run --quiet --wait -p StandardOutput=null tac /etc/shadow
 run_docs install 'token create'

@@ -15,7 +15,11 @@ pub(super) enum Event {
     Offline,
     /// The entire node stopped responding, as if it were powered off.
     Unreachable,
-    /// The agent didn't restart after a clean shutdown.
+    /// The agent enrolled, but never sent a heartbeat.
+    NeverConnected,
+    /// The agent didn't restart after a clean shutdown, although its node should be running.
+    NotRestarted,
+    /// The agent isn't expected back, because its node powered off or it was revoked.
     Stopped,
     Online,
     /// Kubernetes removed the node.
@@ -30,9 +34,10 @@ impl Event {
         has_vanished: bool,
     ) -> Option<Self> {
         match change {
+            AgentChange::Missed { .. } if !previous.should_be_running() => Some(Self::Stopped),
             AgentChange::Missed {
                 previous_state: AgentState::Stopped,
-            } => Some(Self::Stopped),
+            } => Some(Self::NotRestarted),
             // `Unreachable` is only for hosts outside Kubernetes. An intentionally removed
             // Kubernetes node is reported as `NodeRemoved`, so a Kubernetes node that just vanishes
             // gets the more severe `Offline`.
@@ -42,7 +47,7 @@ impl Event {
             AgentChange::Missed { .. } => Some(Self::Offline),
             AgentChange::Heartbeat(_) => previous.is_reported_down.then_some(Self::Online),
             AgentChange::NodeRemoved => Some(Self::NodeRemoved),
-            AgentChange::Stopped | AgentChange::Rejected(_) => None,
+            AgentChange::Stopped(_) | AgentChange::Rejected(_) => None,
         }
     }
 }
@@ -92,11 +97,29 @@ impl AgentAlerts {
                      {name}`."
                 ),
             ),
+            Event::NeverConnected => (
+                "Tiercel internal: agent never connected",
+                Priority::Warning,
+                format!(
+                    "Agent {name} enrolled at {heartbeat_time} but has not connected. Check that \
+                     it is running and can reach the aggregators' ingest port."
+                ),
+            ),
+            Event::NotRestarted => (
+                "Tiercel internal: agent not restarted",
+                Priority::Warning,
+                format!(
+                    "Node {name} has not been monitored since its agent shut down at \
+                     {heartbeat_time}. Check the agent's log. If the node was decommissioned, run \
+                     `tiercelctl agents remove {name}`."
+                ),
+            ),
             Event::Stopped => (
                 "Tiercel internal: agent stopped",
                 Priority::Notice,
                 format!(
-                    "Agent {name} has not restarted since it shut down cleanly at {heartbeat_time}."
+                    "Agent {name} stopped at {heartbeat_time} because its node powered off or its \
+                     certificate was revoked."
                 ),
             ),
             Event::Online => (

@@ -10,7 +10,7 @@ use tiercel_alert::Text;
 use tiercel_health::Component;
 use tiercel_state::{
     Agent, AgentChange, AgentReport, AgentState, AgentUpdate, Agents, HeartbeatReport, Presence,
-    UnixMillis,
+    StopCause, UnixMillis,
 };
 
 use super::alerts::{AgentAlerts, Event};
@@ -24,6 +24,12 @@ const DROPS_INTERVAL_MS: u64 = 60_000;
 /// is needed because an agent's report can change with every heartbeat, for example if two agents
 /// share a certificate.
 const CHANGES_INTERVAL_MS: u64 = 10_000;
+
+/// How long an agent has to connect after it enrolls or stops, in multiples of
+/// `agents.offline_after`. This allows for pulling an image or upgrading a package.
+const START_TIMEOUT_FACTOR: u32 = 5;
+/// Replaces [`START_TIMEOUT_FACTOR`] during a reboot. A server's firmware alone can take minutes.
+const REBOOT_TIMEOUT_FACTOR: u32 = 15;
 
 /// The longest normal gap between checks. A longer gap means this member wasn't the leader, had no
 /// quorum or was suspended, so every agent's timeout restarts. This keeps a cluster outage from
@@ -122,7 +128,7 @@ impl LivenessTracker {
     }
 
     /// Returns the agent updates that aren't in the log yet. Every check returns them until they
-    /// are committed. An agent is offline after `offline_after` without a heartbeat.
+    /// are committed. A connected agent is offline after `offline_after` without a heartbeat.
     pub(super) fn check(
         &mut self,
         agents: &Agents,
@@ -147,28 +153,27 @@ impl LivenessTracker {
             let last_seen = last
                 .as_ref()
                 .map_or(watched_since, |last| last.at.max(watched_since));
-            let has_timed_out = now.local.saturating_duration_since(last_seen) >= offline_after;
+            let timeout = known.map_or(offline_after, |known| {
+                heartbeat_timeout(known, offline_after)
+            });
+            let has_timed_out = now.local.saturating_duration_since(last_seen) >= timeout;
 
-            let is_removed_or_reported = known.is_none_or(|known| known.is_reported_down);
-            if has_timed_out && is_removed_or_reported {
+            // `check_pending` watches the pending agents.
+            let needs_watching = known
+                .is_some_and(|known| !known.is_reported_down && known.state != AgentState::Pending);
+            if has_timed_out && !needs_watching {
                 return false;
             }
 
-            let presence = last.as_ref().map(|last| &last.presence);
-            let is_stopping = presence == Some(&Presence::Stopping);
-            let has_vanished = presence == Some(&Presence::Vanished);
-
+            let has_vanished = last
+                .as_ref()
+                .is_some_and(|last| last.presence == Presence::Vanished);
             let change = match (last.as_ref(), known) {
                 (_, Some(known)) if has_timed_out => Some(AgentChange::Missed {
                     previous_state: known.state,
                 }),
-                (Some(_), Some(known)) if is_stopping => {
-                    (known.state == AgentState::Connected).then_some(AgentChange::Stopped)
-                }
-                (Some(last), known) if !is_stopping && !has_vanished => {
-                    is_due(last, known, now).then(|| AgentChange::Heartbeat(last.report.clone()))
-                }
-                (Some(_) | None, Some(_) | None) => None,
+                (Some(last), known) => last.to_change(known, now),
+                (None, _) => None,
             };
 
             if let Some(change) = change {
@@ -194,8 +199,41 @@ impl LivenessTracker {
             known.is_some() || !agents.is_full()
         });
 
+        updates.extend(self.check_pending(agents, offline_after, now, alerts));
         updates.extend(self.check_rejections(agents, now, alerts));
         updates
+    }
+
+    /// Returns updates for agents that enrolled but didn't connect in time.
+    fn check_pending(
+        &self,
+        agents: &Agents,
+        offline_after: Duration,
+        now: Now,
+        alerts: &AgentAlerts,
+    ) -> Vec<AgentUpdate> {
+        let watched_for = now.local.saturating_duration_since(self.watching_since);
+        let is_overdue = |agent: &Agent| {
+            let enrolled_for = Duration::from_millis(now.cluster.since_ms(agent.last_heartbeat_at));
+            enrolled_for.min(watched_for) >= heartbeat_timeout(agent, offline_after)
+        };
+
+        agents
+            .iter()
+            .filter(|(_, agent)| agent.state == AgentState::Pending && is_overdue(agent))
+            .map(|(name, agent)| {
+                let enrolled_at = agent.last_heartbeat_at;
+                let event = Event::NeverConnected;
+                AgentUpdate {
+                    agent: name.clone(),
+                    last_heartbeat_at: enrolled_at,
+                    change: AgentChange::Missed {
+                        previous_state: agent.state,
+                    },
+                    alert: alerts.alert_for(name, agent, event, enrolled_at, now.cluster),
+                }
+            })
+            .collect()
     }
 
     /// Returns updates for agents that keep being rejected.
@@ -252,12 +290,39 @@ impl LivenessTracker {
 }
 
 impl LastHeartbeat {
+    /// Returns the change to write to the log for this heartbeat, if any.
+    fn to_change(&self, known: Option<&Agent>, now: Now) -> Option<AgentChange> {
+        match self.presence {
+            Presence::Running => {
+                is_due(self, known, now).then(|| AgentChange::Heartbeat(self.report.clone()))
+            }
+            Presence::Stopping(cause) => {
+                (known?.state == AgentState::Connected).then_some(AgentChange::Stopped(cause))
+            }
+            Presence::Vanished | Presence::Rejected(_) => None,
+        }
+    }
+
     /// Returns this heartbeat's timestamp in cluster time.
     fn cluster_time(&self, now: Now) -> UnixMillis {
         let age_ms = u64::try_from(now.local.saturating_duration_since(self.at).as_millis())
             .unwrap_or(u64::MAX);
         UnixMillis(now.cluster.0.saturating_sub(age_ms))
     }
+}
+
+/// Returns how long an agent can go without a heartbeat before it is reported.
+fn heartbeat_timeout(agent: &Agent, offline_after: Duration) -> Duration {
+    let factor = match agent.state {
+        AgentState::Stopped if agent.stop_cause == Some(StopCause::Reboot) => REBOOT_TIMEOUT_FACTOR,
+        AgentState::Stopped if agent.should_be_running() => START_TIMEOUT_FACTOR,
+        AgentState::Pending => START_TIMEOUT_FACTOR,
+        AgentState::Stopped
+        | AgentState::Connected
+        | AgentState::Offline
+        | AgentState::Rejected => 1,
+    };
+    offline_after.saturating_mul(factor)
 }
 
 /// Returns whether to write the heartbeat to the log. Always false if the log has a newer
@@ -296,7 +361,9 @@ fn is_due(last: &LastHeartbeat, known: Option<&Agent>, now: Now) -> bool {
 mod tests {
     use super::*;
     use crate::ingest::Parser;
-    use tiercel_state::{AgentUpdates, Command, Policy, Route, State};
+    use tiercel_state::{
+        AgentUpdates, Author, AuthorKind, Command, Policy, Route, State, UserAction,
+    };
 
     const OFFLINE_AFTER: Duration = Duration::from_secs(60);
 
@@ -330,6 +397,7 @@ mod tests {
         fn record(&mut self, second: u64, agent: &str, presence: Presence) {
             let report = AgentReport {
                 events: second,
+                is_kubernetes_node: agent.starts_with("node-"),
                 ..AgentReport::default()
             };
             let heartbeat = HeartbeatReport {
@@ -343,6 +411,22 @@ mod tests {
                 .record(vec![heartbeat], self.now(second).local);
         }
 
+        fn enroll(&mut self, second: u64, agent: &str) {
+            let at = self.now(second).cluster;
+            self.state.apply(Command::UserAction {
+                at,
+                author: Author::new(AuthorKind::Token, "test"),
+                action: UserAction::EnrollAgent {
+                    agent: agent.into(),
+                    token_hash: None,
+                },
+            });
+        }
+
+        fn agent_state(&self, agent: &str) -> AgentState {
+            self.state.agents().get(agent).unwrap().state
+        }
+
         /// Runs a check at `second` and commits the updates. Formats each as `AGENT CHANGE`,
         /// followed by the rule name's suffix if it raises an alert.
         fn check(&mut self, second: u64) -> Vec<String> {
@@ -353,7 +437,7 @@ mod tests {
             let describe = |update: &AgentUpdate| {
                 let change = match &update.change {
                     AgentChange::Heartbeat(_) => "heartbeat",
-                    AgentChange::Stopped => "stopped",
+                    AgentChange::Stopped(_) => "stopped",
                     AgentChange::Missed { .. } => "missed",
                     AgentChange::Rejected(_) => "rejected",
                     AgentChange::NodeRemoved => "removed",
@@ -482,8 +566,8 @@ mod tests {
         fixture.record(0, "web-1", Presence::Running);
         fixture.record(0, "web-2", Presence::Running);
         fixture.check(0);
-        fixture.record(5, "web-1", Presence::Stopping);
-        fixture.record(5, "web-2", Presence::Stopping);
+        fixture.record(5, "web-1", Presence::Stopping(StopCause::Unspecified));
+        fixture.record(5, "web-2", Presence::Stopping(StopCause::PowerOff));
         assert_eq!(fixture.check(5), ["web-1 stopped", "web-2 stopped"]);
         fixture.record(9, "web-1", Presence::Running);
         assert_eq!(fixture.check(9), ["web-1 heartbeat"]);
@@ -492,6 +576,69 @@ mod tests {
         assert_eq!(
             fixture.check_until(60..=70),
             ["web-2 missed: agent stopped"]
+        );
+    }
+
+    #[test]
+    fn stopped_agent_goes_offline_unless_it_is_not_expected_back() {
+        use AgentState::{Offline, Stopped};
+
+        for (agent, cause, timeout, rule, state) in [
+            (
+                "web-1",
+                StopCause::Unspecified,
+                300,
+                "not restarted",
+                Offline,
+            ),
+            ("web-1", StopCause::Reboot, 900, "not restarted", Offline),
+            ("web-1", StopCause::PowerOff, 60, "stopped", Stopped),
+            ("node-1", StopCause::PowerOff, 300, "not restarted", Offline),
+            ("node-1", StopCause::Revoked, 60, "stopped", Stopped),
+        ] {
+            let mut fixture = Fixture::new();
+            fixture.record(0, agent, Presence::Running);
+            fixture.check(0);
+            fixture.record(1, agent, Presence::Stopping(cause));
+
+            assert_eq!(
+                fixture.check_until(1..=timeout),
+                [format!("{agent} stopped")]
+            );
+            assert_eq!(
+                fixture.check(timeout + 1),
+                [format!("{agent} missed: agent {rule}")]
+            );
+            assert_eq!(fixture.check_until(timeout + 2..=1_000), [""; 0]);
+            assert_eq!(fixture.agent_state(agent), state);
+        }
+    }
+
+    #[test]
+    fn agent_that_never_connects_is_reported_even_if_it_enrolls_again() {
+        let mut fixture = Fixture::new();
+        fixture.check_until(0..=100);
+        fixture.enroll(100, "dmz-1");
+        assert_eq!(fixture.agent_state("dmz-1"), AgentState::Pending);
+        assert_eq!(fixture.check_until(101..=399), [""; 0]);
+
+        fixture.enroll(399, "dmz-1");
+        assert_eq!(fixture.check(400), ["dmz-1 missed: agent never connected"]);
+        fixture.enroll(400, "dmz-1");
+        assert_eq!(fixture.agent_state("dmz-1"), AgentState::Offline);
+
+        fixture.record(401, "dmz-1", Presence::Running);
+        assert_eq!(fixture.check(401), ["dmz-1 heartbeat: agent online"]);
+    }
+
+    #[test]
+    fn cluster_outage_does_not_count_against_a_pending_agent() {
+        let mut fixture = Fixture::new();
+        fixture.enroll(0, "dmz-1");
+        assert_eq!(fixture.check_until(3_600..=3_899), [""; 0]);
+        assert_eq!(
+            fixture.check(3_900),
+            ["dmz-1 missed: agent never connected"]
         );
     }
 

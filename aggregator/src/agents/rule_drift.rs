@@ -235,7 +235,7 @@ mod tests {
                     ..AgentReport::default()
                 };
                 let change = if digest == '-' {
-                    AgentChange::Stopped
+                    AgentChange::Stopped(tiercel_state::StopCause::Unspecified)
                 } else {
                     AgentChange::Heartbeat(report)
                 };

@@ -239,7 +239,7 @@ mod tests {
             age_ms,
             report: AgentReport::default(),
             presence: if is_stopping {
-                Presence::Stopping
+                Presence::Stopping(tiercel_state::StopCause::Unspecified)
             } else {
                 Presence::Running
             },

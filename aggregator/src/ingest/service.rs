@@ -37,8 +37,8 @@ const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// The maximum number of unsent responses per stream.
 const QUEUED_RESPONSES_MAX: usize = 64;
 
-/// The maximum size of a certificate renewal request.
-const RENEWAL_BYTES_MAX: usize = 16 << 10;
+/// The maximum size of a probe or a certificate renewal request.
+const UNARY_BYTES_MAX: usize = 16 << 10;
 
 /// What the listener charges for an idle stream. The budget counts it as part of the connection.
 const IDLE_STREAM_BYTES: usize = 18 << 10;
@@ -83,10 +83,11 @@ pub fn serve(
     let router = Router::new()
         .route(&format!("/{SERVICE_NAME}/Forward"), post(forward))
         .route(&format!("/{SERVICE_NAME}/RenewCertificate"), post(renew))
+        .route(&format!("/{SERVICE_NAME}/Probe"), post(probe))
         .fallback(async || Status::unimplemented("unknown method").into_http::<Body>())
         .with_state(service);
 
-    // Let expired certificates through the handshake so that they can be renewed. Both RPCs check
+    // Let expired certificates through the handshake so that they can be renewed. The RPCs check
     // for expiration themselves, using `Rejection::for_peer`.
     let tls = ServerTls::new(credentials, &[Role::Agent]).allow_expired();
     let server = Server::new(
@@ -114,15 +115,32 @@ async fn forward(State(service): State<Arc<Service>>, request: HttpRequest) -> H
 }
 
 async fn renew(State(service): State<Arc<Service>>, request: HttpRequest) -> HttpResponse {
+    unary(request, |request| service.renew_certificate(request)).await
+}
+
+async fn probe(State(service): State<Arc<Service>>, request: HttpRequest) -> HttpResponse {
+    unary(request, |request| service.probe(request)).await
+}
+
+/// Serves an RPC with one request message and one response message.
+async fn unary<T, U, F>(request: HttpRequest, handle: impl FnOnce(Request<T>) -> F) -> HttpResponse
+where
+    T: prost::Message + Default,
+    U: prost::Message + 'static,
+    F: Future<Output = Result<Response<U>, Status>>,
+{
     let (head, body) = request.into_parts();
-    let renewal = async {
-        let received = MessageReader::new(body, RENEWAL_BYTES_MAX).next().await?;
+    let call = async {
+        let received = MessageReader::new(body, UNARY_BYTES_MAX).next().await?;
         let received = received.ok_or_else(|| Status::invalid_argument("request is empty"))?;
-        let request = Request::from_http(HttpRequest::from_parts(head, received.message));
-        service.renew_certificate(request).await
+        handle(Request::from_http(HttpRequest::from_parts(
+            head,
+            received.message,
+        )))
+        .await
     };
 
-    match renewal.await {
+    match call.await {
         Ok(response) => grpc::respond(tokio_stream::once(Ok(response.into_inner()))),
         Err(status) => status.into_http(),
     }
@@ -143,6 +161,22 @@ impl Service {
         let requests = MessageReader::new(request.into_inner(), MESSAGE_BYTES_MAX);
         tokio::spawn(session.run(requests, close_watcher, self.stop.clone()));
         Ok(grpc::respond(ReceiverStream::new(responses)))
+    }
+
+    async fn probe(
+        &self,
+        request: Request<v1::ProbeRequest>,
+    ) -> Result<Response<v1::ProbeResponse>, Status> {
+        let cluster = &self.submitter.cluster;
+        cluster
+            .catch_up()
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
+
+        match Rejection::for_peer(cluster, peer(&request)?, self.agent_ca.as_deref()) {
+            Some(rejection) => Err(rejection.into()),
+            None => Ok(Response::new(v1::ProbeResponse {})),
+        }
     }
 
     async fn renew_certificate(

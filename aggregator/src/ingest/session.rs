@@ -15,7 +15,7 @@ use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::error::Chain;
 use tiercel_proto::{SendWindow, v1};
 use tiercel_raft::{AdmitResult, ProposeError};
-use tiercel_state::{AgentReport, BatchReply, HeartbeatReport, Presence, State};
+use tiercel_state::{AgentReport, BatchReply, HeartbeatReport, Presence, State, StopCause};
 use tiercel_tls::Peer;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -225,7 +225,7 @@ impl Session {
                 biased;
                 Ok(()) = revocations.changed() => if is_revoked(&self.submitter.cluster, &self.peer) {
                     // Record a revoked agent as stopped so that it can rejoin immediately.
-                    self.record_heartbeat(Presence::Stopping);
+                    self.record_heartbeat(Presence::Stopping(StopCause::Revoked));
                     return Err(Rejection::Revoked.into());
                 },
                 Some(response) = self.in_flight.next(), if !self.in_flight.is_empty() => {
@@ -270,9 +270,14 @@ impl Session {
             Some(v1::forward_request::Kind::Heartbeat(heartbeat)) => {
                 self.handle_heartbeat(heartbeat)
             }
-            Some(v1::forward_request::Kind::Goodbye(v1::Goodbye {})) => {
-                info!(agent = &*self.agent, "agent is shutting down");
-                self.record_heartbeat(Presence::Stopping);
+            Some(v1::forward_request::Kind::Goodbye(goodbye)) => {
+                let cause = match goodbye.cause() {
+                    v1::goodbye::Cause::Unspecified => StopCause::Unspecified,
+                    v1::goodbye::Cause::Reboot => StopCause::Reboot,
+                    v1::goodbye::Cause::PowerOff => StopCause::PowerOff,
+                };
+                info!(agent = &*self.agent, ?cause, "agent is shutting down");
+                self.record_heartbeat(Presence::Stopping(cause));
                 Ok(())
             }
             Some(v1::forward_request::Kind::Rules(v1::Rules { description })) => {

@@ -90,7 +90,7 @@ pub use fleet::agent_tokens::{AgentToken, AgentTokenChange};
 pub use fleet::agents::Presence;
 pub use fleet::agents::{
     Agent, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, Agents, EventRates,
-    HeartbeatReport,
+    HeartbeatReport, StopCause,
 };
 pub use fleet::revocations::{NewRevocation, Revocation, Revocations};
 pub use fleet::rule_bundles::{

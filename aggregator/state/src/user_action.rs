@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::{
     AccountChange, AgentTokenChange, BundleChange, Change, Decision, KeyHandover, NewConfig,
-    NewRevocation, NotificationId, RuleSet, SeenIncident, Silence, UnixMillis,
+    NewRevocation, NotificationId, RuleSet, SecretHash, SeenIncident, Silence, UnixMillis,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,8 +54,14 @@ pub enum UserAction {
     StoreRules(RuleSet),
     /// Changes a user, a session or a token.
     ChangeAccount(AccountChange),
-    /// Changes or redeems an agent join token.
+    /// Changes an agent join token.
     ChangeAgentToken(AgentTokenChange),
+    /// Records that an agent was issued a certificate, and adds it to the registry.
+    EnrollAgent {
+        agent: Text,
+        /// The join token to redeem, or `None` if Kubernetes vouched for the node.
+        token_hash: Option<SecretHash>,
+    },
     /// Adds an audit log entry for an action outside the replicated state, such as a backup.
     Audit(Change),
     ChangeBundles(BundleChange),

@@ -182,9 +182,10 @@ impl Agent {
             .unwrap();
     }
 
-    /// Announces a clean shutdown and waits for the member to close the stream.
+    /// Announces that the node is powering off, and waits for the member to close the stream.
     pub(crate) async fn shut_down(mut self) {
-        let kind = v1::forward_request::Kind::Goodbye(v1::Goodbye {});
+        let cause = v1::goodbye::Cause::PowerOff.into();
+        let kind = v1::forward_request::Kind::Goodbye(v1::Goodbye { cause });
         self.send_message(kind).await;
         drop(std::mem::replace(&mut self.requests, mpsc::channel(1).0));
         while let Ok(Some(_)) = self.responses.message().await {}

@@ -95,7 +95,7 @@ fn forged_messages() -> Vec<Kind> {
             ..v1::Activity::default()
         }),
         Kind::Response(v1::AgentResponse { id: 1, kind: None }),
-        Kind::Goodbye(v1::Goodbye {}),
+        Kind::Goodbye(v1::Goodbye::default()),
     ];
 
     // This pattern stops compiling when the protocol gets a new kind of message. Add a forged

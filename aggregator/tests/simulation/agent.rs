@@ -1,6 +1,8 @@
 //! Simulated agents. They run the real uplink state machine and keep their alerts until a quorum
 //! has stored them.
 
+#[path = "../../../node-agent/uplink/src/addresses.rs"]
+mod addresses;
 #[allow(
     dead_code,
     unreachable_pub,
@@ -24,6 +26,7 @@ use tiercel_raft::{AdmitResult, MemberId, PROPOSE_TIMEOUT, ProposalForwarding as
 use tiercel_state::{AgentChange, AgentReport, AgentUpdate, AgentUpdates, Batch, BatchReply};
 use tokio::sync::mpsc;
 
+use self::addresses::Addresses;
 use self::state_machine::{Command, Input, Jitter, StateMachine};
 use super::history::SimulatedPeers;
 use super::invariant_checker::InvariantChecker;
@@ -143,7 +146,8 @@ impl Agent {
     ) -> Option<Machine> {
         let (sender, mut events) = mpsc::channel(64);
         let addresses = self.member_ids.iter().map(ToString::to_string).collect();
-        let uplink = StateMachine::new(addresses, Instant::now());
+        let addresses = Addresses::new(addresses, Vec::new(), rand::random());
+        let uplink = StateMachine::new(addresses, Jitter::from_bits(0), Instant::now());
         let mut process = Process {
             agent: self,
             uplink,
@@ -357,6 +361,7 @@ impl Process<'_> {
 
             // Dropping the sender closes the connection, which then reports the disconnect.
             Command::Disconnect { .. } => self.requests = None,
+            Command::Probe { .. } => unreachable!("simulated members don't send a member list"),
             Command::Send(lane) => self.send(lane, now),
             Command::SendHeartbeat => self.send_heartbeat(now),
             Command::Ack { stream, through } => self.machine.spool.ack(stream, through),

@@ -93,7 +93,7 @@ impl HostileAgent {
         let change = if rand::random() {
             AgentChange::Heartbeat(heartbeat_report(&victim.alert.hostname))
         } else {
-            AgentChange::Stopped
+            AgentChange::Stopped(tiercel_state::StopCause::Unspecified)
         };
         update_agent(&self.lan, NAME.into(), change);
         self.checker.count("hostile heartbeat or goodbye");

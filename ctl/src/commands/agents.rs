@@ -24,7 +24,7 @@ pub(crate) enum AgentsCommand {
     /// fleet.
     List {
         /// Filter by state.
-        #[arg(long, value_parser = ["offline", "rejected", "stopped", "connected"])]
+        #[arg(long, value_parser = ["offline", "rejected", "pending", "stopped", "connected"])]
         state: Option<String>,
     },
     /// Show one agent.

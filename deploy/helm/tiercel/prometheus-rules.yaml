@@ -39,6 +39,16 @@ groups:
           action: Check the agent logs for the cause. If the spool is full, restore the connection to the cluster or increase uplink.spool.max_size.
           runbook_url: docs/reference/alerts.md#tiercelagentdroppingalerts
 
+      # Job names vary, so an agent is any target that recently exported an agent metric.
+      - alert: TiercelAgentDown
+        expr: up == 0 and on (job, instance) max_over_time(tiercel_agent_rules_enabled[1d])
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Agent {{ $labels.instance }} is not responding; its node may not be monitored.
+          action: Check the agent service or pod. If the node was decommissioned, remove it from the scrape targets.
+          runbook_url: docs/reference/alerts.md#tiercelagentdown
+
       - alert: TiercelAgentDisconnected
         expr: tiercel_agent_uplink_connected == 0
         for: 10m
@@ -86,7 +96,7 @@ groups:
 
       - alert: TiercelAgentsOffline
         expr: max(tiercel_aggregator_agents{state="offline"}) > 0
-        for: 10m
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} agents are offline; their nodes are not monitored."

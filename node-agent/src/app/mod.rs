@@ -2,6 +2,7 @@
 
 mod parts;
 mod running;
+mod stop_cause;
 mod supervision;
 
 use std::time::Instant;

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use tracing::{error, info};
 
 use super::parts::{Parts, RuleSources};
+use super::stop_cause::stop_cause;
 use super::supervision::Supervision;
 use crate::config::{Config, ConfigSource};
 use crate::detect::Statistics;
@@ -367,5 +368,5 @@ async fn stop_uplink(uplink: &UplinkHandle, deadline: Instant) {
         info!(?pending, "alerts remain in the spool");
     }
     // Without a goodbye message, the cluster would report the agent as offline.
-    shutdown::step("goodbye", deadline, uplink.send_goodbye()).await;
+    shutdown::step("goodbye", deadline, uplink.send_goodbye(stop_cause())).await;
 }

@@ -15,7 +15,7 @@ use tiercel_agent_host::health::{PROGRESS_TIMEOUT, Stage, components};
 use tiercel_agent_host::host_files::is_agent_alone;
 use tiercel_agent_host::metrics::gauge_with;
 use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
-use tiercel_agent_uplink::{ConnectionState, UplinkHandle, UplinkMetrics};
+use tiercel_agent_uplink::{ConnectionState, UPLINK_COMPONENT, UplinkHandle, UplinkMetrics};
 use tiercel_health::{Component, State};
 use tracing::{info, warn};
 
@@ -27,6 +27,10 @@ const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Number of consecutive health checks with a stalled stage before the agent requests a restart.
 /// The delay gives the cluster time to raise an alert first.
 const STALLED_CHECKS_MAX: u32 = 20;
+
+/// How long the agent can be out of contact with the cluster before `uplink` is degraded. Long
+/// enough to restart a cluster's only member.
+const UPLINK_OUTAGE_MAX: Duration = Duration::from_mins(3);
 
 /// Polls a component that doesn't report its own health. Must not block.
 type HealthProbe = Box<dyn Fn() + Send + Sync>;
@@ -218,8 +222,8 @@ fn notify_systemd(message: &str) -> std::io::Result<()> {
     socket.send_to_addr(message.as_bytes(), &address?).map(drop)
 }
 
-/// Updates the health of the `uplink` and `certificate` components. A disconnected uplink is still
-/// healthy as long as it can spool alerts to disk.
+/// Updates the health of the `uplink` and `certificate` components. An uplink that can spool alerts
+/// to disk never fails, because that would make every agent unready during a cluster outage.
 fn check_uplink(uplink: &UplinkHandle) {
     let status = uplink.status();
     let connection = match status.connection {
@@ -233,6 +237,8 @@ fn check_uplink(uplink: &UplinkHandle) {
         }
     };
 
+    let summary = format!("{connection}, alerts pending: {}", status.spool.pending);
+    let outage = status.last_contact_at.elapsed();
     let is_stalled = !uplink.is_running() || status.last_progress_at.elapsed() > PROGRESS_TIMEOUT;
     let (state, reason) = if is_stalled {
         (
@@ -244,13 +250,16 @@ fn check_uplink(uplink: &UplinkHandle) {
             State::Failed,
             format!("{connection}; the spool cannot be written to disk"),
         )
-    } else {
+    } else if outage >= UPLINK_OUTAGE_MAX {
+        let minutes = outage.as_secs() / 60;
         (
-            State::Ok,
-            format!("{connection}, alerts pending: {}", status.spool.pending),
+            State::Degraded,
+            format!("no contact with the cluster for {minutes} minutes; {summary}"),
         )
+    } else {
+        (State::Ok, summary)
     };
-    components().set("uplink", state, &reason);
+    components().set(UPLINK_COMPONENT, state, &reason);
 
     let (state, reason) = uplink.certificate_health();
     components().set("certificate", state, &reason);

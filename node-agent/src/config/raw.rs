@@ -355,7 +355,7 @@ pub(super) struct RawKubernetesApi {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawUplink {
-    /// `host:port` of every aggregator.
+    /// `host:port` of one or more aggregators, or of a TCP load balancer in front of them.
     pub(super) aggregators: Vec<Located<String>>,
     /// Name to verify in aggregator certificates. Default: the host in the address.
     pub(super) server_name: Option<String>,

@@ -9,7 +9,7 @@ use super::spool::SpoolOptions;
 /// The uplink settings and the agent's identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UplinkConfig {
-    /// The `host:port` addresses of one or more cluster members, which are tried in turn.
+    /// The `host:port` addresses of one or more cluster members or load balancers.
     pub aggregators: Vec<String>,
     /// The name to expect in aggregator certificates. Defaults to the host part of the address.
     pub server_name: Option<String>,

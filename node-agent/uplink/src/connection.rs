@@ -13,12 +13,15 @@ use tiercel_proto::v1::ingest_client::IngestClient;
 use tiercel_proto::{SendWindow, v1};
 use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::config::JoinConfig;
 use super::join::{CERTIFICATE_REJECTED, has_valid_certificate, is_expired_but_renewable, join};
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
+use super::metrics::UPLINK_COMPONENT;
+use super::probe::probe;
 use super::request_handler::SharedHandler;
 
 /// The command queue's capacity. It fits a full send window for each of the three priority lanes,
@@ -181,6 +184,7 @@ impl Connection {
         mut responses: Streaming<v1::ForwardResponse>,
     ) -> String {
         let mut last_heartbeat = None;
+        let mut probes = JoinSet::new();
         let mut health_checks = tokio::time::interval(HEALTH_INTERVAL);
         health_checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
@@ -189,6 +193,9 @@ impl Connection {
                 _ = health_checks.tick() => if let Some(request) = last_heartbeat.as_mut().and_then(repeat_heartbeat) {
                     // If the queue is full, a later heartbeat will get through.
                     requests.try_send(request).unwrap_or_default();
+                },
+                Some(result) = probes.join_next() => if let Ok(Some(address)) = result {
+                    self.report(attempt, ConnectionEvent::ProbeSucceeded { address }).await;
                 },
                 command = self.inbox.recv() => match command {
                     Some(ConnectionCommand::Request { attempt: target, mut request }) if target == attempt => {
@@ -200,11 +207,14 @@ impl Connection {
                             return "connection was closed".to_owned();
                         }
                     }
+                    Some(ConnectionCommand::Probe { attempt: target, address }) if target == attempt => {
+                        probes.spawn(self.probe_member(address));
+                    }
                     Some(ConnectionCommand::Disconnect { attempt: target }) if target == attempt => {
                         return "closed by the agent".to_owned();
                     }
-                    Some(ConnectionCommand::Goodbye { attempt: target, done }) if target == attempt => {
-                        send_goodbye(requests, responses).await;
+                    Some(ConnectionCommand::Goodbye { attempt: target, cause, done }) if target == attempt => {
+                        send_goodbye(cause, requests, responses).await;
                         // The caller may have timed out.
                         done.send(()).unwrap_or_default();
                         return "the agent is stopping".to_owned();
@@ -213,6 +223,7 @@ impl Connection {
                     Some(
                         ConnectionCommand::Connect { .. }
                         | ConnectionCommand::Request { .. }
+                        | ConnectionCommand::Probe { .. }
                         | ConnectionCommand::Disconnect { .. }
                         | ConnectionCommand::Goodbye { .. },
                     ) => {}
@@ -227,6 +238,19 @@ impl Connection {
                     Err(status) => return WireError::from(&status).to_string(),
                 },
             }
+        }
+    }
+
+    /// Returns a future that yields `address` if the member there is ready for this agent.
+    fn probe_member(&self, address: String) -> impl Future<Output = Option<String>> + use<> {
+        let credentials = Arc::clone(&self.credentials);
+        let server_name = self.server_name.clone();
+        async move {
+            probe(credentials.get()?, &address, server_name.as_deref())
+                .await
+                .inspect_err(|error| tracing::debug!(%error, "preferred member is unavailable"))
+                .ok()?;
+            Some(address)
         }
     }
 
@@ -248,7 +272,12 @@ fn unhealthy_components() -> Vec<v1::Component> {
     let unhealthy = components()
         .all()
         .into_iter()
-        .filter(|component| component.state != State::Ok);
+        .filter(|component| match component.state {
+            State::Ok => false,
+            // The outage is over by the time a heartbeat can report it.
+            State::Degraded => component.name != UPLINK_COMPONENT,
+            State::Failed => true,
+        });
     unhealthy
         .map(|component| v1::Component {
             name: component.name,
@@ -278,11 +307,14 @@ fn repeat_heartbeat(
 /// Sends `Goodbye` and waits for the aggregator to close the stream, which it does after reading
 /// all requests.
 async fn send_goodbye(
+    cause: v1::goodbye::Cause,
     requests: mpsc::Sender<v1::ForwardRequest>,
     mut responses: Streaming<v1::ForwardResponse>,
 ) {
     let goodbye = v1::ForwardRequest {
-        kind: Some(v1::forward_request::Kind::Goodbye(v1::Goodbye {})),
+        kind: Some(v1::forward_request::Kind::Goodbye(v1::Goodbye {
+            cause: cause.into(),
+        })),
     };
     let closed = async {
         if requests.send(goodbye).await.is_ok() {

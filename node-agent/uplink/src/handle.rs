@@ -133,11 +133,15 @@ impl UplinkHandle {
     /// Announces a clean shutdown to the cluster and closes the connection. Returns once the
     /// aggregator has closed the stream or a short timeout has expired, or immediately if
     /// disconnected.
-    pub fn send_goodbye(&self) -> impl Future<Output = ()> + use<> {
+    pub fn send_goodbye(&self, cause: v1::goodbye::Cause) -> impl Future<Output = ()> + use<> {
         let commands = self.commands.clone();
         async move {
             let (done, done_receiver) = oneshot::channel();
-            if commands.send(WorkerCommand::Goodbye(done)).await.is_ok() {
+            if commands
+                .send(WorkerCommand::Goodbye { cause, done })
+                .await
+                .is_ok()
+            {
                 // An error means that there is no connection, in which case the cluster will detect
                 // that the agent is offline.
                 done_receiver.await.unwrap_or_default();

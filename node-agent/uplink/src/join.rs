@@ -2,23 +2,17 @@
 //! certificate is still usable.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use tiercel_certs::{SigningRequest, replace_ca_file, split_token};
 use tiercel_http_client::{HttpOptions, RequestError, read_text};
-use tiercel_proto::v1::ingest_client::IngestClient;
 use tiercel_rest::{AgentAdded, ErrorDetails, ErrorResponse, NewAgent, Secret};
-use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
+use tiercel_tls::{Credentials, Role, TlsFiles};
 use tonic::Code;
-
-use super::members::KnownMembers;
 
 /// The status code that aggregators return when an agent must rejoin, for example because its
 /// certificate was revoked.
 pub(super) const CERTIFICATE_REJECTED: Code = Code::PermissionDenied;
-
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns whether the files contain a valid certificate for `name`.
 pub fn has_valid_certificate(tls: &TlsFiles, name: &str) -> bool {
@@ -34,34 +28,6 @@ pub(super) fn is_expired_but_renewable(tls: &TlsFiles, name: &str) -> bool {
             && credentials.is_renewable()
             && credentials.is_valid_except_for_expiry()
     })
-}
-
-/// Returns whether any aggregator rejects the agent's certificate, or `None` if the certificate
-/// can't be loaded or no aggregator gives a definite answer. Probes `aggregators` and the members
-/// saved in `spool_directory` by opening an empty stream to each.
-pub async fn is_certificate_rejected(
-    tls: &TlsFiles,
-    aggregators: &[String],
-    server_name: Option<&str>,
-    spool_directory: &Path,
-) -> Option<bool> {
-    let credentials = Credentials::load(tls.clone(), Role::Agent).ok()?;
-    let mut result = None;
-    for address in KnownMembers::in_directory(spool_directory).merged_with(aggregators) {
-        let Ok(channel) = ClientTls::new(&credentials)
-            .connect(&address, server_name)
-            .await
-        else {
-            continue;
-        };
-        let mut client = IngestClient::new(channel);
-        match tokio::time::timeout(RESPONSE_TIMEOUT, client.forward(tokio_stream::empty())).await {
-            Ok(Err(status)) if status.code() == CERTIFICATE_REJECTED => return Some(true),
-            Ok(Ok(_)) => result = Some(false),
-            Ok(Err(_)) | Err(_) => {}
-        }
-    }
-    result
 }
 
 /// Joins the cluster with a token: requests a certificate from the API at `server` (`host:port`)

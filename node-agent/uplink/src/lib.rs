@@ -16,10 +16,12 @@
 //! - `spool` stores the alerts and assigns the sequence numbers in their IDs.
 //! - `state_machine` is pure, and decides when to connect and send. `worker` executes its commands,
 //!   and `connection` manages the gRPC stream.
+//! - `addresses` chooses a member, and `probe` checks a member before the agent moves to it.
 //! - `fallback` writes critical alerts to a local output if they aren't acked in time.
 //! - `members` persists the cluster's member addresses, and `renewal` renews the certificate
 //!   through any member.
 
+mod addresses;
 mod config;
 mod connection;
 mod fallback;
@@ -30,6 +32,7 @@ mod messages;
 mod metrics;
 mod node_addresses;
 mod outgoing;
+mod probe;
 mod renewal;
 mod request_handler;
 mod spool;
@@ -41,9 +44,11 @@ mod worker;
 pub use config::{JoinConfig, UplinkConfig};
 pub use fallback::{Fallback, FallbackOutput};
 pub use handle::{StartError, UplinkHandle, start};
-pub use join::{has_valid_certificate, is_certificate_rejected, join};
-pub use metrics::{ConnectionState, NodeReport, UplinkMetrics, UplinkStatus};
+pub use join::{has_valid_certificate, join};
+pub use members::known_members;
+pub use metrics::{ConnectionState, NodeReport, UPLINK_COMPONENT, UplinkMetrics, UplinkStatus};
 pub use outgoing::OutgoingAlert;
+pub use probe::{ProbeError, probe};
 pub use request_handler::RequestHandler;
 pub use spool::{SkipReason, SpoolCounts, SpoolError, SpoolOptions};
 pub use worker::BundleExchange;

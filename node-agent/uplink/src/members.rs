@@ -6,9 +6,12 @@ use std::path::{Path, PathBuf};
 
 use tiercel_disk::{Durability, write_atomically};
 
-/// The maximum number of member addresses to accept. This leaves plenty of headroom, because a
-/// cluster rarely has more than five members.
-const MEMBERS_MAX: usize = 16;
+use super::addresses::MEMBERS_MAX;
+
+/// Returns the member addresses that the cluster last sent to the agent with this spool.
+pub fn known_members(spool_directory: &Path) -> Vec<String> {
+    KnownMembers::in_directory(spool_directory).read()
+}
 
 /// A file in the spool directory with one address per line.
 #[derive(Debug, Clone)]

@@ -28,7 +28,10 @@ pub(super) enum WorkerCommand {
         done: oneshot::Sender<u64>,
     },
     /// Announce a clean shutdown to the cluster and don't reconnect.
-    Goodbye(oneshot::Sender<()>),
+    Goodbye {
+        cause: v1::goodbye::Cause,
+        done: oneshot::Sender<()>,
+    },
 }
 
 /// An activity message (a batch of journal entries) that is waiting to be sent or acked. The
@@ -57,11 +60,14 @@ pub(super) enum ConnectionCommand {
         attempt: Attempt,
         request: Box<v1::ForwardRequest>,
     },
+    /// Probe another member in the background.
+    Probe { attempt: Attempt, address: String },
     /// Close the connection.
     Disconnect { attempt: Attempt },
     /// Announce a clean shutdown, close the connection and signal `done`.
     Goodbye {
         attempt: Attempt,
+        cause: v1::goodbye::Cause,
         done: oneshot::Sender<()>,
     },
 }
@@ -75,5 +81,11 @@ pub(super) struct Attempt(pub(super) u64);
 pub(super) enum ConnectionEvent {
     Connected,
     Response(v1::ForwardResponse),
-    Disconnected { reason: String },
+    /// Another member is ready for the agent.
+    ProbeSucceeded {
+        address: String,
+    },
+    Disconnected {
+        reason: String,
+    },
 }

@@ -11,6 +11,9 @@ use tiercel_detection::OutputContext;
 
 use super::spool::{SkipReason, SpoolCounts};
 
+/// The name of the uplink's health component.
+pub const UPLINK_COMPONENT: &str = "uplink";
+
 /// The internal rule for reporting alerts that were lost because an earlier run couldn't write them
 /// to disk.
 const ALERTS_LOST_RULE: &str = "Tiercel internal: alerts lost";
@@ -49,6 +52,8 @@ pub struct UplinkStatus {
     /// Batches that an aggregator rejected or deferred.
     pub rejected_batches: u64,
     pub connection: ConnectionState,
+    /// When the agent last had a working connection, or when it started if it never had one.
+    pub last_contact_at: Instant,
     /// When the worker last finished a loop iteration, which it does at least every 500ms unless
     /// the disk hangs.
     pub last_progress_at: Instant,

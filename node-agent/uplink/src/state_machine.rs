@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use tiercel_proto::{Lane, SendWindow, Sequence};
 
+use super::addresses::Addresses;
 use super::spool::StreamId;
 
 /// The minimum reconnect delay, short enough that users don't notice a failover.
@@ -28,9 +29,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// a retransmission.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// The maximum number of member addresses to accept. This leaves plenty of headroom, because a
-/// cluster rarely has more than five members.
-const MEMBERS_MAX: usize = 16;
+/// How long a connection must stay open to count as working. A member that can't reach the leader
+/// accepts connections, but closes them at the first heartbeat.
+const STABLE_AFTER: Duration = Duration::from_secs(5);
+
+/// Bounds on the delay before the agent probes its preferred member. The delay doubles with each
+/// probe, so an unreachable or flapping member costs little. Jitter adds up to 100%.
+const REBALANCE_DELAY_MIN: Duration = Duration::from_secs(30);
+const REBALANCE_DELAY_MAX: Duration = Duration::from_mins(4);
 
 /// How often the agent sends a heartbeat.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
@@ -78,6 +84,8 @@ pub(super) enum Input {
     },
     /// The aggregator belongs to a cluster that was replaced by a recovered or restored one.
     ClusterReplaced,
+    /// A [`Command::Probe`] succeeded.
+    ProbeSucceeded { address: String },
 }
 
 /// A random number from 0 to 1, provided by the caller.
@@ -98,8 +106,12 @@ impl Jitter {
 /// An action for the worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Command {
-    /// Connect to this aggregator.
+    /// Connect to this aggregator, replacing any open connection.
     Connect {
+        address: String,
+    },
+    /// Check whether this member is ready for the agent, without closing the connection.
+    Probe {
         address: String,
     },
     /// Close the connection.
@@ -128,14 +140,14 @@ pub(super) enum Command {
 /// The state of the uplink.
 #[derive(Debug)]
 pub(super) struct StateMachine {
-    /// The configured addresses, followed by the ones sent by the cluster.
-    addresses: Vec<String>,
-    /// The number of configured addresses, which are never removed.
-    configured_count: usize,
-    /// The index of the address in use, or of the next one to try while disconnected.
-    address_index: usize,
+    addresses: Addresses,
     phase: Phase,
     reconnect_delay: Duration,
+    connected_at: Instant,
+    last_contact_at: Instant,
+    rebalanced_at: Instant,
+    rebalance_delay: Duration,
+    rebalance_jitter: Jitter,
     windows: [Window; 3],
 }
 
@@ -178,18 +190,17 @@ impl Window {
 }
 
 impl StateMachine {
-    /// Creates a state machine in the disconnected state. Panics if `addresses` is empty.
-    pub(super) fn new(addresses: Vec<String>, now: Instant) -> Self {
-        assert!(
-            !addresses.is_empty(),
-            "the configuration requires an address"
-        );
+    /// Creates a state machine in the disconnected state.
+    pub(super) fn new(addresses: Addresses, rebalance_jitter: Jitter, now: Instant) -> Self {
         Self {
-            configured_count: addresses.len(),
             addresses,
-            address_index: 0,
             phase: Phase::Disconnected { retry_at: now },
             reconnect_delay: RECONNECT_DELAY_MIN,
+            connected_at: now,
+            last_contact_at: now,
+            rebalanced_at: now,
+            rebalance_delay: REBALANCE_DELAY_MIN,
+            rebalance_jitter,
             windows: Default::default(),
         }
     }
@@ -199,6 +210,8 @@ impl StateMachine {
         match input {
             Input::Tick { unsent } => self.tick(unsent, now),
             Input::Connected => {
+                self.connected_at = now;
+                self.rebalanced_at = now;
                 self.phase = Phase::Connected {
                     progress_at: now,
                     heartbeat_at: now,
@@ -227,9 +240,10 @@ impl StateMachine {
                 expected,
             } => self.on_rejection(lane, stream, pause, expected, now),
             Input::Members { addresses } => {
-                self.update_members(addresses);
+                self.addresses.set_members(addresses);
                 Vec::new()
             }
+            Input::ProbeSucceeded { address } => self.move_to(address),
             Input::ClusterReplaced => {
                 self.phase = Phase::Closing;
                 vec![Command::Disconnect {
@@ -240,26 +254,9 @@ impl StateMachine {
         }
     }
 
-    /// Replaces the cluster-provided addresses, keeping the configured ones. The agent needs the
-    /// cluster's list because every configured aggregator may eventually be decommissioned.
-    fn update_members(&mut self, members: Vec<String>) {
-        // An aggregator that hasn't joined a cluster yet reports no members.
-        if members.is_empty() {
-            return;
-        }
-
-        let current = self.addresses[self.address_index].clone();
-        self.addresses.truncate(self.configured_count);
-        for member in members.into_iter().take(MEMBERS_MAX) {
-            if !self.addresses.contains(&member) {
-                self.addresses.push(member);
-            }
-        }
-        self.address_index = self
-            .addresses
-            .iter()
-            .position(|address| *address == current)
-            .unwrap_or(0);
+    /// Returns when the agent last had a working connection.
+    pub(super) fn last_contact_at(&self) -> Instant {
+        self.last_contact_at
     }
 
     pub(super) fn unacked_batches(&self, lane: Lane) -> usize {
@@ -289,7 +286,7 @@ impl StateMachine {
             Phase::Disconnected { retry_at } if now >= retry_at => {
                 self.phase = Phase::Connecting;
                 vec![Command::Connect {
-                    address: self.addresses[self.address_index].clone(),
+                    address: self.addresses.current().to_owned(),
                 }]
             }
             Phase::Disconnected { .. } | Phase::Connecting | Phase::Closing => Vec::new(),
@@ -319,7 +316,12 @@ impl StateMachine {
             }];
         }
 
-        let mut commands = Vec::new();
+        // An agent without alerts never gets an ack.
+        if is_idle && now >= self.connected_at + STABLE_AFTER {
+            self.record_contact(now);
+        }
+
+        let mut commands = Vec::from_iter(self.probe_if_due(now));
         let heartbeat_at = if now >= heartbeat_at {
             commands.push(Command::SendHeartbeat);
             now + HEARTBEAT_INTERVAL
@@ -339,13 +341,47 @@ impl StateMachine {
         commands
     }
 
+    /// Records that the connection works, which opening it doesn't prove.
+    fn record_contact(&mut self, now: Instant) {
+        self.last_contact_at = now;
+        self.reconnect_delay = RECONNECT_DELAY_MIN;
+    }
+
+    fn probe_if_due(&mut self, now: Instant) -> Option<Command> {
+        let delay = self.rebalance_delay;
+        if now < self.rebalanced_at + self.rebalance_jitter.between(delay, delay * 2) {
+            return None;
+        }
+        self.rebalanced_at = now;
+
+        let Some(address) = self.addresses.better_member().map(str::to_owned) else {
+            self.rebalance_delay = REBALANCE_DELAY_MIN;
+            return None;
+        };
+        self.rebalance_delay = (delay * 2).min(REBALANCE_DELAY_MAX);
+        Some(Command::Probe { address })
+    }
+
+    /// Moves the connection to another member, unless that would cause retransmissions.
+    fn move_to(&mut self, address: String) -> Vec<Command> {
+        let has_unacked = self.windows.iter().any(|window| !window.unacked.is_empty());
+        if has_unacked || !matches!(self.phase, Phase::Connected { .. }) {
+            return Vec::new();
+        }
+
+        self.addresses.switch_to(address.clone());
+        self.phase = Phase::Connecting;
+        self.windows = Default::default();
+        vec![Command::Connect { address }]
+    }
+
     fn on_disconnect(&mut self, jitter: Jitter, now: Instant) -> Vec<Command> {
         // Decorrelated jitter keeps agents that lost the same aggregator from reconnecting in
         // lockstep.
         self.reconnect_delay = jitter
             .between(RECONNECT_DELAY_MIN, self.reconnect_delay * 3)
             .min(RECONNECT_DELAY_MAX);
-        self.address_index = (self.address_index + 1) % self.addresses.len();
+        self.addresses.advance();
         self.phase = Phase::Disconnected {
             retry_at: now + self.reconnect_delay,
         };
@@ -354,9 +390,7 @@ impl StateMachine {
     }
 
     fn on_ack(&mut self, stream: StreamId, through: Sequence, now: Instant) -> Vec<Command> {
-        // Reset the backoff here instead of on connect, because only an ack proves that the
-        // connection works.
-        self.reconnect_delay = RECONNECT_DELAY_MIN;
+        self.record_contact(now);
         if let Phase::Connected { progress_at, .. } = &mut self.phase {
             *progress_at = now;
         }

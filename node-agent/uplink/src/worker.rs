@@ -12,6 +12,7 @@ use tiercel_proto::{
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::addresses::Addresses;
 use super::config::UplinkConfig;
 use super::fallback::Fallback;
 use super::members::KnownMembers;
@@ -135,12 +136,11 @@ impl Worker {
         let bundles = BundleExchange::default();
 
         let members = KnownMembers::in_directory(&config.spool.directory);
-        let mut state_machine = StateMachine::new(config.aggregators.clone(), now);
-        let addresses = members.read();
-        state_machine.handle(Input::Members { addresses }, now);
+        let addresses = Addresses::new(config.aggregators.clone(), members.read(), rand::random());
+        let state_machine = StateMachine::new(addresses, Jitter::from_bits(rand::random()), now);
 
         Self {
-            status: Arc::new(Mutex::new(stats.status(&spool, now))),
+            status: Arc::new(Mutex::new(stats.status(&spool, &state_machine, now))),
             spool,
             fallback,
             state_machine,
@@ -271,10 +271,11 @@ impl Worker {
                 self.sync_all();
                 self.flushes.push((deadline, done));
             }
-            WorkerCommand::Goodbye(done) => {
+            WorkerCommand::Goodbye { cause, done } => {
                 self.has_sent_goodbye = true;
                 self.send_to_connection(ConnectionCommand::Goodbye {
                     attempt: self.attempt,
+                    cause,
                     done,
                 });
             }
@@ -305,6 +306,12 @@ impl Worker {
                 };
                 let jitter = Jitter::from_bits(rand::random());
                 self.apply(Input::Disconnected { jitter }, now);
+            }
+            // A flush means that the agent is stopping, and needs its connection for the goodbye.
+            ConnectionEvent::ProbeSucceeded { .. }
+                if self.has_sent_goodbye || !self.flushes.is_empty() => {}
+            ConnectionEvent::ProbeSucceeded { address } => {
+                self.apply(Input::ProbeSucceeded { address }, now);
             }
             ConnectionEvent::Response(response) => {
                 if let Some(input) = self.handle_response(response) {
@@ -538,6 +545,13 @@ impl Worker {
     fn execute(&mut self, command: Command, now: Instant) {
         match command {
             Command::Connect { address } => {
+                if matches!(self.stats.connection, ConnectionState::Connected { .. }) {
+                    tracing::info!(%address, "moving to another member to balance the load");
+                    self.send_to_connection(ConnectionCommand::Disconnect {
+                        attempt: self.attempt,
+                    });
+                }
+
                 // Number each attempt so that stale messages about an earlier connection can be
                 // ignored.
                 self.attempt = Attempt(self.attempt.0 + 1);
@@ -551,6 +565,10 @@ impl Worker {
                     hello,
                 });
             }
+            Command::Probe { address } => self.send_to_connection(ConnectionCommand::Probe {
+                attempt: self.attempt,
+                address,
+            }),
             Command::Disconnect { reason } => {
                 tracing::warn!(%reason, "disconnecting from aggregator");
                 self.send_to_connection(ConnectionCommand::Disconnect {
@@ -705,13 +723,13 @@ impl Worker {
     }
 
     fn publish_status(&self, now: Instant) {
-        let status = self.stats.status(&self.spool, now);
+        let status = self.stats.status(&self.spool, &self.state_machine, now);
         *self.status.lock() = status;
     }
 }
 
 impl Stats {
-    fn status(&self, spool: &Spool, now: Instant) -> UplinkStatus {
+    fn status(&self, spool: &Spool, state_machine: &StateMachine, now: Instant) -> UplinkStatus {
         UplinkStatus {
             spool: spool.counts(),
             sent: self.sent,
@@ -719,6 +737,7 @@ impl Stats {
             reconnects: self.connections.saturating_sub(1),
             rejected_batches: self.rejected_batches,
             connection: self.connection.clone(),
+            last_contact_at: state_machine.last_contact_at(),
             last_progress_at: now,
         }
     }

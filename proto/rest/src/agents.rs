@@ -76,11 +76,13 @@ pub struct Agent {
 }
 
 string_enum! {
-    /// The state of an agent. A `stopped` agent shut down cleanly; an `offline` agent did not. A
-    /// `rejected` agent has a revoked or expired certificate.
+    /// The state of an agent. A `pending` agent has enrolled but hasn't connected yet, and a
+    /// `stopped` agent shut down cleanly. An `offline` agent should be sending heartbeats but
+    /// isn't. A `rejected` agent has a revoked or expired certificate.
     pub enum AgentState {
         Connected = "connected",
         Offline = "offline",
+        Pending = "pending",
         Rejected = "rejected",
         Stopped = "stopped",
     }

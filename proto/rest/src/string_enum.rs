@@ -111,7 +111,7 @@ mod tests {
         let schema = schemars::schema_for!(AgentState).to_value();
         assert_eq!(
             schema["enum"],
-            json!(["connected", "offline", "rejected", "stopped"])
+            json!(["connected", "offline", "pending", "rejected", "stopped"])
         );
     }
 }

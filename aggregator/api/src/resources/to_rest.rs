@@ -128,6 +128,7 @@ pub(crate) fn agent_state(state: AgentState) -> rest::AgentState {
     match state {
         AgentState::Connected => rest::AgentState::Connected,
         AgentState::Offline => rest::AgentState::Offline,
+        AgentState::Pending => rest::AgentState::Pending,
         AgentState::Rejected => rest::AgentState::Rejected,
         AgentState::Stopped => rest::AgentState::Stopped,
     }

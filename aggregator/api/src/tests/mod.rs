@@ -1422,7 +1422,7 @@ async fn lists_agents_needing_attention_first() {
     assert_eq!((names, &list["total"]), (vec!["d", "c", "a"], &json!(4)));
     assert_eq!(
         list["counts"],
-        json!({"offline": 1, "rejected": 0, "stopped": 0, "connected": 3})
+        json!({"offline": 1, "rejected": 0, "pending": 0, "stopped": 0, "connected": 3})
     );
     assert_eq!(
         (

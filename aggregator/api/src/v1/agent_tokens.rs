@@ -8,7 +8,7 @@ use axum::extract::State;
 use tiercel_certs::is_service_account_token;
 use tiercel_rest as rest;
 use tiercel_state::{
-    AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Change, Revocation, SecretHash,
+    AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Revocation, SecretHash,
     UnixMillis, UserAction, rfc3339,
 };
 use tiercel_tls::{Role, is_same_host};
@@ -114,13 +114,7 @@ pub(crate) async fn join(
     } = body;
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
 
-    // For a join token, `action` consumes one use. Commit it only after issuing the certificate, so
-    // that a failed request doesn't use up the token.
-    let Enrollment {
-        credential,
-        author,
-        action,
-    } = verify_token(&api, ca, &token, &name).await?;
+    let Enrollment { credential, author } = verify_token(&api, ca, &token, &name).await?;
     let times = IssueTimes {
         invalidated_at: check_name(&api, &name, &credential)?,
         cluster: api.view.now(),
@@ -144,6 +138,15 @@ pub(crate) async fn join(
                 }
             }
         })?;
+
+    // Commit only after issuing the certificate, so that a failed request doesn't use up the token.
+    let action = UserAction::EnrollAgent {
+        agent: name.as_str().into(),
+        token_hash: match credential {
+            Credential::JoinToken(hash) => Some(hash),
+            Credential::PodToken { .. } => None,
+        },
+    };
     api.view.apply_user_action(author.clone(), action).await??;
     tracing::info!(agent = name, %author, "agent joined");
 
@@ -183,11 +186,10 @@ impl Credential {
     }
 }
 
-/// A verified credential and the action that enrolls the agent.
+/// A verified credential and its name in the audit log.
 struct Enrollment {
     credential: Credential,
     author: Author,
-    action: UserAction,
 }
 
 /// Rejects a name that belongs to a connected agent, or to a revoked agent unless `credential` is
@@ -240,8 +242,9 @@ fn check_name(
 
     // A token holder must not be able to silently replace a running agent.
     if let Some(connected) = connected {
-        let hint = "stop the agent and wait until `tiercelctl agents list` shows it as stopped or \
-                    offline";
+        tracing::warn!(agent = name, %connected, "rejected enrollment under a connected agent's name");
+        let hint = "give this host a unique hostname or `node.name`, or stop the other agent and \
+                    wait until `tiercelctl agents list` shows it as stopped or offline";
         return Err(ApiError::Rejected {
             message: format!("agent {connected} is already connected"),
             hint: hint.to_owned(),
@@ -267,7 +270,6 @@ async fn verify_token(
         return Ok(Enrollment {
             credential,
             author: Author::new(AuthorKind::Token, KUBERNETES_AUTHOR),
-            action: UserAction::Audit(Change::new(Change::JOIN_AGENT, agent, "", "")),
         });
     }
 
@@ -294,10 +296,6 @@ async fn verify_token(
     Ok(Enrollment {
         credential: Credential::JoinToken(hash),
         author: Author::new(AuthorKind::Token, id),
-        action: UserAction::ChangeAgentToken(AgentTokenChange::Use {
-            hash,
-            agent: agent.into(),
-        }),
     })
 }
 

@@ -22,7 +22,7 @@ use crate::{Api, ApiError};
 #[serde(deny_unknown_fields)]
 pub(crate) struct ListQuery {
     /// Only agents in this state.
-    #[schemars(extend("enum" = ["connected", "offline", "rejected", "stopped"]))]
+    #[schemars(extend("enum" = ["connected", "offline", "pending", "rejected", "stopped"]))]
     state: Option<String>,
     /// Only agents whose name contains this substring (case-insensitive).
     q: Option<String>,

@@ -90,6 +90,14 @@ impl State {
                 None => return Ok(()),
             },
             UserAction::ChangeAgentToken(change) => self.agent_tokens.apply(change, now)?,
+            UserAction::EnrollAgent { agent, token_hash } => {
+                if let Some(hash) = token_hash {
+                    self.agent_tokens.redeem(hash, now)?;
+                }
+                let is_kubernetes_node = token_hash.is_none();
+                self.agents.enroll(agent.clone(), is_kubernetes_node, now);
+                Change::new(Change::JOIN_AGENT, agent, "", "")
+            }
             UserAction::Revoke(revocation) => self.revoke_certificates(revocation, &author)?,
             UserAction::ConfirmTime { time } => {
                 self.expiry_clock.confirm(time);

@@ -445,6 +445,7 @@ fn type_layouts() -> String {
     trace!(
         AgentState,
         crate::Presence,
+        crate::StopCause,
         AgentChange,
         LoggedSubject,
         SubjectKey,

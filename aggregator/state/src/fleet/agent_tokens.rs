@@ -59,8 +59,6 @@ pub enum AgentTokenChange {
     Preload { hash: SecretHash },
     /// Removes a token.
     Revoke { id: Text },
-    /// Redeems a token to enroll an agent.
-    Use { hash: SecretHash, agent: Text },
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -127,15 +125,23 @@ impl AgentTokens {
                 }
                 Ok(Change::new("revoke agent token", id, token, ""))
             }
-            AgentTokenChange::Use { hash, agent } => {
-                let token = self.by_id.values_mut().find(|token| token.hash == hash);
-                let token = token.ok_or(UserActionError::NotFound)?;
-                token.remaining_uses = token.remaining_uses.map(|uses| uses.saturating_sub(1));
-                self.by_id
-                    .retain(|_, token| token.remaining_uses != Some(0));
-                Ok(Change::new(Change::JOIN_AGENT, agent, "", ""))
-            }
         }
+    }
+
+    /// Consumes one of a token's uses.
+    pub(crate) fn redeem(
+        &mut self,
+        hash: SecretHash,
+        now: UnixMillis,
+    ) -> Result<(), UserActionError> {
+        self.by_id.retain(|_, token| token.is_valid(now));
+
+        let token = self.by_id.values_mut().find(|token| token.hash == hash);
+        let token = token.ok_or(UserActionError::NotFound)?;
+        token.remaining_uses = token.remaining_uses.map(|uses| uses.saturating_sub(1));
+        self.by_id
+            .retain(|_, token| token.remaining_uses != Some(0));
+        Ok(())
     }
 }
 
@@ -148,10 +154,7 @@ mod tests {
     const B: SecretHash = [2; 32];
 
     fn try_join(tokens: &mut AgentTokens, hash: SecretHash, now: UnixMillis) -> bool {
-        let agent = "web-1".into();
-        tokens
-            .apply(AgentTokenChange::Use { hash, agent }, now)
-            .is_ok()
+        tokens.redeem(hash, now).is_ok()
     }
 
     fn try_preload(tokens: &mut AgentTokens, hash: SecretHash) -> bool {

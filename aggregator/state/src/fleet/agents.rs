@@ -16,7 +16,7 @@ use crate::{Policy, StoredAlert, UnixMillis};
 /// are only counted.
 pub(crate) const AGENTS_MAX: usize = 100_000;
 
-/// How long an agent stays registered after a clean shutdown. Nodes are often short-lived.
+/// How long an agent stays registered after its node powers off. Nodes are often short-lived.
 const STOPPED_RETENTION_MS: u64 = 24 * 3_600_000;
 
 /// How long an offline or rejected agent stays registered, unless an operator removes it.
@@ -77,7 +77,7 @@ pub enum Presence {
     /// The agent sent a heartbeat.
     Running,
     /// The agent announced a clean shutdown.
-    Stopping,
+    Stopping(StopCause),
     /// The node itself, not just the agent, has stopped responding since the last heartbeat.
     Vanished,
     /// The member rejected the agent's certificate. The [`Component`] gives the reason, and
@@ -89,6 +89,17 @@ impl Presence {
     pub fn is_rejected(&self) -> bool {
         matches!(self, Self::Rejected(_))
     }
+}
+
+/// Why an agent stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StopCause {
+    /// As far as the cluster knows, the node is still running.
+    Unspecified,
+    Reboot,
+    PowerOff,
+    /// A member closed the stream because the agent's certificate was revoked.
+    Revoked,
 }
 
 /// Connection state of an agent.
@@ -107,10 +118,12 @@ impl Presence {
 )]
 #[strum(serialize_all = "snake_case")]
 pub enum AgentState {
-    /// No heartbeat within `agents.offline_after`.
+    /// The agent should be sending heartbeats, but isn't.
     Offline,
     /// The agent is trying to connect, but its certificate is revoked or expired.
     Rejected,
+    /// The agent has enrolled, and still has time to send its first heartbeat.
+    Pending,
     /// The agent announced a clean shutdown.
     Stopped,
     /// The agent is sending heartbeats.
@@ -119,9 +132,10 @@ pub enum AgentState {
 
 impl AgentState {
     /// All states, most urgent first.
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 5] = [
         Self::Offline,
         Self::Rejected,
+        Self::Pending,
         Self::Stopped,
         Self::Connected,
     ];
@@ -139,10 +153,12 @@ pub struct Agent {
     pub state: AgentState,
     /// Time of the last committed heartbeat. Most heartbeats aren't committed, so a connected agent
     /// has usually sent later ones. For a rejected agent, this is the time of a recent connection
-    /// attempt.
+    /// attempt. For an agent that has never connected, it is the enrollment time.
     pub last_heartbeat_at: UnixMillis,
     /// Whether receivers were notified that the agent is down.
     pub is_reported_down: bool,
+    /// Set while the agent is stopped.
+    pub stop_cause: Option<StopCause>,
     /// Last reported status.
     pub report: AgentReport,
     /// Rates between the last two reports, or `None` if the agent wasn't continuously connected.
@@ -158,6 +174,27 @@ pub struct EventRates {
 }
 
 impl Agent {
+    fn new(state: AgentState, last_heartbeat_at: UnixMillis, report: AgentReport) -> Self {
+        Self {
+            state,
+            last_heartbeat_at,
+            is_reported_down: false,
+            stop_cause: None,
+            report,
+            rates: None,
+        }
+    }
+
+    /// Returns whether the agent's absence is a problem. A Kubernetes node needs an agent until
+    /// Kubernetes removes the node, whatever the agent claims.
+    pub fn should_be_running(&self) -> bool {
+        match self.stop_cause {
+            None | Some(StopCause::Unspecified | StopCause::Reboot) => true,
+            Some(StopCause::PowerOff) => self.report.is_kubernetes_node,
+            Some(StopCause::Revoked) => false,
+        }
+    }
+
     /// Returns the rates between the stored report and a new report taken at time `at`.
     fn rates_until(&self, report: &AgentReport, at: UnixMillis) -> Option<EventRates> {
         let elapsed_ms = at.since_ms(self.last_heartbeat_at);
@@ -204,8 +241,8 @@ pub enum AgentChange {
     /// agent was down.
     Heartbeat(AgentReport),
     /// The agent announced a clean shutdown. It may be a restart, so no alert is raised yet.
-    Stopped,
-    /// No heartbeat arrived within `agents.offline_after`.
+    Stopped(StopCause),
+    /// No heartbeat arrived in time.
     Missed {
         /// The agent's state when the leader detected the timeout. The update is ignored if the
         /// state has changed since then.
@@ -253,6 +290,23 @@ impl Agents {
         self.removed.get(name).copied()
     }
 
+    /// Lists a newly enrolled agent as pending. An agent that should already be running keeps its
+    /// state, so that enrolling again can't postpone or clear a warning.
+    pub(crate) fn enroll(&mut self, name: Text, is_kubernetes_node: bool, now: UnixMillis) {
+        match self.by_name.get(&name) {
+            Some(agent) if agent.should_be_running() => {}
+            None if self.is_full() => self.limit_exceeded_count += 1,
+            Some(_) | None => {
+                let report = AgentReport {
+                    is_kubernetes_node,
+                    ..AgentReport::default()
+                };
+                self.by_name
+                    .insert(name, Agent::new(AgentState::Pending, now, report));
+            }
+        }
+    }
+
     pub(crate) fn remove(&mut self, name: &Text, now: UnixMillis) -> Option<()> {
         self.by_name.remove(name)?;
         self.removed.insert(name.clone(), now);
@@ -271,7 +325,7 @@ impl Agents {
     /// Removes agents that have been disconnected for a long time, and prunes old removal records.
     pub(crate) fn expire(&mut self, now: UnixMillis) {
         self.by_name.retain(|_, agent| match agent.state {
-            AgentState::Connected => true,
+            AgentState::Connected | AgentState::Pending => true,
             AgentState::Stopped => now.since_ms(agent.last_heartbeat_at) < STOPPED_RETENTION_MS,
             AgentState::Offline | AgentState::Rejected => {
                 now.since_ms(agent.last_heartbeat_at) < OFFLINE_RETENTION_MS
@@ -304,11 +358,8 @@ impl Agents {
                 let last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);
                 let rates = agent.rates_until(&report, last_heartbeat_at);
                 *agent = Agent {
-                    state: AgentState::Connected,
-                    last_heartbeat_at,
-                    is_reported_down: false,
-                    report,
                     rates,
+                    ..Agent::new(AgentState::Connected, last_heartbeat_at, report)
                 };
                 alert.filter(|_| was_reported_down)
             }
@@ -317,14 +368,7 @@ impl Agents {
                 None
             }
             (AgentChange::Heartbeat(report), None) => {
-                let state = AgentState::Connected;
-                let agent = Agent {
-                    state,
-                    last_heartbeat_at,
-                    is_reported_down: false,
-                    report,
-                    rates: None,
-                };
+                let agent = Agent::new(AgentState::Connected, last_heartbeat_at, report);
                 self.by_name.insert(name, agent);
                 None
             }
@@ -343,11 +387,8 @@ impl Agents {
                         .unwrap_or_default()
                 };
                 let agent = Agent {
-                    state: AgentState::Rejected,
-                    last_heartbeat_at,
                     is_reported_down: true,
-                    report,
-                    rates: None,
+                    ..Agent::new(AgentState::Rejected, last_heartbeat_at, report)
                 };
                 self.by_name.insert(name, agent);
                 alert.filter(|_| is_newly_rejected)
@@ -355,8 +396,9 @@ impl Agents {
 
             // The caller already removed the agent.
             (AgentChange::NodeRemoved, _) => alert,
-            (AgentChange::Stopped, Some(agent)) if agent.state == AgentState::Connected => {
+            (AgentChange::Stopped(cause), Some(agent)) if agent.state == AgentState::Connected => {
                 agent.state = AgentState::Stopped;
+                agent.stop_cause = Some(cause);
                 agent.last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);
                 None
             }
@@ -364,14 +406,15 @@ impl Agents {
             (AgentChange::Missed { previous_state }, Some(agent))
                 if agent.state == previous_state && !agent.is_reported_down =>
             {
-                if previous_state == AgentState::Connected {
+                if agent.should_be_running() {
                     agent.state = AgentState::Offline;
+                    agent.stop_cause = None;
                 }
                 agent.last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);
                 agent.is_reported_down = true;
                 alert
             }
-            (AgentChange::Stopped | AgentChange::Missed { .. }, Some(_) | None) => None,
+            (AgentChange::Stopped(_) | AgentChange::Missed { .. }, Some(_) | None) => None,
         }
     }
 }
@@ -386,6 +429,7 @@ mod tests {
             state,
             last_heartbeat_at: UnixMillis(10_000),
             is_reported_down: false,
+            stop_cause: None,
             report: AgentReport {
                 events: 1_000,
                 dropped: 10,

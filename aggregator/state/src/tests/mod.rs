@@ -272,7 +272,12 @@ pub(crate) fn command(at: UnixMillis, verb: &str, args: &[&str]) -> Command {
             }),
             "online",
         ),
-        "stopped" => update_agents(at, args[0], AgentChange::Stopped, "unused"),
+        "stopped" => update_agents(
+            at,
+            args[0],
+            AgentChange::Stopped(crate::StopCause::PowerOff),
+            "unused",
+        ),
         "missed" => {
             let previous_state = AgentState::ALL
                 .into_iter()

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use tempfile::TempDir;
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_certs::inspect;
+use tiercel_proto::v1::goodbye::Cause;
 use tiercel_tls::Role;
 
 use super::fake_aggregator::{Cluster, FakeAggregator, Pki, ResponseMode};
@@ -236,7 +237,7 @@ async fn agent_sends_nothing_after_the_goodbye() {
     let agent = setup.start_agent(&[&aggregator.address]);
     send(&agent, 0..10).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
-    agent.send_goodbye().await;
+    agent.send_goodbye(Cause::Unspecified).await;
 
     // Every connection starts with a hello, so a reconnect would show up here.
     let received = || {
@@ -265,7 +266,7 @@ async fn agent_sends_nothing_after_the_goodbye() {
     let disconnected = Setup::new();
     disconnected
         .start_agent(&["127.0.0.1:1"])
-        .send_goodbye()
+        .send_goodbye(Cause::Unspecified)
         .await;
 }
 
@@ -344,7 +345,14 @@ async fn agent_fails_over_to_the_next_address() {
     let agent = setup.start_agent(&[&first.address, &second.address]);
     send(&agent, 0..500).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
-    drop(first);
+
+    let address = first.address.clone();
+    let (used, spare) = if agent.status().connection == (ConnectionState::Connected { address }) {
+        (first, second)
+    } else {
+        (second, first)
+    };
+    drop(used);
     let killed_at = Instant::now();
     send(&agent, 500..1000).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
@@ -357,7 +365,7 @@ async fn agent_fails_over_to_the_next_address() {
     assert_eq!(
         agent.status().connection,
         ConnectionState::Connected {
-            address: second.address.clone()
+            address: spare.address.clone()
         }
     );
 }

@@ -257,6 +257,13 @@ struct Service {
 impl Ingest for Service {
     type ForwardStream = ReceiverStream<Result<v1::ForwardResponse, Status>>;
 
+    async fn probe(
+        &self,
+        _: tonic::Request<v1::ProbeRequest>,
+    ) -> Result<Response<v1::ProbeResponse>, Status> {
+        Ok(Response::new(v1::ProbeResponse {}))
+    }
+
     async fn forward(
         &self,
         request: tonic::Request<Streaming<v1::ForwardRequest>>,
@@ -315,7 +322,7 @@ async fn serve(
                 cluster.update(|state| state.heartbeats.push(heartbeat));
                 continue;
             }
-            forward_request::Kind::Goodbye(v1::Goodbye {}) => {
+            forward_request::Kind::Goodbye(_) => {
                 cluster.update(|state| state.goodbyes += 1);
                 continue;
             }

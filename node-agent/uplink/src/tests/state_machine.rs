@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use expect_test::{Expect, expect};
 use tiercel_proto::{Generation, Lane, Sequence, SpoolId};
 
+use crate::addresses::{Addresses, rank};
 use crate::spool::StreamId;
 use crate::state_machine::{Command, Input, Jitter, StateMachine};
 
@@ -20,6 +21,17 @@ struct Harness {
     unsent: [bool; 3],
     next_sequences: [u64; 3],
     output: String,
+}
+
+/// Creates a state machine that ranks the addresses alphabetically.
+fn new_machine(configured: &[&str], now: Instant) -> StateMachine {
+    let is_alphabetical =
+        |seed: &u64| ["a:1", "b:1", "c:1", "d:1"].is_sorted_by_key(|address| rank(*seed, address));
+    let seed = (0..u64::MAX).find(is_alphabetical).unwrap();
+
+    let configured = configured.iter().map(ToString::to_string).collect();
+    let addresses = Addresses::new(configured, Vec::new(), seed);
+    StateMachine::new(addresses, Jitter::from_bits(0), now)
 }
 
 fn stream(lane: Lane) -> StreamId {
@@ -44,6 +56,7 @@ impl Harness {
     /// - `disconnected JITTER_PERCENT`: 0 selects the shortest backoff
     /// - `ack LANE SEQUENCE`
     /// - `members ADDRESS...`
+    /// - `probed ADDRESS`
     /// - `rejected LANE PAUSE_MS [EXPECTED_SEQUENCE]`
     fn run(&mut self, line: &str) {
         let words: Vec<_> = line.split_whitespace().collect();
@@ -77,6 +90,9 @@ impl Harness {
             "members" => Input::Members {
                 addresses: words[2..].iter().map(ToString::to_string).collect(),
             },
+            "probed" => Input::ProbeSucceeded {
+                address: words[2].to_owned(),
+            },
             "replaced" => Input::ClusterReplaced,
             word => panic!("unknown event {word}"),
         };
@@ -105,6 +121,7 @@ impl Harness {
             let line = match command {
                 Command::Connect { address } => format!("connect {address}"),
                 Command::Disconnect { reason } => format!("disconnect: {reason}"),
+                Command::Probe { address } => format!("probe {address}"),
                 Command::SendHeartbeat => "heartbeat".to_owned(),
                 Command::Ack { stream, through } => format!("ack {} {through}", stream.lane),
                 Command::RewindToExpected { stream, sequence } => {
@@ -133,7 +150,7 @@ impl Harness {
 #[track_caller]
 fn check(script: &str, expected: Expect) {
     let start = Instant::now();
-    let machine = StateMachine::new(vec!["a:1".to_owned(), "b:1".to_owned()], start);
+    let machine = new_machine(&["a:1", "b:1"], start);
     let mut harness = Harness {
         machine,
         start,
@@ -171,13 +188,13 @@ fn urgent_lane_is_sent_first_and_the_window_is_limited() {
 }
 
 #[test]
-fn discovered_members_are_tried_after_configured_addresses() {
+fn discovered_members_are_tried_along_with_configured_addresses() {
     // The second member list replaces the first, so `c:1` is never tried.
     check(
         "0ms tick
          1ms connected
-         2ms members b:1 c:1
-         3ms members d:1 b:1
+         2ms members a:1 b:1 c:1
+         3ms members d:1 a:1
          4ms disconnected 0
        999ms tick
       1000ms disconnected 0
@@ -283,7 +300,7 @@ fn disconnect_triggers_failover_and_retransmission() {
 #[test]
 fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
     let start = Instant::now();
-    let mut machine = StateMachine::new(vec!["a:1".to_owned()], start);
+    let mut machine = new_machine(&["a:1"], start);
     let mut now = start;
     let mut delays = Vec::new();
 
@@ -505,4 +522,53 @@ fn idle_connection_stays_open_and_sends_heartbeats() {
             79999ms heartbeat
         "#]],
     );
+}
+
+#[test]
+fn agent_moves_to_its_preferred_member_once_that_responds() {
+    // The first probe fails. The agent ignores a response while it has unacked batches.
+    check(
+        "0ms tick
+         0ms disconnected 0
+       250ms tick
+      1000ms connected
+      1000ms members a:1 b:1
+     31000ms tick
+     90999ms tick
+     91000ms unsent rest
+     91001ms probed a:1
+     91002ms ack rest 40
+     91003ms probed a:1",
+        expect![[r#"
+            0ms connect a:1
+            0ms rewind critical
+            0ms rewind important
+            0ms rewind rest
+            250ms connect b:1
+            31000ms probe a:1
+            31000ms heartbeat
+            90999ms heartbeat
+            91000ms probe a:1
+            91000ms send rest 1..11
+            91000ms send rest 11..21
+            91000ms send rest 21..31
+            91000ms send rest 31..41
+            91002ms ack rest 40
+            91003ms connect a:1
+        "#]],
+    );
+}
+
+#[test]
+fn idle_connection_counts_as_contact_only_if_it_stays_open() {
+    let start = Instant::now();
+    let at = |second| start + Duration::from_secs(second);
+    let mut machine = new_machine(&["a:1"], start);
+    machine.handle(Input::Connected, at(100));
+
+    machine.handle(Input::Tick { unsent: [false; 3] }, at(101));
+    assert_eq!(machine.last_contact_at(), start);
+
+    machine.handle(Input::Tick { unsent: [false; 3] }, at(105));
+    assert_eq!(machine.last_contact_at(), at(105));
 }

@@ -9,6 +9,7 @@ const SHAPES: Record<AgentState, string> = {
   "missing-hook": "M.5.5h9v9h-9zM3.5 3.5h3v3h-3z",
   different: "M.5.5h9v9h-9zM1 5h8v4H1z",
   outdated: "M.5.5h9v9h-9zM1 9L9 1",
+  pending: "M0 5H2M4 5H6M8 5H10",
   stopped: "M0 5H10",
   healthy: "M.5.5h9v9h-9z",
 };

@@ -12,6 +12,7 @@ export const STATES = [
   ["missing-hook", "missing hook"],
   ["different", "different rules"],
   ["outdated", "outdated"],
+  ["pending", "pending"],
   ["stopped", "stopped"],
   ["healthy", "healthy"],
 ] as const;
@@ -36,7 +37,9 @@ function hasFailedComponent(agent: Agent): boolean {
 
 export function mostCommonVersion(agents: Agent[]): string {
   const counts = new Map<string, number>();
-  for (const { version } of agents) counts.set(version, (counts.get(version) ?? 0) + 1);
+  for (const { version } of agents) {
+    if (version) counts.set(version, (counts.get(version) ?? 0) + 1);
+  }
   return [...counts].sort(([, left], [, right]) => right - left)[0]?.[0] ?? "";
 }
 
@@ -66,6 +69,8 @@ export function describeState(agent: Agent, state: AgentState, fleetVersion: str
       return `Has different ${agent.differences.join(" and ")} than most agents`;
     case "outdated":
       return `Most agents run version ${fleetVersion}`;
+    case "pending":
+      return "Enrolled, but not connected yet";
     case "stopped":
       return "Clean shutdown";
     case "healthy":
