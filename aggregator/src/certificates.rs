@@ -9,7 +9,7 @@ use tiercel_aggregator_config::Config;
 use tiercel_api::AgentCa;
 use tiercel_certs::{CERTIFICATE_DAYS, Ca, CertsError, KeyPairFiles, Names, Validity, renew_files};
 use tiercel_health::State;
-use tiercel_raft::Cluster;
+use tiercel_raft::{Cluster, RENEWAL_COMPONENT};
 use tiercel_tls::{Credentials, HandshakeError, HttpsFiles, Reloading, verify_issued};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -50,7 +50,8 @@ impl CertificateRenewer {
         self.ca.error().map(|error| error.to_string())
     }
 
-    /// Renews the certificate if it expires soon or wasn't issued by the CA in `tls.ca_key_file`.
+    /// Renews the certificate if it expires soon, lacks this member's address or wasn't issued by
+    /// the CA in `tls.ca_key_file`.
     fn renew_if_due(&self, cluster: &Cluster, credentials: &Credentials) -> anyhow::Result<()> {
         if let Some(error) = self.error() {
             anyhow::bail!("failed to load `tls.ca_key_file`: {error}");
@@ -61,7 +62,19 @@ impl CertificateRenewer {
         let current = std::fs::read_to_string(&self.files.certificate).unwrap_or_default();
         let has_other_issuer =
             verify_issued(&current, ca.certificate_pem()) == Err(HandshakeError::UnknownAuthority);
-        if !has_other_issuer && wall_time + RENEW_BEFORE < credentials.not_after() {
+        let expires_soon = wall_time + RENEW_BEFORE >= credentials.not_after();
+
+        let previous = tiercel_certs::inspect(&self.files.certificate)?;
+        let mut missing = Names::default();
+        for host in cluster.advertised_hosts() {
+            match host.parse() {
+                Ok(ip) if !previous.addresses.contains(&ip) => missing.addresses.push(ip),
+                Err(_) if !previous.dns_names.contains(&host) => missing.dns_names.push(host),
+                Ok(_) | Err(_) => {}
+            }
+        }
+
+        if !has_other_issuer && !expires_soon && missing == Names::default() {
             return Ok(());
         }
 
@@ -69,9 +82,8 @@ impl CertificateRenewer {
         // new certificate wouldn't be valid yet.
         let mut validity =
             Validity::days_on_both_clocks(cluster.now().into(), wall_time, CERTIFICATE_DAYS);
-        let previous = tiercel_certs::inspect(&self.files.certificate)?;
         validity.not_before = validity.not_before.min(previous.not_before);
-        renew_files(&ca, &self.files, Names::default(), validity)
+        renew_files(&ca, &self.files, missing, validity)
             .context("failed to renew this member's certificate")?;
         credentials.reload()?;
         info!(identity = %credentials.identity(), "renewed this member's certificate");
@@ -96,8 +108,10 @@ pub(crate) fn start(
             .as_ref()
             .map(|renewer| renewer.renew_if_due(&cluster, &credentials))
         {
-            Some(Ok(())) => components.set("renewal", State::Ok, ""),
-            Some(Err(error)) => components.set("renewal", State::Failed, &format!("{error:#}")),
+            Some(Ok(())) => components.set(RENEWAL_COMPONENT, State::Ok, ""),
+            Some(Err(error)) => {
+                components.set(RENEWAL_COMPONENT, State::Failed, &format!("{error:#}"))
+            }
             None => {}
         }
 

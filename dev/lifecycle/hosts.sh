@@ -55,6 +55,11 @@ create_host() { # create_host NUMBER
     ip route add default via 10.0.0.254"
 }
 
+move_host() { # move_host NUMBER ADDRESS
+  on "$1" sh -ec "ip -4 address flush dev eth0; ip address add $2/24 dev eth0
+    ip route replace default via 10.0.0.254"
+}
+
 # Starts an aggregator without waiting for it. It logs to NUMBER.log, and its HTTP input listens on
 # the host's loopback address.
 launch() { # launch NUMBER [VARIABLE=VALUE...]

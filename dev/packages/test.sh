@@ -45,6 +45,7 @@ uplink:
 END
 expect_failure 'the service is not running' inside tiercel-agent join --config /root/elsewhere.yaml \
   --server aggregator-1.example.org:2802 --token "$token"
+inside tiercelctl agents remove elsewhere
 
 expect_failure 'not joined yet' inside tiercel-agent join --server wrong.example.org:2802 --token "$token"
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'

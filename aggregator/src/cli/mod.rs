@@ -113,6 +113,9 @@ struct JoinArguments {
 struct RestoreArguments {
     #[command(flatten)]
     config: ConfigArguments,
+    /// New DNS name or IP address for this member [default: its previous address]
+    #[arg(long, value_name = "HOST", value_parser = setup::check_address)]
+    address: Option<String>,
     /// File written by `tiercelctl cluster backup` or a scheduled backup
     backup: PathBuf,
 }
@@ -121,6 +124,9 @@ struct RestoreArguments {
 struct RecoverArguments {
     #[command(flatten)]
     config: ConfigArguments,
+    /// New DNS name or IP address for this member [default: its previous address]
+    #[arg(long, value_name = "HOST", value_parser = setup::check_address)]
+    address: Option<String>,
     /// Confirm that data stored only on the lost members is gone, and that those members will never
     /// be restarted with their old data
     #[arg(long, required = true)]
@@ -198,7 +204,8 @@ fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
 /// Restores a backup and prints a summary of its pending notifications and alert history.
 fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
     let config = arguments.config.load_as_data_dir_owner()?;
-    let (summary, history) = recovery::restore(&config, &arguments.backup)?;
+    let (summary, history) =
+        recovery::restore(&config, &arguments.backup, arguments.address.as_deref())?;
     println!("{}", recovery::describe(&summary));
 
     println!(
@@ -254,7 +261,12 @@ fn recover(arguments: &RecoverArguments) -> anyhow::Result<()> {
         log: arguments.lost_log,
     };
     let config = arguments.config.load_as_data_dir_owner()?;
-    let summary = recovery::recover(&config, &losses, arguments.set_clock_back)?;
+    let summary = recovery::recover(
+        &config,
+        &losses,
+        arguments.set_clock_back,
+        arguments.address.as_deref(),
+    )?;
     println!("{}", recovery::describe(&summary));
     Ok(())
 }

@@ -14,11 +14,14 @@ use tiercel_history::{CopySummary, History};
 use tiercel_raft::{Losses, Member, MemberId, RestoreOptions, RestoreSummary};
 use tiercel_state::{Author, AuthorKind};
 
+use super::setup::with_port;
+
 /// Restores a backup into the configured data directory as a new cluster. If there is a history
 /// directory next to the backup file, also restores the history and returns a summary of it.
 pub(super) fn restore(
     config: &Config,
     backup: &Path,
+    host: Option<&str>,
 ) -> anyhow::Result<(RestoreSummary, Option<CopySummary>)> {
     prepare_data_dir(config)?;
 
@@ -26,7 +29,7 @@ pub(super) fn restore(
     // nothing is lost if this machine's clock turns out to be wrong.
     let options = RestoreOptions {
         set_clock_back: true,
-        ..restore_options(config, config.member_id.unwrap_or(FIRST_MEMBER_ID))?
+        ..restore_options(config, config.member_id.unwrap_or(FIRST_MEMBER_ID), host)?
     };
     let summary = tiercel_raft::restore(&options, backup).context("failed to restore")?;
 
@@ -58,6 +61,7 @@ pub(super) fn recover(
     config: &Config,
     losses: &Losses,
     set_clock_back: bool,
+    host: Option<&str>,
 ) -> anyhow::Result<RestoreSummary> {
     let member_id = if losses.log {
         config.member_id.unwrap_or(FIRST_MEMBER_ID)
@@ -70,7 +74,7 @@ pub(super) fn recover(
     };
     let options = RestoreOptions {
         set_clock_back,
-        ..restore_options(config, member_id)?
+        ..restore_options(config, member_id, host)?
     };
     let credentials = load_credentials(&config.tls)?;
     let history = Arc::new(open_history(config)?);
@@ -96,33 +100,36 @@ pub(super) fn recover(
 pub(super) fn describe(summary: &RestoreSummary) -> String {
     let last = summary.last_log_index.unwrap_or_default();
     format!(
-        "created cluster {} from the state at log index {last}; start this member with `run`, \
-         then add others with `tiercelctl cluster add`, each with an empty data directory",
-        summary.cluster_id
+        "created cluster {} from the state at log index {last}, with this member at {}; start it \
+         with `run`, then add others with `tiercelctl cluster add`, each with an empty data \
+         directory",
+        summary.cluster_id, summary.member.ingest
     )
 }
 
-/// Builds the options for a cluster with just this member. Future peers must be able to reach it,
-/// so its addresses can't be `0.0.0.0`.
-fn restore_options(config: &Config, member_id: MemberId) -> anyhow::Result<RestoreOptions> {
+/// Builds the options for a cluster with just this member. `host` overrides the configured
+/// addresses. If those are wildcards, as after `init`, the member keeps its previous addresses.
+fn restore_options(
+    config: &Config,
+    member_id: MemberId,
+    host: Option<&str>,
+) -> anyhow::Result<RestoreOptions> {
     let identity = load_credentials(&config.tls)?.identity();
     let listen = Member::at(&config.listen.raft, &config.listen.ingest);
     // Look up the addresses by the configured `member.id` first. The Helm chart lists them by pod
     // number, which differs from `member_id` if the member joined under another ID.
-    let member = config
+    let mut member = config
         .cluster
         .members
         .get(&config.member_id.unwrap_or(member_id))
         .cloned()
         .unwrap_or(listen);
 
-    for address in [&member.raft, &member.ingest] {
-        let is_unspecified = address.starts_with("0.0.0.0:") || address.starts_with("[::]:");
-        anyhow::ensure!(
-            !is_unspecified && !address.ends_with(":0"),
-            "other hosts cannot reach this member at {address}: add it to cluster.members with id \
-             {member_id} and a reachable address"
-        );
+    if let Some(host) = host {
+        for address in [&mut member.raft, &mut member.ingest] {
+            let (_, port) = address.rsplit_once(':').unwrap_or_default();
+            *address = with_port(host, port.parse()?);
+        }
     }
 
     let member = Member {

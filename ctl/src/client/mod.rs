@@ -20,7 +20,7 @@ use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 use tiercel_config::pluralize;
 use tiercel_http_client::{Proxies, TlsOptions};
-use tiercel_rest::{ErrorResponse, Login, Secret};
+use tiercel_rest::{ErrorResponse, Login, Secret, Status};
 use tiercel_tls::{ClientTls, Credentials, HandshakeError, Role, TlsFiles};
 
 pub(crate) use session::session_file;
@@ -78,25 +78,20 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// On a cluster member, fills in the CA, admin certificate and default server from local files,
-    /// so that the root user needs no configuration. Does nothing if the user specified a CA or any
+    /// On a cluster member, fills in the CA and admin certificate from local files, so that the
+    /// root user needs no configuration. Does nothing if the user specified a CA or any
     /// credentials, to avoid acting as admin by accident.
     pub(crate) fn with_member_defaults(self) -> Self {
         let directory = Path::new(MEMBER_ADMIN_DIRECTORY);
         let has_explicit_files = [&self.ca, &self.cert, &self.key, &self.token_file]
             .iter()
             .any(|file| file.is_some());
-        let member_url = fs::read_to_string(directory.join("server")).ok();
-        let Some(member_url) = member_url.filter(|_| !has_explicit_files) else {
+        if has_explicit_files || !directory.join("client.key").exists() {
             return self;
-        };
+        }
 
         Self {
-            server: if self.server == SERVER_DEFAULT {
-                member_url.trim().to_owned()
-            } else {
-                self.server
-            },
+            server: self.server,
             ca: Some(MEMBER_CA.into()),
             cert: Some(directory.join("client.pem")),
             key: Some(directory.join("client.key")),
@@ -110,6 +105,8 @@ impl Connection {
 pub(crate) struct Client {
     http: reqwest::Client,
     server: Url,
+    /// Whether the server is the member on this host, and was set up by `init` or `join`.
+    is_local_member: bool,
     proxies: Proxies,
     token: Option<String>,
     credentials: Option<Credentials>,
@@ -184,6 +181,8 @@ impl Client {
         Ok(Self {
             http,
             server,
+            is_local_member: connection.server == SERVER_DEFAULT
+                && connection.ca.as_deref() == Some(Path::new(MEMBER_CA)),
             proxies,
             token,
             credentials,
@@ -236,20 +235,32 @@ impl Client {
         self.token.as_deref()
     }
 
-    /// Returns the server URL, with a trailing slash.
-    pub(crate) fn server(&self) -> &Url {
-        &self.server
+    /// Returns the server URL for use on other hosts, with a trailing slash.
+    pub(crate) async fn public_url(&self) -> anyhow::Result<Url> {
+        let mut url = self.server.clone();
+        if self.is_local_member {
+            let status: Status = self.get("/api/v1/status", &[]).await?;
+            let local = status
+                .members
+                .iter()
+                .find(|member| member.id == status.member.id);
+            if let Some((host, _)) = local.and_then(|member| member.ingest.rsplit_once(':')) {
+                url.set_host(Some(host))?;
+            }
+        }
+        Ok(url)
     }
 
     /// Returns the server's `host:port` for a command that the user will run on another host.
     /// Prints a reminder to replace the host if it is `localhost` or a loopback address.
-    pub(crate) fn join_address(&self) -> String {
-        let host = self.server.host_str().unwrap_or_default();
+    pub(crate) async fn join_address(&self) -> anyhow::Result<String> {
+        let url = self.public_url().await?;
+        let host = url.host_str().unwrap_or_default();
         if matches!(host, "localhost" | "[::1]") || host.starts_with("127.") {
             crate::output::message(&format!("replace {host} with this aggregator's hostname"));
         }
-        let port = self.server.port_or_known_default().unwrap_or_default();
-        format!("{host}:{port}")
+        let port = url.port_or_known_default().unwrap_or_default();
+        Ok(format!("{host}:{port}"))
     }
 
     /// Sends a DELETE request and returns the JSON response.

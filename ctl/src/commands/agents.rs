@@ -116,7 +116,7 @@ async fn run_token(
             if output.is_structured() {
                 return Ok(output.data(&added)?);
             }
-            print_join_command(client, &added, *uses, output)
+            print_join_command(client, &added, *uses, output).await
         }
         AgentTokenCommand::List => {
             let AgentTokens { tokens } = client.get(TOKENS, &[]).await?;
@@ -133,7 +133,7 @@ async fn run_token(
 }
 
 /// Prints the join command to stdout and the instructions to stderr.
-fn print_join_command(
+async fn print_join_command(
     client: &Client,
     added: &TokenAdded,
     uses: NonZeroU32,
@@ -145,7 +145,7 @@ fn print_join_command(
         added.expires_at
     ));
 
-    let server = client.join_address();
+    let server = client.join_address().await?;
     Ok(output.line(&tiercel_rest::agent_join_command(&server, &added.token))?)
 }
 

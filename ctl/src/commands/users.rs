@@ -151,7 +151,7 @@ pub(crate) async fn run(
                 password: read_password(arguments.password_file.as_deref())?,
             };
             let link = client.post(USERS, &user).await?;
-            show_link(client, &link, output)
+            show_link(client, &link, output).await
         }
         UserCommand::List => {
             let Users { users } = client.get(USERS, &[]).await?;
@@ -181,7 +181,7 @@ pub(crate) async fn run(
             };
             let path = user_path(name) + "/reset-password";
             let link = client.post(&path, &reset).await?;
-            show_link(client, &link, output)
+            show_link(client, &link, output).await
         }
     }
 }
@@ -242,7 +242,11 @@ pub(crate) fn read_password(file: Option<&Path>) -> anyhow::Result<Option<Secret
 }
 
 /// Prints the one-time password link, or a confirmation if the password was set directly.
-fn show_link(client: &Client, link: &PasswordLink, output: &mut Output) -> anyhow::Result<()> {
+async fn show_link(
+    client: &Client,
+    link: &PasswordLink,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     if output.is_structured() {
         return Ok(output.data(link)?);
     }
@@ -253,7 +257,7 @@ fn show_link(client: &Client, link: &PasswordLink, output: &mut Output) -> anyho
     message(&format!(
         "one-time link to set the password, valid until {expires_at}:"
     ));
-    Ok(output.line(&format!("{}{path}", client.server()))?)
+    Ok(output.line(&format!("{}{path}", client.public_url().await?))?)
 }
 
 fn user_table(users: &[User]) -> Table {

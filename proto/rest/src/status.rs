@@ -34,6 +34,8 @@ pub struct Status {
     pub members: Vec<Member>,
     /// Members that were added but haven't joined yet.
     pub joining: Vec<JoiningMember>,
+    /// The `external_url` setting, which links in notifications are based on.
+    pub external_url: Option<String>,
     /// Whether this member can serve requests.
     pub ready: bool,
     /// Why this member cannot serve requests.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::State;
+use axum::http::Uri;
 use axum::http::request::Parts;
 use tiercel_raft::{JoinToken, MemberId, Operation, OperationError};
 use tiercel_rest::{
@@ -306,7 +307,8 @@ pub(crate) async fn backup(
 pub(crate) async fn doctor(
     State(api): State<Arc<Api>>,
 ) -> Result<Json<tiercel_rest::HealthReport>, ApiError> {
-    let report = api.operations.check_health().await;
+    let (report, external_url_warning) =
+        tokio::join!(api.operations.check_health(), check_external_url(&api));
     let members = report.members.iter().map(|(member_id, peer_status)| {
         // These values are known even if the member did not respond.
         let health = MemberHealth {
@@ -350,6 +352,7 @@ pub(crate) async fn doctor(
 
     // Include this member's configuration notes in the warnings.
     let mut warnings = [&report.warnings[..], &api.notes].concat();
+    warnings.extend(external_url_warning);
     for receiver in &api.config.get().unused_receivers {
         warnings.push(format!(
             "receiver `{receiver}` gets no alerts because no route uses it"
@@ -363,6 +366,32 @@ pub(crate) async fn doctor(
         quorum: report.quorum,
         warnings,
     }))
+}
+
+/// Returns a warning if `external_url` leads to a member that was removed or has moved. Tests only
+/// URLs with the API's default port, because members often can't reach a proxy or Ingress.
+async fn check_external_url(api: &Api) -> Option<String> {
+    const API_PORT: u16 = 2802;
+
+    let url: Uri = api.config.get().external_url.as_ref()?.parse().ok()?;
+    let host = url.host().filter(|_| url.port_u16() == Some(API_PORT))?;
+
+    // A current member that is down has its own warning.
+    let members = api.view.status().members;
+    let bare_host = host.trim_matches(['[', ']']);
+    if members
+        .iter()
+        .any(|member| member.member.hosts().contains(&bare_host))
+    {
+        return None;
+    }
+
+    let address = format!("{host}:{API_PORT}");
+    let error = tiercel_raft::check_reachable(&address).await.err()?;
+    Some(format!(
+        "`external_url` points to {address}, which is not a member and is unreachable: {error}; \
+         update the shared configuration so that links in notifications work"
+    ))
 }
 
 async fn run_operation(

@@ -92,6 +92,7 @@ pub(crate) async fn status(
     Ok(Json(Status {
         member: local_member,
         cluster_id: status.cluster_id.map(|id| id.to_string()),
+        external_url: api.config.get().external_url.clone(),
         role,
         leader: status.leader,
         term: status.term,

@@ -256,6 +256,7 @@ impl Cluster {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             format: FORMAT,
             membership_status,
+            requester: members.get_node(&request.member_id).cloned(),
             has_members: members.nodes().next().is_some(),
             initial_members: self
                 .inner

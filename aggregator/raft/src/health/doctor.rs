@@ -4,6 +4,7 @@ use crate::cluster::Cluster;
 use crate::cluster::follower::describe_lost_commit;
 use crate::cluster::status::{ClusterStatus, MemberStatus};
 use crate::disk::disk_space;
+use crate::health::addresses::ingest_warnings;
 use crate::health::state_difference::find_difference;
 use crate::health::{MEMBERS_COMPONENT, describe_component, merge_components};
 use crate::lag::Lag;
@@ -75,6 +76,7 @@ impl Cluster {
         let voters = voter_ids(&status);
         let mut warnings = self.cluster_warnings(members.clone(), &status);
         warnings.extend(component_warnings(&members, &status));
+        warnings.extend(ingest_warnings(&status.members, &members).await);
 
         HealthReport {
             reported_by,

@@ -1,5 +1,6 @@
 //! Member health: clock, certificate, disk, log writes and peer status.
 
+pub(crate) mod addresses;
 mod components;
 pub(crate) mod doctor;
 mod exporter;

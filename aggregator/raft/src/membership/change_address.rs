@@ -7,10 +7,15 @@ use crate::cluster::Cluster;
 use crate::cluster::status::MemberStatus;
 use crate::membership::admin::{operation_result, unknown_member};
 use crate::protocol::operation::{OperationError, Outcome};
+use crate::protocol::peer_info::{MembershipStatus, PeerInfo};
 use crate::protocol::types::{Member, MemberId};
 use crate::quorum;
 use openraft::ChangeMembers;
+use tiercel_health::State;
 use tiercel_state::{Author, Change};
+
+/// The health component of a member that issues its own certificate.
+pub const RENEWAL_COMPONENT: &str = "renewal";
 
 /// Timeout for probing the new address.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,6 +31,24 @@ enum AddressProbe {
 }
 
 impl Cluster {
+    /// Returns the hosts that this member's certificate must name. This includes what the peers
+    /// report, because a member that has moved receives no log entries until its certificate has
+    /// the new address.
+    pub fn advertised_hosts(&self) -> BTreeSet<String> {
+        let mut members = self.status().members.into_iter();
+        let local = members.find(|member| member.member_id == self.member_id());
+
+        self.peer_statuses()
+            .into_values()
+            .filter_map(|peer| peer.response.ok())
+            .filter(|peer| peer.membership_status == MembershipStatus::Member)
+            .filter_map(|peer| peer.requester)
+            .chain(local.map(|local| local.member))
+            .filter(|member| !member.has_wildcard_address())
+            .flat_map(|member| member.hosts().map(str::to_owned))
+            .collect()
+    }
+
     /// Changes a member's addresses. This works both before and after the member has moved to the
     /// new addresses.
     pub(crate) async fn change_address(
@@ -120,20 +143,30 @@ impl Cluster {
         member: &Member,
         address: &str,
     ) -> AddressProbe {
-        let request = self.inner.peers.peer_info_request();
-        match self
-            .inner
-            .peers
-            .probe(address, &request, PROBE_TIMEOUT)
-            .await
-        {
-            Ok((peer, _)) if peer.member_id == member_id && peer.disk == member.disk_id => {
+        let peers = &self.inner.peers;
+        let request = peers.peer_info_request();
+        let mut response = peers.probe(address, &request, PROBE_TIMEOUT).await.ok();
+
+        // The member may be there already, and add the address to its certificate after the change.
+        if response.is_none() {
+            let [old_host, _] = member.hosts();
+            let moved = peers.probe_moved(address, old_host, PROBE_TIMEOUT).await;
+            response = moved.ok().filter(|(peer, _)| issues_own_certificate(peer));
+        }
+
+        match response {
+            Some((peer, _)) if peer.member_id == member_id && peer.disk == member.disk_id => {
                 AddressProbe::SameMember
             }
-            Ok((peer, _)) => AddressProbe::OtherMember(peer.member_id),
-            Err(_) => AddressProbe::NoResponse,
+            Some((peer, _)) => AddressProbe::OtherMember(peer.member_id),
+            None => AddressProbe::NoResponse,
         }
     }
+}
+
+fn issues_own_certificate(peer: &PeerInfo) -> bool {
+    let mut components = peer.components.iter();
+    components.any(|component| component.name == RENEWAL_COMPONENT && component.state == State::Ok)
 }
 
 /// Fails if a member other than `member_id` has one of these addresses.

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::lag::Lag;
-use crate::protocol::types::MemberId;
+use crate::protocol::types::{Member, MemberId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tiercel_health::Component;
@@ -48,6 +48,9 @@ pub struct PeerInfo {
     /// The requester's status in the responding member's cluster.
     #[serde(default)]
     pub membership_status: MembershipStatus,
+    /// The requester's entry in the responding member's membership list.
+    #[serde(default)]
+    pub requester: Option<Member>,
     /// Whether the log lists any members.
     #[serde(default)]
     pub has_members: bool,

@@ -46,6 +46,24 @@ impl Member {
             ..Self::default()
         }
     }
+
+    /// Returns the hosts in the Raft and ingest addresses, without the brackets around an IPv6
+    /// address.
+    pub fn hosts(&self) -> [&str; 2] {
+        [&self.raft, &self.ingest].map(|address| {
+            let (host, _) = address.rsplit_once(':').unwrap_or_default();
+            host.trim_matches(['[', ']'])
+        })
+    }
+
+    /// Returns whether either address has a wildcard host or port, which peers can't connect to.
+    pub fn has_wildcard_address(&self) -> bool {
+        [&self.raft, &self.ingest].iter().any(|address| {
+            address.starts_with("0.0.0.0:")
+                || address.starts_with("[::]:")
+                || address.ends_with(":0")
+        })
+    }
 }
 
 /// An address that is not `host:port`.

@@ -39,7 +39,8 @@ const APPLY_BATCH_SIZE: u64 = 64;
 pub struct RestoreOptions {
     pub data_dir: PathBuf,
     pub member_id: MemberId,
-    /// The member's name and addresses.
+    /// The member's name and addresses. If these are wildcards, the member keeps the addresses
+    /// that it had in the old cluster.
     pub member: Member,
     /// The operator, for the audit log.
     pub author: Author,
@@ -52,6 +53,8 @@ pub struct RestoreOptions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreSummary {
     pub cluster_id: Uuid,
+    /// The only member.
+    pub member: Member,
     /// Log index of the last entry that was restored.
     pub last_log_index: Option<u64>,
     /// Number of pending notifications.
@@ -132,6 +135,12 @@ pub enum RestoreError {
     Unconfirmed {
         /// The voters that are not confirmed as lost.
         others: BTreeMap<MemberId, Member>,
+    },
+    /// Neither the options nor the old cluster have an address that peers can connect to.
+    #[error("the old cluster has no usable address for member {name}; set --address")]
+    NoAddress {
+        /// The name in the member's certificate.
+        name: String,
     },
     /// The alerts in the log cannot be written to the history.
     #[error("failed to write the history (see the error above); nothing was changed")]
@@ -353,6 +362,15 @@ fn is_available_in_same_cluster(status: &PeerStatus) -> bool {
             .is_ok_and(|response| response.membership_status == MembershipStatus::Member)
 }
 
+/// Returns `member`, or its entry in the `previous` membership if it has wildcard addresses.
+fn with_usable_addresses(member: &Member, previous: &Membership) -> Option<Member> {
+    let previous = previous.nodes().map(|(_, member)| member);
+    std::iter::once(member)
+        .chain(previous)
+        .find(|candidate| candidate.name == member.name && !candidate.has_wildcard_address())
+        .cloned()
+}
+
 /// Writes `contents` as the first snapshot of a new single-member cluster and resets the log.
 /// `action` is the command name for the audit log.
 #[expect(
@@ -372,6 +390,10 @@ fn create_cluster(
         author,
         set_clock_back,
     } = options;
+    let Some(member) = with_usable_addresses(member, &contents.meta.last_membership) else {
+        let name = member.name.clone();
+        return Err(RestoreError::NoAddress { name });
+    };
 
     let new_cluster = NewCluster {
         cluster: Uuid::new_v4(),
@@ -385,13 +407,10 @@ fn create_cluster(
 
     let disk_id = Uuid::new_v4();
     let last = contents.meta.last_log_id;
-    let member = Member {
-        disk_id,
-        ..member.clone()
-    };
+    let member = Member { disk_id, ..member };
     let voters = BTreeSet::from([*member_id]);
     let membership =
-        openraft::Membership::new(vec![voters], BTreeMap::from([(*member_id, member)]));
+        openraft::Membership::new(vec![voters], BTreeMap::from([(*member_id, member.clone())]));
     contents.meta.last_membership = Membership::new(last, membership);
     snapshots.store(&contents)?;
 
@@ -401,6 +420,7 @@ fn create_cluster(
     info!(cluster = %new_cluster.cluster, member = member_id, action, "created a new cluster");
     Ok(RestoreSummary {
         cluster_id: new_cluster.cluster,
+        member,
         last_log_index: last.map(|last| last.index),
         pending_notifications: contents.state.outbox_len(),
         end_cursor: crate::state_machine::cursor_after(&contents.state, last),

@@ -260,9 +260,31 @@ impl Peers {
         request: &PeerInfoRequest,
         timeout: Duration,
     ) -> Result<(PeerInfo, Duration), WireError> {
-        let mut client = self
+        let client = self
             .shared_client(address, Traffic::Other)
             .map_err(unavailable)?;
+        Self::probe_with(client, request, timeout).await
+    }
+
+    /// Probes a member that has moved to `address`, but whose certificate still names `old_host`.
+    pub(crate) async fn probe_moved(
+        &self,
+        address: &str,
+        old_host: &str,
+        timeout: Duration,
+    ) -> Result<(PeerInfo, Duration), WireError> {
+        let channel = self
+            .tls
+            .connect_lazy(address, Some(old_host))
+            .map_err(unavailable)?;
+        Self::probe_with(RaftClient::new(channel), &self.peer_info_request(), timeout).await
+    }
+
+    async fn probe_with(
+        mut client: RaftClient<Channel>,
+        request: &PeerInfoRequest,
+        timeout: Duration,
+    ) -> Result<(PeerInfo, Duration), WireError> {
         let sent_at = Instant::now();
         let mut request = Request::new(v1::RaftRequest {
             body: request.encode(),

@@ -22,7 +22,7 @@ use super::{API_PORT, INGEST_PORT, RAFT_PORT, with_port};
 /// Owned by the service user, because the member renews its own certificate.
 pub(super) const CERTS_DIR: &str = "/etc/tiercel/certs";
 
-/// Owned by root. `tiercelctl` reads its default server and certificate from here.
+/// Owned by root. `tiercelctl` reads its default certificate from here.
 const ADMIN_DIR: &str = "/etc/tiercel/admin";
 
 /// Holds secrets that operators manage themselves. Read-only for the service.
@@ -110,10 +110,7 @@ impl NewHost {
         let admin_cert = ca.issue_with_role(&admin_request, ClientRole::Admin)?;
         let files = admin_files();
         write(&files.certificate, &admin_cert.certificate_pem, PUBLIC_MODE)?;
-        write(&files.key, &admin_cert.key_pem, PRIVATE_MODE)?;
-
-        let server = format!("{}\n", member.url());
-        write(&Path::new(ADMIN_DIR).join("server"), &server, PUBLIC_MODE)
+        write(&files.key, &admin_cert.key_pem, PRIVATE_MODE)
     }
 
     /// Makes the service user the owner of the certificates and data.
@@ -157,12 +154,19 @@ impl Member {
         format!("https://{}", with_port(&self.host, API_PORT))
     }
 
-    /// Returns the contents of `aggregator.yaml`. The `cluster` section is last, so callers can
-    /// append to it.
-    pub(super) fn config(&self) -> String {
+    /// Returns the `cluster` section that bootstraps a cluster with only this member.
+    pub(super) fn bootstrap_section(&self) -> String {
         let id = self.id;
         let raft = with_port(&self.host, RAFT_PORT);
         let ingest = with_port(&self.host, INGEST_PORT);
+        format!(
+            "cluster:\n  bootstrap: true\n  members: [{{id: {id}, raft: {raft:?}, ingest: {ingest:?}}}]\n"
+        )
+    }
+
+    /// Returns the contents of `aggregator.yaml`. Only the cluster stores the member's address.
+    pub(super) fn config(&self) -> String {
+        let id = self.id;
         format!(
             r#"# Settings for this member. For more options, see /usr/share/doc/tiercel-aggregator/examples/aggregator.yaml
 # The cluster stores the routes and receivers: see `tiercelctl config show`.
@@ -176,9 +180,6 @@ tls:
 agent_ca:
   cert_file: {CERTS_DIR}/agent-ca.pem
   key_file: {CERTS_DIR}/agent-ca.key
-cluster:
-  # The cluster stores the full member list. `restore` and `recover` read this member's addresses from here.
-  members: [{{id: {id}, raft: "{raft}", ingest: "{ingest}"}}]
 "#
         )
     }

@@ -76,7 +76,7 @@ pub(in crate::cli) fn init(arguments: &InitArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn check_address(address: &str) -> anyhow::Result<String> {
+pub(in crate::cli) fn check_address(address: &str) -> anyhow::Result<String> {
     let mut resolved = (address, API_PORT).to_socket_addrs().with_context(|| {
         format!(
             "failed to resolve `{address}`; --address must be a hostname or IP address without a \
@@ -121,12 +121,12 @@ fn bootstrap_cluster(
 ) -> anyhow::Result<Invitations> {
     let file = Path::new(DEFAULT_DATA_DIR).join("init.yaml");
     let text = format!(
-        "{}  bootstrap: true
-external_url: {}
+        "{}{}external_url: {}
 route: {{receiver: log}}
 receivers: [{{name: log, stdout: {{}}}}]
 ",
         member.config(),
+        member.bootstrap_section(),
         member.url()
     );
     write(&file, &text, PUBLIC_MODE)?;

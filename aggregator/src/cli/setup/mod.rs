@@ -13,7 +13,7 @@ mod join;
 mod service;
 mod waiter;
 
-pub(super) use init::{InitArguments, init};
+pub(super) use init::{InitArguments, check_address, init};
 pub(super) use join::join;
 pub(super) use service::become_service_user;
 
@@ -23,7 +23,7 @@ const INGEST_PORT: u16 = 5050;
 const RAFT_PORT: u16 = 5051;
 
 /// Returns `host:port`, with brackets around an IPv6 address.
-fn with_port(host: &str, port: u16) -> String {
+pub(super) fn with_port(host: &str, port: u16) -> String {
     if host.contains(':') {
         format!("[{host}]:{port}")
     } else {

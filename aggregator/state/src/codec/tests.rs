@@ -444,8 +444,8 @@ fn type_layouts() -> String {
     );
     trace!(
         AgentState,
-        crate::Presence,
         crate::StopCause,
+        crate::Presence,
         AgentChange,
         LoggedSubject,
         SubjectKey,

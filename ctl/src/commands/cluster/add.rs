@@ -51,7 +51,7 @@ pub(super) async fn add(
         arguments.host
     ));
     // `echo` is a shell builtin, which keeps the token out of process arguments.
-    let server = client.join_address();
+    let server = client.join_address().await?;
     Ok(output.line(&format!(
         "echo {token} | tiercel-aggregator join --server {server}"
     ))?)

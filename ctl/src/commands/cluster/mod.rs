@@ -1,6 +1,7 @@
 //! The `cluster` commands.
 
 mod add;
+mod address;
 mod backup;
 mod doctor;
 mod status;
@@ -13,12 +14,12 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use tiercel_rest::{
-    AuditEntry, AuditLog, AuthorKind, ClusterChange, ConfirmedTime, Empty, MemberAddresses,
-    MembershipOptions, Replacement, Snapshot, Status, TimeConfirmation, TransferTarget,
+    AuditEntry, AuditLog, AuthorKind, ClusterChange, ConfirmedTime, Empty, MembershipOptions,
+    Replacement, Snapshot, Status, TimeConfirmation, TransferTarget,
 };
 
 use crate::client::{Client, Connection, RequestError, query};
-use crate::output::{Output, message};
+use crate::output::{Output, message, warn};
 use crate::table::Table;
 pub(crate) use doctor::Warnings;
 
@@ -67,21 +68,9 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         change: ChangeArguments,
     },
-    /// Change a member's addresses. The member keeps its ID, data and vote.
-    Update {
-        /// Name or ID.
-        member: String,
-        /// New address that other members connect to.
-        #[arg(long, value_name = "HOST:PORT")]
-        raft: String,
-        /// New address that agents connect to.
-        #[arg(long, value_name = "HOST:PORT")]
-        ingest: String,
-        /// Change the addresses even if too few members are reachable. The cluster may lose its
-        /// quorum.
-        #[arg(long)]
-        force: bool,
-    },
+    /// Change a member's address, along with its certificate and `external_url` if necessary. The
+    /// member keeps its ID, data and vote.
+    Update(address::UpdateArguments),
     /// Transfer leadership to another voter.
     TransferLeadership {
         /// Name or ID [default: the most up-to-date voter].
@@ -154,6 +143,9 @@ pub(crate) async fn run(
     let response: ClusterChange = match command {
         // These commands print their own results.
         ClusterCommand::Add(arguments) => return add::add(client, arguments, output).await,
+        ClusterCommand::Update(arguments) => {
+            return address::update(client, arguments, output).await;
+        }
         ClusterCommand::Status => return status::status(client, output).await,
         ClusterCommand::Audit { author, since } => {
             return audit(client, author.as_deref(), since.as_deref(), output).await;
@@ -195,32 +187,24 @@ pub(crate) async fn run(
             with,
             change,
         } => {
+            let warning = address::removal_warning(client, member).await?;
             let path = member_path(client, member).await? + "/replace";
             let body = Replacement {
                 with: member_id(client, with).await?,
                 force: change.force,
             };
-            post_with_retry(client, change, &path, &body).await?
+            let response = post_with_retry(client, change, &path, &body).await?;
+            warn(warning.as_slice());
+            response
         }
         ClusterCommand::Remove { member, force } => {
+            let warning = address::removal_warning(client, member).await?;
             let path = member_path(client, member).await?;
-            client
+            let response = client
                 .delete(&path, &[("force", force.to_string())])
-                .await?
-        }
-        ClusterCommand::Update {
-            member,
-            raft,
-            ingest,
-            force,
-        } => {
-            let path = member_path(client, member).await? + "/addresses";
-            let body = MemberAddresses {
-                raft: raft.clone(),
-                ingest: ingest.clone(),
-                force: *force,
-            };
-            client.post(&path, &body).await?
+                .await?;
+            warn(warning.as_slice());
+            response
         }
         ClusterCommand::TransferLeadership { member } => {
             let to = match member {

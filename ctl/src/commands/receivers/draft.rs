@@ -1,4 +1,4 @@
-//! Edits the shared configuration for `receiver add` and `receiver remove`.
+//! Edits the shared configuration for commands such as `receiver add`.
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
@@ -9,8 +9,8 @@ use crate::commands::config::{CONFIG, wait_until_active};
 use crate::output::{warn, yaml};
 
 /// A working copy of the shared configuration.
-pub(super) struct Draft {
-    pub(super) config: Value,
+pub(crate) struct Draft {
+    pub(crate) config: Value,
     base: Config,
 }
 
@@ -20,7 +20,7 @@ impl Draft {
     /// # Errors
     /// Fails if the shared configuration comes from the members' files, which an edit would leave
     /// out of date.
-    pub(super) async fn fetch(client: &Client) -> anyhow::Result<Self> {
+    pub(crate) async fn fetch(client: &Client) -> anyhow::Result<Self> {
         let base: Config = client.get(CONFIG, &[]).await?;
         ensure!(
             !base.from_files,
@@ -40,7 +40,7 @@ impl Draft {
     ///
     /// # Errors
     /// Fails if the draft is invalid or the configuration was modified concurrently.
-    pub(super) async fn apply(self, client: &Client) -> anyhow::Result<u64> {
+    pub(crate) async fn apply(self, client: &Client) -> anyhow::Result<u64> {
         let Config { version, text, .. } = self.base;
         let request = NewConfig {
             text: yaml(&self.config)?,

@@ -1,7 +1,7 @@
 //! The `receiver` commands.
 
 mod add;
-mod draft;
+pub(super) mod draft;
 mod remove;
 
 use anyhow::bail;
