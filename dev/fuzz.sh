@@ -20,7 +20,7 @@ say() { printf 'fuzz: %s\n' "$*"; }
 
 seed_corpus() { # seed_corpus TARGET CORPUS
   if [ "$1" = config ]; then
-    cp "$root/deploy/config/aggregator.yaml" "$2"
+    cp "$root"/deploy/config/{aggregator,shared}.yaml "$2"
     # Extract the documented example for each receiver type.
     awk -v corpus="$2" '/^```$/ { file = "" } file { print >file }
       /^```yaml/ { file = corpus "/" NR; print "route: {receiver: example}\nreceivers:" >file }' \

@@ -122,7 +122,7 @@ pub(crate) fn start(
         match http_input_tls.as_deref().map(HttpsFiles::error) {
             Some(None) => components.set("http_input", State::Ok, ""),
             Some(Some(error)) => {
-                let reason = format!("failed to load `http_input.tls`: {error}");
+                let reason = format!("failed to load `http_input_tls`: {error}");
                 components.set("http_input", State::Degraded, &reason);
             }
             None => {}

@@ -30,6 +30,7 @@ services:
     volumes:
       - certificates:/certs:ro
       - ./aggregator.yaml:/etc/tiercel/aggregator.yaml:ro
+      - ./shared.yaml:/etc/tiercel/shared.yaml:ro
       - alerts:/var/lib/tiercel/aggregator
 
   agent:

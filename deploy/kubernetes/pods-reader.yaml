@@ -5,7 +5,7 @@
 # For agents that run in pods, set `serviceAccountName: tiercel-agent` and `hostPID: true`. With `hostNetwork: true`, also set
 # `dnsPolicy: ClusterFirstWithHostNet`. Without host networking, the hostname is the pod name, so set TIERCEL_AGENT__NODE__NAME from
 # `fieldRef: {fieldPath: spec.nodeName}`. If the agents share a certificate, add its name to `agents.honor_hostnames` in
-# aggregator.yaml, or every alert will report that name as its `hostname`.
+# the shared configuration, or every alert will report that name as its `hostname`.
 #
 # For agents that run directly on the host, create a token with `kubectl -n tiercel create token tiercel-agent --duration=8760h`.
 #

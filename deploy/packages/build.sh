@@ -148,6 +148,9 @@ build_package() {
     install -D -m 644 -t "$root/usr/lib/systemd/system" "deploy/systemd/$name.service"
     install -D -m 644 -t "$root/usr/share/doc/$name/examples" deploy/config/"${name#tiercel-}".*
   fi
+  if [ "$name" = tiercel-aggregator ]; then
+    install -m 644 -t "$root/usr/share/doc/$name/examples" deploy/config/shared.*
+  fi
   if [ "$name" = tiercel-agent ]; then
     install -D -m 644 -t "$root/usr/share/tiercel" deploy/systemd/response.conf
   fi

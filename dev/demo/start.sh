@@ -52,6 +52,9 @@ cluster:
   members: [{id: 1, raft: "127.0.0.1:$raft_port", ingest: "127.0.0.1:$ingest_port"}]
   heartbeat_interval: 100ms
   election_timeout: {min: 300ms, max: 600ms}
+  config_file: $demo/shared.yaml
+YAML
+  cat >"$demo/shared.yaml" <<YAML
 route: {receiver: pager}
 receivers: [{name: pager, mode: notify, file: {path: $demo/log/notifications.jsonl}}]
 YAML

@@ -87,7 +87,21 @@ def configuration(daemon):
         f"`TIERCEL_{daemon.upper()}__{example_key}`. See also [Change the configuration](../tasks/configuration.md)."
     )
     if daemon == "aggregator":
-        yield "For each receiver type's options, see [Receivers](receivers.md)."
+        yield "Settings that apply to the whole cluster are in the [shared configuration](shared-yaml.md)."
+    yield from key_tables(schema)
+
+
+def shared_configuration():
+    yield "# Shared configuration"
+    yield (
+        "These settings apply to every member without a restart. To change them, see "
+        "[Change the configuration](../tasks/configuration.md#shared-configuration)."
+    )
+    yield "For each receiver type's options, see [Receivers](receivers.md)."
+    yield from key_tables(Schema("shared"))
+
+
+def key_tables(schema):
     for key, section in schema.root["properties"].items():
         yield f"## {key}"
         yield table(["Key", "Type", "Description"], schema.rows(key, section))
@@ -232,6 +246,7 @@ def rest_api():
 PAGES = {
     "agent-yaml.md": configuration("agent"),
     "aggregator-yaml.md": configuration("aggregator"),
+    "shared-yaml.md": shared_configuration(),
     "commands.md": commands(),
     "metrics.md": metrics(),
     "helm-values.md": helm_values(),

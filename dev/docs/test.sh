@@ -23,8 +23,6 @@ data_dir: $PWD/data
 tls: {ca_file: $ca/ca.pem, cert_file: $ca/aggregator-one.pem, key_file: $ca/aggregator-one.key}
 listen: {ingest: 127.0.0.1:5050, raft: 127.0.0.1:5051}
 cluster: {bootstrap: true}
-route: {receiver: log}
-receivers: [{name: log, stdout: {}}]
 END
   setpriv --pdeathsig KILL tiercel-aggregator run --config aggregator.yaml --log-level error &
   export TIERCEL_SERVER=https://localhost:2802 TIERCEL_CA=$ca/ca.pem XDG_CONFIG_HOME=$PWD

@@ -50,7 +50,8 @@ add_outside_addresses() {
 
 start_servers() {
   local certs=$lab/certs
-  cat - "${TIERCEL_LAB_ROUTING:-$scripts/routing.yaml}" <<YAML | sed "s|@LAB@|$lab|" >"$lab/aggregator.yaml"
+  sed "s|@LAB@|$lab|" "${TIERCEL_LAB_ROUTING:-$scripts/routing.yaml}" >"$lab/shared.yaml"
+  cat >"$lab/aggregator.yaml" <<YAML
 member: {id: 1, name: one}
 data_dir: $lab/data
 directories: {secrets: [$lab/keys]}
@@ -58,6 +59,7 @@ listen: {ingest: $gateway:5050, raft: 127.0.0.1:5051, http_input: 127.0.0.1:2801
 tls: {ca_file: $certs/ca.pem, cert_file: $certs/aggregator-one.pem, key_file: $certs/aggregator-one.key}
 cluster:
   bootstrap: true
+  config_file: $lab/shared.yaml
   members: [{id: 1, raft: "127.0.0.1:5051", ingest: "$gateway:5050"}]
 YAML
 

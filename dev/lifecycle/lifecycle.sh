@@ -34,9 +34,6 @@ directories: {outputs: [notifications.jsonl]}
 listen: {ingest: "$address:5050", raft: "$address:5051", http_input: "$address:2801", api: "$address:2802"}
 tls: {ca_file: aggregator-$1/ca.pem, cert_file: aggregator-$1/aggregator-$1.pem, key_file: aggregator-$1/aggregator-$1.key}
 $2
-route: {receiver: all}
-rate_limit: {per_minute: 100000, burst: 100000}    # the test expects one notification per alert
-receivers: [{name: all, mode: notify, file: {path: notifications.jsonl}}]
 YAML
 }
 
@@ -66,9 +63,14 @@ bootstrap() {
   done
   for number in 1 2 3; do
     configure $number \
-      "member: {id: $number}"$'\n'"cluster:"$'\n'"  bootstrap: true"$'\n'"  members:$members"
+      "member: {id: $number}"$'\n'"cluster:"$'\n'"  bootstrap: true"$'\n'"  config_file: shared.yaml"$'\n'"  members:$members"
   done
-  run "cat aggregator-1/aggregator.yaml"
+  cat >shared.yaml <<YAML
+route: {receiver: all}
+rate_limit: {per_minute: 100000, burst: 100000}    # the test expects one notification per alert
+receivers: [{name: all, mode: notify, file: {path: notifications.jsonl}}]
+YAML
+  run "cat aggregator-1/aggregator.yaml shared.yaml"
   for number in 1 2 3; do
     start aggregator-$number \
       "old/tiercel-aggregator run --config aggregator-$number/aggregator.yaml"
@@ -112,7 +114,7 @@ YAML
 
 join() { # join NUMBER: adds a member and promotes it to voter
   run "tiercelctl cluster add aggregator-$1 --raft $network.$1:5051 --ingest $network.$1:5050 > aggregator-$1/token"
-  configure "$1" "cluster: {join: {token_file: aggregator-$1/token}}"
+  configure "$1" "cluster: {config_file: shared.yaml, join: {token_file: aggregator-$1/token}}"
   start "aggregator-$1" "old/tiercel-aggregator run --config aggregator-$1/aggregator.yaml"
   run "tiercelctl cluster promote aggregator-$1 --wait --timeout 1m"
 }

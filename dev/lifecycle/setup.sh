@@ -4,7 +4,6 @@
 # much longer.
 source "$(dirname "$0")/hosts.sh"
 
-is_config_managed() { on 1 tiercelctl config show --output json | grep '"from_files":false'; }
 check_reports() { on "$1" tiercel-aggregator check 2>&1 | grep -F "$2"; } # check_reports NUMBER TEXT
 
 for number in 1 2 3; do create_host $number; done
@@ -18,7 +17,7 @@ kill "$(cat listener)"
 on 1 sh -c 'umask 077; tiercel-aggregator init' >init.txt
 expect_failure 'already been set up' on 1 tiercel-aggregator init
 start 1
-expect is_config_managed
+expect prints api on 1 tiercelctl config owner
 
 step 'the login link and token printed by init work'
 link=$(sed -n 's|^ *https://10.0.0.1:2802/login#link=||p' init.txt)
@@ -86,6 +85,7 @@ on 1 tiercelctl route list >routes
 expect_failure 'receiver.*log' on 1 tiercelctl receiver remove log
 
 step 'unrouted receivers and unreadable secrets are reported'
+on 1 tiercelctl config show >config.yaml
 sed 's/^receivers:$/&\n  - {name: forgotten, stdout: {}}/' config.yaml | on 1 tiercelctl config apply -
 expect doctor_reports 'receiver `forgotten` gets no alerts because no route uses it'
 expect check_reports 3 'receiver `forgotten` gets no alerts because no route uses it'
@@ -94,7 +94,8 @@ on 3 sh -c 'chown root /var/lib/tiercel/aggregator/secrets/*'
 expect_failure 'secrets/[0-9a-f]*: Permission denied' on 3 tiercel-aggregator check
 on 3 sh -ec 'echo http://10.0.0.254/ >/etc/tiercel/secrets/url; chmod 600 /etc/tiercel/secrets/url
   echo "route: {receiver: a}
-receivers: [{name: a, webhook: {url_file: /etc/tiercel/secrets/url}}]" >>/etc/tiercel/aggregator.yaml'
+receivers: [{name: a, webhook: {url_file: /etc/tiercel/secrets/url}}]" >/etc/tiercel/shared.yaml
+  sed -i "/^cluster:/a\  config_file: /etc/tiercel/shared.yaml" /etc/tiercel/aggregator.yaml'
 expect_failure 'secrets/url: Permission denied' on 3 tiercel-aggregator check
 
 step 'the initial member does not bootstrap a second cluster after losing its disk'

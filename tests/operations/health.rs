@@ -247,7 +247,7 @@ fn component_failures_are_reported_until_fixed() {
     // Give the receivers some alerts to fail on, then break the follower's configuration with a
     // receiver that is missing a required key.
     ["A", "B", "A", "C"].into_iter().for_each(post);
-    let file = scratch.join(&format!("aggregator-{}/aggregator.yaml", follower + 1));
+    let file = scratch.join(&format!("aggregator-{}/shared.yaml", follower + 1));
     let valid = fs::read_to_string(&file).unwrap();
     let mut invalid: Value = serde_json::from_str(&valid).unwrap();
     invalid["receivers"]

@@ -293,7 +293,7 @@ fn browser_test_command(file: &str, cluster: &Cluster, pki: &Pki) -> Command {
     command
 }
 
-/// Runs a case from `tests/oidc/cases.mjs` against an aggregator with the given `api.oidc`
+/// Runs a case from `tests/oidc/cases.mjs` against an aggregator with the given `oidc`
 /// settings.
 #[track_caller]
 fn check_oidc(case: &str, oidc: &Value) {
@@ -323,19 +323,19 @@ fn check_oidc(case: &str, oidc: &Value) {
         "external_url": external_url,
         "api": {
             "proxy": { "addresses": ["127.0.0.1"], "user_header": "x-user" },
-            "oidc": {
-                "issuer_url": issuer_url,
-                "client_id": "tiercel",
-                "client_secret_file": scratch.join("secret"),
-                "roles": [
-                    { "group": "leads", "role": "admin" },
-                    { "group": "soc", "role": "analyst", "scope": "k8s.ns.name = shop" },
-                    { "group": "staff", "role": "viewer" },
-                ],
-            },
+        },
+        "oidc": {
+            "issuer_url": issuer_url,
+            "client_id": "tiercel",
+            "client_secret_file": scratch.join("secret"),
+            "roles": [
+                { "group": "leads", "role": "admin" },
+                { "group": "soc", "role": "analyst", "scope": "k8s.ns.name = shop" },
+                { "group": "staff", "role": "viewer" },
+            ],
         },
     });
-    settings["api"]["oidc"]
+    settings["oidc"]
         .as_object_mut()
         .unwrap()
         .extend(oidc.as_object().unwrap().clone());

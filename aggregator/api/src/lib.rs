@@ -80,8 +80,6 @@ pub struct Api {
     /// Sends requests to agents.
     pub agents: Arc<dyn QueryAgents>,
     pub history: Arc<History>,
-    /// The alert search backend: either this member's history or a database.
-    pub backend: Arc<dyn Backend>,
     /// This member's active configuration.
     pub config: CurrentConfig,
     /// Stores alerts submitted by clients.
@@ -94,7 +92,7 @@ pub struct Api {
     pub agent_ca: Option<Arc<AgentCa>>,
     /// The keys to hand out to new members, if this member has them.
     pub cluster_keys: Option<Arc<ClusterKeys>>,
-    /// Stores receiver secrets.
+    /// Stores uploaded secrets.
     pub secrets: SecretFiles,
     /// Permits for event streams and exports.
     pub streams: StreamPermits,
@@ -103,6 +101,14 @@ pub struct Api {
 }
 
 impl Api {
+    /// Returns the alert search backend: either a database or this member's history.
+    fn backend(&self) -> Arc<dyn Backend> {
+        match self.config.get().database.clone() {
+            Some(database) => database,
+            None => self.history.backend(),
+        }
+    }
+
     /// Looks up alerts by ID and appends the ones that match `filter` to `found`. Checks the local
     /// history before the search backend, because the history gets new alerts sooner and doesn't
     /// depend on an external database. This function blocks.
@@ -123,7 +129,7 @@ impl Api {
         let is_missing = |id: &AlertId| found.iter().all(|alert| alert.alert_id != *id);
         let missing: Vec<AlertId> = ids.iter().copied().filter(is_missing).collect();
         if !missing.is_empty() {
-            found.extend(self.backend.find(&missing, filter)?);
+            found.extend(self.backend().find(&missing, filter)?);
         }
         Ok(())
     }

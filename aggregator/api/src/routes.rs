@@ -399,8 +399,15 @@ fn cluster() -> Vec<Endpoint> {
         ),
         route(
             POST,
+            "/config/owner",
+            "Set configuration owner",
+            ManageConfig,
+            config::set_owner,
+        ),
+        route(
+            POST,
             "/config/secrets",
-            "Store receiver secret",
+            "Store secret",
             ManageConfig,
             config::store_secret,
         ),

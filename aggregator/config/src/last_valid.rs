@@ -1,4 +1,4 @@
-//! Lets a member start despite an invalid configuration file.
+//! Lets a member start despite an invalid `aggregator.yaml`.
 //!
 //! A running member keeps working when its file becomes invalid, so the error can go unnoticed. If
 //! members then failed to restart, a single bad edit could cost the cluster its quorum.
@@ -8,17 +8,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use anyhow::Context as _;
 use serde::Deserialize;
 use tiercel_config::{Document, environment};
 use tiercel_disk::{Durability, write_atomically};
 
-use crate::raw::{RawConfig, RawSharedConfig};
-use crate::{
-    Config, DEFAULT_DATA_DIR, ENV_PREFIX, SharedConfig, has_shared_sections, read_shared, validate,
-};
+use crate::{Config, DEFAULT_DATA_DIR, ENV_PREFIX};
 
 const FILE_NAME: &str = "last-valid.yaml";
 
@@ -38,9 +34,6 @@ impl Config {
 
     /// Like [`Self::load`], but falls back to the saved copy if the file is invalid, and records
     /// the errors in [`Self::file_errors`].
-    ///
-    /// If the file's only problem is that it references unreadable files, just the shared sections
-    /// come from the saved copy.
     pub fn load_for_startup(path: &Path) -> anyhow::Result<Self> {
         let text = fs::read_to_string(path)
             .with_context(|| format!("failed to read configuration {}", path.display()))?;
@@ -49,7 +42,8 @@ impl Config {
             Err(errors) => errors,
         };
 
-        let Some(config) = fall_back_to_copy(path, &text, &errors.lines()) else {
+        let copy = read_copy(path, &text).map(|copy| Self::parse(path, &copy, environment()));
+        let Some(Ok(config)) = copy else {
             return Err(errors.into());
         };
         Ok(Self {
@@ -58,49 +52,6 @@ impl Config {
             ..config
         })
     }
-}
-
-fn fall_back_to_copy(path: &Path, text: &str, errors: &[String]) -> Option<Config> {
-    let copy = read_copy(path, text)?;
-    let shared = if has_shared_sections(&parse(path, &copy)) {
-        read_shared(
-            FILE_NAME,
-            &copy,
-            &read_local_sections(path, &copy)?.directories,
-        )
-        .0?
-    } else {
-        SharedConfig::absent()
-    };
-
-    // An error such as bad indentation can make the parser miss a whole section, and that section's
-    // defaults could disable authentication or shorten retention. Use the saved copy unless all of
-    // the errors are I/O errors.
-    let local_text = if are_all_io_errors(errors) {
-        text
-    } else {
-        &copy
-    };
-    Some(Config {
-        shared: Arc::new(shared),
-        ..read_local_sections(path, local_text)?
-    })
-}
-
-/// Parses only the member-specific sections. Returns `None` on any error other than an unreadable
-/// file. Environment variables can cause errors even for the saved copy.
-fn read_local_sections(path: &Path, text: &str) -> Option<Config> {
-    let mut document = parse(path, text);
-    let raw = document.read_part::<RawConfig, RawSharedConfig>(&document.root())?;
-    let config = validate::validate(raw, SharedConfig::absent(), &mut document);
-    are_all_io_errors(&document.into_errors().lines()).then_some(config)
-}
-
-/// Returns whether every error is a failure to read a file that the configuration references.
-fn are_all_io_errors(errors: &[String]) -> bool {
-    let is_io_error =
-        |error: &String| error.contains(": failed to read ") || error.contains(": failed to open ");
-    errors.iter().all(is_io_error)
 }
 
 fn parse(path: &Path, text: &str) -> Document {

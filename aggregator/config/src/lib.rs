@@ -1,23 +1,27 @@
-//! Aggregator configuration: `aggregator.yaml` and environment variables.
+//! Aggregator configuration.
 //!
-//! The file has two parts. Member-specific sections, such as listeners and certificates, are read
-//! at startup into a [`Config`]. Shared sections, such as routes and receivers, become a
-//! [`SharedConfig`], which the cluster replicates and can change at any time. [`CurrentConfig`]
-//! holds the active version. A file may omit the shared sections unless it bootstraps the cluster.
+//! Per-machine settings, such as listeners and certificates, come from `aggregator.yaml` and
+//! environment variables, and are read at startup into a [`Config`]. Everything else is one
+//! replicated document, the [`SharedConfig`], which can change at any time and is owned by either
+//! the API or a file. [`CurrentConfig`] holds the active version.
 //!
-//! Start with [`Config::parse`].
+//! Start with [`Config::parse`] and [`read_shared`].
 //!
 //! # Modules
 //!
-//! - `raw` defines the file format, and `validate` checks it and applies defaults.
+//! - `raw` defines both formats, and `validate` checks them and applies defaults.
 //! - `shared` provides the active shared configuration to the rest of the aggregator.
-//! - [`sync`] submits file changes to the cluster and activates each new version.
-//! - `last_valid` lets a member start with an invalid file.
+//! - `changes` compares two versions.
+//! - [`sync`] activates each new version, and `watcher` watches this member's files.
+//! - `last_valid` lets a member start with an invalid `aggregator.yaml`.
 //! - `shared_cache` saves the active version to disk for `tiercel-aggregator check`.
 //! - `directories` confines and watches the files that the shared configuration names.
-//! - `secrets` keeps receiver secrets out of the Raft log by storing them as files, which members
-//!   copy from each other.
+//! - `secrets` keeps secrets out of the Raft log by storing them as files, which members copy from
+//!   each other.
 
+mod changes;
+mod custom_data;
+mod http_input;
 mod directories;
 mod last_valid;
 mod raw;
@@ -29,6 +33,7 @@ pub mod sync;
 mod tests;
 mod time_intervals;
 mod validate;
+mod watcher;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -37,20 +42,22 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ipnet::IpNet;
-use tiercel_alert::Text;
+use serde::Deserialize;
 use tiercel_certs::KeyPairFiles;
 use tiercel_config::{ConfigErrors, ConfigWarning, Document, KeyHashes, environment};
-use tiercel_history::{ClickHouseOptions, Retention};
+use tiercel_history::Retention;
 use tiercel_http_client::HttpOptions;
-use tiercel_notify::AlertTemplate;
 use tiercel_raft::{Member, MemberId};
 use tiercel_state::Access;
 use tiercel_tls::{ClientRole, TlsFiles};
 use tracing::warn;
 
-use self::raw::{RawConfig, RawSharedConfig};
+use self::raw::{RawBaseVersion, RawConfig, RawHistory, RawSharedConfig};
 
 pub use directories::{Directories, WatchedFiles};
+pub use changes::Changes;
+pub use custom_data::CustomData;
+pub use http_input::{HttpInputSettings, InputAuth};
 pub use secrets::SecretFiles;
 pub use shared::{ConfigStatus, CurrentConfig, SharedConfig, Watchdog};
 pub use shared_cache::SharedCheck;
@@ -61,10 +68,16 @@ pub const DEFAULT_PATH: &str = "/etc/tiercel/aggregator.yaml";
 /// The default `data_dir`.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/tiercel/aggregator";
 
+/// The first shared configuration of a cluster that is bootstrapped without `cluster.config_file`.
+pub const DEFAULT_SHARED_CONFIG: &str = "\
+route: {receiver: log}
+receivers: [{name: log, stdout: {}}]
+";
+
 /// Prefix for environment variables that override settings.
 const ENV_PREFIX: &str = "TIERCEL_AGGREGATOR__";
 
-/// The validated configuration, with defaults applied.
+/// The validated per-machine settings, with defaults applied.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// This member's ID, or `None` to let the cluster assign one.
@@ -79,17 +92,6 @@ pub struct Config {
     pub listen: Listen,
     /// TLS settings for the HTTP input, or `None` for plain HTTP.
     pub http_input_tls: Option<HttpInputTls>,
-    /// Output fields added to every alert.
-    pub custom_fields: BTreeMap<String, String>,
-    /// Tags added to every alert.
-    pub custom_tags: Vec<String>,
-    /// Output fields rendered from a template for each alert.
-    pub templated_fields: Vec<(Text, Arc<AlertTemplate>)>,
-    /// Replacement for brackets in output field names.
-    pub bracket_replacer: Option<String>,
-    pub http_input_token_file: Option<PathBuf>,
-    /// Redacts secrets in HTTP input alerts. `None` if redaction is disabled.
-    pub http_input_redactor: Option<tiercel_alert::Redactor>,
     pub tls: TlsFiles,
     /// Private key for a CA in `tls.ca`, which this member uses to renew its own certificate.
     pub ca_key_file: Option<PathBuf>,
@@ -97,12 +99,6 @@ pub struct Config {
     pub agent_ca: Option<AgentCaSettings>,
     /// Cluster membership and timeouts.
     pub cluster: Cluster,
-    /// Alert retention limits.
-    pub retention: Retention,
-    /// The ClickHouse search backend, or `None` to search this member's local history.
-    pub clickhouse: Option<ClickHouseOptions>,
-    /// The backup schedule, if backups are enabled.
-    pub backups: Option<BackupSchedule>,
     /// REST API authentication.
     pub api: ApiSettings,
     /// In bytes.
@@ -111,9 +107,7 @@ pub struct Config {
     pub notes: Vec<String>,
     /// The full contents of the file.
     pub text: String,
-    /// The sections that all members share.
-    pub shared: Arc<SharedConfig>,
-    /// Hashes of the member-specific values, used to detect which keys have changed since startup.
+    /// Hashes of the values, used to detect which keys have changed since startup.
     pub key_hashes: KeyHashes,
     /// Warnings about values that are valid but probably unintended.
     pub warnings: Vec<ConfigWarning>,
@@ -161,8 +155,6 @@ pub struct ApiSettings {
     pub admin_password_file: Option<PathBuf>,
     /// Reverse proxies.
     pub proxy: ApiProxy,
-    /// OpenID Connect provider.
-    pub oidc: Option<OidcSettings>,
 }
 
 /// An OpenID Connect provider.
@@ -255,6 +247,8 @@ pub struct Cluster {
     pub bootstrap: bool,
     /// File containing the token for joining an existing cluster.
     pub join_token_file: Option<PathBuf>,
+    /// This member's copy of the file that owns the shared configuration.
+    pub config_file: Option<PathBuf>,
     /// A new cluster's initial members. If the map is empty, this member forms a single-member
     /// cluster and advertises its listen addresses.
     pub members: BTreeMap<MemberId, Member>,
@@ -286,29 +280,15 @@ impl Config {
         let mut document =
             Document::parse(&path.display().to_string(), text, ENV_PREFIX, variables);
 
-        let root = document.root();
-        let sections = if has_shared_sections(&document) {
-            let raw = document.read_both(&root);
-            raw.map(|(local, shared)| {
-                let directories = validate::directories(&local, &document);
-                (
-                    local,
-                    validate::validate_shared(shared, &directories, &mut document),
-                )
-            })
-        } else {
-            let local = document.read_part::<RawConfig, RawSharedConfig>(&root);
-            if local.as_ref().is_some_and(|local| local.cluster.bootstrap) {
-                let message =
-                    "missing key `route`, which is required when `cluster.bootstrap` is set";
-                document.error(&root, message);
-            }
-            local.map(|local| (local, SharedConfig::absent()))
-        };
+        let place = "the shared configuration";
+        let help = "add it to the output of `tiercelctl config show` and run `tiercelctl config \
+                    apply`, or move it to the file that `cluster.config_file` names";
+        document.reject_keys_of::<RawSharedConfig>(place, help);
+        document.reject_key("api.oidc", &format!("{place}, as `oidc`"), help);
 
-        let config = sections.map(|(local, shared)| Config {
+        let config = document.read(&document.root()).map(|raw| Config {
             text: text.to_owned(),
-            ..validate::validate(local, shared, &mut document)
+            ..validate::validate(raw, &mut document)
         });
         document.finish(config)
     }
@@ -324,20 +304,58 @@ impl Config {
     }
 }
 
-fn has_shared_sections(document: &Document) -> bool {
-    !document.part::<RawSharedConfig>().values.is_empty()
+impl SharedConfig {
+    /// Reads a file that must be fully usable on this member.
+    pub fn load(path: &Path, directories: &Directories) -> anyhow::Result<Self> {
+        let text = std::fs::read_to_string(path)
+            .with_context(|| format!("failed to read shared configuration {}", path.display()))?;
+        Ok(Self::parse(&path.display().to_string(), &text, directories)?)
+    }
+
+    /// Like [`read_shared`], but fails on any error.
+    pub fn parse(file: &str, text: &str, directories: &Directories) -> Result<Self, ConfigErrors> {
+        let (config, errors) = read_shared(file, text, directories);
+        config.filter(|_| errors.lines().is_empty()).ok_or(errors)
+    }
+
+    /// Returns the parsed [`DEFAULT_SHARED_CONFIG`].
+    pub fn built_in() -> Self {
+        Self::parse("default", DEFAULT_SHARED_CONFIG, &Directories::default()).expect("the default refers to no files")
+    }
 }
 
-/// Parses only the shared sections. An error in one receiver, such as a file that is missing on
-/// this member, leaves the rest of the configuration usable.
-pub fn read_shared(
-    file: &str,
-    text: &str,
-    directories: &Directories,
-) -> (Option<SharedConfig>, ConfigErrors, Vec<ConfigWarning>) {
+/// Parses a shared configuration. An error such as a secret file that is missing on this member
+/// leaves the rest of the configuration usable.
+pub fn read_shared(file: &str, text: &str, directories: &Directories) -> (Option<SharedConfig>, ConfigErrors) {
     let mut document = Document::parse(file, text, "", []);
-    let raw = document.read_part::<RawSharedConfig, RawConfig>(&document.root());
-    let config = raw.map(|raw| validate::validate_shared(raw, directories, &mut document));
-    let warnings = document.warnings();
-    (config, document.into_errors(), warnings)
+
+    let place = "aggregator.yaml";
+    let help = "this is a per-machine setting; set it on each member";
+    document.reject_keys_of::<RawConfig>(place, help);
+    document.reject_key(
+        "http_input.tls",
+        &format!("{place}, as `http_input_tls`"),
+        help,
+    );
+
+    let raw = document.read_both(&document.root());
+    let config = raw.map(|(raw, RawBaseVersion { version })| SharedConfig {
+        base_version: version,
+        ..validate::validate_shared(raw, directories, &mut document)
+    });
+    (config, document.into_errors())
+}
+
+/// Reads a shared configuration's retention limits without opening any file that it refers to.
+pub fn read_retention(text: &str) -> Result<Retention, ConfigErrors> {
+    #[derive(Deserialize)]
+    struct Sections {
+        #[serde(default)]
+        history: RawHistory,
+    }
+
+    let mut document = Document::parse("shared configuration", text, "", []);
+    let sections = document.read::<Sections>(&document.root());
+    let retention = sections.map(|sections| validate::retention(sections.history, &mut document));
+    document.finish(retention)
 }

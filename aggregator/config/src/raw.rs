@@ -1,5 +1,5 @@
-//! The unvalidated `aggregator.yaml` format. The doc comments are user-facing: editors show them
-//! via the generated `deploy/config/aggregator.schema.json`.
+//! The unvalidated formats of `aggregator.yaml` and the shared configuration. The doc comments are
+//! user-facing: editors show them via the generated schemas in `deploy/config`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,8 +12,9 @@ use tiercel_http_client::HttpOptions;
 
 use crate::directories::RawDirectories;
 
-/// The member-specific sections of `aggregator.yaml`.
+/// Per-machine settings for `tiercel-aggregator`.
 #[derive(Debug, Deserialize, JsonSchema)]
+#[schemars(title = "aggregator.yaml")]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawConfig {
     #[serde(default)]
@@ -24,15 +25,11 @@ pub(super) struct RawConfig {
     pub(super) directories: RawDirectories,
     #[serde(default)]
     pub(super) listen: RawListen,
-    #[serde(default)]
-    pub(super) http_input: RawHttpInput,
     pub(super) tls: RawTls,
+    pub(super) http_input_tls: Option<RawHttpInputTls>,
     pub(super) agent_ca: Option<RawAgentCa>,
     #[serde(default)]
     pub(super) cluster: RawCluster,
-    #[serde(default)]
-    pub(super) history: RawHistory,
-    pub(super) backup: Option<RawBackup>,
     #[serde(default)]
     pub(super) api: RawApi,
     /// How much memory this member plans to use, which determines its queue sizes and how many
@@ -45,7 +42,7 @@ pub(super) struct RawConfig {
     pub(super) notes: Vec<String>,
 }
 
-/// The sections of `aggregator.yaml` that all members share. Changes take effect without a restart.
+/// The settings that all members share. Changes take effect without a restart.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawSharedConfig {
@@ -74,6 +71,21 @@ pub(super) struct RawSharedConfig {
     #[schemars(schema_with = "receivers")]
     pub(super) receivers: Vec<Section>,
     pub(super) watchdog: Option<RawWatchdog>,
+    #[serde(default)]
+    pub(super) history: RawHistory,
+    pub(super) backup: Option<RawBackup>,
+    pub(super) oidc: Option<RawOidc>,
+    #[serde(default)]
+    pub(super) http_input: RawHttpInput,
+}
+
+/// The part of a shared configuration document that isn't stored.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RawBaseVersion {
+    /// The version that this document is based on, as printed by `tiercelctl config show`.
+    /// `tiercelctl config apply` fails if it's no longer current. Ignored in `cluster.config_file`.
+    pub(super) version: Option<u64>,
 }
 
 fn receivers(generator: &mut SchemaGenerator) -> Schema {
@@ -100,7 +112,7 @@ pub(super) struct RawListen {
     /// Address for connections from other members (gRPC with mutual TLS). Default: 127.0.0.1:5051.
     pub(super) raft: Option<Located<String>>,
     /// Address for Falco's `http_output`, falcosidekick-compatible input and /metrics. Uses plain
-    /// HTTP unless `http_input.tls` is set. Default: 127.0.0.1:2801.
+    /// HTTP unless `http_input_tls` is set. Default: 127.0.0.1:2801.
     pub(super) http_input: Option<Located<String>>,
     /// Address for the REST API and web UI (TLS). Default: 127.0.0.1:2802.
     pub(super) api: Option<Located<String>>,
@@ -132,7 +144,6 @@ pub(super) struct RawHttpInput {
     /// or as the password in Falco's `http_output.url` (`http://falco:TOKEN@host:2801`). Default:
     /// no token.
     pub(super) token_file: Option<PathBuf>,
-    pub(super) tls: Option<RawHttpInputTls>,
     #[serde(default)]
     pub(super) redaction: tiercel_config::Redaction,
 }
@@ -209,6 +220,10 @@ pub(super) struct RawCluster {
     #[serde(default)]
     pub(super) bootstrap: bool,
     pub(super) join: Option<RawJoin>,
+    /// File containing the shared configuration. If set when the cluster is bootstrapped, this file
+    /// owns the configuration. Otherwise, it's ignored until you run `tiercelctl config owner
+    /// file`. Default: none.
+    pub(super) config_file: Option<PathBuf>,
     /// The cluster's initial members. Must be identical on every member. Default: only this member.
     #[serde(default)]
     pub(super) members: Vec<Located<RawMember>>,
@@ -481,7 +496,6 @@ pub(super) struct RawApi {
     pub(super) admin_password_file: Option<PathBuf>,
     #[serde(default)]
     pub(super) proxy: RawApiProxy,
-    pub(super) oidc: Option<RawOidc>,
 }
 
 /// Single sign-on with OpenID Connect. Requires `external_url`. The redirect URI is

@@ -1,4 +1,4 @@
-//! Receiver secrets that are uploaded to the cluster instead of provisioned on each member.
+//! Secrets that are uploaded to the cluster instead of provisioned on each member.
 //!
 //! Each secret is an immutable, randomly named file in `data_dir`. The shared configuration
 //! contains only its path, which keeps the secret out of the Raft log and backups. A member that is
@@ -60,7 +60,7 @@ impl SecretFiles {
 
     /// Fetches any secrets that the current configuration needs but this member doesn't have, and
     /// deletes secrets that no stored configuration version references. If no other member has a
-    /// secret either, the receiver that needs it reports an error.
+    /// secret either, the setting that needs it reports an error.
     pub(crate) async fn synchronize(&self, cluster: &Cluster) {
         let version_texts = cluster.read(|state| {
             let versions = state.config().iter();
@@ -88,8 +88,8 @@ impl SecretFiles {
             };
 
             match self.write(name, &secret) {
-                Ok(_) => info!(name, from = member.member_id, "copied receiver secret"),
-                Err(error) => warn!(name, %error, "failed to write receiver secret"),
+                Ok(_) => info!(name, from = member.member_id, "copied secret"),
+                Err(error) => warn!(name, %error, "failed to write secret"),
             }
             return;
         }

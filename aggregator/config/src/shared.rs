@@ -1,19 +1,21 @@
 //! The configuration that all members share, which can change at runtime.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use tiercel_alert::Text;
-use tiercel_config::Part;
+use tiercel_config::{ConfigWarning, Part};
+use tiercel_history::{ClickHouse, ClickHouseOptions, Retention};
 use tiercel_notify::{InstrumentedNotifier, Receivers};
-use tiercel_state::{NewConfig, Policy, Route, Router};
+use tiercel_state::{ConfigSource, NewConfig, Policy, Route, Router};
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::{Directories, WatchedFiles};
+use crate::{BackupSchedule, HttpInputSettings, OidcSettings, Directories, WatchedFiles};
 
-/// The shared sections of `aggregator.yaml`, validated and with defaults applied.
+/// The shared configuration, validated and with defaults applied.
 #[derive(Debug)]
 pub struct SharedConfig {
     /// Deduplication and rate limits.
@@ -34,8 +36,22 @@ pub struct SharedConfig {
     pub external_url: Option<String>,
     /// The files that this configuration was built from.
     pub files: WatchedFiles,
-    /// The source text of the shared sections.
+    pub retention: Retention,
+    /// The ClickHouse search backend, or `None` to search each member's local history.
+    pub clickhouse: Option<ClickHouseOptions>,
+    /// The client for `clickhouse`, which is created when this version is activated.
+    pub database: Option<Arc<ClickHouse>>,
+    /// The backup schedule, if backups are enabled.
+    pub backups: Option<BackupSchedule>,
+    /// The single sign-on provider.
+    pub oidc: Option<OidcSettings>,
+    pub http_input: HttpInputSettings,
+    /// The source text, without the `version` key.
     pub source: Part,
+    /// The value of the `version` key.
+    pub base_version: Option<u64>,
+    /// Warnings about values that are valid but probably unintended.
+    pub warnings: Vec<ConfigWarning>,
 }
 
 /// The `watchdog` section.
@@ -67,27 +83,32 @@ impl From<Route> for SharedConfig {
             watchdog: None,
             external_url: None,
             files: WatchedFiles::default(),
+            retention: Retention::default(),
+            clickhouse: None,
+            database: None,
+            backups: None,
+            oidc: None,
+            http_input: HttpInputSettings::default(),
             source: Part::default(),
+            base_version: None,
+            warnings: Vec::new(),
         }
     }
 }
 
 impl SharedConfig {
-    /// Returns a placeholder for a file without shared sections. It must never be used to route
-    /// alerts.
-    pub(crate) fn absent() -> Self {
-        Route::root("".into(), Vec::new()).into()
-    }
-
-    pub(crate) fn is_absent(&self) -> bool {
-        self.source.values.is_empty()
+    /// Returns the proposal that makes this the cluster's configuration.
+    pub fn to_proposal(&self, changed_keys: &[String], source: ConfigSource) -> NewConfig {
+        NewConfig {
+            text: self.source.text.as_str().into(),
+            digest: self.digest(),
+            changed_keys: changed_keys.join(", ").into(),
+            source,
+        }
     }
 
     /// Returns a content hash that ignores formatting and comments.
     pub fn digest(&self) -> u128 {
-        if self.is_absent() {
-            return NewConfig::NO_SECTIONS_DIGEST;
-        }
         Uuid::new_v5(&Uuid::nil(), self.source.values.as_bytes()).as_u128()
     }
 
@@ -121,11 +142,15 @@ struct Inner {
 pub struct ConfigStatus {
     /// The active version, or 0 if the cluster doesn't have one yet.
     pub version: u64,
-    /// Errors that make receivers unavailable on this member, such as a missing file.
-    pub receiver_errors: Vec<String>,
-    /// Errors in this member's configuration file, which is ignored until they are fixed.
+    /// Errors that make part of the active version unusable on this member, such as a missing file.
+    pub version_errors: Vec<String>,
+    /// Errors in `aggregator.yaml`, which is ignored until they are fixed.
     pub file_errors: Vec<String>,
-    /// Comma-separated keys that changed in the file but require a restart.
+    /// This member's `cluster.config_file`.
+    pub shared_file: Option<PathBuf>,
+    /// Errors in `shared_file`, which is ignored until they are fixed.
+    pub shared_file_errors: Vec<String>,
+    /// Comma-separated keys that changed in `aggregator.yaml` but require a restart.
     pub changed_keys: String,
     /// Errors for features that are disabled because their files were unreadable at startup.
     pub startup_errors: Vec<String>,
@@ -138,7 +163,7 @@ impl<T: Into<SharedConfig>> From<T> for CurrentConfig {
 }
 
 impl CurrentConfig {
-    /// Creates a handle with the configuration from this member's file.
+    /// Creates a handle that holds `config` until a version is activated.
     pub fn new(config: Arc<SharedConfig>, directories: Arc<Directories>) -> Self {
         config.receivers.register_metrics();
         Self(Arc::new(Inner {

@@ -6,12 +6,27 @@ use tiercel_state::GroupBy;
 use crate::BackupRetention;
 use crate::*;
 
+const LOCAL_EXAMPLE: &str = include_str!("../../../deploy/config/aggregator.yaml");
+const SHARED_EXAMPLE: &str = include_str!("../../../deploy/config/shared.yaml");
+
 const MINIMAL: &str = "
 member: {id: 1}
 tls: {ca_file: ca.pem, cert_file: a.pem, key_file: a.key}
+";
+
+const SHARED: &str = "
 route: {receiver: default}
 receivers: [{name: default, stdout: {}}]
 ";
+
+fn parse_shared(text: &str) -> Result<SharedConfig, ConfigErrors> {
+    SharedConfig::parse("shared.yaml", text, &any_directory())
+}
+
+fn any_directory() -> Arc<Directories> {
+    let text = format!("{MINIMAL}directories: {{secrets: [/], outputs: [/], backups: [/]}}");
+    parse(&text, &[]).unwrap().directories
+}
 
 fn parse(text: &str, variables: &[(&str, &str)]) -> Result<Config, ConfigErrors> {
     let variables = variables
@@ -34,21 +49,20 @@ fn defaults_to_single_member_on_loopback() {
         config.cluster.heartbeat_interval,
         Duration::from_millis(250)
     );
+
+    let config = SharedConfig::built_in();
     assert_eq!(
         (
-            config.shared.policy.dedup_window_ms,
-            config.shared.policy.summary_interval_ms
+            config.policy.dedup_window_ms,
+            config.policy.summary_interval_ms
         ),
         (300_000, 60_000)
     );
     assert_eq!(
-        (
-            config.shared.policy.rule_rate_per_minute,
-            config.shared.policy.rule_burst
-        ),
+        (config.policy.rule_rate_per_minute, config.policy.rule_burst),
         (60, 60)
     );
-    assert_eq!(config.shared.agents_offline_after, Duration::from_secs(60));
+    assert_eq!(config.agents_offline_after, Duration::from_secs(60));
     assert_eq!(config.retention, Retention::default());
 }
 
@@ -65,8 +79,8 @@ fn checks_heartbeat_interval_against_default_election_timeout() {
 #[test]
 fn backup_retention_is_a_count_or_an_age() {
     let keep = |keep: &str| {
-        let text = format!("{MINIMAL}backup: {{directory: /var/backups/tiercel, keep: {keep}}}\n");
-        parse(&text, &[]).map(|config| config.backups.unwrap().keep)
+        let text = format!("{SHARED}backup: {{directory: /backups, keep: {keep}}}\n");
+        parse_shared(&text).map(|config| config.backups.unwrap().keep)
     };
     assert_eq!(keep("3").unwrap(), BackupRetention::Newest(3));
     assert_eq!(
@@ -84,10 +98,9 @@ fn backup_retention_is_a_count_or_an_age() {
 #[test]
 fn parses_clickhouse_backend() {
     let parse = |extra: &str| {
-        parse(
-            &format!("{MINIMAL}history: {{backend: clickhouse{extra}}}\n"),
-            &[],
-        )
+        parse_shared(&format!(
+            "{SHARED}history: {{backend: clickhouse{extra}}}\n"
+        ))
     };
     let options = parse(", clickhouse: {url: 'http://db:8123', table: alerts}")
         .unwrap()
@@ -138,9 +151,9 @@ fn remote_oidc_issuer_requires_tls() {
         ("sso.example", false),
     ] {
         let text = format!(
-            "{MINIMAL}api: {{oidc: {{issuer_url: '{url}', client_id: a, roles: [{{role: viewer}}]}}}}\n"
+            "{SHARED}oidc: {{issuer_url: '{url}', client_id: a, roles: [{{role: viewer}}]}}\n"
         );
-        let error = parse(&text, &[])
+        let error = parse_shared(&text)
             .err()
             .map(|errors| errors.to_string())
             .unwrap_or_default();
@@ -153,55 +166,128 @@ fn remote_oidc_issuer_requires_tls() {
 }
 
 #[test]
-fn example_is_valid() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/config/aggregator.yaml");
-    let logs = tempfile::tempdir().unwrap();
-    let text = std::fs::read_to_string(&path).unwrap();
-    let text = text.replace("/var/log/tiercel/aggregator", logs.path().to_str().unwrap());
-    let text = text + "directories: {outputs: [/]}\n";
-    let config = Config::parse(&path, &text, []).unwrap();
-    assert_eq!(config.cluster.members.len(), 3);
+fn examples_are_valid() {
+    let config = parse(LOCAL_EXAMPLE, &[]).unwrap();
     assert_eq!(
-        (config.shared.router.root.children.len(), config.warnings),
+        (config.cluster.members.len(), config.warnings),
+        (3, Vec::new())
+    );
+
+    let logs = tempfile::tempdir().unwrap();
+    let text = SHARED_EXAMPLE.replace("/var/log/tiercel/aggregator", logs.path().to_str().unwrap());
+    let config = parse_shared(&text).unwrap();
+    assert_eq!(
+        (config.router.root.children.len(), config.warnings),
         (2, Vec::new())
     );
 }
 
 #[test]
 fn schema_is_up_to_date() {
-    /// Configuration for `tiercel-aggregator`.
+    /// The settings that all members of a cluster share.
     #[derive(schemars::JsonSchema)]
-    #[schemars(title = "aggregator.yaml")]
+    #[schemars(title = "shared.yaml")]
     #[expect(dead_code, reason = "only its schema is used")]
-    struct File {
+    struct SharedFile {
         #[serde(flatten)]
-        local: RawConfig,
+        version: RawBaseVersion,
         #[serde(flatten)]
-        shared: RawSharedConfig,
+        settings: RawSharedConfig,
     }
-    let mut schema = schemars::schema_for!(File);
-    // A file can omit all shared sections, including `route`.
-    schema.insert("required".to_owned(), serde_json::json!(["tls"]));
-    let schema = serde_json::to_string_pretty(&schema).unwrap();
-    expect_file!["../../../deploy/config/aggregator.schema.json"].assert_eq(&(schema + "\n"));
+
+    let [local, shared] = [
+        schemars::schema_for!(RawConfig),
+        schemars::schema_for!(SharedFile),
+    ]
+    .map(|schema| serde_json::to_string_pretty(&schema).unwrap() + "\n");
+    expect_file!["../../../deploy/config/aggregator.schema.json"].assert_eq(&local);
+    expect_file!["../../../deploy/config/shared.schema.json"].assert_eq(&shared);
 }
 
 #[test]
-fn shared_sections_are_optional_unless_bootstrapping() {
-    let local = "tls: {ca_file: a, cert_file: b, key_file: c}\n";
-    let parse = |text: &str| Config::parse(Path::new("a.yaml"), text, []);
+fn clients_and_chart_know_every_shared_key() {
+    let schema = schemars::schema_for!(RawSharedConfig).to_value();
+    let mut keys = Vec::from_iter(schema["properties"].as_object().unwrap().keys().cloned());
+    keys.sort();
 
-    assert!(parse(local).unwrap().shared.is_absent());
-    for extra in ["cluster: {bootstrap: true}", "receivers: []"] {
-        let errors = parse(&format!("{local}{extra}")).unwrap_err().to_string();
-        assert!(errors.contains("missing key `route`"), "{errors}");
+    assert_eq!(keys, tiercel_rest::SHARED_CONFIG_KEYS);
+    let chart = include_str!("../../../deploy/helm/tiercel/templates/aggregator.yaml");
+    assert!(chart.contains(&keys.join("\" \"")));
+}
+
+#[test]
+fn misplaced_keys_say_where_they_belong() {
+    let text = format!("{MINIMAL}external_url: https://a\napi: {{oidc: {{}}}}");
+    let local = parse(&text, &[("TIERCEL_AGGREGATOR__DEDUP__WINDOW", "1m")]).unwrap_err();
+    assert!(
+        local
+            .lines()
+            .iter()
+            .all(|line| line.contains("config apply"))
+    );
+
+    let text = format!("{SHARED}data_dir: /data\nhttp_input: {{tls: {{}}}}");
+    let lines = [local.lines(), parse_shared(&text).unwrap_err().lines()].concat();
+    let messages = Vec::from_iter(lines.iter().filter_map(|line| line.split(';').next()));
+    expect![[r#"
+        aggregator.yaml:4:1: `external_url` belongs in the shared configuration
+        aggregator.yaml:5:7: `api.oidc` belongs in the shared configuration, as `oidc`
+        environment variable TIERCEL_AGGREGATOR__DEDUP__WINDOW: `dedup` belongs in the shared configuration
+        shared.yaml:4:1: `data_dir` belongs in aggregator.yaml
+        shared.yaml:5:14: `http_input.tls` belongs in aggregator.yaml, as `http_input_tls`"#]]
+    .assert_eq(&messages.join("\n"));
+}
+
+#[test]
+fn http_input_is_closed_while_its_token_is_unusable() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("token");
+    let text = format!("{SHARED}http_input: {{token_file: {}}}", file.display());
+
+    for (token, is_usable) in [
+        (None, false),
+        (Some(""), false),
+        (Some("short"), false),
+        (Some("0123456789abcdef"), true),
+    ] {
+        if let Some(token) = token {
+            std::fs::write(&file, token).unwrap();
+        }
+        let (config, errors) = read_shared("shared.yaml", &text, &any_directory());
+        let auth = config.unwrap().http_input.auth;
+
+        assert_eq!(errors.lines().is_empty(), is_usable, "{errors}");
+        assert_eq!((auth.allows(token), auth.allows(None)), (is_usable, false));
     }
+}
+
+#[test]
+fn receivers_cannot_send_login_secrets() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("token"), "0123456789abcdef").unwrap();
+    let directory = directory.path().display();
+
+    let webhook = format!("webhook: {{url: 'https://a', bearer_token_file: {directory}/./token}}");
+    let text = format!("{SHARED}http_input: {{token_file: {directory}/token}}");
+    let errors = parse_shared(&text.replace("stdout: {}", &webhook)).unwrap_err();
+    assert!(
+        errors.to_string().contains("receivers cannot use"),
+        "{errors}"
+    );
+}
+
+#[test]
+fn reads_retention_without_the_secrets() {
+    let text = "receivers: [{name: a, slack: {url_file: /missing}}]\nhistory: {retention_time: 9h}";
+    assert_eq!(
+        read_retention(text).unwrap().age_max,
+        Duration::from_hours(9)
+    );
 }
 
 #[test]
 fn warns_about_unused_receiver() {
     let text = "
-tls: {ca_file: a, cert_file: b, key_file: c}
 route: {receiver: top, routes: [{routes: [{receiver: nested}]}]}
 watchdog: {receiver: deadman}
 receivers:
@@ -211,12 +297,12 @@ receivers:
   - {name: archive, file: {path: /dev/null}}
   - {name: chat, stdout: {}}
 ";
-    let config = Config::parse(Path::new("a.yaml"), text, []).unwrap();
+    let config = parse_shared(text).unwrap();
 
-    assert_eq!(config.shared.unused_receivers, ["chat"]);
+    assert_eq!(config.unused_receivers, ["chat"]);
     let warning = &config.warnings[0].line;
     assert!(
-        warning.contains("a.yaml:10:") && warning.contains("`chat`"),
+        warning.contains("shared.yaml:9:") && warning.contains("`chat`"),
         "{warning}"
     );
 }
@@ -227,8 +313,8 @@ fn environment_overrides_the_file() {
         ("TIERCEL_AGGREGATOR__LISTEN__API", "0.0.0.0:9"),
         ("TIERCEL_AGGREGATOR__MEMBER__ID", "3"),
         (
-            "TIERCEL_AGGREGATOR__RATE_LIMIT",
-            "{per_minute: 7, burst: 9}",
+            "TIERCEL_AGGREGATOR__CLUSTER__ELECTION_TIMEOUT",
+            "{min: 7s, max: 9s}",
         ),
         ("TIERCEL_AGENT__MEMBER__ID", "4"),
     ];
@@ -237,8 +323,8 @@ fn environment_overrides_the_file() {
     assert_eq!(config.member_id, Some(3));
     assert_eq!(
         (
-            config.shared.policy.rule_rate_per_minute,
-            config.shared.policy.rule_burst
+            config.cluster.election_timeout_min.as_secs(),
+            config.cluster.election_timeout_max.as_secs()
         ),
         (7, 9)
     );
@@ -255,17 +341,9 @@ cluster:
   members: [{id: 1, raft: "a:1", ingest: "a:2"}, {id: 1, raft: "b:1", ingest: "b"}]
   heartbeat_interval: 1s
   election_timeout: {min: 2s, max: 1500ms}
-dedup: {window: soon}
-rate_limit: {per_minute: 0, burst: many}
-agents: {offline_after: 10s}
-route:
-  receiver: defautl
-  routes: [{matchers: ["priority <= bad", "rule"], reciever: default}]
-receivers: [{name: default, webhook: {uri: x}}]
-watchdog: {receiver: nobody}
 "#;
     expect![[r#"
-        20 errors in the configuration
+        9 errors in the configuration
 
         error: member 9 is not in `cluster.members`
          --> aggregator.yaml:1:14
@@ -319,89 +397,105 @@ watchdog: {receiver: nobody}
          --> aggregator.yaml:7:27
           |
         7 |   election_timeout: {min: 2s, max: 1500ms}
-          |                           ^^
+          |                           ^^"#]]
+    .assert_eq(&parse(text, &[]).unwrap_err().to_string());
+}
+
+#[test]
+fn reports_all_shared_errors() {
+    let text = r#"dedup: {window: soon}
+rate_limit: {per_minute: 0, burst: many}
+agents: {offline_after: 10s}
+route:
+  receiver: defautl
+  routes: [{matchers: ["priority <= bad", "rule"], reciever: default}]
+receivers: [{name: default, webhook: {uri: x}}]
+watchdog: {receiver: nobody}
+"#;
+    expect![[r#"
+        11 errors in the configuration
 
         error: expected a duration such as 250ms, 5m or 30d, found `soon`
-         --> aggregator.yaml:8:17
+         --> shared.yaml:1:17
           |
-        8 | dedup: {window: soon}
+        1 | dedup: {window: soon}
           |                 ^^^^
 
         error: expected at least 1, found 0
-         --> aggregator.yaml:9:26
+         --> shared.yaml:2:26
           |
-        9 | rate_limit: {per_minute: 0, burst: many}
+        2 | rate_limit: {per_minute: 0, burst: many}
           |                          ^
 
         error: expected an integer from 0 to 4294967295, found `many`
-         --> aggregator.yaml:9:36
+         --> shared.yaml:2:36
           |
-        9 | rate_limit: {per_minute: 0, burst: many}
+        2 | rate_limit: {per_minute: 0, burst: many}
           |                                    ^^^^
 
         error: expected 45s to 1day, found 10s
-          --> aggregator.yaml:10:25
-           |
-        10 | agents: {offline_after: 10s}
-           |                         ^^^
+         --> shared.yaml:3:25
+          |
+        3 | agents: {offline_after: 10s}
+          |                         ^^^
 
         error: unknown receiver `defautl`
-          --> aggregator.yaml:12:13
-           |
-        12 |   receiver: defautl
-           |             ^^^^^^^
-           |
-           = help: did you mean `default`?
+         --> shared.yaml:5:13
+          |
+        5 |   receiver: defautl
+          |             ^^^^^^^
+          |
+          = help: did you mean `default`?
 
         error: failed to parse matcher: unknown priority 'bad', expected one of emergency alert critical error warning notice informational debug
-          --> aggregator.yaml:13:24
-           |
-        13 |   routes: [{matchers: ["priority <= bad", "rule"], reciever: default}]
-           |                        ^^^^^^^^^^^^^^^^^
+         --> shared.yaml:6:24
+          |
+        6 |   routes: [{matchers: ["priority <= bad", "rule"], reciever: default}]
+          |                        ^^^^^^^^^^^^^^^^^
 
         error: failed to parse matcher 'rule': expected a key, an operator (= != =~ !~ <= >= < >) and a value
-          --> aggregator.yaml:13:43
-           |
-        13 |   routes: [{matchers: ["priority <= bad", "rule"], reciever: default}]
-           |                                           ^^^^^^
+         --> shared.yaml:6:43
+          |
+        6 |   routes: [{matchers: ["priority <= bad", "rule"], reciever: default}]
+          |                                           ^^^^^^
 
         error: unknown key `reciever`
-          --> aggregator.yaml:13:52
-           |
-        13 |   routes: [{matchers: ["priority <= bad", "rule"], reciever: default}]
-           |                                                    ^^^^^^^^
-           |
-           = help: did you mean `receiver`?
+         --> shared.yaml:6:52
+          |
+        6 |   routes: [{matchers: ["priority <= bad", "rule"], reciever: default}]
+          |                                                    ^^^^^^^^
+          |
+          = help: did you mean `receiver`?
 
         error: `url` or `url_file` is required
-          --> aggregator.yaml:14:29
-           |
-        14 | receivers: [{name: default, webhook: {uri: x}}]
-           |                             ^^^^^^^
+         --> shared.yaml:7:29
+          |
+        7 | receivers: [{name: default, webhook: {uri: x}}]
+          |                             ^^^^^^^
 
         error: unknown key `uri`
-          --> aggregator.yaml:14:39
-           |
-        14 | receivers: [{name: default, webhook: {uri: x}}]
-           |                                       ^^^
-           |
-           = help: did you mean `url_file`?
+         --> shared.yaml:7:39
+          |
+        7 | receivers: [{name: default, webhook: {uri: x}}]
+          |                                       ^^^
+          |
+          = help: did you mean `url_file`?
 
         error: unknown receiver `nobody`
-          --> aggregator.yaml:15:22
-           |
-        15 | watchdog: {receiver: nobody}
-           |                      ^^^^^^
-           |
-           = help: expected `default`"#]].assert_eq(&parse(text, &[]).unwrap_err().to_string());
+         --> shared.yaml:8:22
+          |
+        8 | watchdog: {receiver: nobody}
+          |                      ^^^^^^
+          |
+          = help: expected `default`"#]].assert_eq(&parse_shared(text).unwrap_err().to_string());
 }
 
 /// `ct.user` and `ct.id` don't trigger warnings because they may be plugin fields.
 /// `group_by: ["..."]` is also fine, because it means all labels.
 #[test]
 fn warns_about_unknown_labels() {
-    let text = r#"member: {id: 1}
-tls: {ca_file: ca.pem, cert_file: a.pem, key_file: a.key}
+    let text = r#"
+version: 1
 route:
   receiver: chat
   routes:
@@ -415,27 +509,27 @@ receivers:
       url: http://chat
       body: '{"text": {{ output_fields["proc.nmae"] }}, "host": {{ output_fields.hostname }}, "id": {{ output_fields["ct.id"] }}}'
 "#;
-    let config = parse(text, &[]).unwrap();
+    let config = parse_shared(text).unwrap();
     let lines: Vec<_> = config
         .warnings
         .iter()
         .map(|warning| warning.line.as_str())
         .collect();
     expect![[r#"
-        aggregator.yaml:6:19: unknown label `severity`; did you mean `priority`?
-        aggregator.yaml:6:42: unknown label `proc.nmae`; did you mean `proc.name`?
-        aggregator.yaml:6:95: unknown label `hostnme`; did you mean `hostname`?
-        aggregator.yaml:7:19: unknown label `env`; expected one of rule, priority, source, hostname, tags or an output field such as proc.name; only third-party alerts can have this label
-        aggregator.yaml:9:24: unknown label `alertname`; did you mean `rule`?
-        aggregator.yaml:9:82: unknown label `k8s_ns_name`; did you mean `k8s.ns.name`?
-        aggregator.yaml:14:13: unknown output field `hostname`; did you mean `hostname` without `output_fields`?
-        aggregator.yaml:14:13: unknown output field `proc.nmae`; did you mean `proc.name`?"#]]
+        shared.yaml:6:19: unknown label `severity`; did you mean `priority`?
+        shared.yaml:6:42: unknown label `proc.nmae`; did you mean `proc.name`?
+        shared.yaml:6:95: unknown label `hostnme`; did you mean `hostname`?
+        shared.yaml:7:19: unknown label `env`; expected one of rule, priority, source, hostname, tags or an output field such as proc.name; only third-party alerts can have this label
+        shared.yaml:9:24: unknown label `alertname`; did you mean `rule`?
+        shared.yaml:9:82: unknown label `k8s_ns_name`; did you mean `k8s.ns.name`?
+        shared.yaml:14:13: unknown output field `hostname`; did you mean `hostname` without `output_fields`?
+        shared.yaml:14:13: unknown output field `proc.nmae`; did you mean `proc.name`?"#]]
     .assert_eq(&lines.join("\n"));
 
     // The long form of a warning includes a source snippet.
     expect![[r#"
         warning: unknown label `severity`
-         --> aggregator.yaml:6:19
+         --> shared.yaml:6:19
           |
         6 |     - {matchers: ["severity = critical", "proc.nmae = sh", "ct.user = ada"], group_by: [rule, hostnme]}
           |                   ^^^^^^^^^^^^^^^^^^^^^
@@ -443,7 +537,7 @@ receivers:
           = help: did you mean `priority`?"#]]
     .assert_eq(&config.warnings[0].to_string());
 
-    assert_eq!(parse(MINIMAL, &[]).unwrap().warnings, []);
+    assert_eq!(parse_shared(SHARED).unwrap().warnings, []);
 }
 
 #[test]
@@ -452,8 +546,8 @@ receivers:
     reason = "the list intentionally contains a single range"
 )]
 fn routes_have_conditions_and_time_intervals() {
-    let text = r#"member: {id: 1}
-tls: {ca_file: ca.pem, cert_file: a.pem, key_file: a.key}
+    let text = r#"
+version: 1
 lists: {shells: [sh, bash]}
 time_intervals:
   - name: office
@@ -469,8 +563,8 @@ route:
       mute_time_intervals: [summer]
 receivers: [{name: chat, stdout: {}}]
 "#;
-    let config = parse(text, &[]).unwrap();
-    let route = &config.shared.router.root.children[0];
+    let config = parse_shared(text).unwrap();
+    let route = &config.router.root.children[0];
     assert_eq!(
         route.condition.as_ref().unwrap().to_string(),
         "k8s.ns.name = prod and proc.name in (shells)"
@@ -501,31 +595,31 @@ receivers: [{name: chat, stdout: {}}]
         6 errors in the configuration
 
         error: expected weekdays such as `monday` or `monday:friday`, found `friday:monday`
-         --> aggregator.yaml:6:34
+         --> shared.yaml:6:34
           |
         6 |     time_intervals: [{weekdays: ["friday:monday"], times: [{start_time: "09:00", end_time: "8:00"}], location: Europe/Berlni}]
           |                                  ^^^^^^^^^^^^^^^
 
         error: expected a time from 00:00 to 24:00, found `8:00`
-         --> aggregator.yaml:6:92
+         --> shared.yaml:6:92
           |
         6 |     time_intervals: [{weekdays: ["friday:monday"], times: [{start_time: "09:00", end_time: "8:00"}], location: Europe/Berlni}]
           |                                                                                            ^^^^^^
 
         error: unknown time zone `Europe/Berlni`; use a name such as Europe/Berlin and make sure that tzdata is installed
-         --> aggregator.yaml:6:112
+         --> shared.yaml:6:112
           |
         6 |     time_intervals: [{weekdays: ["friday:monday"], times: [{start_time: "09:00", end_time: "8:00"}], location: Europe/Berlni}]
           |                                                                                                                ^^^^^^^^^^^^^
 
         error: expected months such as `may:august` or `5:8`, found `june:13`
-         --> aggregator.yaml:7:47
+         --> shared.yaml:7:47
           |
         7 |   - {name: summer, time_intervals: [{months: ["june:13", "12"], days_of_month: ["1:5", "-1"], years: ["2026"]}]}
           |                                               ^^^^^^^^^
 
         error: unknown field proc.nmae
-          --> aggregator.yaml:13:13
+          --> shared.yaml:13:13
            |
         13 |         and proc.nmae in (shells)
            |             ^
@@ -533,34 +627,32 @@ receivers: [{name: chat, stdout: {}}]
            = help: did you mean proc.name?
 
         error: unknown time interval `sumer`
-          --> aggregator.yaml:15:29
+          --> shared.yaml:15:29
            |
         15 |       mute_time_intervals: [sumer]
            |                             ^^^^^
            |
-           = help: did you mean `summer`?"#]].assert_eq(&parse(&invalid, &[]).unwrap_err().to_string());
+           = help: did you mean `summer`?"#]].assert_eq(&parse_shared(&invalid).unwrap_err().to_string());
 }
 
 #[test]
 fn reports_changed_keys() {
-    let original = parse(MINIMAL, &[]).unwrap();
+    let (old_local, old_shared) = (parse(MINIMAL, &[]).unwrap(), parse_shared(SHARED).unwrap());
 
-    // Returns the member-specific and shared keys affected by an edit. The shared digest must
-    // change if and only if a shared key does.
+    // Returns the per-machine and shared keys affected by an edit. The shared digest must change if
+    // and only if a shared key does.
     let changed = |from: &str, to: &str| {
-        let new = parse(&MINIMAL.replace(from, to), &[]).unwrap();
-        let shared = original
-            .shared
-            .source
-            .key_hashes
-            .changed(&new.shared.source.key_hashes);
+        let local = parse(&MINIMAL.replace(from, to), &[]).unwrap();
+        let shared = parse_shared(&SHARED.replace(from, to)).unwrap();
+
+        let shared_keys = Changes::between(&old_shared, &shared).keys;
         assert_eq!(
-            shared.is_empty(),
-            original.shared.digest() == new.shared.digest()
+            shared_keys.is_empty(),
+            old_shared.digest() == shared.digest()
         );
         (
-            original.key_hashes.changed(&new.key_hashes).join(" "),
-            shared.join(" "),
+            old_local.key_hashes.changed(&local.key_hashes).join(" "),
+            shared_keys.join(" "),
         )
     };
     let keys = |local: &str, shared: &str| (local.to_owned(), shared.to_owned());
@@ -577,8 +669,12 @@ fn reports_changed_keys() {
         keys("", "route.routes")
     );
     assert_eq!(
-        changed("{id: 1}", "{name: a}\ndedup: {window: 1m}"),
-        keys("member.id member.name", "dedup.window")
+        changed("{id: 1}", "{name: a}"),
+        keys("member.id member.name", "")
+    );
+    assert_eq!(
+        changed("route:", "dedup: {window: 1m}\nroute:"),
+        keys("", "dedup.window")
     );
 
     // A modified receiver is reported key by key, and a new receiver only by name.
@@ -597,27 +693,23 @@ fn reports_changed_keys() {
 }
 
 #[test]
-fn extracts_shared_sections_with_comments() {
+fn stored_text_has_comments_but_no_version() {
     let text = "\
 # About the file.
 
-# About the member.
-member: {id: 1}
+version: 7
 dedup: {window: 1m}   # short
-tls: {ca_file: ca.pem, cert_file: a.pem, key_file: a.key}
 
 # All alerts
 # go to stdout.
 route: {receiver: default}
-# About the API.
-api: {}
 receivers:
   - {name: default, stdout: {}}
 ";
 
-    // Only `dedup`, `route` and `receivers` are shared.
-    let config = parse(text, &[]).unwrap();
-    let source = &config.shared.source;
+    let config = parse_shared(text).unwrap();
+    assert_eq!(config.base_version, Some(7));
+    let source = &config.source;
     expect![[r#"
         dedup: {window: 1m}   # short
         # All alerts
@@ -629,27 +721,26 @@ receivers:
     .assert_eq(&source.text);
 
     // Another member that reads the extracted text gets the same configuration.
-    let (parsed, errors, _) = read_shared("version 1", &source.text, &Directories::default());
+    let (parsed, errors) = read_shared("version 1", &source.text, &any_directory());
     assert_eq!(
         (parsed.unwrap().digest(), errors.lines()),
-        (config.shared.digest(), Vec::new())
+        (config.digest(), Vec::new())
     );
 
-    // If an environment variable overrides a value, the sections are written as JSON instead.
-    let variables = [("TIERCEL_AGGREGATOR__DEDUP__WINDOW", "2m")];
+    // Other styles are converted, so that `config show` can prepend the `version` line.
+    let text = "{route: {receiver: default}, receivers: [{name: default, stdout: {}}]}";
     expect![[r#"
-        dedup: {"window":"2m"}
         route: {"receiver":"default"}
         receivers: [{"name":"default","stdout":{}}]
     "#]]
-    .assert_eq(&parse(text, &variables).unwrap().shared.source.text);
+    .assert_eq(&parse_shared(text).unwrap().source.text);
 }
 
 #[test]
 fn shared_config_reports_errors_and_keeps_usable_receivers() {
     // The file for `b` is missing, but `a` still works.
-    let text = "route: {receiver: a}\nreceivers:\n  - {name: a, stdout: {}}\n  - {name: b, webhook: {url_file: /etc/tiercel/secrets/nowhere}}\n";
-    let (config, errors, _) = read_shared("version 1", text, &Directories::default());
+    let text = "route: {receiver: a}\nreceivers:\n  - {name: a, stdout: {}}\n  - {name: b, webhook: {url_file: /nowhere}}\n";
+    let (config, errors) = read_shared("version 1", text, &any_directory());
     let config = config.unwrap();
     assert!(config.notifier("a").is_some() && config.notifier("b").is_none());
 
@@ -665,22 +756,16 @@ fn shared_config_reports_errors_and_keeps_usable_receivers() {
     assert_eq!(errors.lines().len(), 1, "{errors}");
 
     // A misspelled section is an error.
-    let (_, errors, _) = read_shared(
+    let (_, errors) = read_shared(
         "posted",
-        "route: {receiver: a}\nrout: {}\nmember: {id: 1}\nreceivers: [{name: a, stdout: {}}]",
-        &Directories::default(),
-    );
+        "route: {receiver: a}\nrout: {}\nreceivers: [{name: a, stdout: {}}]", &any_directory());
     assert!(
         errors.to_string().contains("did you mean `route`?"),
         "{errors}"
     );
 
     // An oversized configuration is an error.
-    let (_, errors, _) = read_shared(
-        "posted",
-        &format!("{text}# {}\n", "x".repeat(300_000)),
-        &Directories::default(),
-    );
+    let (_, errors) = read_shared("posted", &format!("{text}# {}\n", "x".repeat(300_000)), &any_directory());
     assert!(
         errors.to_string().contains("expected at most 131072"),
         "{errors}"
@@ -689,7 +774,7 @@ fn shared_config_reports_errors_and_keeps_usable_receivers() {
 
 #[test]
 fn routes_inherit_grouping_settings() {
-    let text = MINIMAL.replace(
+    let text = SHARED.replace(
         "route: {receiver: default}",
         r#"
 route:
@@ -704,7 +789,7 @@ inhibit_rules:
   - {source_matchers: ["rule = A"], target_matchers: ["priority >= notice"], equal: [hostname]}
 "#,
     );
-    let config = parse(&text, &[]).unwrap();
+    let config = parse_shared(&text).unwrap();
 
     // The defaults are 5 minutes for `group_interval` and 4 hours for `repeat_interval`.
     let hour_ms = 3_600_000;
@@ -718,13 +803,12 @@ inhibit_rules:
         })
     };
     assert_eq!(
-        config.shared.router.root.group_by,
+        config.router.root.group_by,
         group_by(&["rule"], 30_000, 4 * hour_ms)
     );
 
     // Children inherit unset values. `...` disables grouping.
     let children: Vec<_> = config
-        .shared
         .router
         .root
         .children
@@ -743,8 +827,8 @@ inhibit_rules:
     // By default, inhibition lasts 5 minutes and missing labels don't count as equal.
     assert_eq!(
         (
-            config.shared.router.inhibit_rules[0].for_ms,
-            config.shared.router.inhibit_rules[0].equal_if_missing
+            config.router.inhibit_rules[0].for_ms,
+            config.router.inhibit_rules[0].equal_if_missing
         ),
         (300_000, false)
     );
@@ -769,12 +853,9 @@ fn warns_about_line_break_in_regex() {
         ("matchers:\n    - rule = a\n      b", 0),
     ] {
         let route = format!("route:\n  receiver: default\n  routes:\n  - {route}\n");
-        let warnings = parse(
-            &MINIMAL.replace("route: {receiver: default}\n", &route),
-            &[],
-        )
-        .unwrap()
-        .warnings;
+        let warnings = parse_shared(&SHARED.replace("route: {receiver: default}\n", &route))
+            .unwrap()
+            .warnings;
         assert_eq!(warnings.len(), expected, "{route}");
         assert!(
             warnings
@@ -785,9 +866,22 @@ fn warns_about_line_break_in_regex() {
     }
 }
 
-/// Breaks each key in the example configuration in turn and checks the error locations.
 #[test]
 fn locates_missing_misspelled_and_wrongly_typed_keys() {
+    let keys = check_locations("aggregator.yaml", LOCAL_EXAMPLE, |text| {
+        parse(text, &[]).err()
+    }) + check_locations("shared.yaml", SHARED_EXAMPLE, |text| {
+        parse_shared(text).err()
+    });
+    assert!(keys > 50, "found only {keys} keys");
+}
+
+/// Breaks each key in an example in turn and checks the error locations. Returns the key count.
+fn check_locations(
+    file: &str,
+    example: &str,
+    find_errors: fn(&str) -> Option<ConfigErrors>,
+) -> usize {
     use serde_json::{Value, json};
 
     // Collects every key along with its parent object's JSON pointer.
@@ -801,13 +895,10 @@ fn locates_missing_misspelled_and_wrongly_typed_keys() {
         }
     }
 
-    let example =
-        tiercel_config::yaml::parse(include_str!("../../../deploy/config/aggregator.yaml"))
-            .unwrap()[0]
-            .to_json();
+    let example = tiercel_config::yaml::parse(example).unwrap()[0].to_json();
     let mut keys = Vec::new();
     collect_keys(&example, "", &mut keys);
-    assert!(keys.len() > 50, "found only {} keys", keys.len());
+    let key_count = keys.len();
 
     let mut problems = Vec::new();
     for (parent, key) in keys {
@@ -832,9 +923,8 @@ fn locates_missing_misspelled_and_wrongly_typed_keys() {
                 .unwrap_or_default()
                 + 1;
             (
-                format!("aggregator.yaml:{line}:"),
-                parse(&text, &[])
-                    .err()
+                format!("{file}:{line}:"),
+                find_errors(&text)
                     .map(|errors| errors.lines())
                     .unwrap_or_default(),
             )
@@ -845,7 +935,7 @@ fn locates_missing_misspelled_and_wrongly_typed_keys() {
         problems.extend(
             errors_without_key
                 .into_iter()
-                .filter(|error| !error.starts_with("aggregator.yaml:")),
+                .filter(|error| !error.starts_with(file)),
         );
 
         // Wrong types and misspelled keys must be reported on the offending line.
@@ -860,4 +950,5 @@ fn locates_missing_misspelled_and_wrongly_typed_keys() {
         }
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
+    key_count
 }

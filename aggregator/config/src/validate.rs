@@ -13,8 +13,8 @@ use tiercel_certs::KeyPairFiles;
 use tiercel_config::{ByteSize, Document, Located, TimeSpan};
 use tiercel_detection::search::{Lists, SearchCondition};
 use tiercel_history::{ClickHouseOptions, Retention};
-use tiercel_http_client::{HttpOptions, OptionError, is_confidential};
-use tiercel_notify::{AlertTemplate, Receivers, check_label, read_matchers};
+use tiercel_http_client::{HttpOptions, OptionError, is_confidential, read_secret};
+use tiercel_notify::{Receivers, check_label, read_matchers};
 use tiercel_raft::{Member, MemberId, check_address};
 use tiercel_state::{Access, GroupBy, InhibitRule, Policy, Route, Router, TimeInterval};
 use tiercel_tls::ClientRole;
@@ -28,7 +28,7 @@ use crate::time_intervals::{find_intervals, parse_intervals};
 use crate::{
     AgentCaSettings, ApiProxy, ApiSettings, ApiToken, BackupRetention, BackupSchedule, Cluster,
     Config, DEFAULT_DATA_DIR, Directories, HttpInputTls, KubernetesSettings, Listen, OidcRole,
-    OidcSettings, SharedConfig, TlsFiles, Watchdog,
+    OidcSettings, SharedConfig, TlsFiles, Watchdog, http_input,
 };
 
 const fn seconds(seconds: u64) -> TimeSpan {
@@ -54,7 +54,7 @@ const HEARTBEATS_PER_ELECTION_MIN: u32 = 3;
 /// Checksumming reads a copy of the state, but the cost is negligible at this interval.
 const CHECKSUM_INTERVAL_DEFAULT: TimeSpan = seconds(300);
 
-/// Maximum size of the shared sections. Each version is a single Raft log entry, and every member
+/// Maximum size of the shared settings. Each version is a single Raft log entry, and every member
 /// keeps ten versions in memory. The limit is only half of the API's request body limit, because a
 /// request contains the whole file, encoded as JSON.
 const SHARED_BYTES_MAX: usize = 128 << 10;
@@ -94,9 +94,9 @@ const RENEWAL_GRACE_DEFAULT: TimeSpan = seconds(90 * 24 * 3600);
 const KUBERNETES_URL_DEFAULT: &str = "https://kubernetes.default.svc";
 const SERVICE_ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Validates the member-specific sections. Invalid values are reported to `document` and replaced
+/// Validates the per-machine settings. Invalid values are reported to `document` and replaced
 /// with defaults.
-pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Document) -> Config {
+pub(super) fn validate(raw: RawConfig, document: &mut Document) -> Config {
     check_member_id(raw.member.id.as_ref(), &raw.cluster, document);
 
     let agent_token_file = raw.agent_ca.as_ref().and_then(|ca| ca.token_file.clone());
@@ -107,37 +107,23 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
         member_name: raw.member.name,
         data_dir: raw.data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into()),
         listen: listen(raw.listen, document),
-        http_input_tls: raw.http_input.tls.map(|tls| HttpInputTls {
+        http_input_tls: raw.http_input_tls.map(|tls| HttpInputTls {
             cert_file: tls.cert_file,
             key_file: tls.key_file,
             client_ca_file: tls.client_ca_file,
         }),
-        custom_fields: raw.http_input.custom_fields,
-        custom_tags: raw.http_input.custom_tags,
-        templated_fields: templated_fields(raw.http_input.templated_fields, document),
-        bracket_replacer: raw.http_input.bracket_replacer,
-        http_input_token_file: raw.http_input.token_file,
-        http_input_redactor: raw
-            .http_input
-            .redaction
-            .compile_patterns(tiercel_alert::SecretPattern::new, document)
-            .map(|user_patterns| tiercel_alert::Redactor { user_patterns }),
         tls: TlsFiles {
             ca: raw.tls.ca_file,
             certificate: raw.tls.cert_file,
             key: raw.tls.key_file,
         },
         cluster: cluster(raw.cluster, document),
-        clickhouse: clickhouse(&raw.history, document),
-        retention: retention(raw.history, document),
-        backups: raw.backup.map(|backup| backup_schedule(backup, document)),
         api: ApiSettings {
             tokens: tokens(raw.api.tokens, document),
             agent_token_file,
             admin_name: raw.api.admin_name,
             admin_password_file: raw.api.admin_password_file,
             proxy: api_proxy(raw.api.proxy, document),
-            oidc: raw.api.oidc.map(|oidc| self::oidc(oidc, document)),
         },
         ca_key_file: raw.tls.ca_key_file,
         agent_ca: raw.agent_ca.map(|ca| agent_ca(ca, document)),
@@ -146,14 +132,13 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
         file_errors: Vec::new(),
         // Filled in by the caller.
         text: String::new(),
-        shared: Arc::new(shared),
-        key_hashes: document.part::<RawConfig>().key_hashes,
+        key_hashes: document.key_hashes(),
         // Keep this field last because the initializers above add warnings.
         warnings: document.warnings(),
     }
 }
 
-pub(super) fn directories(raw: &RawConfig, document: &Document) -> Directories {
+fn directories(raw: &RawConfig, document: &Document) -> Directories {
     let data_dir = raw
         .data_dir
         .as_deref()
@@ -161,7 +146,7 @@ pub(super) fn directories(raw: &RawConfig, document: &Document) -> Directories {
     Directories::new(raw.directories.clone(), data_dir, document)
 }
 
-/// Validates the shared sections. Invalid values are reported to `document` and replaced with
+/// Validates the shared settings. Invalid values are reported to `document` and replaced with
 /// defaults.
 pub(super) fn validate_shared(
     raw: RawSharedConfig,
@@ -174,10 +159,16 @@ pub(super) fn validate_shared(
     let source = document.part::<RawSharedConfig>();
     if source.text.len() > SHARED_BYTES_MAX {
         let message = format!(
-            "the shared sections total {} bytes, expected at most {SHARED_BYTES_MAX}",
+            "the shared configuration is {} bytes, expected at most {SHARED_BYTES_MAX}",
             source.text.len()
         );
         document.error(&document.root(), message);
+    }
+
+    check_login_secrets(&raw, document);
+    if let (Some(oidc), None) = (&raw.oidc, &raw.external_url) {
+        let message = "`oidc` requires `external_url`, which the provider redirects to";
+        document.error(&oidc.issuer_url, message);
     }
 
     // Receivers, time intervals and lists come first, because routes refer to them by name.
@@ -225,7 +216,15 @@ pub(super) fn validate_shared(
         unused_receivers: Vec::new(),
         external_url,
         files,
+        clickhouse: clickhouse(&raw.history, document),
+        retention: retention(raw.history, document),
+        backups: raw.backup.map(|backup| backup_schedule(backup, document)),
+        oidc: raw.oidc.map(|oidc| self::oidc(oidc, document)),
+        http_input: http_input::validate(raw.http_input, document),
         source,
+        database: None,
+        base_version: None,
+        warnings: Vec::new(),
     };
 
     // `names` only lines up with `raw.receivers` if every receiver has a name. A missing name is
@@ -243,7 +242,30 @@ pub(super) fn validate_shared(
             }
         }
     }
+
+    config.warnings = document.warnings();
     config
+}
+
+/// Rejects receivers that use the single sign-on or HTTP input secret. API tokens can add
+/// receivers, so they could otherwise send these longer-lived credentials to their own server.
+fn check_login_secrets(raw: &RawSharedConfig, document: &mut Document) {
+    let client_secret_file = raw.oidc.iter().flat_map(|oidc| &oidc.client_secret_file);
+    let files = client_secret_file.chain(&raw.http_input.token_file);
+
+    for secret in files.filter_map(|path| path.canonicalize().ok()) {
+        for receiver in &raw.receivers {
+            for text in document.scalars(receiver) {
+                if Path::new(&text.value)
+                    .canonicalize()
+                    .is_ok_and(|path| path == secret)
+                {
+                    let message = "receivers cannot use the `oidc` or `http_input` secret file";
+                    document.error(&text, message);
+                }
+            }
+        }
+    }
 }
 
 /// Archives bypass routing, so only notification receivers can be unused.
@@ -392,20 +414,6 @@ fn validate_address(address: Located<String>, document: &mut Document) -> String
     address.value
 }
 
-fn templated_fields(
-    raw: BTreeMap<String, Located<String>>,
-    document: &mut Document,
-) -> Vec<(Text, Arc<AlertTemplate>)> {
-    let mut fields = Vec::new();
-    for (name, source) in raw {
-        match AlertTemplate::compile(&source.value) {
-            Ok(template) => fields.push((name.into(), Arc::new(template))),
-            Err(error) => document.error(&source, error.to_string()),
-        }
-    }
-    fields
-}
-
 /// Validates the `cluster` section and applies its defaults.
 fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
     // Keep the source locations for the cross-field checks below.
@@ -448,6 +456,7 @@ fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
     Cluster {
         bootstrap: raw.bootstrap,
         join_token_file: raw.join.map(|join| join.token_file),
+        config_file: raw.config_file,
         members: members(raw.members, document),
         heartbeat_interval: interval,
         election_timeout_min: min,
@@ -737,7 +746,7 @@ fn memory_limit(limit: Located<ByteSize>, document: &mut Document) -> u64 {
     document.in_range(Some(limit), MIN.., MIN).0
 }
 
-fn retention(raw: RawHistory, document: &mut Document) -> Retention {
+pub(super) fn retention(raw: RawHistory, document: &mut Document) -> Retention {
     let default = Retention::default();
     Retention {
         age_max: document
@@ -868,6 +877,15 @@ fn oidc(raw: RawOidc, document: &mut Document) -> OidcSettings {
     let issuer_url = raw.issuer_url.value.parse();
     if !issuer_url.is_ok_and(|url| is_confidential(&url)) {
         document.error(&raw.issuer_url, "expected an https URL");
+    }
+
+    for (key, file) in [
+        ("oidc.ca_file", &raw.ca_file),
+        ("oidc.client_secret_file", &raw.client_secret_file),
+    ] {
+        if let Some(Err(error)) = file.as_deref().map(read_secret) {
+            document.error_in(&document.root(), key, error.to_string());
+        }
     }
 
     let roles = raw

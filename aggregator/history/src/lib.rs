@@ -112,8 +112,27 @@ impl History {
     /// format.
     pub fn open(data_dir: &Path, retention: Retention) -> Result<Self, HistoryError> {
         let (history, writer) = Self::open_idle(data_dir, retention)?;
+        history.start_writers(writer)
+    }
+
+    /// Like [`Self::open`], but deletes nothing until [`Self::set_retention`] allows it.
+    pub fn open_without_retention(data_dir: &Path) -> Result<Self, HistoryError> {
+        let (history, writer) = Self::open_idle(data_dir, Retention::default())?;
+        let is_enforced = false;
+        history.set_retention(Retention::default(), is_enforced);
+        history.start_writers(writer)
+    }
+
+    /// Changes the retention limits. Unless `is_enforced` is set, nothing is deleted, and the limits
+    /// only determine file sizes and which gaps are reported.
+    pub fn set_retention(&self, retention: Retention, is_enforced: bool) {
+        self.store.set_retention(retention, is_enforced);
+        self.activity.set_retention(retention, is_enforced);
+    }
+
+    fn start_writers(self, writer: Writer) -> Result<Self, HistoryError> {
         let activity_writer = Writer {
-            store: Arc::clone(&history.activity),
+            store: Arc::clone(&self.activity),
             eviction_logged_at: None,
         };
 
@@ -123,12 +142,11 @@ impl History {
         ] {
             let thread = std::thread::Builder::new().name(name.to_owned());
             let thread = thread.spawn(move || writer.run());
-            history
-                .writers
+            self.writers
                 .lock()
                 .push(thread.map_err(|source| HistoryError::StartWriter { source })?);
         }
-        Ok(history)
+        Ok(self)
     }
 
     /// Like [`Self::open`], but doesn't start the writer threads, so tests can call
@@ -157,13 +175,12 @@ impl History {
     /// A bad clock can leave segments with future-dated alerts. Alerts are ordered by time, so the
     /// new log's alerts would sort before them and be mistaken for alerts that are already stored.
     /// To prevent this, those segments are renamed and no longer read.
-    pub fn prepare_for_new_log(
-        data_dir: &Path,
-        retention: Retention,
-        now: UnixMillis,
-    ) -> Result<(), HistoryError> {
+    pub fn prepare_for_new_log(data_dir: &Path, now: UnixMillis) -> Result<(), HistoryError> {
         for kind in StoreKind::ALL {
-            if kind.open(data_dir, retention)?.exclude_after(now)? {
+            if kind
+                .open(data_dir, Retention::default())?
+                .exclude_after(now)?
+            {
                 // Also delete the file of alert counts for metrics. It records the position of the
                 // last counted alert, and that position is in the future too.
                 drop(std::fs::remove_file(
@@ -176,13 +193,12 @@ impl History {
 
     /// Clamps the arrival time of every alert in `data_dir` to `now` after the cluster's clock is
     /// set back. The history must not be in use.
-    pub fn set_clock_back(
-        data_dir: &Path,
-        retention: Retention,
-        now: UnixMillis,
-    ) -> Result<(), HistoryError> {
+    pub fn set_clock_back(data_dir: &Path, now: UnixMillis) -> Result<(), HistoryError> {
         for kind in StoreKind::ALL {
-            if kind.open(data_dir, retention)?.set_clock_back(now)? {
+            if kind
+                .open(data_dir, Retention::default())?
+                .set_clock_back(now)?
+            {
                 // Delete the file of alert counts for metrics. It records the position of the last
                 // counted alert, whose timestamp may have just changed.
                 drop(std::fs::remove_file(
@@ -232,7 +248,7 @@ impl History {
         // If the writer is stalled, the result reports the queued alerts as missing.
         self.store.queue.flush();
 
-        let target = Segments::open(directory, self.store.segments.retention)?;
+        let target = Segments::open(directory, self.store.segments.retention())?;
         let now = self.store.time();
         let holds = self.store.holds();
         let summary = copy(
@@ -246,7 +262,7 @@ impl History {
 
         let activity = self.activity.blocks();
         if activity.iter().any(|block| block.summary.rows > 0) {
-            let target = StoreKind::Activity.open(directory, self.store.segments.retention)?;
+            let target = StoreKind::Activity.open(directory, self.store.segments.retention())?;
             copy(
                 &activity,
                 ArchiveCursor::default(),
@@ -491,7 +507,7 @@ fn copy(
     let is_behind = blocks
         .last()
         .is_none_or(|last| last.span().through.number < latest.number);
-    let gaps = segments.retention.gaps_between(
+    let gaps = segments.retention().gaps_between(
         blocks
             .iter()
             .map(|block| block.span())

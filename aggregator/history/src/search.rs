@@ -135,7 +135,7 @@ impl Backend for Store {
             .filter(|newest| !query.starts_after((*newest).into()))?;
 
         // It's no surprise that the results end at `retention_time`, unless some are older.
-        let was_evicted = newest.received_at >= self.segments.retention.cutoff(self.time());
+        let was_evicted = newest.received_at >= self.segments.retention().cutoff(self.time());
         let bounds = self
             .segments
             .blocks()
@@ -257,7 +257,7 @@ impl Store {
         let spans = intact.chain(self.queue.unavailable_through().map(Span::at));
         let gaps =
             self.segments
-                .retention
+                .retention()
                 .gaps_between(spans, self.time(), self.holds().as_deref());
         describe_gaps(gaps, query)
     }

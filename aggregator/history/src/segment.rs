@@ -68,11 +68,18 @@ impl Segment {
     }
 }
 
+/// See [`History::set_retention`](crate::History::set_retention).
+#[derive(Debug)]
+pub(crate) struct Limits {
+    pub(crate) retention: Retention,
+    pub(crate) is_enforced: bool,
+}
+
 /// A directory of non-overlapping segments.
 #[derive(Debug)]
 pub(crate) struct Segments {
     pub(crate) directory: PathBuf,
-    pub(crate) retention: Retention,
+    pub(crate) limits: Mutex<Limits>,
     /// Oldest first.
     list: Mutex<Vec<Arc<Segment>>>,
     /// Held while replacing files.
@@ -109,7 +116,10 @@ impl Segments {
         let (list, overlapping) = split_overlapping(scan_directory(directory)?);
         let segments = Self {
             directory: directory.to_owned(),
-            retention,
+            limits: Mutex::new(Limits {
+                retention,
+                is_enforced: true,
+            }),
             list: Mutex::new(list),
             write_lock: Mutex::new(()),
             progress_at: Arc::new(Mutex::new(Instant::now())),
@@ -127,6 +137,10 @@ impl Segments {
             }
         }
         Ok(segments)
+    }
+
+    pub(crate) fn retention(&self) -> Retention {
+        self.limits.lock().retention
     }
 
     pub(crate) fn list(&self) -> Vec<Arc<Segment>> {
@@ -175,7 +189,7 @@ impl Segments {
             for block in blocks.iter().filter(|block| block.span().overlaps(gap)) {
                 batch.push(Arc::clone(block));
                 bytes += block.length;
-                if bytes >= self.retention.segment_bytes() {
+                if bytes >= self.retention().segment_bytes() {
                     write(&batch)?;
                     batch.clear();
                     bytes = 0;
@@ -205,7 +219,7 @@ impl Segments {
         span: Span,
         mut keep: impl FnMut(&AlertMetadata) -> bool,
     ) -> Result<Vec<Arc<Block>>, HistoryError> {
-        let mut writer = BlockWriter::new(ArchiveCursor::default(), self.retention.block_bytes());
+        let mut writer = BlockWriter::new(ArchiveCursor::default(), self.retention().block_bytes());
         for block in blocks {
             *self.progress_at.lock() = Instant::now();
             let Some(metadata) = block.read(|reader| reader.metadata_with_incidents())? else {
@@ -351,7 +365,7 @@ impl Segments {
         future_segments.retain(|segment| segment.span.through.received_at > now);
         for segment in &future_segments {
             let mut writer =
-                BlockWriter::new(clamp(segment.span.after), self.retention.block_bytes());
+                BlockWriter::new(clamp(segment.span.after), self.retention().block_bytes());
             for block in &segment.blocks {
                 let rows: Vec<u32> =
                     (0..u32::try_from(block.summary.rows).unwrap_or(u32::MAX)).collect();

@@ -17,7 +17,7 @@ use crate::cache::AlertCache;
 use crate::holds::Holds;
 use crate::queue::Queue;
 use crate::record::{Cursor, Row, Span};
-use crate::segment::Segments;
+use crate::segment::{Limits, Segments};
 use crate::series::{self, SeriesTable};
 use crate::trim::TrimStats;
 use crate::{HistoryError, Retention};
@@ -170,7 +170,7 @@ impl Store {
             .unwrap_or_default();
         let store = Self {
             kind,
-            recent: Mutex::new(BlockWriter::new(head, segments.retention.block_bytes())),
+            recent: Mutex::new(BlockWriter::new(head, segments.retention().block_bytes())),
             queue: Queue::new(head, Arc::clone(&segments.progress_at)),
             series: Mutex::new(SeriesTable::read(
                 &segments.directory.join(series::FILE_NAME),
@@ -184,6 +184,15 @@ impl Store {
         };
         store.update_totals();
         Ok(store)
+    }
+
+    pub(crate) fn set_retention(&self, configured: Retention, is_enforced: bool) {
+        let retention = self.kind.retention(configured);
+        self.recent.lock().bytes_max = retention.block_bytes();
+        *self.segments.limits.lock() = Limits {
+            retention,
+            is_enforced,
+        };
     }
 
     pub(crate) fn time(&self) -> UnixMillis {
@@ -205,7 +214,7 @@ impl Store {
 
     /// Returns `None` if the store has room or has never removed an alert.
     pub(crate) fn size_pressure(&self) -> Option<SizePressure> {
-        let retention = self.segments.retention;
+        let retention = self.segments.retention();
         let stats = self.stats.lock().clone();
 
         // Like `trim`, allow for a second copy of the series file.
@@ -271,7 +280,7 @@ impl Store {
     /// Flushes recent alerts to disk if they fill a segment, if the oldest of them is overdue for
     /// deletion, or if `must_flush` is set. Only called by the writer.
     pub(crate) fn write(&self, must_flush: bool, now: UnixMillis) -> Result<(), HistoryError> {
-        let retention = &self.segments.retention;
+        let retention = self.segments.retention();
         let mut recent = self.recent.lock();
 
         // Check the finished blocks first, then the open block.
@@ -396,7 +405,7 @@ impl Store {
             .chain(latest.map(Span::at));
         drop(recent);
         self.segments
-            .retention
+            .retention()
             .gaps_between(spans, self.time(), self.holds().as_deref())
     }
 

@@ -56,11 +56,14 @@ impl Segments {
         loop {
             let _guard = self.write_lock.lock();
             self.remove_corrupt_blocks()?;
+            if !self.limits.lock().is_enforced {
+                return Ok(stats);
+            }
             let segments = self.list();
 
             // Expire first, then evict until the history fits, and finally merge.
             if let Some(segment) = self.next_overdue(&segments, now, holds)? {
-                let cutoff = self.retention.cutoff(now);
+                let cutoff = self.retention().cutoff(now);
                 stats.expired += self.retain(&[segment], |alert| {
                     alert.cursor.received_at >= cutoff || holds.reason(alert).is_some()
                 })?;
@@ -85,7 +88,7 @@ impl Segments {
         now: UnixMillis,
         holds: &Arc<Holds>,
     ) -> Result<Option<Arc<Segment>>, HistoryError> {
-        let is_overdue = |received_at| self.retention.is_overdue(received_at, now);
+        let is_overdue = |received_at| self.retention().is_overdue(received_at, now);
         for segment in segments {
             // Check the bounds first, because they don't have to be read from disk.
             let bounds = segment.blocks.iter().find_map(|block| block.summary.bounds);
@@ -114,7 +117,7 @@ impl Segments {
     fn can_merge(&self, first: &Segment, second: &Segment) -> bool {
         first.span.through.number == second.span.after.number
             && first.bytes <= MERGE_RATIO_MAX * second.bytes
-            && first.bytes + second.bytes <= self.retention.segment_bytes()
+            && first.bytes + second.bytes <= self.retention().segment_bytes()
     }
 
     /// If the history is full, picks the segment with the largest fraction of data to evict.
@@ -124,7 +127,7 @@ impl Segments {
         holds: &Arc<Holds>,
         other_bytes: u64,
     ) -> Result<Option<Eviction>, HistoryError> {
-        let bytes_max = self.retention.usable_bytes().saturating_sub(other_bytes);
+        let bytes_max = self.retention().usable_bytes().saturating_sub(other_bytes);
         let bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
         if bytes <= bytes_max {
             return Ok(None);

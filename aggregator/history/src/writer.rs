@@ -64,7 +64,7 @@ impl Writer {
 
         // Remove idle series from the alert counters. If alerts never expire, neither do the
         // series.
-        if self.store.segments.retention.age_max != Duration::MAX {
+        if self.store.segments.retention().age_max != Duration::MAX {
             self.store.series.lock().remove_idle(self.store.time());
         }
 

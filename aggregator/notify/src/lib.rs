@@ -22,7 +22,7 @@
 //!
 //! If the service accepts JSON over HTTP, write a preset (see `presets/mod.rs`). Otherwise, copy
 //! `receivers/webhook/` and add an entry to `kinds` in `registry.rs`. Define the options as a
-//! struct; configuration diagnostics and the `aggregator.yaml` JSON schema are derived from it.
+//! struct; configuration diagnostics and the `shared.yaml` JSON schema are derived from it.
 //!
 //! ```ignore
 //! /// Posts to an Example Chat channel.

@@ -408,7 +408,7 @@ mod tests {
         let mut text = "\
 # Receivers
 
-This page lists the receiver types for `aggregator.yaml`. In `notify` mode, a receiver gets notifications after routing, deduplication,
+This page lists the receiver types for the shared configuration. In `notify` mode, a receiver gets notifications after routing, deduplication,
 grouping, silencing and rate limiting. In `archive` mode, it gets every accepted alert. All HTTP receivers accept the same URL,
 TLS, proxy, header, credential and timeout options as `webhook`. See also [notifications](../tasks/notifications.md) and [archives](../tasks/archives.md).
 

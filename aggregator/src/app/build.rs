@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use metrics_exporter_prometheus::PrometheusHandle;
-use tiercel_aggregator_config::{Config, CurrentConfig, SecretFiles, sync};
+use tiercel_aggregator_config::{Config, CurrentConfig, SecretFiles, SharedConfig, sync};
 use tiercel_api::{
-    AgentCa, Api, Authenticator, ClusterKeys, FirstUser, StreamPermits, Token, add_first_user,
+    AgentCa, Api, Authenticator, ClusterKeys, FirstUser, StreamPermits, add_first_user,
     preload_agent_token,
 };
-use tiercel_history::{Backend, ClickHouse, History, Replica};
+use tiercel_history::{History, Replica};
 use tiercel_raft::{Cluster, ClusterConfig, Member, SnapshotTriggers};
 use tiercel_tls::{Credentials, HttpsFiles};
 use tokio::runtime::{Handle, Runtime};
@@ -27,7 +27,7 @@ use super::runtimes::Runtimes;
 use crate::agents::{self, RULE_DRIFT_GRACE};
 use crate::dispatch::archives::{self, Archives};
 use crate::http_input::{self, HttpInput};
-use crate::ingest::{self, AlertSubmitter, CustomData, MemorySpool, Parser};
+use crate::ingest::{self, AlertSubmitter, MemorySpool, Parser};
 use crate::memory::{self, Budget};
 use crate::metrics::{Metrics, install_recorder};
 use crate::{backups, certificates, dispatch, health, history, retention, watchdog};
@@ -60,7 +60,6 @@ pub(super) async fn start(
         auth,
         first_user,
         http_input_tls,
-        http_input_token,
         errors,
     } = secrets;
     let name = config
@@ -68,7 +67,11 @@ pub(super) async fn start(
         .clone()
         .unwrap_or_else(|| credentials.identity().name().to_owned());
     let settings = cluster_config(config, identity, &listeners);
-    let core = Core::start(config, settings, &credentials, runtimes).await?;
+    let initial = initial_shared_config(config, identity);
+    let must_wait_for_version = initial.is_none();
+    let initial = Arc::new(initial.unwrap_or_else(SharedConfig::built_in));
+let shared = CurrentConfig::new(initial, config.directories.clone());
+    let core = Core::start(config, shared, settings, &credentials, runtimes).await?;
     errors
         .iter()
         .for_each(|error| core.report_startup_error(error));
@@ -76,11 +79,20 @@ pub(super) async fn start(
     in_runtime(&runtimes.consensus, || {
         core.serve_peers(listeners.raft, &credentials)
     })?;
-    tokio::select! {
-        biased;
-        () = sync::wait_for_routes(&core.cluster, &core.config, &core.secrets) => {}
-        failure = core.cluster.failed() => return Err(failure).context("this member cannot continue"),
+    in_runtime(&runtimes.ingest, || {
+        sync::start(
+            &core.cluster,
+            &core.config,
+            &core.history,
+            config,
+            config_file,
+            &core.stop,
+        )
+    })?;
+    if must_wait_for_version {
+        core.wait_for_version().await?;
     }
+
     let agent_service = in_runtime(&runtimes.ingest, || {
         core.serve_agents(listeners.ingest, &credentials, agent_ca.clone())
     })?;
@@ -94,8 +106,8 @@ pub(super) async fn start(
             http_input_tls.clone(),
             core.stop.clone(),
         );
-        core.start_background_tasks(config, config_file, agent_ca.clone())
-    })?;
+        core.start_background_tasks(config, agent_ca.clone());
+    });
     if let Some(user) = first_user {
         in_runtime(&runtimes.ingest, || {
             core.add_first_user(&name, user, &listeners.api)
@@ -106,7 +118,7 @@ pub(super) async fn start(
     let archives = in_runtime(&runtimes.ingest, || core.start_archives());
 
     let spool = MemorySpool::start(core.submitter.clone());
-    let input = core.http_input(config, &spool, &credentials, http_input_token);
+    let input = core.http_input(&spool, &credentials);
     let api = core.api(config, &name, &input, auth, agent_ca);
     let streams = api.streams.clone();
 
@@ -162,6 +174,7 @@ impl Core {
     /// Opens the history, then starts Raft and alert ingestion.
     async fn start(
         config: &Config,
+        shared: CurrentConfig,
         settings: ClusterConfig,
         credentials: &Credentials,
         runtimes: &Runtimes,
@@ -176,24 +189,28 @@ impl Core {
         history.set_time(cluster.expiry_time());
 
         let secrets = SecretFiles::new(&config.data_dir);
-        let custom_alert_data = custom_data(config);
-        // The cluster-wide settings in the configuration file apply only until the cluster has
-        // stored its own version of them.
-        let config = CurrentConfig::new(config.shared.clone(), config.directories.clone());
         let is_reload = false;
-        sync::activate_current_version(&cluster, &config, is_reload).await;
+        sync::activate_current_version(&cluster, &shared, is_reload).await;
 
-        let parser = Parser::new(config.clone()).with_custom_data(custom_alert_data);
+        let parser = Parser::new(shared.clone());
         let submitter = ingest::start(cluster.clone(), parser, Some(history.clone()), budget);
         Ok(Self {
             recorder,
             cluster,
             history,
-            config,
+            config: shared,
             secrets,
             submitter,
             stop: CancellationToken::new(),
         })
+    }
+
+    async fn wait_for_version(&self) -> anyhow::Result<()> {
+        tokio::select! {
+            biased;
+            () = sync::wait_for_version(&self.config) => Ok(()),
+            failure = self.cluster.failed() => Err(failure).context("this member cannot continue"),
+        }
     }
 
     /// Records a nonfatal error for a feature that couldn't be started.
@@ -243,14 +260,9 @@ impl Core {
         .context("failed to start agent service")
     }
 
-    /// Starts scheduled backups, agent and health monitoring, history repair, the watchdog, quorum
-    /// outage reporting, and configuration sync. They run until shutdown.
-    fn start_background_tasks(
-        &self,
-        config: &Config,
-        config_file: &Path,
-        agent_ca: Option<Arc<AgentCa>>,
-    ) -> anyhow::Result<()> {
+    /// Starts scheduled backups, agent and health monitoring, history repair and the watchdog. They
+    /// run until shutdown.
+    fn start_background_tasks(&self, config: &Config, agent_ca: Option<Arc<AgentCa>>) {
         let Self {
             cluster,
             submitter,
@@ -258,15 +270,12 @@ impl Core {
             ..
         } = self;
 
-        if let Some(schedule) = config.backups.clone() {
-            backups::start(
-                cluster.clone(),
-                self.history.clone(),
-                schedule,
-                stop.clone(),
-            );
-        }
-
+        backups::start(
+            cluster.clone(),
+            self.history.clone(),
+            self.config.clone(),
+            stop.clone(),
+        );
         agents::start(cluster.clone(), submitter.clone(), agent_ca, stop.clone());
         health::start(
             cluster.clone(),
@@ -281,16 +290,15 @@ impl Core {
             stop.clone(),
         );
         history::start_activity_repair(cluster.clone(), &self.history, stop.clone());
-        let uses_database = config.clickhouse.is_some();
+        let shared = self.config.clone();
         retention::start(
             cluster.clone(),
             self.history.clone(),
-            move || uses_database,
+            move || shared.get().database.is_some(),
             stop.clone(),
         );
         memory::start(cluster.clone(), submitter.budget, stop.clone());
         watchdog::start(cluster.clone(), self.parser(), stop.clone());
-        sync::start(cluster, &self.config, config, config_file, stop)
     }
 
     fn add_first_user(&self, member_name: &str, user: FirstUser, api: &Listener) {
@@ -322,13 +330,7 @@ impl Core {
         self.history.replica(history::Peers(self.cluster.clone()))
     }
 
-    fn http_input(
-        &self,
-        config: &Config,
-        spool: &MemorySpool,
-        credentials: &Credentials,
-        token: Option<Token>,
-    ) -> HttpInput {
+    fn http_input(&self, spool: &MemorySpool, credentials: &Credentials) -> HttpInput {
         let metrics = Metrics {
             recorder: self.recorder.clone(),
             view: Arc::new(self.cluster.clone()),
@@ -343,14 +345,11 @@ impl Core {
         HttpInput {
             spool: Arc::new(spool.clone()),
             parser: self.parser(),
-            redactor: config.http_input_redactor.clone(),
-            token,
             metrics,
         }
     }
 
-    /// Assembles the REST API's dependencies. Searches use ClickHouse if it is configured, and the
-    /// local history otherwise.
+    /// Assembles the REST API's dependencies.
     fn api(
         &self,
         config: &Config,
@@ -359,24 +358,12 @@ impl Core {
         auth: Arc<Authenticator>,
         agent_ca: Option<Arc<AgentCa>>,
     ) -> Api {
-        let clickhouse = config.clickhouse.as_ref().and_then(|options| {
-            ClickHouse::new(options, Handle::current())
-                .context("failed to set up ClickHouse, so searches will use the local history")
-                .inspect_err(|error| self.report_startup_error(error))
-                .ok()
-        });
-        let backend: Arc<dyn Backend> = match clickhouse {
-            Some(clickhouse) => Arc::new(clickhouse),
-            None => self.history.backend(),
-        };
-
         Api {
             member_name: member_name.into(),
             view: Arc::new(self.cluster.clone()),
             operations: Arc::new(self.cluster.clone()),
             agents: Arc::new(self.submitter.agent_requests().clone()),
             history: self.history.clone(),
-            backend,
             config: self.config.clone(),
             alert_store: input.spool.clone(),
             inputs: input.metrics.inputs.clone(),
@@ -396,21 +383,11 @@ fn in_runtime<T>(runtime: &Runtime, start: impl FnOnce() -> T) -> T {
     start()
 }
 
-fn custom_data(config: &Config) -> CustomData {
-    CustomData {
-        fields: config
-            .custom_fields
-            .iter()
-            .map(|(name, value)| (name.as_str().into(), value.as_str().into()))
-            .collect(),
-        templated_fields: config.templated_fields.clone(),
-        tags: config
-            .custom_tags
-            .iter()
-            .map(|tag| tag.as_str().into())
-            .collect(),
-        bracket_replacer: config.bracket_replacer.clone(),
-    }
+/// Returns the contents of an initial member's `cluster.config_file`, which let it serve health
+/// probes before the cluster has formed. The file watcher reports any errors.
+fn initial_shared_config(config: &Config, identity: MemberIdentity) -> Option<SharedConfig> {
+    let file = config.cluster.config_file.as_ref();
+    SharedConfig::load(file.filter(|_| !identity.has_joined)?, &config.directories).ok()
 }
 
 /// Builds the Raft configuration. A member that joined an existing cluster ignores

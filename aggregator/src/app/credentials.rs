@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
-use tiercel_aggregator_config::{ApiToken, Config};
-use tiercel_api::{AgentCa, Authenticator, FirstUser, Token};
+use tiercel_aggregator_config::Config;
+use tiercel_api::{AgentCa, Authenticator, FirstUser};
 use tiercel_health::State;
-use tiercel_tls::{ClientRole, Credentials, HttpsFiles, Role, TlsFiles};
+use tiercel_tls::{Credentials, HttpsFiles, Role, TlsFiles};
 
 use crate::certificates::CertificateRenewer;
 
@@ -19,10 +19,8 @@ pub(super) struct Secrets {
     pub(super) auth: Arc<Authenticator>,
     pub(super) first_user: Option<FirstUser>,
     pub(super) http_input_tls: Option<Arc<HttpsFiles>>,
-    pub(super) http_input_token: Option<Token>,
     /// Errors from files that couldn't be loaded. They are fatal only on a member's first start. On
-    /// later starts, the affected feature rejects all clients until the next restart. For example,
-    /// the HTTP input rejects every request if its token is unreadable.
+    /// later starts, the affected feature rejects all clients until the next restart.
     pub(super) errors: Vec<anyhow::Error>,
 }
 
@@ -39,10 +37,6 @@ impl Secrets {
 
         let mut errors = Vec::new();
         let first_user = FirstUser::load(&config.api);
-        let http_input_token = load_http_input_token(config).unwrap_or_else(|error| {
-            errors.push(error);
-            Some(Token::random())
-        });
 
         Ok(Self {
             credentials,
@@ -51,7 +45,6 @@ impl Secrets {
             auth: Arc::new(Authenticator::load(&config.api, &mut errors)),
             first_user: first_user.map_err(|error| errors.push(error)).ok(),
             http_input_tls: load_http_input_tls(config).map(Arc::new),
-            http_input_token,
             errors,
         })
     }
@@ -68,7 +61,7 @@ impl Secrets {
             bail!("failed to load `tls.ca_key_file`: {error}");
         }
         if let Some(error) = self.http_input_tls.as_deref().and_then(HttpsFiles::error) {
-            bail!("failed to load `http_input.tls`: {error}");
+            bail!("failed to load `http_input_tls`: {error}");
         }
         Ok(())
     }
@@ -95,19 +88,4 @@ fn load_http_input_tls(config: &Config) -> Option<HttpsFiles> {
     let tls = config.http_input_tls.as_ref()?;
     let client_ca = tls.client_ca_file.as_deref();
     Some(HttpsFiles::new(&tls.cert_file, &tls.key_file, client_ca))
-}
-
-/// Loads the token that HTTP input clients must present, if one is configured.
-fn load_http_input_token(config: &Config) -> anyhow::Result<Option<Token>> {
-    let Some(token_file) = config.http_input_token_file.clone() else {
-        return Ok(None);
-    };
-    let token = ApiToken {
-        name: "http_input".to_owned(),
-        role: ClientRole::Viewer,
-        token_file,
-    };
-    Token::read(&token)
-        .map(Some)
-        .context("failed to load `http_input.token_file`")
 }

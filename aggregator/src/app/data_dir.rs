@@ -23,9 +23,10 @@ pub fn prepare_data_dir(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Opens the history in `data_dir` and creates the directory if necessary.
+/// Opens the history in `data_dir` and creates the directory if necessary. Nothing is deleted until
+/// the cluster's retention is known.
 pub fn open_history(config: &Config) -> anyhow::Result<History> {
-    History::open(&config.data_dir, config.retention).context("failed to open history")
+    History::open_without_retention(&config.data_dir).context("failed to open history")
 }
 
 /// Returns the member that owns `data_dir`. This verifies the entire Raft log, so call it only
@@ -37,8 +38,7 @@ pub fn find_owner(config: &Config) -> anyhow::Result<Option<LogOwner>> {
 /// Prepares the alert history left by a previous cluster for use with a new Raft log, whose cluster
 /// time starts at `now`.
 pub fn carry_over_history(config: &Config, now: UnixMillis) -> anyhow::Result<()> {
-    History::prepare_for_new_log(&config.data_dir, config.retention, now)
-        .context("failed to open history")
+    History::prepare_for_new_log(&config.data_dir, now).context("failed to open history")
 }
 
 /// This member's identity in its cluster.

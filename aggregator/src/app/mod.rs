@@ -10,7 +10,7 @@ mod runtimes;
 use std::path::Path;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use tiercel_aggregator_config::Config;
+use tiercel_aggregator_config::{Config, SharedConfig};
 use tiercel_raft::{JoinToken, MemberId};
 use tracing::{error, info, warn};
 
@@ -42,6 +42,7 @@ async fn serve(config: &Config, config_file: &Path, runtimes: &Runtimes) -> anyh
     let mut secrets = Secrets::load(config)?;
     if is_new_member(config) {
         secrets.ensure_all_loaded()?;
+        check_initial_shared_config(config)?;
     }
     if let Err(error) = secrets.credentials.verify(advertised_address(config)) {
         error!(%error, "this member is isolated until its certificate is replaced");
@@ -54,17 +55,23 @@ async fn serve(config: &Config, config_file: &Path, runtimes: &Runtimes) -> anyh
     aggregator.run(runtimes.consensus.handle()).await
 }
 
-/// Validates certificates, tokens and directories. Receivers were already validated when the
-/// configuration was loaded.
-pub fn check(config: &Config) -> anyhow::Result<()> {
-    let backups = config.backups.as_ref().map(|schedule| &schedule.directory);
-    for directory in [&config.data_dir].into_iter().chain(backups) {
-        anyhow::ensure!(
-            directory.is_dir() || !directory.exists(),
-            "{} is not a directory",
-            directory.display()
-        );
+/// Fails if this member could end up bootstrapping a cluster from an invalid file. A joining member
+/// is exempt, because it hasn't copied the cluster's uploaded secrets yet.
+fn check_initial_shared_config(config: &Config) -> anyhow::Result<()> {
+    if let (Some(file), None) = (&config.cluster.config_file, &config.cluster.join_token_file) {
+        SharedConfig::load(file, &config.directories)?;
     }
+    Ok(())
+}
+
+/// Validates certificates, tokens and the data directory.
+pub fn check(config: &Config) -> anyhow::Result<()> {
+    let directory = &config.data_dir;
+    anyhow::ensure!(
+        directory.is_dir() || !directory.exists(),
+        "{} is not a directory",
+        directory.display()
+    );
 
     // The join token isn't needed after joining, so a missing file is an error only for a new
     // member.

@@ -1,5 +1,4 @@
-//! Writes a backup when one is due and this member is the designated writer, and reports backup
-//! health.
+//! Writes a backup when one is due and this member is the leader, and reports backup health.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -8,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use humantime::format_duration;
-use tiercel_aggregator_config::BackupSchedule;
+use tiercel_aggregator_config::{BackupSchedule, CurrentConfig};
 use tiercel_health::{Components, LOSS_WARNING_DURATION, State};
 use tiercel_history::{CopySummary, History};
 use tiercel_raft::{BackupFailure, BackupRecord, Cluster, wall_clock};
-use tiercel_state::{TimeJump, UnixMillis};
+use tiercel_state::{ConfigVersion, TimeJump, UnixMillis, rfc3339};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use uuid::Uuid;
@@ -22,6 +21,9 @@ use super::storage;
 /// How often to check whether a backup is due. Long enough for a newly started member to receive
 /// its peers' backup times before the first check.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How often to check whether backups have been turned on.
+const DISABLED_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Delay after a failed backup. Short enough for the `backups` health component to recover within a
 /// minute of the cause being fixed.
@@ -34,42 +36,77 @@ const MISSED_INTERVALS_MAX: u32 = 2;
 /// A backup that makes no progress for this long is considered stuck, for example on a dead mount.
 const PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 
+/// How long to warn after backups are turned off. Long enough for every on-call shift to see it.
+const DISABLED_WARNING_DURATION: Duration = Duration::from_hours(24);
+
 const COMPONENT: &str = "backups";
 
 /// Writes scheduled backups until `stop` is canceled. Must be called inside a tokio runtime.
 pub fn start(
     cluster: Cluster,
     history: Arc<History>,
-    schedule: BackupSchedule,
+    config: CurrentConfig,
     stop: CancellationToken,
 ) {
-    tokio::spawn(async move {
-        let record = BackupRecord {
-            interval_ms: u64::try_from(schedule.interval.as_millis()).unwrap_or(u64::MAX),
-            succeeded_at: storage::newest_timestamp(
-                &schedule.directory,
-                cluster.now().max(wall_clock()),
-            ),
-            failure: None,
-        };
-        let mut scheduler = BackupScheduler {
-            cluster,
-            history,
-            schedule,
-            record,
-        };
-
+    tokio::spawn(stop.run_until_cancelled_owned(async move {
         loop {
-            scheduler.report(scheduler.cluster.now());
-            tokio::select! {
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
-                () = stop.cancelled() => return,
-            }
-            if scheduler.is_backup_writer() && scheduler.is_due(scheduler.cluster.now()) {
-                scheduler.write().await;
+            let active_version = config.status().version;
+            let schedule = config.get().backups.clone();
+            match schedule {
+                Some(schedule) => {
+                    let scheduler =
+                        BackupScheduler::new(cluster.clone(), history.clone(), schedule);
+                    scheduler.run_until_changed(&config).await;
+                }
+                None => {
+                    report_disabled(&cluster, active_version);
+                    tokio::time::sleep(DISABLED_POLL_INTERVAL).await;
+                }
             }
         }
+    }));
+}
+
+/// Reports when backups were turned off, if the cluster had any. Only the leader warns, so that the
+/// cluster raises a single alert.
+fn report_disabled(cluster: &Cluster, active_version: u64) {
+    cluster.set_backup_record(None);
+    let components = cluster.components();
+
+    // `backup.directory` is required, so the last version that changed it removed the section.
+    let last_change = cluster.read(|state| {
+        let mut versions = state
+            .config()
+            .iter()
+            .skip_while(|version| version.number > active_version);
+        let changed_directory = |version: &&ConfigVersion| {
+            version
+                .changed_keys
+                .split(", ")
+                .any(|key| key == "backup.directory")
+        };
+        versions.find(changed_directory).cloned()
     });
+    let Some(ConfigVersion {
+        number, at, author, ..
+    }) = last_change
+    else {
+        return components.retain(|component| component.name != COMPONENT);
+    };
+
+    let is_recent = cluster.now() < at.plus(DISABLED_WARNING_DURATION);
+    let state = if is_recent && cluster.ensure_leader().is_ok() {
+        State::Degraded
+    } else {
+        State::Ok
+    };
+    let reason = format!(
+        "scheduled backups ended at {}, when {author} removed `backup` in configuration version \
+         {number}",
+        rfc3339(at)
+    );
+    components.set(COMPONENT, state, &reason);
+    components.record_progress(COMPONENT, PROGRESS_TIMEOUT);
 }
 
 struct BackupScheduler {
@@ -80,6 +117,37 @@ struct BackupScheduler {
 }
 
 impl BackupScheduler {
+    fn new(cluster: Cluster, history: Arc<History>, schedule: BackupSchedule) -> Self {
+        let now = cluster.now().max(wall_clock());
+        let record = BackupRecord {
+            interval_ms: u64::try_from(schedule.interval.as_millis()).unwrap_or(u64::MAX),
+            succeeded_at: storage::newest_timestamp(&schedule.directory, now),
+            failure: None,
+        };
+        Self {
+            cluster,
+            history,
+            schedule,
+            record,
+        }
+    }
+
+    async fn run_until_changed(mut self, config: &CurrentConfig) {
+        let mut configs = config.subscribe();
+
+        loop {
+            self.report(self.cluster.now());
+            let change = configs.wait_for(|config| config.backups.as_ref() != Some(&self.schedule));
+            if tokio::time::timeout(POLL_INTERVAL, change).await.is_ok() {
+                return;
+            }
+
+            if self.is_backup_writer() && self.is_due(self.cluster.now()) {
+                self.write().await;
+            }
+        }
+    }
+
     /// Updates the `backups` health component and shares this member's [`BackupRecord`] with its
     /// peers.
     fn report(&self, now: UnixMillis) {
@@ -103,7 +171,7 @@ impl BackupScheduler {
         self.cluster
             .components()
             .record_progress(COMPONENT, PROGRESS_TIMEOUT);
-        self.cluster.set_backup_record(self.record.clone());
+        self.cluster.set_backup_record(Some(self.record.clone()));
     }
 
     /// Returns the time of the newest backup that any member has written.
@@ -116,17 +184,9 @@ impl BackupScheduler {
             .max()
     }
 
-    /// Whether this member writes the backups. The leader is preferred, because it has the latest
-    /// state. If the leader has no backup schedule, the lowest-numbered member that has one takes
-    /// over.
+    /// The leader writes the backups, because it has the latest state.
     fn is_backup_writer(&self) -> bool {
-        let records = self.cluster.backup_records();
-        let local_id = self.cluster.member_id();
-        match self.cluster.status().leader {
-            Some(leader) if records.contains_key(&leader) => leader == local_id,
-            Some(_) => records.keys().next() == Some(&local_id),
-            None => false,
-        }
+        self.cluster.status().leader == Some(self.cluster.member_id())
     }
 
     fn is_due(&self, now: UnixMillis) -> bool {

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use tiercel_aggregator::app;
 use tiercel_aggregator::backups::history_dir;
-use tiercel_aggregator_config::{Config, DEFAULT_PATH, SharedCheck};
+use tiercel_aggregator_config::{Config, DEFAULT_PATH, sync};
 use tiercel_cli::Generate;
 use tiercel_cli::logging::{self, LogFormat};
 use tiercel_history::{CopySummary, History};
@@ -240,7 +240,8 @@ fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
         }
     }
 
-    let expired = History::count_expired(&config.data_dir, config.retention, wall_clock())?;
+    let retention = recovery::restored_retention(&summary)?;
+    let expired = History::count_expired(&config.data_dir, retention, wall_clock())?;
     if expired > 0 {
         println!(
             "warning: {expired} of these alerts are older than `history.retention_time` and will \
@@ -283,19 +284,22 @@ fn check(arguments: &ConfigArguments) -> anyhow::Result<()> {
     }
     app::check(&config)?;
 
-    match config.check_active_shared()? {
-        SharedCheck::InFile => {}
-        SharedCheck::NotCached => eprintln!(
-            "warning: routes and receivers were not checked, because this member has not received \
-             a copy from the cluster yet"
-        ),
-        SharedCheck::Valid(warnings) => {
-            for warning in warnings {
-                eprintln!("{warning}\n");
-            }
-            println!("cluster routes and receivers: ok");
-        }
+    let shared = config.check_shared()?;
+    for warning in &shared.warnings {
+        eprintln!("{warning}\n");
     }
+    if shared.is_file_ignored {
+        eprintln!("warning: {}", sync::IGNORED_FILE_WARNING);
+    }
+    if shared.is_checked {
+        println!("shared configuration: ok");
+    } else {
+        eprintln!(
+            "warning: the shared configuration was not checked, because this member has not \
+             received a copy from the cluster yet"
+        );
+    }
+
     println!("{}: ok", arguments.config.display());
     Ok(())
 }

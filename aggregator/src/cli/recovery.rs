@@ -9,8 +9,8 @@ use tiercel_aggregator::app::{
     prepare_data_dir, runtime,
 };
 use tiercel_aggregator::backups::history_dir;
-use tiercel_aggregator_config::Config;
-use tiercel_history::{CopySummary, History};
+use tiercel_aggregator_config::{Config, read_retention};
+use tiercel_history::{CopySummary, History, Retention};
 use tiercel_raft::{Losses, Member, MemberId, RestoreOptions, RestoreSummary};
 use tiercel_state::{Author, AuthorKind};
 
@@ -33,27 +33,28 @@ pub(super) fn restore(
     };
     let summary = tiercel_raft::restore(&options, backup).context("failed to restore")?;
 
+    let retention = restored_retention(&summary)?;
     let history = Some(history_dir(backup))
         .filter(|directory| directory.is_dir())
         .map(|directory| {
-            History::restore(
-                &directory,
-                summary.end_cursor,
-                &config.data_dir,
-                config.retention,
-            )
+            History::restore(&directory, summary.end_cursor, &config.data_dir, retention)
         })
         .transpose();
     let history = history
         .context("restored the state, but not the history; empty data_dir before retrying")?;
 
-    History::set_clock_back(
-        &config.data_dir,
-        config.retention,
-        summary.end_cursor.received_at,
-    )?;
+    History::set_clock_back(&config.data_dir, summary.end_cursor.received_at)?;
     carry_over_history(config, summary.end_cursor.received_at)?;
     Ok((summary, history))
+}
+
+/// Returns the retention limits in the restored shared configuration.
+pub(super) fn restored_retention(summary: &RestoreSummary) -> anyhow::Result<Retention> {
+    let text = summary
+        .config
+        .as_ref()
+        .and_then(|version| version.text.as_deref());
+    read_retention(text.unwrap_or("{}")).context("failed to read the backup's `history` settings")
 }
 
 /// Creates a new cluster from this member's data.
@@ -86,11 +87,7 @@ pub(super) fn recover(
     drop(history);
 
     if set_clock_back {
-        History::set_clock_back(
-            &config.data_dir,
-            config.retention,
-            summary.end_cursor.received_at,
-        )?;
+        History::set_clock_back(&config.data_dir, summary.end_cursor.received_at)?;
     }
     carry_over_history(config, summary.end_cursor.received_at)?;
     Ok(summary)

@@ -83,7 +83,14 @@ impl Monitor {
 
         self.update_history();
         self.update_agents();
-        if let Some(warning) = self.parser.custom_data().take_warning() {
+        if let Some(warning) = self
+            .parser
+            .config()
+            .get()
+            .http_input
+            .custom_data
+            .take_warning()
+        {
             self.cluster.components().warn(
                 tiercel_aggregator_config::sync::COMPONENT,
                 &warning,

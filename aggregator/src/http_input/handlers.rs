@@ -105,34 +105,25 @@ pub(super) async fn test(request: Parts, State(input): State<Arc<HttpInput>>) ->
     respond(&request, &input, alert.into_iter().collect(), Vec::new()).await
 }
 
-/// Returns whether the request carries the configured token, or no token is configured. The token
-/// can be a bearer token or a basic auth password. Falco needs the latter because it only supports
-/// credentials in the URL.
 fn is_authorized(request: &Parts, input: &HttpInput) -> bool {
-    let Some(token) = &input.token else {
-        return true;
-    };
+    let auth = input.parser.config().get().http_input.auth;
+    auth.allows(presented_token(request).as_deref())
+}
 
-    let header = request
-        .headers
-        .get(AUTHORIZATION)
-        .and_then(|value| value.to_str().ok());
-    let Some((scheme, credentials)) = header.and_then(|value| value.split_once(' ')) else {
-        return false;
-    };
+/// Returns the bearer token or basic auth password. Falco needs the latter because it only supports
+/// credentials in the URL.
+fn presented_token(request: &Parts) -> Option<String> {
+    let header = request.headers.get(AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, credentials) = header.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
-        return token.matches(credentials.trim());
+        return Some(credentials.trim().to_owned());
     }
 
-    let decoded = BASE64_STANDARD
-        .decode(credentials.trim())
-        .ok()
-        .and_then(|bytes| String::from_utf8(bytes).ok());
-    let password = decoded
-        .as_deref()
-        .and_then(|text| text.split_once(':'))
-        .map(|(_, password)| password);
-    scheme.eq_ignore_ascii_case("basic") && password.is_some_and(|password| token.matches(password))
+    let decoded = BASE64_STANDARD.decode(credentials.trim()).ok()?;
+    let (_, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
+    scheme
+        .eq_ignore_ascii_case("basic")
+        .then(|| password.to_owned())
 }
 
 fn unauthorized(request: &Parts, input: &HttpInput) -> Response {
@@ -237,7 +228,7 @@ fn document_to_alert(
     let mut alert = Alert::from_falco_value(&document)
         .map_err(|error| rejection(RejectionReason::Alert, &error.to_string(), &document))?;
 
-    if let Some(redactor) = &input.redactor {
+    if let Some(redactor) = &input.parser.config().get().http_input.redactor {
         redactor.redact(&mut alert);
     }
 

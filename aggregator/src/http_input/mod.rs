@@ -24,7 +24,7 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, post};
 use rustls::ServerConfig;
-use tiercel_api::{StoreAlerts, Token, readiness};
+use tiercel_api::{StoreAlerts, readiness};
 use tiercel_http_server::{Limits, Protocol, RunningServer, Server};
 use tiercel_tls::Rejections;
 
@@ -59,12 +59,8 @@ const HOST_BYTES_MAX: usize = 300;
 #[derive(Clone)]
 pub struct HttpInput {
     pub spool: Arc<dyn StoreAlerts>,
-    /// Applies this member's routes to alerts.
+    /// Routes alerts and provides the active configuration.
     pub parser: Parser,
-    /// Masks the secrets in alerts, unless redaction is disabled.
-    pub redactor: Option<tiercel_alert::Redactor>,
-    /// The token that senders must present, if one is configured.
-    pub token: Option<Token>,
     /// Serves `/metrics` and counts requests.
     pub metrics: Metrics,
 }

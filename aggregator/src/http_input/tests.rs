@@ -8,9 +8,10 @@ use std::time::SystemTime;
 use metrics_exporter_prometheus::PrometheusHandle;
 use reqwest::{Certificate, Client, Identity, Response, StatusCode};
 use rustls::ServerConfig;
+use tiercel_aggregator_config::{CustomData, InputAuth, SharedConfig};
 use tiercel_alert::Alert;
+use tiercel_api::InputStats;
 use tiercel_api::testing::{self, FakeCluster};
-use tiercel_api::{InputStats, Token};
 use tiercel_certs::{Ca, DEFAULT_TRUST_DOMAIN, Request, Validity};
 use tiercel_notify::{AlertTemplate, Receivers};
 use tiercel_raft::ProposeError;
@@ -21,7 +22,7 @@ use tiercel_tls::Rejections;
 
 use super::body::BODY_BYTES_MAX;
 use super::{HttpInput, serve};
-use crate::ingest::{CustomData, Parser};
+use crate::ingest::Parser;
 use crate::metrics::Metrics;
 
 struct TestServer {
@@ -39,21 +40,22 @@ impl TestServer {
     }
 
     /// Starts the HTTP input on a free port, backed by a fake cluster that records the alerts.
-    fn start_with(tls: Option<ServerConfig>, custom: CustomData, token: Option<Token>) -> Self {
+    fn start_with(tls: Option<ServerConfig>, custom: CustomData, token: Option<&str>) -> Self {
         let cluster = FakeCluster::new();
         let (directory, history) = testing::history(0);
         let metrics = Metrics::fake(&cluster, history, Receivers::default());
         let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let scheme = if tls.is_some() { "https" } else { "http" };
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
-        let parser = Parser::new(Route::root("audit".into(), Vec::new())).with_custom_data(custom);
+        let mut config = SharedConfig::from(Route::root("audit".into(), Vec::new()));
+        config.http_input.custom_data = custom;
+        config.http_input.auth = token.map_or(InputAuth::Open, InputAuth::with_token);
+        let parser = Parser::new(config);
         let inputs = metrics.inputs.clone();
         let recorder = metrics.recorder.clone();
         let input = HttpInput {
             spool: cluster.clone(),
             parser,
-            redactor: Some(tiercel_alert::Redactor::default()),
-            token,
             metrics,
         };
         serve(listener, tls, Rejections::default(), input).unwrap();
@@ -174,7 +176,7 @@ async fn custom_fields_and_tags_are_added_to_each_alert() {
 #[tokio::test]
 async fn requires_token() {
     let secret = "0123456789abcdef";
-    let server = TestServer::start_with(None, CustomData::default(), Some(Token::for_test(secret)));
+    let server = TestServer::start_with(None, CustomData::default(), Some(secret));
     let post = |url: &str| {
         server
             .client

@@ -6,7 +6,6 @@ mod actor;
 mod admission;
 mod batcher;
 mod bundles;
-mod custom;
 mod earlier_run;
 mod heartbeats;
 mod memory_spool;
@@ -22,7 +21,6 @@ mod suspension;
 mod windows;
 
 pub(crate) use admission::REVOCATION_COMPONENT;
-pub use custom::CustomData;
 pub use earlier_run::EarlierBatch;
 pub use heartbeats::HeartbeatBuffer;
 pub use memory_spool::MemorySpool;

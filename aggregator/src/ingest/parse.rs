@@ -1,8 +1,6 @@
 //! Converts received alerts to their stored form: each alert is parsed, routed and fingerprinted
 //! once.
 
-use std::sync::Arc;
-
 use metrics::{Counter, counter};
 use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
 use tiercel_alert::{Alert, FieldValue, Text};
@@ -14,8 +12,6 @@ use tiercel_proto::v1;
 use tiercel_raft::wall_clock;
 use tiercel_state::{Batch, Item, Numbering, Sender, SenderKind, StoredAlert, is_reserved};
 use tiercel_tls::is_same_host;
-
-use super::custom::CustomData;
 
 /// The maximum length of the message that explains why a batch item is invalid. The message may
 /// quote data from the agent.
@@ -51,7 +47,6 @@ const REPORTED_HOSTNAME_FIELD: &str = "tiercel.reported_hostname";
 #[derive(Debug, Clone)]
 pub struct Parser {
     config: CurrentConfig,
-    custom: Arc<CustomData>,
     replaced_hostnames: Counter,
 }
 
@@ -60,25 +55,12 @@ impl Parser {
     pub fn new(config: impl Into<CurrentConfig>) -> Self {
         Self {
             config: config.into(),
-            custom: Arc::default(),
             replaced_hostnames: counter!(
                 description: "Alerts received by this member whose hostname was replaced with the agent's \
                      name.",
                 "tiercel_aggregator_ingest_replaced_hostnames_total",
             ),
         }
-    }
-
-    /// Adds custom fields and tags to each alert before routing.
-    pub fn with_custom_data(self, custom: CustomData) -> Self {
-        Self {
-            custom: Arc::new(custom),
-            ..self
-        }
-    }
-
-    pub(crate) fn custom_data(&self) -> &CustomData {
-        &self.custom
     }
 
     pub fn config(&self) -> &CurrentConfig {
@@ -178,10 +160,11 @@ impl Parser {
         if sender.kind == SenderKind::Agent && !config.honor_hostnames.contains(&sender.name) {
             self.enforce_hostname(&mut message, &sender.name);
         }
-        if !self.custom.is_empty() {
+        let custom_data = &config.http_input.custom_data;
+        if !custom_data.is_empty() {
             message.truncate();
             let mut alert = Alert::try_from(message)?;
-            self.custom.add_to(&mut alert);
+            custom_data.add_to(&mut alert);
             message = (&alert).into();
         }
 
@@ -266,10 +249,8 @@ mod tests {
 
     #[test]
     fn adds_custom_fields_to_agent_alerts() {
-        let custom = CustomData {
-            fields: vec![("cluster".into(), "prod".into())],
-            ..CustomData::default()
-        };
+        let mut config = SharedConfig::built_in();
+        config.http_input.custom_data.fields = vec![("cluster".into(), "prod".into())];
         let mut alert = Alert::from_falco_json(&testing::falco_json(1, "web-1")).unwrap();
         alert.processes.push(tiercel_alert::ProcessSummary {
             tree: None,
@@ -282,10 +263,8 @@ mod tests {
 
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
         let plain = parser.parse_alert(&alert, testing::agent("web-1")).unwrap();
-        let stored = parser
-            .with_custom_data(custom)
-            .parse_alert(&alert, testing::agent("web-1"))
-            .unwrap();
+        parser.config().set(config);
+        let stored = parser.parse_alert(&alert, testing::agent("web-1")).unwrap();
 
         assert_eq!(
             stored.decode().unwrap().field("cluster"),

@@ -349,9 +349,9 @@ fn write_config(exposition: &mut Exposition, status: &ConfigStatus) {
     exposition.single(names::CONFIG_VERSION, status.version);
     exposition.single(
         names::CONFIG_RELOAD_SUCCESSFUL,
-        u8::from(status.file_errors.is_empty()),
+        u8::from(status.file_errors.is_empty() && status.shared_file_errors.is_empty()),
     );
-    exposition.single(names::CONFIG_ERRORS, status.receiver_errors.len());
+    exposition.single(names::CONFIG_ERRORS, status.version_errors.len());
 }
 
 /// Writes this member's delivery attempts and latencies by receiver.

@@ -46,11 +46,11 @@ pub(super) const CONFIG_VERSION: Family = gauge(
 // Alertmanager has a metric with the same suffix and meaning.
 pub(super) const CONFIG_RELOAD_SUCCESSFUL: Family = gauge(
     "tiercel_aggregator_config_last_reload_successful",
-    "Whether this member's configuration file is valid.",
+    "Whether this member's configuration files are valid.",
 );
 pub(super) const CONFIG_ERRORS: Family = gauge(
     "tiercel_aggregator_config_errors",
-    "Errors that prevent this member from using receivers in the shared configuration, such as \
+    "Errors that prevent this member from using parts of the shared configuration, such as \
      missing files.",
 );
 

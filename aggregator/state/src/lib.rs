@@ -77,7 +77,7 @@ pub use apply::{
     NotificationInfo, NotificationState, OpenClaim, State, direct_id,
 };
 pub use audit::{AuditEntry, Author, AuthorKind, Change};
-pub use cluster::config::{ConfigVersion, ConfigVersions, NewConfig};
+pub use cluster::config::{ConfigOwner, ConfigSource, ConfigVersion, ConfigVersions, NewConfig};
 pub use cluster::expiry_clock::TimeJump;
 pub use cluster::membership::{JoiningMember, Membership, MembershipChange, MembershipError};
 pub use command::{Admission, ApplyResult, Batch, BatchReply, Command, Item, Numbering, Reply};

@@ -24,7 +24,6 @@ pub(crate) fn serve(harness: &Harness, member_id: u64) -> String {
         view: cluster.clone(),
         operations: cluster,
         agents: Arc::new(harness.member(member_id).submitter.agent_requests().clone()),
-        backend: history.backend(),
         history,
         config: harness
             .member(member_id)

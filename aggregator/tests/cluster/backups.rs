@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tiercel_aggregator::backups;
-use tiercel_aggregator_config::{BackupRetention, BackupSchedule};
+use tiercel_aggregator_config::{BackupRetention, BackupSchedule, SharedConfig};
 use tiercel_raft::verify_backup;
 use tokio_util::sync::CancellationToken;
 
@@ -20,10 +20,14 @@ fn schedule_backups(harness: &Harness, destination: &Path) -> CancellationToken 
             keep,
             include_history: false,
         };
+        let config = SharedConfig {
+            backups: Some(schedule),
+            ..SharedConfig::built_in()
+        };
         backups::start(
             harness.member(id).cluster.clone(),
             harness.member(id).history.clone().unwrap(),
-            schedule,
+            config.into(),
             stop.clone(),
         );
     }

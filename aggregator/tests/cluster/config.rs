@@ -1,6 +1,6 @@
-//! Checks that a shared configuration change reaches all members, wherever it was made.
+//! Checks that a shared configuration change reaches all members if its owner made it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use reqwest::{Client, StatusCode};
 use serde_json::{Value, json};
@@ -10,25 +10,30 @@ use crate::agent::{Agent, BatchResponse};
 use crate::api::{client, serve};
 use crate::harness::{Harness, run, wait_until};
 
-/// Writes a member's configuration file. The configuration routes all alerts to `receiver`, which
+/// Writes a member's two files. The configuration routes all alerts to `receiver`, which
 /// appends them to a file named after the receiver.
 fn write_config(harness: &Harness, member: u64, receiver: &str) {
     let output = harness.config_file(member).parent().unwrap().join(receiver);
 
     // Members keep copies of their configuration in `data_dir`. Override the default so that the
     // test can't clobber an installed aggregator's copies.
-    let data_dir = format!("data_dir: {}\n", harness.data_dir(member).display());
-    std::fs::write(
-        harness.config_file(member),
-        config_yaml(receiver, &output) + &data_dir,
-    )
-    .unwrap();
+    let local = json!({
+        "data_dir": harness.data_dir(member),
+        "directories": {"outputs": ["/"]},
+        "tls": {"ca_file": "a", "cert_file": "b", "key_file": "c"},
+        "cluster": {"config_file": shared_file(harness, member)},
+    });
+    std::fs::write(harness.config_file(member), local.to_string()).unwrap();
+    std::fs::write(shared_file(harness, member), config_yaml(receiver, &output)).unwrap();
+}
+
+fn shared_file(harness: &Harness, member: u64) -> PathBuf {
+    harness.config_file(member).with_extension("shared.yaml")
 }
 
 fn config_yaml(receiver: &str, path: &Path) -> String {
     format!(
-        "tls: {{ca_file: a, cert_file: b, key_file: c}}
-directories: {{outputs: [/]}}
+        "
 rate_limit: {{per_minute: 100000, burst: 100000}}
 route: {{receiver: {receiver}}}
 receivers: [{{name: {receiver}, mode: notify, file: {{path: {}}}}}]
@@ -91,7 +96,7 @@ async fn post_config(client: &Client, url: &str, text: &str, dry_run: bool) -> (
 }
 
 /// Three members start with the same configuration file, which becomes version 1. The configuration
-/// is then changed through files and through the API, and all members must pick up each change.
+/// is then changed through the file and, after a change of owner, through the API.
 #[test]
 fn members_follow_file_and_api_changes() {
     run(async {
@@ -106,17 +111,17 @@ fn members_follow_file_and_api_changes() {
         write_config(&harness, leader, "second");
 
         // A file with a misspelled receiver changes nothing, and the error points to the typo.
-        let invalid = std::fs::read_to_string(harness.config_file(follower))
+        let invalid = std::fs::read_to_string(shared_file(&harness, follower))
             .unwrap()
             .replace("{receiver: s", "{receiver: z");
-        std::fs::write(harness.config_file(follower), invalid).unwrap();
+        std::fs::write(shared_file(&harness, follower), invalid).unwrap();
         let errors = || {
             Some(
                 harness
                     .member(follower)
                     .config()
                     .status()
-                    .file_errors
+                    .shared_file_errors
                     .clone(),
             )
             .filter(|list| !list.is_empty())
@@ -129,15 +134,44 @@ fn members_follow_file_and_api_changes() {
         assert_eq!(wait_for_config(&harness, &all, "second").await, 2);
         write_config(&harness, follower, "second");
 
-        // The API also rejects a misspelled receiver. A dry run leaves the version at 2 and only
-        // lists the changes, starting with the removed receiver. Applying the valid configuration
-        // creates version 3.
+        // A member that restarts with an old file adopts the cluster's version, and the file is
+        // flagged as outdated.
+        let stale = all
+            .iter()
+            .copied()
+            .find(|id| ![leader, follower].contains(id))
+            .unwrap();
+        harness.stop(stale).await;
+        harness.start_with_file(stale).await;
+        assert_eq!(wait_for_config(&harness, &all, "second").await, 2);
+        wait_until("the file to be flagged as outdated", || {
+            harness
+                .member(stale)
+                .cluster
+                .read(|state| state.config().is_outdated(stale))
+                .then_some(())
+        })
+        .await;
+
+        // The API can't change anything until it becomes the owner, which creates version 3.
         let dry_run = true;
         let for_real = false;
         let directory = tempfile::tempdir().unwrap();
         let url = serve(&harness, follower);
         let admin = client(&harness, ClientRole::Admin, "ada");
         let third = config_yaml("third", &directory.path().join("third"));
+        let (status, error) = post_config(&admin, &url, &third, for_real).await;
+        assert!(
+            status == StatusCode::CONFLICT && error.to_string().contains("shared.yaml"),
+            "{error}"
+        );
+        let set_owner = admin
+            .post(format!("{url}/api/v1/config/owner"))
+            .json(&json!({"owner": "api"}));
+        assert_eq!(set_owner.send().await.unwrap().status(), StatusCode::OK);
+
+        // The API also rejects a misspelled receiver. A dry run only lists the changes, starting
+        // with the removed receiver.
         let (status, error) = post_config(
             &admin,
             &url,
@@ -153,30 +187,19 @@ fn members_follow_file_and_api_changes() {
         let (_, change) = post_config(&admin, &url, &third, dry_run).await;
         assert_eq!(
             (change["version"].as_u64(), change["changes"][0].as_str()),
-            (Some(2), Some("receivers[second]"))
+            (Some(3), Some("receivers[second]"))
         );
-        post_config(&admin, &url, &third, for_real).await;
-        assert_eq!(wait_for_config(&harness, &all, "third").await, 3);
 
-        // A member that restarts with an old file adopts the cluster's version, and the file is
-        // flagged as outdated.
-        let stale = all
-            .iter()
-            .copied()
-            .find(|id| ![leader, follower].contains(id))
-            .unwrap();
-        harness.stop(stale).await;
-        write_config(&harness, stale, "second");
-        harness.start_with_file(stale).await;
-        assert_eq!(wait_for_config(&harness, &all, "third").await, 3);
-        wait_until("the file to be flagged as outdated", || {
-            harness
-                .member(stale)
-                .cluster
-                .read(|state| state.config().is_outdated(stale))
-                .then_some(())
-        })
-        .await;
+        // Removing a receiver requires the current version's number.
+        for (version, expected) in [
+            ("", StatusCode::CONFLICT),
+            ("version: 2", StatusCode::CONFLICT),
+            ("version: 3", StatusCode::OK),
+        ] {
+            let text = format!("{version}{third}");
+            assert_eq!(post_config(&admin, &url, &text, for_real).await.0, expected);
+        }
+        assert_eq!(wait_for_config(&harness, &all, "third").await, 4);
 
         // Roll back by reapplying an earlier version.
         let get = async |path: &str| -> Value {
@@ -190,10 +213,11 @@ fn members_follow_file_and_api_changes() {
                 .unwrap()
         };
         let second = get("/api/v1/config?version=2").await;
-        post_config(&admin, &url, second["text"].as_str().unwrap(), for_real).await;
-        assert_eq!(wait_for_config(&harness, &all, "second").await, 4);
+        let text = format!("version: 4\n{}", second["text"].as_str().unwrap());
+        post_config(&admin, &url, &text, for_real).await;
+        assert_eq!(wait_for_config(&harness, &all, "second").await, 5);
 
-        // Versions are listed newest first. Versions 4 and 3 came from ada through the API, 2 from
+        // Versions are listed newest first. Versions 5 to 3 came from ada through the API, 2 from
         // the follower's file, and 1 from the leader's.
         let versions = get("/api/v1/config/versions").await;
         let authors: Vec<_> = versions["versions"]
@@ -205,7 +229,13 @@ fn members_follow_file_and_api_changes() {
         let file_author = |id: u64| format!("member aggregator-{id}");
         assert_eq!(
             authors,
-            ["ada", "ada", &file_author(follower), &file_author(leader)]
+            [
+                "ada",
+                "ada",
+                "ada",
+                &file_author(follower),
+                &file_author(leader)
+            ]
         );
         let audit = get("/api/v1/audit").await;
         assert_eq!(audit["entries"][0]["action"], "apply configuration");

@@ -179,7 +179,7 @@ impl Harness {
         let config = Config::load(&file).unwrap();
         self.start_member(
             id,
-            CurrentConfig::new(config.shared.clone(), config.directories.clone()),
+            CurrentConfig::new(Arc::new(SharedConfig::built_in()), config.directories.clone()),
         )
         .await;
         let member = self.member(id);
@@ -187,6 +187,7 @@ impl Harness {
         sync::start(
             &member.cluster,
             member.config(),
+            member.history.as_ref().unwrap(),
             &config,
             &file,
             &member.stop,

@@ -1,16 +1,20 @@
 //! The `config` commands.
 
+use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
-use clap::Subcommand;
+use anyhow::{Context as _, bail, ensure};
+use clap::{Args, Subcommand, ValueEnum};
 use similar::TextDiff;
-use tiercel_rest::{Config, ConfigChange, ConfigVersion, ConfigVersions, NewConfig};
+use tiercel_rest::{
+    Config, ConfigChange, ConfigOwner, ConfigVersion, ConfigVersions, FILE_OWNER_HINT, NewConfig,
+    NewConfigOwner, NewSecret, Secret, StoredSecret,
+};
 
 use crate::client::{Client, Connection};
 use crate::import;
-use crate::output::{Output, lines, optional, warn};
+use crate::output::{Output, lines, message, optional, warn};
 use crate::table::Table;
 
 pub(super) const CONFIG: &str = "/api/v1/config";
@@ -20,19 +24,18 @@ const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Print the aggregator.yaml sections that all members share.
+    /// Print the configuration that all members share.
     Show {
         /// Version to show [default: the current version].
         #[arg(value_name = "VERSION")]
         number: Option<u64>,
     },
-    /// Apply the shared sections of a configuration file to all members.
+    /// Replace the shared configuration. Fails if the file's `version` is no longer current.
     Apply {
-        /// A complete aggregator.yaml file or just its shared sections. Use - for standard input.
+        /// The complete shared configuration, as printed by `config show`. Use - for standard input.
         file: PathBuf,
-        /// Validate the file and show the changes without applying them.
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        review: Review,
     },
     /// List configuration versions with their authors and changed keys.
     History,
@@ -41,16 +44,83 @@ pub(crate) enum ConfigCommand {
         /// Version to restore [default: the previous version].
         #[arg(value_name = "VERSION")]
         number: Option<u64>,
-        /// Show the changes without applying them.
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        review: Review,
     },
-    /// Convert another tool's configuration to aggregator.yaml sections, or Falco Helm values to
+    /// Show or change the shared configuration's owner.
+    Owner {
+        /// The new owner [default: show the current owner].
+        owner: Option<Owner>,
+        #[command(flatten)]
+        review: Review,
+    },
+    /// Store a secret in the cluster, and print the path to use in a key such as
+    /// client_secret_file. Prompts for the secret, or reads it from standard input.
+    AddSecret,
+    /// Convert another tool's configuration to a shared configuration, or Falco Helm values to
     /// Tiercel values, and list unsupported settings. Secrets are not printed.
     Import(import::ImportArguments),
     /// Preview what would change if the Tiercel Helm chart replaced a Falco release. Works offline,
     /// and fails if the chart would reject the values.
     Preview(import::PreviewArguments),
+}
+
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct Review {
+    /// Validate and show the changes without applying them.
+    #[arg(long)]
+    dry_run: bool,
+    /// Don't ask for confirmation if the change removes something, such as a receiver.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum Owner {
+    /// Manage the configuration with tiercelctl.
+    Api,
+    /// Replace the configuration with the connected member's cluster.config_file, and follow that
+    /// file from now on.
+    File,
+}
+
+/// A change to the shared configuration.
+enum Edit {
+    Replace { file: String, text: String },
+    SetOwner(Owner),
+}
+
+impl Edit {
+    async fn send(
+        &self,
+        client: &Client,
+        dry_run: bool,
+        base_version: Option<u64>,
+    ) -> anyhow::Result<ConfigChange> {
+        match self {
+            Self::Replace { file, text } => {
+                let request = NewConfig {
+                    text: text.clone(),
+                    file: file.clone(),
+                    dry_run,
+                    base_version,
+                };
+                Ok(client.post(CONFIG, &request).await?)
+            }
+            Self::SetOwner(owner) => {
+                let owner = match owner {
+                    Owner::Api => ConfigOwner::Api,
+                    Owner::File => ConfigOwner::File,
+                };
+                let request = NewConfigOwner {
+                    owner,
+                    dry_run,
+                    base_version,
+                };
+                Ok(client.post("/api/v1/config/owner", &request).await?)
+            }
+        }
+    }
 }
 
 pub(crate) async fn run(
@@ -61,10 +131,18 @@ pub(crate) async fn run(
     let client = || Client::new(connection);
     match command {
         ConfigCommand::Show { number } => show(&client()?, *number, output).await,
-        ConfigCommand::Apply { file, dry_run } => apply(&client()?, file, *dry_run, output).await,
+        ConfigCommand::Apply { file, review } => apply(&client()?, file, *review, output).await,
         ConfigCommand::History => history(&client()?, output).await,
-        ConfigCommand::Rollback { number, dry_run } => {
-            rollback(&client()?, *number, *dry_run, output).await
+        ConfigCommand::Rollback { number, review } => {
+            rollback(&client()?, *number, *review, output).await
+        }
+        ConfigCommand::Owner { owner, review } => match owner {
+            Some(owner) => submit(&client()?, &Edit::SetOwner(*owner), *review, output).await,
+            None => show_owner(&client()?, output).await,
+        },
+        ConfigCommand::AddSecret => {
+            let stored = store_secret(&client()?, read_secret("secret")?).await?;
+            output.document(&stored, |stored| lines(&stored.file))
         }
         ConfigCommand::Import(arguments) => import::run(arguments, output),
         ConfigCommand::Preview(arguments) => import::preview(arguments, output),
@@ -72,22 +150,30 @@ pub(crate) async fn run(
 }
 
 async fn show(client: &Client, version: Option<u64>, output: &mut Output) -> anyhow::Result<()> {
-    output.document(&fetch(client, version).await?, |config| lines(&config.text))
+    output.document(&fetch(client, version).await?, |config| {
+        lines(&format!("version: {}\n{}", config.version, config.text))
+    })
+}
+
+async fn show_owner(client: &Client, output: &mut Output) -> anyhow::Result<()> {
+    let file = fetch(client, None).await?.owner_file;
+    let text = file
+        .as_ref()
+        .map_or_else(|| "api".to_owned(), |file| format!("file {file}"));
+    output.document(&serde_json::json!({ "owner_file": file }), |_| lines(&text))
 }
 
 async fn apply(
     client: &Client,
     file: &Path,
-    dry_run: bool,
+    review: Review,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let config = NewConfig {
+    let edit = Edit::Replace {
         text: import::read(file)?,
         file: file.display().to_string(),
-        dry_run,
-        base_version: None,
     };
-    submit(client, &config, output).await
+    submit(client, &edit, review, output).await
 }
 
 async fn history(client: &Client, output: &mut Output) -> anyhow::Result<()> {
@@ -98,7 +184,7 @@ async fn history(client: &Client, output: &mut Output) -> anyhow::Result<()> {
 async fn rollback(
     client: &Client,
     version: Option<u64>,
-    dry_run: bool,
+    review: Review,
     output: &mut Output,
 ) -> anyhow::Result<()> {
     let version = match version {
@@ -110,13 +196,11 @@ async fn rollback(
         }
     };
 
-    let config = NewConfig {
+    let edit = Edit::Replace {
         text: fetch(client, Some(version)).await?.text,
         file: format!("version {version}"),
-        dry_run,
-        base_version: None,
     };
-    submit(client, &config, output).await
+    submit(client, &edit, review, output).await
 }
 
 async fn fetch(client: &Client, version: Option<u64>) -> anyhow::Result<Config> {
@@ -132,29 +216,103 @@ async fn versions(client: &Client) -> anyhow::Result<Vec<ConfigVersion>> {
     Ok(response.versions)
 }
 
-/// Submits a configuration and prints the result, or a diff for a dry run.
-async fn submit(client: &Client, config: &NewConfig, output: &mut Output) -> anyhow::Result<()> {
-    let before = if config.dry_run {
-        fetch(client, None).await?.text
-    } else {
-        String::new()
-    };
-    let change: ConfigChange = client.post(CONFIG, config).await?;
-    warn(&change.warnings);
-    if !config.dry_run {
-        wait_until_active(client, change.version).await?;
+/// Previews an edit and, unless this is a dry run, applies it to the previewed version.
+async fn submit(
+    client: &Client,
+    edit: &Edit,
+    review: Review,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let dry_run = true;
+    let preview = edit.send(client, dry_run, None).await?;
+    let base = fetch(client, Some(preview.version)).await?;
+    warn(&preview.warnings);
+
+    if review.dry_run {
+        return output.document(&preview, |preview| describe(&base, preview));
     }
+    if matches!(edit, Edit::Replace { .. }) {
+        ensure_owned_by_api(&base)?;
+    }
+    if !preview.has_base_version && !preview.changes.is_empty() {
+        message(&describe(&base, &preview).join("\n"));
+        if !preview.removals.is_empty() && !review.yes {
+            confirm(&preview.removals)?;
+        }
+    }
+
+    let change = edit
+        .send(client, review.dry_run, Some(base.version))
+        .await?;
+    wait_until_active(client, change.version).await?;
 
     output.document(&change, |change| {
         if change.changes.is_empty() {
-            vec![format!("no changes; version {} is current", change.version)]
-        } else if config.dry_run {
-            unified_diff(&before, &change.text)
-        } else {
-            let keys = change.changes.join(", ");
-            vec![format!("applied version {}: {keys}", change.version)]
+            return describe(&base, change);
         }
+        let keys = change.changes.join(", ");
+        vec![format!("applied version {}: {keys}", change.version)]
     })
+}
+
+/// Returns a diff, followed by a summary.
+fn describe(base: &Config, change: &ConfigChange) -> Vec<String> {
+    if change.changes.is_empty() {
+        return vec![format!("no changes; version {} is current", change.version)];
+    }
+
+    let mut lines = unified_diff(&base.text, &change.text);
+    lines.push(format!("changes: {}", change.changes.join(", ")));
+    lines.extend(
+        change
+            .removals
+            .iter()
+            .map(|removal| format!("removes {removal}")),
+    );
+    lines
+}
+
+fn confirm(removals: &[String]) -> anyhow::Result<()> {
+    ensure!(
+        io::stdin().is_terminal(),
+        "this change would remove {}\nhint: nothing was changed; to confirm, add --yes",
+        removals.join(", ")
+    );
+
+    message("Apply this change? [y/N]");
+    let mut answer = String::new();
+    io::stdin()
+        .read_line(&mut answer)
+        .context("failed to read the answer")?;
+    ensure!(
+        matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"),
+        "canceled; nothing was changed"
+    );
+    Ok(())
+}
+
+/// Fails before the user confirms a change or uploads a secret that the cluster wouldn't use.
+pub(super) fn ensure_owned_by_api(config: &Config) -> anyhow::Result<()> {
+    if let Some(file) = &config.owner_file {
+        bail!("the shared configuration is owned by the file {file}\nhint: {FILE_OWNER_HINT}");
+    }
+    Ok(())
+}
+
+pub(super) fn read_secret(key: &str) -> anyhow::Result<Secret> {
+    let text = if io::stdin().is_terminal() {
+        rpassword::prompt_password(format!("{key} (input hidden): "))
+    } else {
+        io::read_to_string(io::stdin())
+    };
+    let text = text.context("failed to read the secret")?;
+    Ok(Secret(text.trim().to_owned()))
+}
+
+pub(super) async fn store_secret(client: &Client, secret: Secret) -> anyhow::Result<StoredSecret> {
+    Ok(client
+        .post("/api/v1/config/secrets", &NewSecret { secret })
+        .await?)
 }
 
 /// Waits until the member that the client is connected to has activated `version` or a later

@@ -9,18 +9,16 @@ use anyhow::Context as _;
 use serde_json::{Value, json};
 
 use super::converter::Converter;
-use super::options::{discard_receiver, merge, remove};
-use super::secrets::write_private;
+use super::options::{discard_receiver, merge, remove, write_aggregator_files};
 use super::section::text;
-use crate::output::yaml;
 
 /// Runs `tiercel-aggregator check` on parts of a converted configuration.
 #[derive(Debug)]
 pub(super) struct Checker<'a> {
     /// Path to the `tiercel-aggregator` binary.
     pub(super) binary: &'a Path,
-    /// Temporary file for the configuration under test. Overwritten by every check.
-    pub(super) file: &'a Path,
+    /// Directory for the configuration under test. Every check overwrites the files.
+    pub(super) directory: &'a Path,
     /// The base configuration that the converted settings are merged into.
     pub(super) base: &'a Value,
 }
@@ -60,7 +58,7 @@ impl Checker<'_> {
             };
 
             // If a single option is to blame, keep the rest of the section. A bad template
-            // shouldn't disable `tls`, for example.
+            // shouldn't disable the custom tags, for example.
             let reason = format!("ignored: {error}");
             if let Some(option) = self.invalid_option(&key, &section) {
                 converter.report_setting(&format!("{key}.{option}"), &reason);
@@ -116,11 +114,11 @@ impl Checker<'_> {
     fn validation_error(&self, part: Value) -> anyhow::Result<Option<String>> {
         let mut config = self.base.clone();
         merge(&mut config, part);
-        write_private(self.file, &yaml(&config)?)?;
+        let file = write_aggregator_files(config, self.directory)?;
 
         let output = Command::new(self.binary)
             .args(["check", "--config"])
-            .arg(self.file)
+            .arg(file)
             .output()
             .with_context(|| format!("failed to run {}", self.binary.display()))?;
         if output.status.success() {

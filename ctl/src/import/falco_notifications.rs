@@ -139,7 +139,7 @@ fn remove_listener(config: &mut Value, converter: &mut Converter) {
         if removed["deploy"] == true {
             converter.report_setting(
                 "falcosidekick.config.tlsserver",
-                "agents always use TLS; set `aggregator.config.http_input.tls`",
+                "agents always use TLS; set `aggregator.config.http_input_tls`",
             );
         }
     }

@@ -224,23 +224,17 @@ fn join_listen_address(config: &Section<'_>, target: &mut Value) {
 
 /// Removes HTTP input certificates that were configured but unused in falcosidekick.
 fn remove_unused_tls(config: &Section<'_>, converter: &mut Converter, target: &mut Value) {
-    let Some(http_input) = target.get_mut("http_input").and_then(Value::as_object_mut) else {
+    let Some(Value::Object(tls)) = target.get_mut("http_input_tls") else {
         return;
     };
 
     if !is_enabled(config, "tlsserver.deploy") {
-        if http_input.shift_remove("tls").is_some() {
-            converter.report_setting("tlsserver", DISABLED_REASON);
-        }
+        remove(target, "http_input_tls");
+        converter.report_setting("tlsserver", DISABLED_REASON);
     } else if !is_enabled(config, "tlsserver.mutualtls")
-        && let Some(Value::Object(tls)) = http_input.get_mut("tls")
         && tls.shift_remove("client_ca_file").is_some()
     {
         converter.report_setting("tlsserver.cacertfile", DISABLED_REASON);
-    }
-
-    if http_input.is_empty() {
-        remove(target, "http_input");
     }
 }
 

@@ -14,9 +14,9 @@ general:
   listenport: listen.port
   tlsserver.deploy: ""
   tlsserver.mutualtls: ""
-  tlsserver.certfile: http_input.tls.cert_file
-  tlsserver.keyfile: http_input.tls.key_file
-  tlsserver.cacertfile: http_input.tls.client_ca_file
+  tlsserver.certfile: http_input_tls.cert_file
+  tlsserver.keyfile: http_input_tls.key_file
+  tlsserver.cacertfile: http_input_tls.client_ca_file
   tlsserver.notlsport: {"2810": "", else: "- /metrics and /healthz are served on the HTTP input port"}
   tlsserver.notlspaths: "- TLS applies to every HTTP input path"
   tlsclient.cacertfile: "- set `ca_file` on each receiver that should trust this CA"

@@ -38,7 +38,7 @@ use crate::output::{Output, message, yaml};
 use check::Checker;
 use converter::Converter;
 use input::{Input, Variables, parse, read_variables};
-use options::merge;
+use options::{merge, remove, take_shared, write_aggregator_files};
 
 pub(crate) use input::read;
 pub(crate) use preview::{PreviewArguments, preview};
@@ -59,11 +59,13 @@ pub(crate) struct ImportArguments {
     #[arg(long, default_value = "/etc/tiercel/secrets", value_name = "DIRECTORY")]
     secrets_dir: PathBuf,
 
-    /// Existing aggregator.yaml to merge the result into.
+    /// Existing configuration to merge the result into, such as the output of `config show`. Can be
+    /// repeated.
     #[arg(long, value_name = "FILE")]
-    base: Option<PathBuf>,
+    base: Vec<PathBuf>,
 
-    /// Write aggregator.yaml and the secret files to this directory instead of printing the result.
+    /// Write aggregator.yaml, shared.yaml and the secret files to this directory instead of printing
+    /// the result.
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "secrets_dir")]
     output_dir: Option<PathBuf>,
 
@@ -101,10 +103,12 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
     let daemon = arguments.daemon.as_deref();
 
     let input = Input::read(&arguments.file)?;
-    let mut config = match &arguments.base {
-        Some(base) => parse(&read(base)?)?,
-        None => json!({}),
-    };
+    let mut config = json!({});
+    for base in &arguments.base {
+        merge(&mut config, parse(&read(base)?)?);
+    }
+    // The import replaces the base's receivers, so applying the result must ask for confirmation.
+    remove(&mut config, "version");
     let variables = arguments
         .variables
         .as_deref()
@@ -124,7 +128,7 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
         if let Some(aggregator_binary) = &arguments.check_with {
             let checker = Checker {
                 binary: aggregator_binary,
-                file: &directory.join("aggregator.yaml"),
+                directory,
                 base: &config,
             };
             checker.remove_rejected(&mut converted, &mut converter)?;
@@ -137,11 +141,10 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
     }
     merge(&mut config, converted);
 
-    if let Some(directory) = output_dir {
-        let path = directory.join(format!("{}.yaml", daemon.unwrap_or("aggregator")));
-        secrets::write_private(&path, &yaml(&config)?)?;
-    } else {
-        print(&config, arguments, output)?;
+    match (output_dir, daemon) {
+        (Some(directory), Some("agent")) => secrets::write_private(&directory.join("agent.yaml"), &yaml(&config)?)?,
+        (Some(directory), _) => write_aggregator_files(config, directory).map(drop)?,
+        (None, _) => print(config, arguments, output)?,
     }
     message(&converter.report());
     Ok(())
@@ -166,22 +169,34 @@ fn notes(base: &Value, converter: &Converter) -> Value {
     notes.into()
 }
 
-fn print(config: &Value, arguments: &ImportArguments, output: &mut Output) -> anyhow::Result<()> {
-    if output.is_structured() {
-        return Ok(output.data(config)?);
-    }
-
-    let next_step = match arguments.source {
-        ImportSource::FalcoValues => "Use it with `helm install --values`.",
+/// Prints Helm values or a shared configuration. Per-machine settings go to stderr.
+fn print(
+    mut config: Value,
+    arguments: &ImportArguments,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let (config, next_step) = match arguments.source {
+        ImportSource::FalcoValues => (config, "Use it with `helm install --values`."),
         ImportSource::Falcosidekick | ImportSource::Alertmanager => {
-            "Use it with `tiercelctl config apply`, or merge it into aggregator.yaml."
+            let shared = take_shared(&mut config);
+            if config != json!({}) {
+                message(&format!(
+                    "Merge into aggregator.yaml on each member:\n{}\n",
+                    yaml(&config)?
+                ));
+            }
+            (shared, "Use it with `tiercelctl config apply`.")
         }
     };
+    if output.is_structured() {
+        return Ok(output.data(&config)?);
+    }
+
     output.line(&format!(
         "# Imported from {}. {next_step}",
         arguments.file.display()
     ))?;
-    for line in yaml(config)?.lines() {
+    for line in yaml(&config)?.lines() {
         output.line(line)?;
     }
     Ok(())

@@ -1,6 +1,12 @@
 //! Helpers for building the converted configuration. Options are addressed by dotted paths.
 
-use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+
+use serde_json::{Map, Value, json};
+use tiercel_rest::SHARED_CONFIG_KEYS;
+
+use super::secrets::write_private;
+use crate::output::yaml;
 
 /// Sets an option, creating parent mappings as needed.
 pub(super) fn set(target: &mut Value, option: &str, value: Value) {
@@ -60,4 +66,36 @@ pub(super) fn pointer(option: &str) -> String {
 /// Returns a receiver that discards its notifications.
 pub(super) fn discard_receiver(name: &str) -> Value {
     json!({"name": name, "mode": "notify", "file": {"path": "/dev/null"}})
+}
+
+/// Removes and returns the aggregator options that belong in the shared configuration.
+pub(super) fn take_shared(config: &mut Value) -> Value {
+    let sections = config
+        .as_object_mut()
+        .map(std::mem::take)
+        .unwrap_or_default();
+    let (shared, local): (Map<_, _>, Map<_, _>) = sections
+        .into_iter()
+        .partition(|(key, _)| SHARED_CONFIG_KEYS.contains(&key.as_str()));
+
+    *config = local.into();
+    shared.into()
+}
+
+/// Writes `shared.yaml` and an `aggregator.yaml` that refers to it. Returns the latter's path.
+pub(super) fn write_aggregator_files(
+    mut config: Value,
+    directory: &Path,
+) -> anyhow::Result<PathBuf> {
+    let shared_file = directory.join("shared.yaml");
+    write_private(&shared_file, &yaml(&take_shared(&mut config))?)?;
+
+    let file = directory.join("aggregator.yaml");
+    set(
+        &mut config,
+        "cluster.config_file",
+        shared_file.to_string_lossy().into(),
+    );
+    write_private(&file, &yaml(&config)?)?;
+    Ok(file)
 }

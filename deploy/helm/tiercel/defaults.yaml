@@ -90,7 +90,8 @@ aggregator:
   # Number of members: 1, 3 or 5. A three-member cluster survives the loss of one member. Remove members from the cluster before
   # scaling down.
   replicas: 3
-  # Settings for aggregator.yaml, such as `route` and `receivers`. By default, the leader prints notifications to stdout unless
+  # Settings for aggregator.yaml and the shared configuration, such as `route` and `receivers`. The chart puts each key in the
+  # right file. By default, the leader prints notifications to stdout unless
   # `falcoName` is set.
   config: {}
   # Secret to mount at /etc/tiercel/secrets, for use with settings such as `url_file`. Defaults to NAME-receivers, which you can

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
+use serde_json::{Value, json};
+
 use crate::reader::children;
 use crate::yaml::{Node, NodeValue};
 
@@ -42,9 +44,7 @@ impl KeyHashes {
             | NodeValue::Scalar(_)
             | NodeValue::Sequence(_)
             | NodeValue::Mapping(_) => {
-                let mut hasher = DefaultHasher::new();
-                node.to_json().to_string().hash(&mut hasher);
-                self.0.insert(key.to_owned(), hasher.finish());
+                self.0.insert(key.to_owned(), hash(&node.to_json()));
             }
         }
     }
@@ -73,10 +73,22 @@ impl KeyHashes {
             .collect()
     }
 
+    /// Returns whether `key` has a scalar or list value other than null, false or an empty list.
+    pub fn is_set(&self, key: &str) -> bool {
+        let unset = [json!(null), json!(false), json!([])].map(|value| hash(&value));
+        self.0.get(key).is_some_and(|hash| !unset.contains(hash))
+    }
+
     fn has_item(&self, item: &str) -> bool {
         self.0
             .range(item.to_owned()..)
             .next()
             .is_some_and(|(key, _)| key.starts_with(item))
     }
+}
+
+fn hash(value: &Value) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.to_string().hash(&mut hasher);
+    hasher.finish()
 }

@@ -3,6 +3,28 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The shared configuration's top-level settings. All others belong in `aggregator.yaml`.
+pub const SHARED_CONFIG_KEYS: [&str; 14] = [
+    "agents",
+    "backup",
+    "dedup",
+    "external_url",
+    "history",
+    "http_input",
+    "inhibit_rules",
+    "lists",
+    "oidc",
+    "rate_limit",
+    "receivers",
+    "route",
+    "time_intervals",
+    "watchdog",
+];
+
+/// How to change a configuration that a file owns.
+pub const FILE_OWNER_HINT: &str = "edit that file on each member (with Helm, set `aggregator.config`), or run `tiercelctl config \
+     owner api`";
+
 /// A version of the shared configuration.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -11,7 +33,7 @@ pub struct ConfigVersion {
     pub version: u64,
     /// When the version was applied.
     pub at: String,
-    /// Who applied the version: a user, or the member whose `aggregator.yaml` was changed.
+    /// Who applied the version: a user, or the member whose copy of the owning file changed.
     pub author: String,
     /// The keys that changed since the previous version.
     pub changes: String,
@@ -37,22 +59,21 @@ pub struct ConfigQuery {
     pub version: Option<u64>,
 }
 
-/// The shared sections of `aggregator.yaml`.
+/// The shared configuration.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Config {
     /// The version number.
     pub version: u64,
-    /// The shared sections, as the original YAML text.
+    /// The YAML text, without a `version` key.
     pub text: String,
-    /// Whether any member has shared sections in its `aggregator.yaml`. Changes made through the
-    /// API leave these files out of date.
-    pub from_files: bool,
+    /// The file that owns this version, or null if the API owns it.
+    pub owner_file: Option<String>,
     /// The version that the responding member is using to route alerts.
     pub active_version: u64,
 }
 
-/// Stores a receiver secret.
+/// Stores a secret for use in the shared configuration.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewSecret {
@@ -74,7 +95,7 @@ pub struct StoredSecret {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewConfig {
-    /// The contents of `aggregator.yaml`, or just its shared sections. Other sections are ignored.
+    /// The complete shared configuration, as YAML. A `version` key works like `base_version`.
     pub text: String,
     /// The filename to show in error messages.
     #[serde(default)]
@@ -83,7 +104,32 @@ pub struct NewConfig {
     #[serde(default)]
     pub dry_run: bool,
     /// The version that the edit is based on. The request fails with 409 if this is not the current
-    /// version. If omitted, the configuration is replaced unconditionally.
+    /// version. Required if the change has `removals`.
+    #[serde(default)]
+    pub base_version: Option<u64>,
+}
+
+/// The only source that can change the shared configuration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ConfigOwner {
+    /// The REST API and `tiercelctl`.
+    Api,
+    /// The file that `cluster.config_file` names.
+    File,
+}
+
+/// Sets the shared configuration's owner.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewConfigOwner {
+    /// The new owner. With `file`, the responding member's copy replaces the configuration.
+    pub owner: ConfigOwner,
+    /// Only report what would change.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// The version to replace. The request fails with 409 if this is not the current version.
+    /// Required if the change has `removals`.
     #[serde(default)]
     pub base_version: Option<u64>,
 }
@@ -96,7 +142,11 @@ pub struct ConfigChange {
     pub version: u64,
     /// The keys that changed. Empty if the configuration is identical to the current one.
     pub changes: Vec<String>,
-    /// The shared sections of the submitted configuration.
+    /// What the change takes away, such as a receiver, backups or part of the retention period.
+    pub removals: Vec<String>,
+    /// Whether the request named the version that it is based on.
+    pub has_base_version: bool,
+    /// The submitted configuration, without a `version` key.
     pub text: String,
     /// Warnings about values that are valid but probably unintended.
     pub warnings: Vec<String>,

@@ -59,8 +59,8 @@ pub use cluster::{
 };
 pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse, Secret};
 pub use config::{
-    Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig, NewSecret,
-    StoredSecret,
+    Config, ConfigChange, ConfigOwner, ConfigQuery, ConfigVersion, ConfigVersions, FILE_OWNER_HINT,
+    NewConfig, NewConfigOwner, NewSecret, SHARED_CONFIG_KEYS, StoredSecret,
 };
 pub use findings::{Duplicates, Finding, FindingIncident, Findings, StreamEvent, StreamStatus};
 pub use incidents::decisions::{

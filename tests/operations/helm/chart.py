@@ -4,6 +4,7 @@ sys.argv[1] must be the path to tiercelctl.
 """
 
 import base64
+import functools
 import json
 import subprocess
 import sys
@@ -39,7 +40,7 @@ def preview(values):
 def render(values, *arguments, variables={}, chart=CHART, release="falco"):
     """Returns the rendered objects keyed by `KIND/NAME`, plus each daemon's configuration.
 
-    If Helm fails, the only key is `error`, which holds Helm's stderr.
+    The aggregator's two files are combined. If Helm fails, the only key is `error`, which holds Helm's stderr.
     """
     result = helm(values, *arguments, chart=chart, release=release)
     if result.returncode:
@@ -47,17 +48,39 @@ def render(values, *arguments, variables={}, chart=CHART, release="falco"):
     objects = {f"{obj['kind']}/{obj['metadata']['name']}": obj for obj in yaml.load_all(result.stdout, yaml.CSafeLoader) if obj}
     for daemon in ["agent", "aggregator"]:
         name = next(key for key in objects if key.startswith("ConfigMap/") and key.endswith(f"-{daemon}")).split("/")[1]
-        text = objects[f"ConfigMap/{name}"]["data"][f"{daemon}.yaml"]
+        file_names = ["agent.yaml"] if daemon == "agent" else ["aggregator.yaml", "shared.yaml"]
+        files = {file: objects[f"ConfigMap/{name}"]["data"][file] for file in file_names}
         if secret := objects.get(f"Secret/{name}-falco"):
-            with tempfile.TemporaryDirectory() as directory:
-                Path(directory, "base").write_text(text)
-                Path(directory, "variables").mkdir()
-                for key, value in variables.items() if daemon == "aggregator" else []:
-                    Path(directory, "variables", key).write_text(value)
-                options = [f"--daemon={daemon}", f"--variables={directory}/variables", f"--base={directory}/base", f"--output-dir={directory}"]
-                import_falco_values("-", *options, text=base64.b64decode(secret["data"]["values.yaml"]).decode())
-                text = Path(directory, f"{daemon}.yaml").read_text()
-                for file in Path(directory).glob("*-*"):
-                    text = text.replace(str(file), f"FILE_WITH_{file.read_text().encode().hex()}")
-        objects[daemon] = yaml.load(text, yaml.CSafeLoader)
+            falco_values = base64.b64decode(secret["data"]["values.yaml"]).decode()
+            files = import_in_pod(daemon, files, falco_values, variables if daemon == "aggregator" else {})
+        for file, text in files.items():
+            misplaced = yaml.load(text, yaml.CSafeLoader).keys() - schema(Path(file).stem)["properties"].keys()
+            assert not misplaced, f"{misplaced} in {file}"
+        objects[daemon] = yaml.load("\n".join(files.values()), yaml.CSafeLoader)
     return objects
+
+
+def import_in_pod(daemon, files, falco_values, variables):
+    """Returns the configuration files after the import step."""
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory, "variables").mkdir()
+        for key, value in variables.items():
+            Path(directory, "variables", key).write_text(value)
+        for name, text in files.items():
+            Path(directory, name).write_text(text)
+
+        options = [f"--daemon={daemon}", f"--variables={directory}/variables", f"--output-dir={directory}"]
+        import_falco_values("-", *options, *(f"--base={directory}/{name}" for name in files), text=falco_values)
+
+        def read(name):
+            text = Path(directory, name).read_text().replace(f"{directory}/shared.yaml", "/etc/tiercel/config/shared.yaml")
+            for file in Path(directory).glob("*-*"):
+                text = text.replace(str(file), f"FILE_WITH_{file.read_text().encode().hex()}")
+            return text
+
+        return {name: read(name) for name in files}
+
+
+@functools.cache
+def schema(name):
+    return json.loads((root / f"deploy/config/{name}.schema.json").read_text())

@@ -31,6 +31,10 @@ kubernetes_validate.utils.schema_contents = functools.cache(kubernetes_validate.
 def load_validator(daemon):
     """Returns a validator for the daemon's configuration schema."""
     schema = json.loads((root / f"deploy/config/{daemon}.schema.json").read_text())
+    if daemon == "aggregator":
+        shared = json.loads((root / "deploy/config/shared.schema.json").read_text())
+        for key in ["properties", "$defs"]:
+            schema[key] |= shared[key]
     validator = jsonschema.validators.validator_for(schema)
     validator.check_schema(schema)
     return validator(schema)

@@ -86,7 +86,18 @@ fn check_import(tool: &str, text: &str) {
         "policy_report:\n",
         "policy_report:\n      url: https://kubernetes\n",
     );
-    let file = scratch.write("aggregator.yaml", &(base + &config)).unwrap();
+    let shared = scratch.write("shared.yaml", &config).unwrap();
+
+    // Per-machine settings are in the report's first paragraph.
+    let local = report.strip_prefix("Merge into aggregator.yaml on each member:\n");
+    let local = local
+        .and_then(|rest| rest.split("\n\n").next())
+        .unwrap_or_default();
+    let text = format!(
+        "{base}cluster: {{config_file: {}}}\n{local}",
+        shared.display()
+    );
+    let file = scratch.write("aggregator.yaml", &text).unwrap();
 
     let mut check = Command::new(binary("tiercel-aggregator").unwrap());
     expect_success(run_with_timeout(check.args(["check", "--config"]).arg(file), TIMEOUT).unwrap());
@@ -159,7 +170,9 @@ fn invalid_falco_values_are_skipped_with_notes() {
 
     // Invalid values become notes in the generated file, and valid falcosidekick outputs become
     // receivers.
-    let config = fs::read_to_string(file).unwrap();
+    let config = [file, scratch.join("shared.yaml")]
+        .map(|file| fs::read_to_string(file).unwrap())
+        .concat();
     for text in [
         "slack: this output will not receive alerts: expected http",
         "elasticsearch: this",

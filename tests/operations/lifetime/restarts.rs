@@ -127,7 +127,7 @@ fn missing_input_certificate_is_fatal_only_on_first_start() {
         return;
     };
     let tls = json!({"cert_file": site.path("input.pem"), "key_file": site.path("input.key")});
-    site.machine("m1").config["http_input"] = json!({"tls": tls});
+    site.machine("m1").config["http_input_tls"] = tls;
     let install_certificate =
         "cp m1/aggregator-m1.pem input.pem; cp m1/aggregator-m1.key input.key";
 
@@ -136,14 +136,14 @@ fn missing_input_certificate_is_fatal_only_on_first_start() {
     site.machine("m1").write_config();
     site.run("mkdir -p m1/data/lost+found");
     let run = "! timeout 30 tiercel-aggregator run --config m1/config.yaml";
-    assert!(site.run(run).contains("failed to load `http_input.tls`"));
+    assert!(site.run(run).contains("failed to load `http_input_tls`"));
 
     site.run(install_certificate);
     site.start_members();
     site.machine("m1").shut_down();
     site.run("rm input.key");
     site.start_members();
-    site.expect_warning("http_input.tls");
+    site.expect_warning("http_input_tls");
 
     site.run(install_certificate);
     site.expect_no_warnings();

@@ -11,7 +11,7 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     AdjustableClock, Daemon, Scratch, WebhookReceiver, binary, free_address, get, post,
-    run_with_timeout, skip, unshare_root_option, wait_for_success,
+    run_with_timeout, skip, unshare_root_option, wait_for_success, write_aggregator_config,
 };
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(45);
@@ -103,6 +103,7 @@ impl Site {
             self.machine(&name).power_on();
         }
         self.run_until("tiercelctl cluster wait", "");
+        self.run_until("tiercelctl config show", "");
     }
 
     pub(super) fn machine(&mut self, name: &str) -> &mut Machine {
@@ -434,7 +435,11 @@ impl Site {
 impl Machine {
     pub(super) fn write_config(&self) -> PathBuf {
         let file = self.directory.join("config.yaml");
-        fs::write(&file, format!("{:#}", self.config)).unwrap();
+        if self.binary_name == "tiercel-aggregator" {
+            write_aggregator_config(&file, &self.config).unwrap();
+        } else {
+            fs::write(&file, format!("{:#}", self.config)).unwrap();
+        }
         file
     }
 

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tiercel_ports::free_address;
+use tiercel_rest::SHARED_CONFIG_KEYS;
 use tiercel_tls::Role;
 
 use super::api::Api;
@@ -18,6 +19,9 @@ use super::pki::{Pki, tls_section};
 use super::wait::{wait_for, wait_for_success};
 
 const BINARY_NAME: &str = "tiercel-aggregator";
+
+const LOCAL_FILE: &str = "aggregator.yaml";
+const SHARED_FILE: &str = "shared.yaml";
 
 const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -129,7 +133,11 @@ impl Cluster {
         // proposals yet, and its followers may not know about it. Instead, wait until a
         // linearizable read succeeds on each member.
         for index in 0..cluster.len() {
-            let read = || cluster.get(index, "/api/v1/counters");
+            let read = || {
+                let response = cluster.get(index, "/api/v1/config/versions")?;
+                anyhow::ensure!(response["versions"][0].is_object(), "no configuration yet");
+                Ok(())
+            };
             wait_for_success(
                 "every member to have a leader",
                 FIRST_ELECTION_TIMEOUT,
@@ -237,19 +245,26 @@ impl Cluster {
             .post(self.members[index].addresses.api, path, document)
     }
 
-    /// Updates the shared configuration, like `tiercelctl config apply`. The new configuration is
-    /// the first member's configuration file with `settings` merged in.
+    /// Merges `settings` into every member's configuration, and applies the shared file without
+    /// waiting for the members to notice it.
     ///
     /// # Errors
     /// Fails if the configuration is invalid; the message contains the reason.
     pub fn apply_config(&self, settings: &Value) -> anyhow::Result<Value> {
-        let mut config = self.members[0].config()?;
-        merge(&mut config, settings);
-        self.post(
+        let mut shared = self.members[0].read_file(SHARED_FILE)?;
+        merge(&mut shared, settings);
+        let text = format!("{shared:#}");
+        let preview = self.post(
             0,
             "/api/v1/config",
-            &json!({ "text": config.to_string(), "file": "aggregator.yaml" }),
-        )
+            &json!({ "text": text, "dry_run": true }),
+        )?;
+
+        for member in &self.members {
+            std::fs::write(member.directory.join(SHARED_FILE), &text)?;
+        }
+        let request = json!({ "owner": "file", "base_version": preview["version"] });
+        self.post(0, "/api/v1/config/owner", &request)
     }
 
     /// Replaces the member at `index`, which may be dead, and deletes its data. API requests go to
@@ -363,7 +378,7 @@ impl Member {
             "receivers": [{ "name": "hook", "webhook": { "url": setup.webhook_url } }],
         });
         merge(&mut config, template.settings);
-        write_config(&directory, &config)?;
+        write_aggregator_config(&directory.join(LOCAL_FILE), &config)?;
 
         let daemon = launch(&binary(BINARY_NAME)?, &directory, host, None)?;
         Ok(Self {
@@ -400,7 +415,7 @@ impl Member {
             .context("the configuration has no `cluster` section")?;
         cluster.retain(|key, _| !["bootstrap", "members", "join"].contains(&key.as_str()));
         cluster.insert("join".to_owned(), json!({ "token_file": token_file }));
-        write_config(&directory, &config)?;
+        write_aggregator_config(&directory.join(LOCAL_FILE), &config)?;
 
         let daemon = launch(&binary(BINARY_NAME)?, &directory, &self.host, None)?;
         Ok(Self {
@@ -413,9 +428,15 @@ impl Member {
     }
 
     fn config(&self) -> anyhow::Result<Value> {
-        let text = std::fs::read(self.directory.join("aggregator.yaml"))
-            .context("failed to read aggregator.yaml")?;
-        serde_json::from_slice(&text).context("failed to parse aggregator.yaml")
+        let mut config = self.read_file(LOCAL_FILE)?;
+        merge(&mut config, &self.read_file(SHARED_FILE)?);
+        Ok(config)
+    }
+
+    fn read_file(&self, name: &str) -> anyhow::Result<Value> {
+        let text = std::fs::read(self.directory.join(name))
+            .with_context(|| format!("failed to read {name}"))?;
+        serde_json::from_slice(&text).with_context(|| format!("failed to parse {name}"))
     }
 
     /// Returns the data directory.
@@ -540,11 +561,26 @@ fn merge(config: &mut Value, settings: &Value) {
     }
 }
 
-fn write_config(directory: &Path, config: &Value) -> anyhow::Result<()> {
-    let config =
-        serde_json::to_string_pretty(config).context("failed to serialize the configuration")?;
-    std::fs::write(directory.join("aggregator.yaml"), config)
-        .context("failed to write aggregator.yaml")
+/// Writes the per-machine settings in `config` to `file`. The rest goes to an adjacent
+/// `shared.yaml`, which becomes `cluster.config_file`.
+///
+/// # Errors
+/// Fails if a file cannot be written.
+pub fn write_aggregator_config(file: &Path, config: &Value) -> anyhow::Result<()> {
+    let sections = config.as_object().cloned().unwrap_or_default();
+    let (shared, local): (Map<_, _>, Map<_, _>) = sections
+        .into_iter()
+        .partition(|(key, _)| SHARED_CONFIG_KEYS.contains(&key.as_str()));
+
+    let shared_file = file.with_file_name(SHARED_FILE);
+    let mut local = Value::from(local);
+    local["cluster"]["config_file"] = json!(shared_file);
+
+    for (path, config) in [(&*shared_file, Value::from(shared)), (file, local)] {
+        std::fs::write(path, format!("{config:#}"))
+            .with_context(|| format!("failed to write {}", path.display()))?;
+    }
+    Ok(())
 }
 
 /// Starts an aggregator on `host` with the configuration in `directory` and an optional skewed
@@ -555,7 +591,7 @@ fn launch(
     host: &Host,
     clock: Option<&SkewedClock>,
 ) -> anyhow::Result<Daemon> {
-    let config = directory.join("aggregator.yaml");
+    let config = directory.join(LOCAL_FILE);
     let config = config
         .to_str()
         .context("temporary directory path is not UTF-8")?;

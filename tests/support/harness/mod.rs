@@ -30,7 +30,7 @@ pub use agent::{Agent, AgentSetup};
 pub use api::Api;
 pub use binaries::{binary, tool};
 pub use clock::{AdjustableClock, SkewedClock};
-pub use cluster::{Cluster, ClusterSetup, Host, Member};
+pub use cluster::{Cluster, ClusterSetup, Host, Member, write_aggregator_config};
 pub use container::{Container, Rootfs};
 pub use daemon::{Daemon, PausedThread};
 pub use disk::SmallDisk;

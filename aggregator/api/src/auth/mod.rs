@@ -23,6 +23,7 @@ use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_detection::search::{SearchCondition, SearchError};
 use tiercel_http_server::{mark_authenticated, remote_address};
@@ -49,7 +50,7 @@ pub use token::{Token, TokenError};
 use users::enabled_access;
 pub(crate) use users::read_user;
 
-use tiercel_aggregator_config::{ApiProxy, ApiSettings};
+use tiercel_aggregator_config::{ApiProxy, ApiSettings, OidcSettings};
 use tiercel_history::Filter;
 
 use self::login::verify_login;
@@ -71,15 +72,16 @@ pub struct Authenticator {
     proxies: TrustedProxies,
     pub(crate) passwords: Passwords,
     pub(crate) failed_logins: FailedLogins,
-    pub(crate) oidc: Option<Oidc>,
+    /// The client for the most recently used `oidc` settings.
+    oidc: Mutex<Option<(OidcSettings, Arc<Oidc>)>>,
     pub(crate) lookups: Semaphore,
     /// Allows only one in-flight update of a secret's last-used time.
     last_used_updates: Arc<Semaphore>,
 }
 
 impl Authenticator {
-    /// Loads the token and certificate files. If a token or the OpenID Connect provider fails to
-    /// load, it is disabled and the error is appended to `errors`.
+    /// Loads the token files. If a token fails to load, it is disabled and the error is appended to
+    /// `errors`.
     pub fn load(settings: &ApiSettings, errors: &mut Vec<anyhow::Error>) -> Self {
         let tokens = settings.tokens.iter().filter_map(|token| {
             let result = Token::read(token).context("failed to load `api.tokens`");
@@ -93,13 +95,8 @@ impl Authenticator {
             Some(sha256(&result.map_err(|error| errors.push(error)).ok()?))
         });
 
-        let oidc = settings.oidc.clone().and_then(|oidc| {
-            let result = Oidc::new(oidc).context("failed to load `api.oidc`");
-            result.map_err(|error| errors.push(error)).ok()
-        });
         Self {
             agent_token_hash,
-            oidc,
             ..Self::new(tokens, settings.proxy.clone())
         }
     }
@@ -112,10 +109,23 @@ impl Authenticator {
             proxies: TrustedProxies(proxy),
             passwords: Passwords::default(),
             failed_logins: FailedLogins::default(),
-            oidc: None,
+            oidc: Mutex::default(),
             lookups: Semaphore::new(LOOKUPS_MAX),
             last_used_updates: Arc::new(Semaphore::new(1)),
         }
+    }
+
+    /// Returns a client for the provider. It's cached because creating one loads the trust store,
+    /// and anyone can start a login.
+    pub(crate) fn oidc(&self, settings: &OidcSettings) -> anyhow::Result<Arc<Oidc>> {
+        let mut cached = self.oidc.lock();
+        if let Some((_, oidc)) = cached.as_ref().filter(|(used, _)| used == settings) {
+            return Ok(oidc.clone());
+        }
+
+        let oidc = Arc::new(Oidc::new(settings.clone())?);
+        *cached = Some((settings.clone(), oidc.clone()));
+        Ok(oidc)
     }
 
     /// Returns the client address, as reported by a trusted proxy if there is one.

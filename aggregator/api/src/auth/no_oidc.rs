@@ -30,10 +30,6 @@ impl Oidc {
         anyhow::bail!("this aggregator was built without the `oidc` Cargo feature")
     }
 
-    pub(crate) fn name(&self) -> &str {
-        match *self {}
-    }
-
     pub(crate) async fn start(
         &self,
         _ui_url: &Url,

@@ -102,11 +102,6 @@ impl Oidc {
         Ok(Self { settings, http })
     }
 
-    /// The provider name shown on the login page.
-    pub(crate) fn name(&self) -> &str {
-        &self.settings.name
-    }
-
     /// Returns the provider's authorization URL and the state that the browser needs to complete
     /// the login. `ui_url` must have a trailing slash.
     pub(crate) async fn start(
@@ -261,9 +256,7 @@ impl Oidc {
 
         let name = match &self.settings.user_claim {
             Some(claim) => claims.get_str(claim).with_context(|| {
-                format!(
-                    "the `{claim}` claim is missing or unverified; change `api.oidc.user_claim`"
-                )
+                format!("the `{claim}` claim is missing or unverified; change `oidc.user_claim`")
             })?,
             None => NAME_CLAIMS
                 .iter()
@@ -279,7 +272,7 @@ impl Oidc {
         })
     }
 
-    /// Returns the permissions from the first `api.oidc.roles` entry that matches one of the user's
+    /// Returns the permissions from the first `oidc.roles` entry that matches one of the user's
     /// groups. An entry without a group matches every user.
     fn access(&self, Claims(claims): &Claims) -> anyhow::Result<Access> {
         let claim = &self.settings.groups_claim;
@@ -304,7 +297,7 @@ impl Oidc {
             .roles
             .iter()
             .find(|role| role.group.as_deref().is_none_or(is_in_group))
-            .with_context(|| format!("no role in `api.oidc.roles` matches the `{claim}` claim"))?;
+            .with_context(|| format!("no role in `oidc.roles` matches the `{claim}` claim"))?;
         Ok(role.access.clone())
     }
 

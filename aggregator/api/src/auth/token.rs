@@ -76,12 +76,6 @@ impl Token {
         Ok(Self::new(&token.name, token.role, &text))
     }
 
-    /// Returns an unguessable placeholder for a token that failed to load.
-    pub fn random() -> Self {
-        let secret = format!("{:032x}", ::rand::random::<u128>());
-        Self::new("", ClientRole::Viewer, &secret)
-    }
-
     pub(crate) fn new(name: &str, role: ClientRole, token: &str) -> Self {
         let random = rand::SystemRandom::new();
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &random)
@@ -93,11 +87,6 @@ impl Token {
             key,
             tag,
         }
-    }
-
-    #[cfg(any(test, feature = "testing"))]
-    pub fn for_test(token: &str) -> Self {
-        Self::new("test", ClientRole::Viewer, token)
     }
 
     /// Returns whether `presented` is equal to this token.

@@ -63,7 +63,7 @@ pub(crate) async fn find(
             stale_since: stale_since(&api),
             ..Query::default()
         };
-        Err(match api.backend.describe_missing(&query) {
+        Err(match api.backend().describe_missing(&query) {
             Some(missing) => ApiError::NotFound {
                 message: format!("alert {id} not found, but {missing}"),
                 hint: "try another member",

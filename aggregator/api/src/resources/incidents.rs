@@ -247,7 +247,7 @@ pub(crate) async fn are_all_alerts_stored(
 /// Describes the alerts that retention has removed from the query's time range, unless the query is
 /// about one incident that still has all of its alerts.
 pub(crate) async fn describe_removed(api: &Api, query: &Query) -> Result<Option<String>, ApiError> {
-    let removed = api.backend.describe_removed(query);
+    let removed = api.backend().describe_removed(query);
     if removed.is_some()
         && let Some(incident) = query.filter.incident().and_then(|id| get(api, id))
         && are_all_alerts_stored(api, vec![incident]).await?

@@ -60,7 +60,7 @@ pub(crate) async fn run<T: Send + 'static>(
     query: Query,
     search: impl FnOnce(&dyn Backend, &Query) -> Result<T, HistoryError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    run_with_backend(api, api.backend.clone(), query, search).await
+    run_with_backend(api, api.backend(), query, search).await
 }
 
 /// Like [`run`], but uses the given backend. Callers that need only recent alerts pass the local

@@ -140,7 +140,6 @@ impl TestServer {
             view: cluster.clone(),
             operations: cluster.clone(),
             agents: cluster.clone(),
-            backend: history.backend(),
             history: history.clone(),
             config: CurrentConfig::from(SharedConfig {
                 receivers,

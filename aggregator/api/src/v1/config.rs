@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use tiercel_aggregator_config::read_shared;
+use tiercel_aggregator_config::{Changes, Directories, SharedConfig, read_shared};
 use tiercel_rest as rest;
-use tiercel_state::{Change, ConfigVersion, NewConfig, UserAction, rfc3339};
+use tiercel_state::{
+    AuthorKind, Change, ConfigOwner, ConfigSource, ConfigVersion, UserAction, rfc3339,
+};
 use tokio::task::spawn_blocking;
 
 use crate::auth::Principal;
@@ -47,7 +49,10 @@ pub(crate) async fn show(
             Some(rest::Config {
                 version: version.number,
                 text: version.text.as_ref()?.to_string(),
-                from_files: state.config().is_managed_by_files(),
+                owner_file: match &version.owner {
+                    ConfigOwner::Api => None,
+                    ConfigOwner::File { path } => Some(path.to_string()),
+                },
                 active_version,
             })
         });
@@ -65,68 +70,202 @@ pub(crate) async fn apply(
     State(api): State<Arc<Api>>,
     Json(body): Json<rest::NewConfig>,
 ) -> Result<Json<rest::ConfigChange>, ApiError> {
-    let rest::NewConfig {
-        text,
-        file,
-        dry_run,
-        base_version,
-    } = body;
-
-    // Read from the replicated state because this member may still be running an older version.
-    let mut current_text = String::new();
-    api.view.read(&mut |state| {
-        let text = state
-            .config()
-            .current()
-            .and_then(|version| version.text.as_ref());
-        current_text = text.map(ToString::to_string).unwrap_or_default();
-    });
-
-    let directories = api.config.directories();
-    // The current version is parsed only to find the changed keys, so its errors are ignored.
-    let parsed = spawn_blocking(move || {
-        let (current, ..) = read_shared("current version", &current_text, &directories);
-        (current, read_shared(&file, &text, &directories))
-    })
-    .await;
-    let (current, (config, errors, warnings)) = parsed.map_err(|_| SHUTTING_DOWN)?;
-    let Some(config) = config.filter(|_| errors.lines().is_empty()) else {
-        return Err(ApiError::InvalidParameter {
-            message: errors.to_string(),
-            hint: "the cluster configuration was not changed".to_owned(),
+    let current = current_version(&api).await?;
+    if let ConfigOwner::File { path } = &current.owner
+        && !body.dry_run
+    {
+        return Err(ApiError::Rejected {
+            message: format!("the shared configuration is owned by the file {path}"),
+            hint: rest::FILE_OWNER_HINT.to_owned(),
         });
-    };
-
-    let current_keys = current
-        .map(|config| config.source.key_hashes)
-        .unwrap_or_default();
-    let changes = current_keys.changed(&config.source.key_hashes);
-    let text = config.source.text.clone();
-
-    if !dry_run {
-        let digest = config.digest();
-        let changed_keys = changes.join(", ").into();
-        let new_config = NewConfig {
-            text: text.as_str().into(),
-            digest,
-            changed_keys,
-            // This version comes from a user, not from a member's configuration file.
-            source_member: None,
-            base_version,
-        };
-        apply_user_action(&api, &principal, UserAction::ApplyConfig(new_config)).await?;
     }
 
-    let mut version = 0;
+    let new = parse(&api, move |directories| parse_submitted(&body.file, &body.text, directories)).await?;
+    let edit = Edit {
+        base_version: new.base_version.or(body.base_version),
+        is_dry_run: body.dry_run,
+        new_owner: None,
+        current,
+        new,
+    };
+    edit.submit(&api, &principal).await.map(Json)
+}
+
+/// Makes the API or this member's `cluster.config_file` the owner.
+pub(crate) async fn set_owner(
+    principal: Principal,
+    State(api): State<Arc<Api>>,
+    Json(body): Json<rest::NewConfigOwner>,
+) -> Result<Json<rest::ConfigChange>, ApiError> {
+    reject_tokens(&principal, "the configuration's owner")?;
+    let current = current_version(&api).await?;
+
+    let (owner, new) = match body.owner {
+        rest::ConfigOwner::Api => (ConfigOwner::Api, parse_stored(&api, &current).await?),
+        rest::ConfigOwner::File => {
+            let file = api.config.status().shared_file.clone();
+            let file = file.ok_or_else(|| ApiError::Rejected {
+                message: format!("member {} has no `cluster.config_file`", api.member_name),
+                hint: "set it in aggregator.yaml and restart the member".to_owned(),
+            })?;
+
+            let path = file.display().to_string().into();
+            let new = parse(&api, move |directories| SharedConfig::load(&file, directories)).await?;
+            (ConfigOwner::File { path }, new)
+        }
+    };
+
+    let edit = Edit {
+        base_version: body.base_version,
+        is_dry_run: body.dry_run,
+        new_owner: Some(owner),
+        current,
+        new,
+    };
+    edit.submit(&api, &principal).await.map(Json)
+}
+
+/// A request to replace `current` with `new`.
+struct Edit {
+    current: ConfigVersion,
+    new: SharedConfig,
+    new_owner: Option<ConfigOwner>,
+    /// The version that the caller has seen.
+    base_version: Option<u64>,
+    is_dry_run: bool,
+}
+
+impl Edit {
+    async fn submit(
+        self,
+        api: &Api,
+        principal: &Principal,
+    ) -> Result<rest::ConfigChange, ApiError> {
+        let mut changes = Changes::between(&parse_stored(api, &self.current).await?, &self.new);
+        if self
+            .new_owner
+            .as_ref()
+            .is_some_and(|owner| *owner != self.current.owner)
+        {
+            changes.keys.push("owner".to_owned());
+        }
+
+        self.check_base_version(&changes)?;
+        if let Some(section) = changes.protected_sections.first() {
+            reject_tokens(principal, &format!("`{section}`"))?;
+        }
+
+        let mut version = self.current.number;
+        if !self.is_dry_run {
+            // The checks above hold only for this version, so the state machine rejects the
+            // proposal if another version is committed first.
+            let base_version = version;
+            let source = match self.new_owner {
+                Some(owner) => ConfigSource::Transfer {
+                    base_version,
+                    owner,
+                },
+                None => ConfigSource::Api { base_version },
+            };
+
+            let action = UserAction::ApplyConfig(self.new.to_proposal(&changes.keys, source));
+            apply_user_action(api, principal, action).await?;
+            api.view
+                .read(&mut |state| version = state.config().current_number());
+        }
+
+        Ok(rest::ConfigChange {
+            version,
+            changes: changes.keys,
+            removals: changes.removals,
+            has_base_version: self.base_version.is_some(),
+            text: self.new.source.text,
+            warnings: self
+                .new
+                .warnings
+                .into_iter()
+                .map(|warning| warning.line)
+                .collect(),
+        })
+    }
+
+    /// Rejects an edit that could undo changes that its author hasn't seen.
+    fn check_base_version(&self, changes: &Changes) -> Result<(), ApiError> {
+        let ConfigVersion { number, author, .. } = &self.current;
+
+        match self.base_version {
+            Some(base) if base != *number && !changes.keys.is_empty() => Err(ApiError::Rejected {
+                message: format!(
+                    "your change is based on version {base}, but the current version is {number}, \
+                     applied by {author}"
+                ),
+                hint:
+                    "nothing was changed; run `tiercelctl config show` and make your change again"
+                        .to_owned(),
+            }),
+            None if !self.is_dry_run && !changes.removals.is_empty() => Err(ApiError::Rejected {
+                message: format!("this change would remove {}", changes.removals.join(", ")),
+                hint: format!("to confirm, repeat the request with `base_version` set to {number}"),
+            }),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+fn reject_tokens(principal: &Principal, setting: &str) -> Result<(), ApiError> {
+    if principal.author.kind == AuthorKind::Token {
+        return Err(ApiError::Forbidden {
+            message: format!("API tokens cannot change {setting}"),
+            hint: "log in, or use a client certificate".to_owned(),
+        });
+    }
+    Ok(())
+}
+
+/// Returns the cluster's current version, which this member may not have activated yet.
+async fn current_version(api: &Api) -> Result<ConfigVersion, ApiError> {
+    api.operations.catch_up().await?;
+
+    let mut current = None;
     api.view
-        .read(&mut |state| version = state.config().current().map_or(0, |version| version.number));
-    let warnings = warnings.into_iter().map(|warning| warning.line).collect();
-    Ok(Json(rest::ConfigChange {
-        version,
-        changes,
-        text,
-        warnings,
-    }))
+        .read(&mut |state| current = state.config().current().cloned());
+    current.ok_or_else(|| ApiError::Unavailable {
+        message: "the cluster has not stored its first configuration yet".to_owned(),
+    })
+}
+
+/// Parses a document twice, because members activate its normalized text. The permission checks
+/// must see exactly those values.
+fn parse_submitted(file: &str, text: &str, directories: &Directories) -> anyhow::Result<SharedConfig> {
+    let submitted = SharedConfig::parse(file, text, directories)?;
+    Ok(SharedConfig {
+        base_version: submitted.base_version,
+        warnings: submitted.warnings,
+        ..SharedConfig::parse(file, &submitted.source.text, directories)?
+    })
+}
+
+/// Parses a stored version, ignoring errors such as files that are missing on this member.
+async fn parse_stored(api: &Api, version: &ConfigVersion) -> Result<SharedConfig, ApiError> {
+    let text = version.text.clone().unwrap_or_default();
+    parse(api, move |directories| {
+        let (config, errors) = read_shared("current version", &text, directories);
+        Ok(config.ok_or(errors)?)
+    })
+    .await
+}
+
+/// Runs a parser on the blocking pool, because validation reads files.
+async fn parse(
+    api: &Api,
+    parser: impl FnOnce(&Directories) -> anyhow::Result<SharedConfig> + Send + 'static,
+) -> Result<SharedConfig, ApiError> {
+    let directories = api.config.directories();
+let result = spawn_blocking(move || parser(&directories)).await.map_err(|_| SHUTTING_DOWN)?;
+    result.map_err(|error| ApiError::InvalidParameter {
+        message: format!("{error:#}"),
+        hint: "the cluster configuration was not changed".to_owned(),
+    })
 }
 
 /// Stores a secret on this member. The other members copy it from here.

@@ -48,7 +48,7 @@ pub(crate) async fn options(
     State(api): State<Arc<Api>>,
 ) -> Result<Json<rest::LoginOptions>, ApiError> {
     Ok(Json(rest::LoginOptions {
-        oidc: api.auth.oidc.as_ref().map(|oidc| oidc.name().to_owned()),
+        oidc: api.config.get().oidc.as_ref().map(|oidc| oidc.name.clone()),
     }))
 }
 
@@ -81,7 +81,7 @@ pub(crate) async fn finish(
 ) -> Result<Redirect, ApiError> {
     let (oidc, base) = provider(&api)?;
     let login = cookie(&request.headers, LOGIN_COOKIE).and_then(OidcLogin::from_cookie);
-    match log_in(&api, oidc, &base, login, &callback).await {
+    match log_in(&api, &oidc, &base, login, &callback).await {
         Ok(redirect) => Ok(redirect),
         Err(error) => Ok(error_redirect(&base, &error)),
     }
@@ -161,17 +161,24 @@ fn clear_login_cookie() -> String {
 
 /// Returns the OpenID Connect provider and the base URL, which is `external_url` with a trailing
 /// slash.
-fn provider(api: &Api) -> Result<(&Oidc, Url), ApiError> {
-    let url = api
-        .config
-        .get()
+fn provider(api: &Api) -> Result<(Arc<Oidc>, Url), ApiError> {
+    let config = api.config.get();
+    let url = config
         .external_url
         .as_ref()
         .and_then(|url| format!("{}/", url.trim_end_matches('/')).parse().ok());
     let message = "no OpenID Connect provider is configured".to_owned();
     let not_configured = ApiError::NotFound {
         message,
-        hint: "set `api.oidc` and `external_url`",
+        hint: "set `oidc` and `external_url` in the shared configuration",
     };
-    api.auth.oidc.as_ref().zip(url).ok_or(not_configured)
+    let (settings, url) = config.oidc.as_ref().zip(url).ok_or(not_configured)?;
+
+    let oidc = api.auth.oidc(settings).map_err(|error| {
+        tracing::warn!(error = %Chain(&*error), "failed to set up single sign-on");
+        ApiError::Internal {
+            message: "single sign-on is unavailable on this member",
+        }
+    })?;
+    Ok((oidc, url))
 }

@@ -1,4 +1,4 @@
-//! Fuzzes the `aggregator.yaml` parser. It must terminate without panicking, and every rejected
+//! Fuzzes both configuration parsers. They must terminate without panicking, and every rejected
 //! file must produce an error with a location.
 
 #![no_main]
@@ -6,16 +6,18 @@
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use tiercel_aggregator_config::Config;
+use tiercel_aggregator_config::{Config, SharedConfig};
 
 fuzz_target!(|text: &str| {
-    let Err(errors) = Config::parse(Path::new("fuzz.yaml"), text, []) else {
-        return;
-    };
-    drop(errors.to_string());
-    let lines = errors.lines();
-    assert!(
-        !lines.is_empty() && lines.iter().all(|error| error.starts_with("fuzz.yaml:")),
-        "{lines:?}"
-    );
+    let local = Config::parse(Path::new("fuzz.yaml"), text, []).err();
+    let shared = SharedConfig::parse("fuzz.yaml", text).err();
+
+    for errors in local.into_iter().chain(shared) {
+        drop(errors.to_string());
+        let lines = errors.lines();
+        assert!(
+            !lines.is_empty() && lines.iter().all(|error| error.starts_with("fuzz.yaml:")),
+            "{lines:?}"
+        );
+    }
 });

@@ -54,16 +54,6 @@ const FREE_FORM_MAPPINGS: [&str; 6] = [
     "templated_fields",
 ];
 
-/// The member-specific sections that name files.
-const LOCAL_SECTIONS: [&str; 6] = [
-    "agent_ca.",
-    "api.",
-    "cluster.",
-    "http_input.tls.",
-    "http_input_tls.",
-    "tls.",
-];
-
 /// Where the shared configuration may read and write files on this member. An entry can also be a
 /// single file. The files that `aggregator.yaml` names are never allowed.
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
@@ -134,12 +124,6 @@ impl Reference {
     fn path(&self) -> &Path {
         Path::new(&self.text.value)
     }
-
-    fn is_local(&self) -> bool {
-        LOCAL_SECTIONS
-            .iter()
-            .any(|section| self.text.key().starts_with(section))
-    }
 }
 
 /// The paths that the shared configuration may use on this member.
@@ -158,8 +142,6 @@ impl Directories {
         let mut private_files = vec![document.file().into()];
         let mut ca_files = Vec::new();
         for reference in Reference::all(document)
-            .into_iter()
-            .filter(Reference::is_local)
         {
             if reference.purpose == Purpose::CaBundle {
                 ca_files.push(reference.path().to_owned());
@@ -179,8 +161,7 @@ impl Directories {
     /// [Forbids](Document::forbid) each path in a shared configuration that isn't allowed, and
     /// returns the files that the rest of it reads.
     pub(crate) fn confine(&self, document: &mut Document) -> WatchedFiles {
-        let mut references = Reference::all(document);
-        references.retain(|reference| !reference.is_local());
+        let references = Reference::all(document);
 
         let mut files = WatchedFiles::default();
         for reference in &references {

@@ -30,7 +30,7 @@ pub(crate) struct BlockWriter {
     /// Finished blocks.
     pub(crate) blocks: Vec<Arc<Block>>,
     open: OpenBlock,
-    bytes_max: usize,
+    pub(crate) bytes_max: usize,
 }
 
 /// The block currently being filled.

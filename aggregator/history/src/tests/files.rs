@@ -427,7 +427,7 @@ fn rejects_legacy_database_without_modifying_it() {
     let latest = shell_alert(1).cursor;
     let errors = [
         History::open(old.path(), KEEP_ALL).unwrap_err(),
-        History::prepare_for_new_log(old.path(), KEEP_ALL, latest.received_at).unwrap_err(),
+        History::prepare_for_new_log(old.path(), latest.received_at).unwrap_err(),
         History::restore(new.path(), latest, old.path(), KEEP_ALL).unwrap_err(),
     ];
 

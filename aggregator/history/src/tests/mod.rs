@@ -149,7 +149,7 @@ fn flush(store: &Store) {
 
 /// Applies `retention` as the writer would at time `now`.
 fn trim(store: &mut Store, retention: Retention, now: u64) -> TrimStats {
-    store.segments.retention = retention;
+    store.segments.limits.get_mut().retention = retention;
     store.write(false, UnixMillis(now)).unwrap();
     let removed = store.trim(UnixMillis(now)).unwrap();
     store.update_totals();
@@ -569,6 +569,18 @@ fn after_returns_only_newer_alerts() {
 }
 
 #[test]
+fn nothing_is_deleted_until_retention_is_enforced() {
+    let (_directory, store) = store_with(&ten_alerts(), 4);
+    flush(&store);
+
+    for (is_enforced, remaining) in [(false, 10), (true, 0)] {
+        store.set_retention(KEEP_NONE, is_enforced);
+        store.trim(UnixMillis(100)).unwrap();
+        assert_eq!(numbers(&store).len(), remaining);
+    }
+}
+
+#[test]
 fn expired_alerts_are_removed() {
     for per_segment in [1, 4, 10] {
         let (_directory, mut store) = store_with(&ten_alerts(), per_segment);
@@ -608,7 +620,7 @@ fn expired_alerts_are_removed() {
         );
 
         // Expired alerts don't become a gap, even if retention is later extended.
-        store.segments.retention = KEEP_ALL;
+        store.segments.limits.get_mut().retention = KEEP_ALL;
         assert_eq!(
             (store.stats.lock().totals.alerts, store.gaps()),
             (0, vec![])
@@ -1323,7 +1335,7 @@ fn accepts_new_log_even_if_old_clock_was_ahead() {
     let directory = tempfile::tempdir().unwrap();
     let now = UnixMillis::from(std::time::SystemTime::now()).0;
     let append_with_new_log = |log_index: u64, at: u64| {
-        History::prepare_for_new_log(directory.path(), KEEP_ALL, UnixMillis(now)).unwrap();
+        History::prepare_for_new_log(directory.path(), UnixMillis(now)).unwrap();
         let history = History::open(directory.path(), KEEP_ALL).unwrap();
         append(
             &history,

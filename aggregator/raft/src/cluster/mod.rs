@@ -560,8 +560,8 @@ impl Cluster {
     }
 
     /// Updates the record of this member's scheduled backups, which is included in probe responses.
-    pub fn set_backup_record(&self, record: BackupRecord) {
-        *self.inner.backup_record.lock() = Some(record);
+    pub fn set_backup_record(&self, record: Option<BackupRecord>) {
+        *self.inner.backup_record.lock() = record;
     }
 
     /// Returns the record of this member's scheduled backups, or `None` if no schedule is

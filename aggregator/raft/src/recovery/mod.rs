@@ -62,6 +62,8 @@ pub struct RestoreSummary {
     /// The archive position just after the last restored alert. Its timestamp is in cluster time,
     /// which can be ahead of the local clock.
     pub end_cursor: ArchiveCursor,
+    /// The shared configuration's current version.
+    pub config: Option<tiercel_state::ConfigVersion>,
 }
 
 /// An error restoring or recovering a cluster.
@@ -424,5 +426,6 @@ fn create_cluster(
         last_log_index: last.map(|last| last.index),
         pending_notifications: contents.state.outbox_len(),
         end_cursor: crate::state_machine::cursor_after(&contents.state, last),
+        config: contents.state.config().current().cloned(),
     })
 }

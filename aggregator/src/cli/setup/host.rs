@@ -169,7 +169,7 @@ impl Member {
         let id = self.id;
         format!(
             r#"# Settings for this member. For more options, see /usr/share/doc/tiercel-aggregator/examples/aggregator.yaml
-# The cluster stores the routes and receivers: see `tiercelctl config show`.
+# The cluster stores all other settings, such as receivers, retention and backups: see `tiercelctl config show`.
 member: {{id: {id}}}
 listen: {{ingest: "[::]:{INGEST_PORT}", raft: "[::]:{RAFT_PORT}", api: "[::]:{API_PORT}"}}
 tls:

@@ -13,7 +13,7 @@ use clap::Args;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, User};
 use tiercel_aggregator::app::FIRST_MEMBER_ID;
-use tiercel_aggregator_config::DEFAULT_DATA_DIR;
+use tiercel_aggregator_config::{DEFAULT_DATA_DIR, DEFAULT_SHARED_CONFIG};
 use tiercel_certs::{CA_DAYS, Ca, DEFAULT_TRUST_DOMAIN, Validity};
 use tiercel_rest as rest;
 
@@ -65,7 +65,7 @@ pub(in crate::cli) fn init(arguments: &InitArguments) -> anyhow::Result<()> {
     if service::start()? {
         waiter
             .until("the service is ready", START_TIMEOUT, || {
-                Ok(check_ready(&api))
+                Ok(api.get::<rest::Config>("config"))
             })
             .context(
                 "this host is set up, but the service is not ready; see `journalctl --unit \
@@ -112,7 +112,7 @@ fn create_cas() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the member once with `cluster.bootstrap` and the initial shared configuration.
+/// Runs the member once with `cluster.bootstrap`.
 fn bootstrap_cluster(
     member: &Member,
     host: &NewHost,
@@ -120,22 +120,14 @@ fn bootstrap_cluster(
     waiter: &Waiter,
 ) -> anyhow::Result<Invitations> {
     let file = Path::new(DEFAULT_DATA_DIR).join("init.yaml");
-    let text = format!(
-        "{}{}external_url: {}
-route: {{receiver: log}}
-receivers: [{{name: log, stdout: {{}}}}]
-",
-        member.config(),
-        member.bootstrap_section(),
-        member.url()
-    );
+    let text = member.config() + &member.bootstrap_section();
     write(&file, &text, PUBLIC_MODE)?;
     host.chown_to_service_user()?;
 
     let mut process = BootstrapProcess::start(&file, &host.user)?;
     let invitations = waiter.until("the cluster has formed", START_TIMEOUT, || {
         process.check_running()?;
-        Ok(create_invitations(api))
+        Ok(set_external_url(member, api).and_then(|()| create_invitations(api)))
     })?;
 
     drop(process);
@@ -143,11 +135,17 @@ receivers: [{{name: log, stdout: {{}}}}]
     Ok(invitations)
 }
 
-/// Creates the admin's password link and an agent join token. Fails until the cluster has its first
-/// configuration and its first user.
-fn create_invitations(api: &ApiClient<'_>) -> anyhow::Result<Invitations> {
-    api.get::<rest::Config>("config")?;
+fn set_external_url(member: &Member, api: &ApiClient<'_>) -> anyhow::Result<()> {
+    let config = rest::NewConfig {
+        text: format!("external_url: {}\n{DEFAULT_SHARED_CONFIG}", member.url()),
+        ..rest::NewConfig::default()
+    };
+    api.post::<rest::ConfigChange>("config", &config).map(drop)
+}
 
+/// Creates the admin's password link and an agent join token. Fails until the cluster has its first
+/// user.
+fn create_invitations(api: &ApiClient<'_>) -> anyhow::Result<Invitations> {
     let reset = rest::PasswordReset { password: None };
     let rest::PasswordLink { link, .. } = api.post("users/admin/reset-password", &reset)?;
 
@@ -161,16 +159,6 @@ fn create_invitations(api: &ApiClient<'_>) -> anyhow::Result<Invitations> {
         link: link.context("the response has no link")?.0,
         agent_token: token,
     })
-}
-
-/// Succeeds when `tiercelctl` can change the shared configuration.
-fn check_ready(api: &ApiClient<'_>) -> anyhow::Result<()> {
-    let config: rest::Config = api.get("config")?;
-    ensure!(
-        !config.from_files,
-        "the member has not reported its configuration file yet"
-    );
-    Ok(())
 }
 
 fn print_next_steps(member: &Member, invitations: &Invitations) {

@@ -66,10 +66,6 @@ pub(in crate::cli) fn join(server: &str, token_file: &Path) -> anyhow::Result<()
         )
     })?;
     println!("{} joined the cluster: {message}", member.name);
-    println!(
-        "If you added settings to aggregator.yaml on the other members, such as backups or single \
-         sign-on, add them here too."
-    );
     Ok(())
 }
 

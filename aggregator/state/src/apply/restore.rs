@@ -48,6 +48,7 @@ impl State {
         } = new_cluster;
         let ancestor = self.cluster_id.replace(*cluster);
         self.membership.start_new_cluster(ancestor, *member_id);
+        self.config.start_new_cluster();
         if *set_clock_back && *at < self.now {
             self.set_clock_back(*at);
         }

@@ -75,10 +75,7 @@ impl State {
                 self.remove_agent(&agent, &author, "the agent was removed", effects)?;
                 Change::new("remove agent", agent, "", "")
             }
-            UserAction::ApplyConfig(config) if self.config.conflicts_with(&config) => {
-                return Err(UserActionError::ConfigChanged);
-            }
-            UserAction::ApplyConfig(config) => match self.config.apply(config, &author, now) {
+            UserAction::ApplyConfig(config) => match self.config.apply(config, &author, now)? {
                 Some(change) => change,
                 None => return Ok(()),
             },

@@ -1,7 +1,6 @@
-//! Version history for the shared configuration: the configuration sections that apply to the whole
-//! cluster.
+//! The shared configuration's version history and owner.
 //!
-//! A new version comes from either a user or a member's configuration file. Members validate each
+//! Only the owner, which is either the API or a file, can create versions. Members validate each
 //! version, and the replicated state determines which one is current.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -9,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 
-use crate::{Author, Change, UnixMillis};
+use crate::{Author, Change, UnixMillis, UserActionError};
 
 /// The number of versions to keep. A file that matches an evicted version is treated as new.
 const VERSIONS_MAX: usize = 100;
@@ -20,23 +19,38 @@ const FULL_VERSIONS_MAX: usize = 10;
 /// A validated configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewConfig {
-    /// The source text of the shared sections.
+    /// The source text.
     pub text: Text,
     /// A hash of the content, ignoring formatting and comments.
     pub digest: u128,
     /// The keys that differ from the current version.
     pub changed_keys: Text,
-    /// The member whose file this came from, or `None` if a user applied it.
-    pub source_member: Option<u64>,
-    /// The version that this edit is based on. The edit is rejected if that version is no longer
-    /// current.
-    pub base_version: Option<u64>,
+    pub source: ConfigSource,
 }
 
-impl NewConfig {
-    /// The digest of a file with no shared sections. A member with such a file uses the cluster's
-    /// current version.
-    pub const NO_SECTIONS_DIGEST: u128 = 0;
+/// Where a configuration comes from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ConfigSource {
+    /// An edit of `base_version`, which is 0 for a cluster's first configuration.
+    Api { base_version: u64 },
+    /// A member's copy of the owning file. Members report their copies after each edit and after
+    /// each new version.
+    File { member_id: u64, path: Text },
+    /// A request to replace `base_version` and set the owner.
+    Transfer {
+        base_version: u64,
+        owner: ConfigOwner,
+    },
+}
+
+/// The only source that can change the shared configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ConfigOwner {
+    Api,
+    /// `path` is the file's location on the member that supplied the version.
+    File {
+        path: Text,
+    },
 }
 
 /// A current or past configuration.
@@ -48,11 +62,12 @@ pub struct ConfigVersion {
     pub at: UnixMillis,
     /// Who applied it: a user, or the member whose file was changed.
     pub author: Author,
+    pub owner: ConfigOwner,
     /// The keys that differ from the previous version.
     pub changed_keys: Text,
     /// A hash of the content.
     pub digest: u128,
-    /// The source text of the shared sections, or `None` if it's no longer stored.
+    /// The source text, or `None` if it's no longer stored.
     pub text: Option<Text>,
 }
 
@@ -60,12 +75,13 @@ pub struct ConfigVersion {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ConfigVersions {
     versions: VecDeque<ConfigVersion>,
-    /// The digest of each member's last valid file, by member ID.
+    /// The last digest that each member has reported since the current version was created.
     file_digests: BTreeMap<u64, u128>,
+    member_count: usize,
 }
 
 impl ConfigVersions {
-    /// Returns the current version; `None` until the first leader has applied its file.
+    /// Returns the current version; `None` until the first leader has created one.
     pub fn current(&self) -> Option<&ConfigVersion> {
         self.versions.back()
     }
@@ -75,82 +91,113 @@ impl ConfigVersions {
         self.versions.iter().rev()
     }
 
-    /// Returns the digest of a member's file, if the member has reported one.
+    /// Returns the digest of a member's file, if it was reported during the current version.
     pub fn file_digest(&self, member_id: u64) -> Option<u128> {
         self.file_digests.get(&member_id).copied()
     }
 
-    /// Returns whether a member's file has shared sections that differ from the current version.
+    /// Returns whether a member's file differs from the current version.
     pub fn is_outdated(&self, member_id: u64) -> bool {
         let current = self.current().map(|version| version.digest);
-        let digest = self
-            .file_digest(member_id)
-            .filter(|digest| *digest != NewConfig::NO_SECTIONS_DIGEST);
-        current.is_some() && digest.is_some() && digest != current
-    }
-
-    /// Returns whether any member's file has shared sections. If so, a change applied by a user
-    /// would leave that file outdated.
-    pub fn is_managed_by_files(&self) -> bool {
-        self.file_digests
-            .values()
-            .any(|digest| *digest != NewConfig::NO_SECTIONS_DIGEST)
-    }
-
-    /// Returns whether `new` would overwrite a concurrent change. A retried proposal doesn't
-    /// conflict, because its content is already current.
-    pub(crate) fn conflicts_with(&self, new: &NewConfig) -> bool {
-        let (Some(base_version), Some(current)) = (new.base_version, self.current()) else {
-            return false;
-        };
-        base_version != current.number && new.digest != current.digest
+        self.file_digest(member_id)
+            .is_some_and(|digest| Some(digest) != current)
     }
 
     /// Makes `new` the current version and returns the audit log entry. Returns `None` if it's
-    /// already current or comes from an outdated file.
-    ///
-    /// An outdated file must not undo changes that were made while its member was down. A file is
-    /// outdated if it's a new member's first file or if it matches an earlier version. The
-    /// exception is a deliberate rollback, where the member's previous file matched the current
-    /// version.
+    /// already current, as it is for a retried proposal, or if it comes from an ignored file.
     pub(crate) fn apply(
         &mut self,
         new: NewConfig,
         author: &Author,
         at: UnixMillis,
-    ) -> Option<Change> {
-        let current = self.current().map(|version| version.digest);
+    ) -> Result<Option<Change>, UserActionError> {
+        let current_owner = self.current().map(|version| &version.owner);
 
-        if let Some(member_id) = new.source_member {
-            let previous = self.file_digests.insert(member_id, new.digest);
-            if new.digest == NewConfig::NO_SECTIONS_DIGEST {
-                return None;
+        let (base_version, owner) = match new.source.clone() {
+            ConfigSource::File { .. } if current_owner == Some(&ConfigOwner::Api) => {
+                return Ok(None);
             }
-
-            let matches_earlier_version = self
-                .versions
-                .iter()
-                .any(|version| version.digest == new.digest);
-            let is_first_file = previous.is_none();
-            let was_up_to_date = previous == current;
-            let is_outdated = is_first_file || (matches_earlier_version && !was_up_to_date);
-            if current.is_some() && is_outdated {
-                return None;
+            ConfigSource::File { member_id, path } => {
+                let digest = new.digest;
+                let is_accepted = self.accepts_file(member_id, digest);
+                let change =
+                    is_accepted.then(|| self.push(new, ConfigOwner::File { path }, author, at));
+                self.file_digests.insert(member_id, digest);
+                return Ok(change);
             }
+            ConfigSource::Api { .. } if matches!(current_owner, Some(ConfigOwner::File { .. })) => {
+                return Err(UserActionError::ConfigChanged);
+            }
+            ConfigSource::Api { base_version } => (base_version, ConfigOwner::Api),
+            ConfigSource::Transfer {
+                base_version,
+                owner,
+            } => (base_version, owner),
+        };
+
+        let is_same =
+            |current: &ConfigVersion| current.digest == new.digest && current.owner == owner;
+        if self.current().is_some_and(is_same) {
+            return Ok(None);
         }
-        if current == Some(new.digest) {
-            return None;
+        if base_version != self.current_number() {
+            return Err(UserActionError::ConfigChanged);
+        }
+        Ok(Some(self.push(new, owner, author, at)))
+    }
+
+    /// Returns the current version's number, or 0 if there is none yet.
+    pub fn current_number(&self) -> u64 {
+        self.current().map_or(0, |version| version.number)
+    }
+
+    /// Returns whether a member's copy of the owning file is newer than the current version.
+    ///
+    /// Files have no version numbers, so the evidence is what the copy contained before and what
+    /// the other members have.
+    fn accepts_file(&self, member_id: u64, digest: u128) -> bool {
+        let Some(current) = self.current() else {
+            return true;
+        };
+        let previous = self.file_digest(member_id);
+        if digest == current.digest || previous == Some(digest) {
+            return false;
         }
 
-        let number = self.current().map_or(0, |version| version.number) + 1;
+        let was_current = previous == Some(current.digest);
+        let other_copies = self.file_digests.values().filter(|other| **other == digest);
+        let has_majority = other_copies.count() + 1 > self.member_count / 2;
+
+        // On a single member, a rollback is indistinguishable from a stale copy.
+        if self.iter().any(|version| version.digest == digest) {
+            return was_current && has_majority;
+        }
+        match previous {
+            Some(_) => was_current || has_majority,
+            // The member is new or was down, so its copy could be of any age. After a restore,
+            // however, it has the only copy.
+            None => self.member_count == 1,
+        }
+    }
+
+    fn push(
+        &mut self,
+        new: NewConfig,
+        owner: ConfigOwner,
+        author: &Author,
+        at: UnixMillis,
+    ) -> Change {
+        let number = self.current_number() + 1;
         self.versions.push_back(ConfigVersion {
             number,
             at,
             author: author.clone(),
+            owner,
             changed_keys: new.changed_keys.clone(),
             digest: new.digest,
             text: Some(new.text),
         });
+        self.file_digests.clear();
 
         if self.versions.len() > VERSIONS_MAX {
             self.versions.pop_front();
@@ -160,18 +207,20 @@ impl ConfigVersions {
         }
 
         let object = format!("version {number}");
-        Some(Change::new(
-            "apply configuration",
-            object,
-            "",
-            new.changed_keys,
-        ))
+        Change::new("apply configuration", object, "", new.changed_keys)
     }
 
-    /// Drops the file digests of former members.
+    /// Records the cluster's size and drops the file digests of former members.
     pub(crate) fn set_members(&mut self, members: &BTreeSet<u64>) {
+        self.member_count = members.len();
         self.file_digests
             .retain(|member_id, _| members.contains(member_id));
+    }
+
+    /// Forgets the old cluster's files. The new member may reuse an ID on another machine.
+    pub(crate) fn start_new_cluster(&mut self) {
+        self.member_count = 1;
+        self.file_digests.clear();
     }
 }
 
@@ -180,118 +229,117 @@ mod tests {
     use super::*;
     use crate::tests::ada;
 
-    /// Applies each step and checks the resulting version number and content. `1:a` means that
-    /// member 1's file contains `a`; a bare `a` is applied by a user.
+    /// Applies one step:
+    ///
+    /// - `1:a`: member 1 reports that its file contains `a`.
+    /// - `edit@1:a`: a user changes version 1 to `a`.
+    /// - `api@1:a` or `file@1:a`: a user does the same and sets the owner.
+    fn apply(config: &mut ConfigVersions, step: &str) -> Result<(), UserActionError> {
+        let (source, text) = step.split_once(':').unwrap();
+        let (kind, number) = source.split_once('@').unwrap_or(("", source));
+        let number = number.parse().unwrap();
+
+        let path = "shared.yaml".into();
+        let transfer = |owner| ConfigSource::Transfer {
+            base_version: number,
+            owner,
+        };
+        let source = match kind {
+            "edit" => ConfigSource::Api {
+                base_version: number,
+            },
+            "api" => transfer(ConfigOwner::Api),
+            "file" => transfer(ConfigOwner::File { path }),
+            _ => ConfigSource::File {
+                member_id: number,
+                path,
+            },
+        };
+
+        let new = NewConfig {
+            text: text.into(),
+            digest: u128::from_str_radix(text, 36).unwrap(),
+            changed_keys: "".into(),
+            source,
+        };
+        config.apply(new, &ada(), UnixMillis(1)).map(drop)
+    }
+
+    /// Runs steps on a three-member cluster and checks the contents of all versions, oldest first.
+    /// Steps that start with `!` must be rejected.
     #[track_caller]
-    fn check(steps: &[(&str, &str)]) {
+    fn check(steps: &str, expected: &str) {
         let mut config = ConfigVersions::default();
-        for (step, expected) in steps {
-            let (source_member, text) = step
-                .split_once(':')
-                .map_or((None, *step), |(member, text)| (member.parse().ok(), text));
-            let digest = text
-                .bytes()
-                .fold(0, |digest, byte| digest << 8 | u128::from(byte));
-            config.apply(
-                NewConfig {
-                    text: text.into(),
-                    digest,
-                    changed_keys: "".into(),
-                    source_member,
-                    base_version: None,
-                },
-                &ada(),
-                UnixMillis(1),
-            );
-            let current = config
-                .current()
-                .map(|version| format!("{} {}", version.number, version.text.as_ref().unwrap()));
-            assert_eq!(current.as_deref(), Some(*expected), "{step}");
+        config.set_members(&[1, 2, 3].into());
+
+        for step in steps.split_whitespace() {
+            if step == "restore" {
+                config.start_new_cluster();
+                continue;
+            }
+            let result = apply(&mut config, step.trim_start_matches('!'));
+            assert_eq!(result.is_err(), step.starts_with('!'), "{step}");
         }
+
+        let texts = config
+            .versions
+            .iter()
+            .map(|version| version.text.as_deref().unwrap());
+        assert_eq!(Vec::from_iter(texts).join(" "), expected);
     }
 
     #[test]
-    fn file_is_ignored_until_it_has_shared_sections() {
-        check(&[
-            ("1:a", "1 a"),
-            ("1:", "1 a"),
-            ("2:", "1 a"),
-            ("b", "2 b"),
-            ("2:c", "3 c"),
-        ]);
+    fn only_the_owner_creates_versions() {
+        check("edit@0:a  1:a 2:a 3:a  1:b 2:b 3:b", "a");
+        check("1:a !edit@0:b !edit@1:b", "a");
+    }
+
+    #[test]
+    fn changing_the_owner_creates_a_version() {
+        check("edit@0:a file@1:a !edit@1:b !edit@2:b 1:a 1:c", "a a c");
+        check("1:a api@1:a 1:b edit@2:c", "a a c");
+        check("edit@0:a edit@1:b !file@1:c", "a b");
+    }
+
+    #[test]
+    fn concurrent_edits_conflict_but_retries_do_not() {
+        check("edit@0:a edit@1:b !edit@1:c edit@1:b edit@2:a", "a b a");
     }
 
     #[test]
     fn rolling_file_update_creates_one_version() {
-        check(&[
-            ("1:a", "1 a"),
-            ("2:a", "1 a"),
-            ("3:a", "1 a"),
-            ("2:b", "2 b"),
-            ("3:b", "2 b"),
-            ("1:b", "2 b"),
-        ]);
+        check("1:a 2:a 3:a  2:b 1:a 3:a  3:b 1:b", "a b");
     }
 
     #[test]
-    fn reverting_a_current_file_rolls_back() {
-        check(&[
-            ("1:a", "1 a"),
-            ("2:a", "1 a"),
-            ("1:b", "2 b"),
-            ("2:b", "2 b"),
-            ("2:a", "3 a"),
-            ("1:a", "3 a"),
-        ]);
+    fn rollback_needs_a_majority() {
+        check("1:a  1:b 2:b 3:b  2:a", "a b");
+        check("1:a  1:b 2:b 3:b  2:a 1:a 3:b 2:a 3:a", "a b a");
+        // The change only ever reached member 1.
+        check("1:a  1:b 2:a 3:a  1:a", "a b a");
     }
 
     #[test]
-    fn outdated_files_are_ignored() {
-        // Member 2 was down for two changes and receives the first one late. Member 3 is new.
-        check(&[
-            ("1:a", "1 a"),
-            ("2:a", "1 a"),
-            ("1:b", "2 b"),
-            ("1:c", "3 c"),
-            ("2:b", "3 c"),
-            ("3:x", "3 c"),
-        ]);
-        // A subsequent change does take effect.
-        check(&[("1:a", "1 a"), ("3:x", "1 a"), ("3:y", "2 y")]);
+    fn stale_files_are_ignored() {
+        // Two members receive the first of two changes late.
+        check("1:a 1:b 1:c  2:a 3:a  2:b 3:b", "a b c");
+        // Member 3 was down and has contents that the cluster skipped or rolled back.
+        check("1:a 3:a  1:c  3:b", "a c");
+        check("1:a 3:a  1:b 2:b  1:a 2:a  3:b", "a b a");
+        // Two members join with an unrelated file.
+        check("1:a  2:x 3:x", "a");
     }
 
     #[test]
-    fn users_can_apply_any_content() {
-        check(&[
-            ("1:a", "1 a"),
-            ("b", "2 b"),
-            ("b", "2 b"),
-            ("a", "3 a"),
-            ("1:a", "3 a"),
-        ]);
+    fn edit_of_a_stale_file_needs_a_majority() {
+        check("1:a  1:b 2:a 3:a  2:c", "a b");
+        check("1:a  1:b 2:a 3:a  2:c 3:c", "a b c");
     }
 
     #[test]
-    fn concurrent_edits_conflict() {
-        let edit = |digest, base_version| NewConfig {
-            text: "".into(),
-            digest,
-            changed_keys: "".into(),
-            source_member: None,
-            base_version,
-        };
-        let mut config = ConfigVersions::default();
-        config.apply(edit(1, None), &ada(), UnixMillis(1));
-        assert!(!config.conflicts_with(&edit(2, Some(1))));
-
-        config.apply(edit(2, Some(1)), &ada(), UnixMillis(2));
-
-        assert!(config.conflicts_with(&edit(3, Some(1))));
-        assert!(
-            !config.conflicts_with(&edit(2, Some(1))),
-            "a retry should not conflict"
-        );
-        assert!(!config.conflicts_with(&edit(3, None)));
+    fn restored_cluster_uses_the_file_unless_it_predates_the_backup() {
+        check("1:a 1:b restore 4:c", "a b c");
+        check("1:a 1:b restore 1:a", "a b");
     }
 
     /// Only the newest versions are kept. Only the last few of those, including the current
@@ -299,18 +347,8 @@ mod tests {
     #[test]
     fn version_history_is_limited() {
         let mut config = ConfigVersions::default();
-        for digest in 0..200 {
-            config.apply(
-                NewConfig {
-                    text: "".into(),
-                    digest,
-                    changed_keys: "".into(),
-                    source_member: None,
-                    base_version: None,
-                },
-                &ada(),
-                UnixMillis(1),
-            );
+        for number in 0..200 {
+            apply(&mut config, &format!("edit@{number}:{number}")).unwrap();
         }
         assert_eq!(config.iter().count(), VERSIONS_MAX);
         assert_eq!(

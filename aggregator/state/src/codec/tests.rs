@@ -159,8 +159,10 @@ fn commands() -> Vec<Command> {
         text: "route: {}".into(),
         digest: 1,
         changed_keys: "route".into(),
-        source_member: Some(1),
-        base_version: None,
+        source: crate::ConfigSource::File {
+            member_id: 1,
+            path: "shared.yaml".into(),
+        },
     };
     let apply_config = Command::UserAction {
         at,
@@ -432,6 +434,8 @@ fn type_layouts() -> String {
         Audience,
         Stage,
         BundleResult,
+        crate::ConfigOwner,
+        crate::ConfigSource,
         BundleChange,
         crate::KeyGrant,
         UserAction

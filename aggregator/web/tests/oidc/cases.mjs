@@ -44,7 +44,7 @@ async function groups() {
   );
   assertRejected(
     await logIn(account("3", "eve", "sales")),
-    "no role in `api.oidc.roles`",
+    "no role in `oidc.roles`",
     "no_role",
   );
   const changeState = (url) => (url.startsWith(CALLBACK) ? url.replace("state=", "state=x") : url);
@@ -313,7 +313,7 @@ async function groupsClaim() {
     claims: { email: "kim@example.org", email_verified },
   });
   assert.equal((await logIn(withEmail(true))).role, "admin");
-  assertRejected(await logIn(withEmail(false)), "no role in `api.oidc.roles`", "no_role");
+  assertRejected(await logIn(withEmail(false)), "no role in `oidc.roles`", "no_role");
 }
 
 async function clientAuth() {

@@ -1,17 +1,17 @@
 //! The `receiver add` command, which adds a receiver, its secret and a route to the shared
 //! configuration.
 
-use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use serde_json::{Map, Value, json};
-use tiercel_rest::{NewSecret, Receiver, ReceiverMode, Receivers, Secret, StoredSecret};
+use tiercel_rest::{Receiver, ReceiverMode, Receivers};
 
 use super::RECEIVERS;
 use super::draft::{Draft, items, parse};
 use crate::client::Client;
+use crate::commands::config::{read_secret, store_secret};
 use crate::output::{Output, message};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -69,8 +69,7 @@ pub(super) async fn add(
     let mut draft = Draft::fetch(client).await?;
 
     if let Some((key, secret)) = arguments.secret.as_ref().zip(secret) {
-        let request = NewSecret { secret };
-        let StoredSecret { file } = client.post("/api/v1/config/secrets", &request).await?;
+        let file = store_secret(client, secret).await?.file;
         let key = format!("{}_file", key.trim_end_matches("_file"));
         set(&mut receiver[&arguments.kind], &key, file.into())?;
     }
@@ -140,16 +139,6 @@ fn set(settings: &mut Value, key: &str, value: Value) -> anyhow::Result<()> {
     ensure!(slot.is_null(), "`{key}` is set twice");
     *slot = value;
     Ok(())
-}
-
-fn read_secret(key: &str) -> anyhow::Result<Secret> {
-    let text = if io::stdin().is_terminal() {
-        rpassword::prompt_password(format!("{key} (input hidden): "))
-    } else {
-        io::read_to_string(io::stdin())
-    };
-    let text = text.context("failed to read the secret")?;
-    Ok(Secret(text.trim().to_owned()))
 }
 
 fn put_receiver(config: &mut Value, receiver: Value, replace: bool) -> anyhow::Result<()> {

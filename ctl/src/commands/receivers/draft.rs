@@ -1,11 +1,11 @@
 //! Edits the shared configuration for commands such as `receiver add`.
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use serde_json::Value;
 use tiercel_rest::{Config, ConfigChange, NewConfig};
 
 use crate::client::Client;
-use crate::commands::config::{CONFIG, wait_until_active};
+use crate::commands::config::{CONFIG, ensure_owned_by_api, wait_until_active};
 use crate::output::{warn, yaml};
 
 /// A working copy of the shared configuration.
@@ -18,16 +18,10 @@ impl Draft {
     /// Creates a draft from the current version.
     ///
     /// # Errors
-    /// Fails if the shared configuration comes from the members' files, which an edit would leave
-    /// out of date.
+    /// Fails if a file owns the shared configuration.
     pub(crate) async fn fetch(client: &Client) -> anyhow::Result<Self> {
         let base: Config = client.get(CONFIG, &[]).await?;
-        ensure!(
-            !base.from_files,
-            "this cluster's routes and receivers are defined in each member's aggregator.yaml or \
-             in the Helm values\nhint: edit them there, or remove the shared sections from those \
-             files to manage them with tiercelctl"
-        );
+        ensure_owned_by_api(&base)?;
 
         Ok(Self {
             config: parse(&base.text)?,

@@ -11,8 +11,11 @@
 {{- $outputsSecret := ($sidekick.config).existingSecret }}
 {{- $writesReports := eq (toString (($sidekick.config).policyreport).enabled) "true" }}
 {{- range $config.receivers }}{{ if hasKey . "policy_report" }}{{ $writesReports = true }}{{ end }}{{ end }}
+{{- $local := omit $config "agents" "backup" "dedup" "external_url" "history" "http_input" "inhibit_rules" "lists" "oidc" "rate_limit" "receivers" "route" "time_intervals" "watchdog" }}
+{{- $shared := deepCopy $config }}
+{{- range keys $local }}{{ $_ := unset $shared . }}{{ end }}
 {{- /* Shared settings are hot-reloaded, so they only trigger a restart when the configuration is imported. */}}
-{{- $restartConfig := empty $imported | ternary (omit $config "agents" "dedup" "external_url" "inhibit_rules" "lists" "rate_limit" "receivers" "route" "time_intervals" "watchdog") $config }}
+{{- $restartConfig := empty $imported | ternary $local $config }}
 {{- $persistence := .Values.aggregator.persistence }}
 {{- /*
 Mount the Secret even if it doesn't exist yet. Adding the mount later would take a rolling restart, during which some members couldn't
@@ -35,7 +38,8 @@ apiVersion: v1
 kind: ConfigMap
 {{ $metadata }}
 data:
-  aggregator.yaml: | {{- toYaml $config | nindent 4 }}
+  aggregator.yaml: | {{- toYaml $local | nindent 4 }}
+  shared.yaml: | {{- toYaml $shared | nindent 4 }}
 {{- with $imported }}
 ---
 apiVersion: v1
@@ -100,15 +104,15 @@ spec:
               trap exit TERM
               umask 077
               {{- if $imported }}
-              {{ include "tiercel.import" "aggregator" }} --check-with=tiercel-aggregator
+              {{ include "tiercel.import" "aggregator" }} --base=/etc/tiercel/config/shared.yaml --check-with=tiercel-aggregator
               {{- end }}
               pod=$TIERCEL_AGGREGATOR__MEMBER__NAME
               cd /var/lib/tiercel/aggregator
               {{- with $outputsSecret }}
               # Importing without this Secret would remove receivers from the whole cluster. Append an unknown key so that the member
-              # falls back to its last valid configuration and reports the missing Secret.
+              # ignores its copy of the file and reports the missing Secret.
               if [ -e last-valid.yaml ] && [ -z "$(ls /etc/tiercel/falco/outputs)" ]; then
-                echo 'the Secret {{ . }} is missing or empty: true' >>$CONFIG
+                echo 'the Secret {{ . }} is missing or empty: true' >>/run/tiercel/shared.yaml
               fi
               {{- end }}
               cluster() { tiercelctl --server https://{{ $service }}.{{ include "tiercel.namespace" . }}.svc:2802 cluster "$@"; }
@@ -266,6 +270,7 @@ agent_ca:
   kubernetes: {service_account: {{ include "tiercel.namespace" . }}/{{ $name }}-agent}
 cluster:
   bootstrap: true
+  config_file: /etc/tiercel/config/shared.yaml
   members:
     {{- range $number := untilStep 1 (int .Values.aggregator.replicas | add1 | int) 1 }}
     {{- $host := printf "%s-aggregator-%d.%s-aggregator" $name $number $name }}

@@ -27,7 +27,7 @@ pub type Section = Located<IgnoredAny>;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Part {
     /// The source text, including comments. Falls back to `values` if the source text alone doesn't
-    /// produce the same values, for example because of an environment override.
+    /// produce the same values. Always an unindented block mapping, so keys can be added as lines.
     pub text: String,
     /// The keys and values as `key: JSON` lines, without the original formatting and comments.
     pub values: String,
@@ -276,16 +276,32 @@ impl Document {
         }
     }
 
-    /// Reads `A` from a section that may also contain `B`'s keys.
-    pub fn read_part<A, B>(&mut self, section: &Section) -> Option<A>
-    where
-        A: DeserializeOwned + JsonSchema,
-        B: JsonSchema,
-    {
-        let a_keys = cached_keys::<A>();
-        let b_keys = cached_keys::<B>();
-        self.report_unknown_keys(section, a_keys.iter().chain(&b_keys));
-        self.read_without(section, &b_keys)
+    /// Reports each top-level key that is a field of `T`, which describes a different file.
+    pub fn reject_keys_of<T: JsonSchema>(&mut self, place: &str, help: &str) {
+        for key in cached_keys::<T>() {
+            self.reject_key(&key, place, help);
+        }
+    }
+
+    /// If `key` is set, reports that it belongs in `place`. Later reads skip the key.
+    pub fn reject_key(&mut self, key: &str, place: &str, help: &str) {
+        if self.find(key).key != key {
+            return;
+        }
+
+        let mut variables = self.variables.iter();
+        let is_key_error = true;
+        let location = match variables.find(|(nested, _)| is_same_or_ancestor(key, nested)) {
+            Some((_, variable)) => Location::Variable(variable.clone()),
+            None => self.locate(key, is_key_error),
+        };
+
+        self.errors.push(ConfigError {
+            location,
+            message: format!("`{key}` belongs in {place}"),
+            help: Some(help.to_owned()),
+        });
+        self.hidden_keys.insert(key.to_owned());
     }
 
     /// Reads a section, ignoring the keys in `names`.
@@ -458,9 +474,13 @@ impl Document {
         // elsewhere in the file.
         let is_self_contained = yaml::parse(&source)
             .is_ok_and(|documents| documents.iter().map(json_lines).eq([values.clone()]));
+        let is_block_mapping = root.entries().iter().all(|(name, _)| {
+            let before = self.text.get(..name.offset).unwrap_or_default();
+            before.is_empty() || before.ends_with('\n')
+        });
 
         Part {
-            text: if is_self_contained {
+            text: if is_self_contained && is_block_mapping {
                 source
             } else {
                 values.clone()

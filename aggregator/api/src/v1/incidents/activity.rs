@@ -96,7 +96,7 @@ async fn read_stored(
 
     // A database keeps activity longer than the local history does.
     if stored.missing_messages > 0
-        && let Some(database) = api.backend.activity()
+        && let Some(database) = api.backend().activity()
     {
         match read_from(api, database, incident, &filter).await {
             Ok(archived) if archived.missing_messages < stored.missing_messages => {

@@ -86,7 +86,7 @@ pub(super) async fn find(
         });
     }
 
-    if api.backend.is_remote() {
+    if api.backend().is_remote() {
         // Filter by artifact in the remote database, so that it doesn't return field values for
         // every alert. If the combined condition is too long to parse, it is omitted, and the
         // search is slower but still correct.

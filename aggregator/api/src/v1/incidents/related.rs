@@ -174,7 +174,7 @@ async fn find_by_indicators(
     };
 
     // A database keeps activity longer, but the page must not depend on it. Errors are logged.
-    if let Some(database) = api.backend.activity()
+    if let Some(database) = api.backend().activity()
         && let Ok(shared) =
             search::run_with_backend(api, database, query.clone(), find_shared.clone()).await
     {

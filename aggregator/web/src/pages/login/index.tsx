@@ -14,7 +14,7 @@ const linkSecret = () => new URLSearchParams(location.hash.slice(1)).get("link")
 const SSO_ERRORS = new Map([
   ["denied", "The identity provider denied the login."],
   ["expired", "The login was started in another window or more than 10 minutes ago. Try again."],
-  ["no_role", "None of your groups has a Tiercel role. Ask an admin to check api.oidc.roles."],
+  ["no_role", "None of your groups has a Tiercel role. Ask an admin to check oidc.roles."],
   ["disabled", "Your account is disabled or couldn't be created. Contact an admin."],
   ["failed", "Single sign-on failed. Check the aggregator log for details."],
 ]);

@@ -22,7 +22,7 @@ pub struct CustomData {
 }
 
 impl CustomData {
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.fields.is_empty()
             && self.templated_fields.is_empty()
             && self.tags.is_empty()
@@ -30,7 +30,7 @@ impl CustomData {
     }
 
     /// Takes the next warning about a templated field that failed to render.
-    pub(crate) fn take_warning(&self) -> Option<String> {
+    pub fn take_warning(&self) -> Option<String> {
         self.templated_fields
             .iter()
             .find_map(|(_, template)| template.take_warning())
@@ -38,7 +38,7 @@ impl CustomData {
 
     /// Adds the fields and tags to `alert`, overwriting fields with the same name. Keeps both lists
     /// sorted.
-    pub(super) fn add_to(&self, alert: &mut Alert) {
+    pub fn add_to(&self, alert: &mut Alert) {
         for (name, value) in &self.fields {
             set_field(alert, name, value.clone());
         }

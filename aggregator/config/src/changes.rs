@@ -1,0 +1,158 @@
+//! Compares two versions of the shared configuration.
+
+use std::collections::BTreeSet;
+
+use tiercel_config::TimeSpan;
+
+use crate::SharedConfig;
+
+/// The sections that API tokens can't change. They control who can log in or post alerts, where
+/// login links and backups go, and how long evidence is kept, so a change would outlast the token.
+const PROTECTED_SECTIONS: [&str; 5] = ["backup", "external_url", "history", "http_input", "oidc"];
+
+/// Keys that turn off a feature when they are omitted, and that feature's description.
+const FEATURES: [(&str, &str); 8] = [
+    ("backup.directory", "scheduled backups"),
+    ("backup.include_history", "history backups"),
+    ("external_url", "links in notifications (`external_url`)"),
+    ("history.backend", "the search backend"),
+    ("http_input.redaction.patterns", "custom redaction patterns"),
+    ("http_input.token_file", "HTTP input authentication"),
+    ("oidc.issuer_url", "single sign-on"),
+    ("watchdog.receiver", "the watchdog"),
+];
+
+/// The differences between two versions, after YAML aliases are resolved.
+#[derive(Debug)]
+pub struct Changes {
+    /// The keys that were added, removed or changed.
+    pub keys: Vec<String>,
+    /// What the new version takes away.
+    pub removals: Vec<String>,
+    /// The changed sections that API tokens aren't allowed to change.
+    pub protected_sections: Vec<&'static str>,
+}
+
+impl Changes {
+    pub fn between(old: &SharedConfig, new: &SharedConfig) -> Self {
+        let keys = old.source.key_hashes.changed(&new.source.key_hashes);
+
+        let has_changed = |section: &&str| {
+            keys.iter()
+                .any(|key| key.split(['.', '[']).next() == Some(*section))
+        };
+        Self {
+            protected_sections: PROTECTED_SECTIONS.into_iter().filter(has_changed).collect(),
+            removals: removals(old, new),
+            keys,
+        }
+    }
+}
+
+fn removals(old: &SharedConfig, new: &SharedConfig) -> Vec<String> {
+    let mut removals = Vec::new();
+
+    let remaining = receiver_names(new);
+    for name in receiver_names(old) {
+        let is_unused =
+            |config: &SharedConfig| config.unused_receivers.iter().any(|unused| unused == name);
+        if !remaining.contains(name) {
+            removals.push(format!("receiver `{name}`"));
+        } else if is_unused(new) && !is_unused(old) {
+            removals.push(format!("all routes to receiver `{name}`"));
+        }
+    }
+
+    for (key, feature) in FEATURES {
+        if old.source.key_hashes.is_set(key) && !new.source.key_hashes.is_set(key) {
+            removals.push(feature.to_owned());
+        }
+    }
+
+    if new.retention.age_max < old.retention.age_max {
+        removals.push(format!(
+            "alerts older than {}",
+            TimeSpan(new.retention.age_max)
+        ));
+    }
+    if new.retention.bytes_max < old.retention.bytes_max {
+        removals.push("alerts that exceed the lower `history.retention_size`".to_owned());
+    }
+    removals
+}
+
+fn receiver_names(config: &SharedConfig) -> BTreeSet<&str> {
+    let receivers = &config.receivers;
+    let notifiers = receivers.notifiers().map(|(name, _)| name);
+    let archives = receivers.archives().map(|(name, _)| name);
+    notifiers
+        .chain(archives)
+        .chain(receivers.unavailable())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{DEFAULT_SHARED_CONFIG, Directories, read_shared};
+
+    const FULL: &str = "
+lists: {groups: [&admins leads]}
+route: {receiver: log, routes: [{receiver: chat}]}
+receivers: [{name: log, stdout: {}}, {name: chat, stdout: {}}, {name: pager, webhook: {url_file: /missing}}]
+external_url: https://tiercel.example
+history: {retention_time: 365d}
+backup: {directory: /var/backups/tiercel}
+oidc: {issuer_url: 'https://sso.example', client_id: a, roles: [{group: *admins, role: admin}]}
+http_input: {token_file: /missing-token}
+";
+
+    fn changes(old: &str, new: &str) -> Changes {
+        let [old, new] = [old, new].map(|text| read_shared("shared.yaml", text, &Directories::default()).0.unwrap());
+        Changes::between(&old, &new)
+    }
+
+    #[test]
+    fn lists_what_a_version_takes_away() {
+        assert_eq!(
+            changes(FULL, DEFAULT_SHARED_CONFIG).removals,
+            [
+                "receiver `chat`",
+                "receiver `pager`",
+                "scheduled backups",
+                "links in notifications (`external_url`)",
+                "HTTP input authentication",
+                "single sign-on",
+                "alerts older than 30days",
+            ]
+        );
+        assert!(changes(DEFAULT_SHARED_CONFIG, FULL).removals.is_empty());
+
+        let removals = |from, to| changes(FULL, &FULL.replace(from, to)).removals;
+        assert_eq!(
+            removals("{receiver: chat}", ""),
+            ["all routes to receiver `chat`"]
+        );
+        assert_eq!(
+            removals("/missing-token", "null"),
+            ["HTTP input authentication"]
+        );
+    }
+
+    #[test]
+    fn detects_direct_and_indirect_changes_to_protected_sections() {
+        assert_eq!(
+            changes(FULL, DEFAULT_SHARED_CONFIG).protected_sections,
+            PROTECTED_SECTIONS
+        );
+        assert_eq!(
+            changes(DEFAULT_SHARED_CONFIG, FULL).protected_sections,
+            PROTECTED_SECTIONS
+        );
+
+        let protected = |from, to| changes(FULL, &FULL.replace(from, to)).protected_sections;
+        assert_eq!(protected("&admins leads", "&admins everyone"), ["oidc"]);
+        assert!(protected("*admins", "leads").is_empty());
+        assert!(protected("chat", "backup").is_empty());
+    }
+}
