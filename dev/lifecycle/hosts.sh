@@ -43,6 +43,7 @@ create_host() { # create_host NUMBER
     mount -t overlay -o lowerdir=/etc,upperdir=$tmp_dir/$1/upper,workdir=$tmp_dir/$1/work overlay /etc
     mount -t tmpfs -o mode=755 tmpfs /var/lib
     mount -t tmpfs -o mode=755 tmpfs /var/log
+    mount --mkdir -t tmpfs -o mode=755 tmpfs /var/backups
     rm -rf /etc/tiercel
     id tiercel >/dev/null 2>&1 || useradd --system --no-log-init tiercel
     touch $tmp_dir/$1/ready
@@ -154,6 +155,11 @@ leader() { # leader MEMBER_TO_ASK
 
 doctor_reports() { prints "$1" on "${2:-1}" tiercelctl cluster doctor; }   # doctor_reports TEXT [NUMBER]
 has_received() { grep -F "\"receiver\": \"$1\"" received | grep -F "$2"; } # has_received URL_PATH TEXT
+
+# Appends top-level sections to the shared configuration.
+add_config() { # add_config NUMBER YAML
+  { on "$1" tiercelctl config show && echo "$2"; } | on "$1" tiercelctl config apply -
+}
 
 add_webhook() { # add_webhook NUMBER URL NAME [ARGUMENT...]
   echo "$2" | on "$1" tiercelctl receiver add "$3" webhook --secret url "${@:4}"

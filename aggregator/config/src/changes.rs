@@ -108,7 +108,11 @@ http_input: {token_file: /missing-token}
 ";
 
     fn changes(old: &str, new: &str) -> Changes {
-        let [old, new] = [old, new].map(|text| read_shared("shared.yaml", text, &Directories::default()).0.unwrap());
+        let [old, new] = [old, new].map(|text| {
+            read_shared("shared.yaml", text, &Directories::default())
+                .0
+                .unwrap()
+        });
         Changes::between(&old, &new)
     }
 

@@ -1,7 +1,7 @@
 //! The shared configuration's `http_input` section.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use ring::digest::{Digest, SHA256, digest};
@@ -82,7 +82,12 @@ pub(crate) fn validate(raw: RawHttpInput, document: &mut Document) -> HttpInputS
     }
 }
 
-fn read_token(path: &Path, document: &mut Document) -> InputAuth {
+fn read_token(file: &Located<PathBuf>, document: &mut Document) -> InputAuth {
+    if document.is_forbidden(file) {
+        return InputAuth::Closed;
+    }
+
+    let path = &file.value;
     let message = match read_secret(path) {
         Ok(token) if token.len() >= TOKEN_BYTES_MIN => return InputAuth::with_token(&token),
         Ok(_) => format!(
@@ -93,7 +98,7 @@ fn read_token(path: &Path, document: &mut Document) -> InputAuth {
         Err(error) => error.to_string(),
     };
 
-    document.error_in(&document.root(), "http_input.token_file", message);
+    document.error(file, message);
     InputAuth::Closed
 }
 

@@ -21,8 +21,8 @@
 
 mod changes;
 mod custom_data;
-mod http_input;
 mod directories;
+mod http_input;
 mod last_valid;
 mod raw;
 mod secrets;
@@ -54,9 +54,9 @@ use tracing::warn;
 
 use self::raw::{RawBaseVersion, RawConfig, RawHistory, RawSharedConfig};
 
-pub use directories::{Directories, WatchedFiles};
 pub use changes::Changes;
 pub use custom_data::CustomData;
+pub use directories::{Directories, WatchedFiles};
 pub use http_input::{HttpInputSettings, InputAuth};
 pub use secrets::SecretFiles;
 pub use shared::{ConfigStatus, CurrentConfig, SharedConfig, Watchdog};
@@ -309,7 +309,11 @@ impl SharedConfig {
     pub fn load(path: &Path, directories: &Directories) -> anyhow::Result<Self> {
         let text = std::fs::read_to_string(path)
             .with_context(|| format!("failed to read shared configuration {}", path.display()))?;
-        Ok(Self::parse(&path.display().to_string(), &text, directories)?)
+        Ok(Self::parse(
+            &path.display().to_string(),
+            &text,
+            directories,
+        )?)
     }
 
     /// Like [`read_shared`], but fails on any error.
@@ -320,13 +324,18 @@ impl SharedConfig {
 
     /// Returns the parsed [`DEFAULT_SHARED_CONFIG`].
     pub fn built_in() -> Self {
-        Self::parse("default", DEFAULT_SHARED_CONFIG, &Directories::default()).expect("the default refers to no files")
+        Self::parse("default", DEFAULT_SHARED_CONFIG, &Directories::default())
+            .expect("the default refers to no files")
     }
 }
 
 /// Parses a shared configuration. An error such as a secret file that is missing on this member
 /// leaves the rest of the configuration usable.
-pub fn read_shared(file: &str, text: &str, directories: &Directories) -> (Option<SharedConfig>, ConfigErrors) {
+pub fn read_shared(
+    file: &str,
+    text: &str,
+    directories: &Directories,
+) -> (Option<SharedConfig>, ConfigErrors) {
     let mut document = Document::parse(file, text, "", []);
 
     let place = "aggregator.yaml";

@@ -143,7 +143,7 @@ pub(super) struct RawHttpInput {
     /// File containing a token of at least 16 characters. Senders must present it as a bearer token
     /// or as the password in Falco's `http_output.url` (`http://falco:TOKEN@host:2801`). Default:
     /// no token.
-    pub(super) token_file: Option<PathBuf>,
+    pub(super) token_file: Option<Located<PathBuf>>,
     #[serde(default)]
     pub(super) redaction: tiercel_config::Redaction,
 }
@@ -460,7 +460,7 @@ pub(super) struct RawBackup {
     pub(super) interval: Option<Located<TimeSpan>>,
     /// Directory to write backups to. Use a different disk from `data_dir`, ideally one that all
     /// members share.
-    pub(super) directory: PathBuf,
+    pub(super) directory: Located<PathBuf>,
     /// Number of backups to keep, such as 14, or their maximum age, such as 30d. Default: 14.
     #[schemars(extend("type" = ["string", "integer"]))]
     pub(super) keep: Option<Located<String>>,
@@ -509,11 +509,11 @@ pub(super) struct RawOidc {
     /// exactly.
     pub(super) issuer_url: Located<String>,
     /// PEM-encoded CA certificates to use instead of the system trust store.
-    pub(super) ca_file: Option<PathBuf>,
+    pub(super) ca_file: Option<Located<PathBuf>>,
     /// Client ID assigned by the provider.
     pub(super) client_id: String,
     /// File containing the client secret. Default: no secret (public client).
-    pub(super) client_secret_file: Option<PathBuf>,
+    pub(super) client_secret_file: Option<Located<PathBuf>>,
     /// Scopes to request. Default: openid, profile, email.
     pub(super) scopes: Option<Vec<String>>,
     /// Claim that contains the user's display name. Default: `preferred_username`, falling back to

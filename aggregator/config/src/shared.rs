@@ -13,7 +13,7 @@ use tiercel_state::{ConfigSource, NewConfig, Policy, Route, Router};
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::{BackupSchedule, HttpInputSettings, OidcSettings, Directories, WatchedFiles};
+use crate::{BackupSchedule, Directories, HttpInputSettings, OidcSettings, WatchedFiles};
 
 /// The shared configuration, validated and with defaults applied.
 #[derive(Debug)]

@@ -70,7 +70,11 @@ impl Config {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(check),
             result => result.with_context(|| format!("failed to read {}", path.display()))?,
         };
-        check.add(SharedConfig::parse("tiercelctl config show", &text, &self.directories)?)?;
+        check.add(SharedConfig::parse(
+            "tiercelctl config show",
+            &text,
+            &self.directories,
+        )?)?;
         Ok(check)
     }
 }

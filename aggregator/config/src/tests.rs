@@ -262,18 +262,21 @@ fn http_input_is_closed_while_its_token_is_unusable() {
 }
 
 #[test]
-fn receivers_cannot_send_login_secrets() {
-    let directory = tempfile::tempdir().unwrap();
-    std::fs::write(directory.path().join("token"), "0123456789abcdef").unwrap();
-    let directory = directory.path().display();
-
-    let webhook = format!("webhook: {{url: 'https://a', bearer_token_file: {directory}/./token}}");
-    let text = format!("{SHARED}http_input: {{token_file: {directory}/token}}");
-    let errors = parse_shared(&text.replace("stdout: {}", &webhook)).unwrap_err();
-    assert!(
-        errors.to_string().contains("receivers cannot use"),
-        "{errors}"
+fn forbidden_paths_disable_their_features() {
+    let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&token, "0123456789abcdef").unwrap();
+    let text = format!(
+        "{SHARED}http_input: {{token_file: {}}}
+backup: {{directory: /etc}}
+oidc: {{issuer_url: 'https://a', client_id: a, client_secret_file: /etc/passwd, roles: []}}",
+        token.path().display()
     );
+
+    let config = read_shared("shared.yaml", &text, &Directories::default())
+        .0
+        .unwrap();
+    assert!(matches!(config.http_input.auth, InputAuth::Closed));
+    assert_eq!((config.backups, config.oidc), (None, None));
 }
 
 #[test]
@@ -758,14 +761,20 @@ fn shared_config_reports_errors_and_keeps_usable_receivers() {
     // A misspelled section is an error.
     let (_, errors) = read_shared(
         "posted",
-        "route: {receiver: a}\nrout: {}\nreceivers: [{name: a, stdout: {}}]", &any_directory());
+        "route: {receiver: a}\nrout: {}\nreceivers: [{name: a, stdout: {}}]",
+        &any_directory(),
+    );
     assert!(
         errors.to_string().contains("did you mean `route`?"),
         "{errors}"
     );
 
     // An oversized configuration is an error.
-    let (_, errors) = read_shared("posted", &format!("{text}# {}\n", "x".repeat(300_000)), &any_directory());
+    let (_, errors) = read_shared(
+        "posted",
+        &format!("{text}# {}\n", "x".repeat(300_000)),
+        &any_directory(),
+    );
     assert!(
         errors.to_string().contains("expected at most 131072"),
         "{errors}"

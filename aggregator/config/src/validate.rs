@@ -165,7 +165,6 @@ pub(super) fn validate_shared(
         document.error(&document.root(), message);
     }
 
-    check_login_secrets(&raw, document);
     if let (Some(oidc), None) = (&raw.oidc, &raw.external_url) {
         let message = "`oidc` requires `external_url`, which the provider redirects to";
         document.error(&oidc.issuer_url, message);
@@ -218,8 +217,11 @@ pub(super) fn validate_shared(
         files,
         clickhouse: clickhouse(&raw.history, document),
         retention: retention(raw.history, document),
-        backups: raw.backup.map(|backup| backup_schedule(backup, document)),
-        oidc: raw.oidc.map(|oidc| self::oidc(oidc, document)),
+        backups: raw
+            .backup
+            .filter(|backup| !document.is_forbidden(&backup.directory))
+            .map(|backup| backup_schedule(backup, document)),
+        oidc: raw.oidc.and_then(|oidc| self::oidc(oidc, document)),
         http_input: http_input::validate(raw.http_input, document),
         source,
         database: None,
@@ -245,27 +247,6 @@ pub(super) fn validate_shared(
 
     config.warnings = document.warnings();
     config
-}
-
-/// Rejects receivers that use the single sign-on or HTTP input secret. API tokens can add
-/// receivers, so they could otherwise send these longer-lived credentials to their own server.
-fn check_login_secrets(raw: &RawSharedConfig, document: &mut Document) {
-    let client_secret_file = raw.oidc.iter().flat_map(|oidc| &oidc.client_secret_file);
-    let files = client_secret_file.chain(&raw.http_input.token_file);
-
-    for secret in files.filter_map(|path| path.canonicalize().ok()) {
-        for receiver in &raw.receivers {
-            for text in document.scalars(receiver) {
-                if Path::new(&text.value)
-                    .canonicalize()
-                    .is_ok_and(|path| path == secret)
-                {
-                    let message = "receivers cannot use the `oidc` or `http_input` secret file";
-                    document.error(&text, message);
-                }
-            }
-        }
-    }
 }
 
 /// Archives bypass routing, so only notification receivers can be unused.
@@ -799,7 +780,7 @@ fn backup_schedule(raw: RawBackup, document: &mut Document) -> BackupSchedule {
         document.in_range(raw.interval, BACKUP_INTERVAL_MIN.., BACKUP_INTERVAL_DEFAULT);
     BackupSchedule {
         interval,
-        directory: raw.directory,
+        directory: raw.directory.value,
         keep,
         include_history: raw.include_history,
     }
@@ -871,20 +852,21 @@ fn client_role(raw: RawClientRole) -> ClientRole {
     }
 }
 
-/// Validates the single sign-on settings and applies their defaults.
-fn oidc(raw: RawOidc, document: &mut Document) -> OidcSettings {
+/// Validates the single sign-on settings and applies their defaults. Returns `None` if they name a
+/// forbidden file.
+fn oidc(raw: RawOidc, document: &mut Document) -> Option<OidcSettings> {
     // TLS is the only guarantee that the ID token signing keys come from the provider.
     let issuer_url = raw.issuer_url.value.parse();
     if !issuer_url.is_ok_and(|url| is_confidential(&url)) {
         document.error(&raw.issuer_url, "expected an https URL");
     }
 
-    for (key, file) in [
-        ("oidc.ca_file", &raw.ca_file),
-        ("oidc.client_secret_file", &raw.client_secret_file),
-    ] {
-        if let Some(Err(error)) = file.as_deref().map(read_secret) {
-            document.error_in(&document.root(), key, error.to_string());
+    for file in raw.ca_file.iter().chain(&raw.client_secret_file) {
+        if document.is_forbidden(file) {
+            return None;
+        }
+        if let Err(error) = read_secret(&file.value) {
+            document.error(file, error.to_string());
         }
     }
 
@@ -893,19 +875,19 @@ fn oidc(raw: RawOidc, document: &mut Document) -> OidcSettings {
         .into_iter()
         .map(|role| oidc_role(role, document))
         .collect();
-    OidcSettings {
+    Some(OidcSettings {
         name: raw.name.unwrap_or_else(|| "single sign-on".to_owned()),
         issuer_url: raw.issuer_url.value,
-        ca_file: raw.ca_file,
+        ca_file: raw.ca_file.map(|file| file.value),
         client_id: raw.client_id,
-        client_secret_file: raw.client_secret_file,
+        client_secret_file: raw.client_secret_file.map(|file| file.value),
         scopes: raw
             .scopes
             .unwrap_or_else(|| ["openid", "profile", "email"].map(str::to_owned).into()),
         user_claim: raw.user_claim,
         groups_claim: raw.groups_claim.unwrap_or_else(|| "groups".to_owned()),
         roles,
-    }
+    })
 }
 
 fn oidc_role(raw: RawOidcRole, document: &mut Document) -> OidcRole {

@@ -127,7 +127,9 @@ impl FileWatcher {
         };
 
         let directories = self.current.directories();
-let parse = move |path: &Path, text: &str| SharedConfig::parse(&path.display().to_string(), text, &directories);
+        let parse = move |path: &Path, text: &str| {
+            SharedConfig::parse(&path.display().to_string(), text, &directories)
+        };
         match file.read_if_changed(trigger, parse).await {
             None => {}
             Some(Err(errors)) => set_errors(&mut self.current.status().shared_file_errors, errors),

@@ -70,7 +70,7 @@ pub(super) async fn start(
     let initial = initial_shared_config(config, identity);
     let must_wait_for_version = initial.is_none();
     let initial = Arc::new(initial.unwrap_or_else(SharedConfig::built_in));
-let shared = CurrentConfig::new(initial, config.directories.clone());
+    let shared = CurrentConfig::new(initial, config.directories.clone());
     let core = Core::start(config, shared, settings, &credentials, runtimes).await?;
     errors
         .iter()

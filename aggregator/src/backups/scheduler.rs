@@ -50,7 +50,6 @@ pub fn start(
 ) {
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         loop {
-            let active_version = config.status().version;
             let schedule = config.get().backups.clone();
             match schedule {
                 Some(schedule) => {
@@ -59,7 +58,7 @@ pub fn start(
                     scheduler.run_until_changed(&config).await;
                 }
                 None => {
-                    report_disabled(&cluster, active_version);
+                    report_disabled(&cluster, &config);
                     tokio::time::sleep(DISABLED_POLL_INTERVAL).await;
                 }
             }
@@ -69,9 +68,16 @@ pub fn start(
 
 /// Reports when backups were turned off, if the cluster had any. Only the leader warns, so that the
 /// cluster raises a single alert.
-fn report_disabled(cluster: &Cluster, active_version: u64) {
+fn report_disabled(cluster: &Cluster, config: &CurrentConfig) {
     cluster.set_backup_record(None);
     let components = cluster.components();
+
+    let active_version = config.status().version;
+    if config.get().source.key_hashes.is_set("backup.directory") {
+        let reason = "this member cannot use `backup.directory`; see its `config` component";
+        components.record_progress(COMPONENT, PROGRESS_TIMEOUT);
+        return components.set(COMPONENT, State::Failed, reason);
+    }
 
     // `backup.directory` is required, so the last version that changed it removed the section.
     let last_change = cluster.read(|state| {

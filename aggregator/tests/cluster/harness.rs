@@ -179,7 +179,10 @@ impl Harness {
         let config = Config::load(&file).unwrap();
         self.start_member(
             id,
-            CurrentConfig::new(Arc::new(SharedConfig::built_in()), config.directories.clone()),
+            CurrentConfig::new(
+                Arc::new(SharedConfig::built_in()),
+                config.directories.clone(),
+            ),
         )
         .await;
         let member = self.member(id);

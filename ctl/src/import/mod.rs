@@ -139,10 +139,16 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
     if daemon == Some("aggregator") {
         converted["notes"] = notes(&config, &converter);
     }
+    // The base's routes refer to the receivers that are being replaced.
+    if daemon.is_none() && converted.get("route").is_some() {
+        remove(&mut config, "route");
+    }
     merge(&mut config, converted);
 
     match (output_dir, daemon) {
-        (Some(directory), Some("agent")) => secrets::write_private(&directory.join("agent.yaml"), &yaml(&config)?)?,
+        (Some(directory), Some("agent")) => {
+            secrets::write_private(&directory.join("agent.yaml"), &yaml(&config)?)?
+        }
         (Some(directory), _) => write_aggregator_files(config, directory).map(drop)?,
         (None, _) => print(config, arguments, output)?,
     }

@@ -91,8 +91,7 @@ aggregator:
   # scaling down.
   replicas: 3
   # Settings for aggregator.yaml and the shared configuration, such as `route` and `receivers`. The chart puts each key in the
-  # right file. By default, the leader prints notifications to stdout unless
-  # `falcoName` is set.
+  # right file. By default, the leader prints notifications to stdout unless `falcoName` is set.
   config: {}
   # Secret to mount at /etc/tiercel/secrets, for use with settings such as `url_file`. Defaults to NAME-receivers, which you can
   # create at any time.

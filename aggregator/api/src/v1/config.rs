@@ -80,7 +80,10 @@ pub(crate) async fn apply(
         });
     }
 
-    let new = parse(&api, move |directories| parse_submitted(&body.file, &body.text, directories)).await?;
+    let new = parse(&api, move |directories| {
+        parse_submitted(&body.file, &body.text, directories)
+    })
+    .await?;
     let edit = Edit {
         base_version: new.base_version.or(body.base_version),
         is_dry_run: body.dry_run,
@@ -110,7 +113,10 @@ pub(crate) async fn set_owner(
             })?;
 
             let path = file.display().to_string().into();
-            let new = parse(&api, move |directories| SharedConfig::load(&file, directories)).await?;
+            let new = parse(&api, move |directories| {
+                SharedConfig::load(&file, directories)
+            })
+            .await?;
             (ConfigOwner::File { path }, new)
         }
     };
@@ -236,7 +242,11 @@ async fn current_version(api: &Api) -> Result<ConfigVersion, ApiError> {
 
 /// Parses a document twice, because members activate its normalized text. The permission checks
 /// must see exactly those values.
-fn parse_submitted(file: &str, text: &str, directories: &Directories) -> anyhow::Result<SharedConfig> {
+fn parse_submitted(
+    file: &str,
+    text: &str,
+    directories: &Directories,
+) -> anyhow::Result<SharedConfig> {
     let submitted = SharedConfig::parse(file, text, directories)?;
     Ok(SharedConfig {
         base_version: submitted.base_version,
@@ -261,7 +271,9 @@ async fn parse(
     parser: impl FnOnce(&Directories) -> anyhow::Result<SharedConfig> + Send + 'static,
 ) -> Result<SharedConfig, ApiError> {
     let directories = api.config.directories();
-let result = spawn_blocking(move || parser(&directories)).await.map_err(|_| SHUTTING_DOWN)?;
+    let result = spawn_blocking(move || parser(&directories))
+        .await
+        .map_err(|_| SHUTTING_DOWN)?;
     result.map_err(|error| ApiError::InvalidParameter {
         message: format!("{error:#}"),
         hint: "the cluster configuration was not changed".to_owned(),

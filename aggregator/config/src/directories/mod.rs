@@ -141,8 +141,7 @@ impl Directories {
     pub(crate) fn new(additional: RawDirectories, data_dir: &Path, document: &Document) -> Self {
         let mut private_files = vec![document.file().into()];
         let mut ca_files = Vec::new();
-        for reference in Reference::all(document)
-        {
+        for reference in Reference::all(document) {
             if reference.purpose == Purpose::CaBundle {
                 ca_files.push(reference.path().to_owned());
             } else {

@@ -28,6 +28,9 @@ const ADMIN_DIR: &str = "/etc/tiercel/admin";
 /// Holds secrets that operators manage themselves. Read-only for the service.
 const SECRETS_DIR: &str = "/etc/tiercel/secrets";
 
+/// Created on every member, because any of them can become the leader and write scheduled backups.
+const BACKUPS_DIR: &str = "/var/backups/tiercel";
+
 pub(super) const PUBLIC_MODE: u32 = 0o644;
 pub(super) const PRIVATE_MODE: u32 = 0o600;
 
@@ -67,6 +70,14 @@ impl NewHost {
         ] {
             claim_directory(Path::new(directory), group, mode)
                 .with_context(|| format!("failed to create {directory}"))?;
+        }
+
+        if !Path::new(BACKUPS_DIR).exists() {
+            claim_directory(Path::new(BACKUPS_DIR), 0, 0o700)
+                .and_then(|()| {
+                    std::os::unix::fs::lchown(BACKUPS_DIR, Some(user.uid.as_raw()), None)
+                })
+                .with_context(|| format!("failed to create {BACKUPS_DIR}"))?;
         }
 
         // A directory's previous owner could have planted something since the first check.
