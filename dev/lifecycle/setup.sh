@@ -95,7 +95,7 @@ expect_failure 'secrets/[0-9a-f]*: Permission denied' on 3 tiercel-aggregator ch
 on 3 sh -ec 'echo http://10.0.0.254/ >/etc/tiercel/secrets/url; chmod 600 /etc/tiercel/secrets/url
   echo "route: {receiver: a}
 receivers: [{name: a, webhook: {url_file: /etc/tiercel/secrets/url}}]" >/etc/tiercel/shared.yaml
-  sed -i "/^cluster:/a\  config_file: /etc/tiercel/shared.yaml" /etc/tiercel/aggregator.yaml'
+  echo "cluster: {config_file: /etc/tiercel/shared.yaml}" >>/etc/tiercel/aggregator.yaml'
 expect_failure 'secrets/url: Permission denied' on 3 tiercel-aggregator check
 
 step 'the initial member does not bootstrap a second cluster after losing its disk'

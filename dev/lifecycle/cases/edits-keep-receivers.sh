@@ -40,7 +40,7 @@ on 2 sed -i '/siem/d' /etc/tiercel/aggregator.yaml
 step 'a file becomes the owner only on request'
 for number in 1 2 3; do
   install_copy $number siem.yaml
-  on $number sed -i '/^cluster:/a\  config_file: /etc/tiercel/shared.yaml' /etc/tiercel/aggregator.yaml
+  on $number sh -c 'echo "cluster: {config_file: /etc/tiercel/shared.yaml}" >>/etc/tiercel/aggregator.yaml'
   prints 'config owner file' on $number tiercel-aggregator check
   stop $number
   start $number

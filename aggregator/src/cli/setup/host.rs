@@ -74,9 +74,7 @@ impl NewHost {
 
         if !Path::new(BACKUPS_DIR).exists() {
             claim_directory(Path::new(BACKUPS_DIR), 0, 0o700)
-                .and_then(|()| {
-                    std::os::unix::fs::lchown(BACKUPS_DIR, Some(user.uid.as_raw()), None)
-                })
+                .and_then(|()| lchown(BACKUPS_DIR, Some(user.uid.as_raw()), None))
                 .with_context(|| format!("failed to create {BACKUPS_DIR}"))?;
         }
 
