@@ -11,7 +11,7 @@
 //! Files aren't indexed or held open. If they're deleted, the journal detects the loss and keeps
 //! running.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
