@@ -253,7 +253,7 @@ spec:
   {{- if not .readOnly }}{{ $writable = append $writable .mountPath }}{{ end }}
 {{- end }}
 {{- range $key, $paths := dict "secrets" $readable "outputs" $writable "backups" $writable }}
-{{ $key }}: {{ dig "directories" $key list ($.Values.aggregator.config | default dict) | concat $paths | toJson }}
+{{ $key }}: {{ dig "directories" $key list ($.Values.aggregator.config | default dict) | concat $paths | default list | toJson }}
 {{- end }}
 {{- end }}
 
