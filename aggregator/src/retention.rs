@@ -1,14 +1,15 @@
-//! Tells the history what time it is and which incidents need their evidence, and reports when
-//! `history.retention_size` is too small.
+//! Gives the history its limits, the time and the incidents that need their evidence, and reports
+//! when `history.retention_size` is too small.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use tiercel_aggregator_config::CurrentConfig;
 use tiercel_health::State;
 use tiercel_history::{History, Hold, Holds, SizePressure};
 use tiercel_raft::Cluster;
 use tiercel_state::{UnixMillis, rfc3339};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) const COMPONENT: &str = "retention";
@@ -16,9 +17,6 @@ pub(crate) const COMPONENT: &str = "retention";
 /// Each update visits every incident while the state is locked.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a starting member waits for the latest triage decisions. After that, it uses the state
-/// that it has, so that a member that keeps lagging doesn't fill its disk.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(5);
 const CATCH_UP_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The component is degraded when the history covers less than the first fraction of
@@ -30,28 +28,36 @@ const RECOVERED_COVERAGE: f64 = 0.95;
 const EVIDENCE_WARNING_DURATION: Duration = Duration::from_hours(24);
 
 /// Updates the history until `stop` is canceled. Must be called inside a tokio runtime.
-///
-/// While `uses_database` returns `true`, the local history is only a buffer and may be short.
 pub fn start(
     cluster: Cluster,
     history: Arc<History>,
-    uses_database: impl Fn() -> bool + Send + 'static,
+    config: CurrentConfig,
     stop: CancellationToken,
 ) {
     cluster.components().add(COMPONENT);
 
+    // Until the holds are set, the limits only determine file sizes and which gaps are reported.
+    history.set_retention(config.get().retention);
+
     tokio::spawn(stop.run_until_cancelled_owned(async move {
-        if timeout(CATCH_UP_TIMEOUT, catch_up(&cluster)).await.is_err() {
-            tracing::warn!("failed to catch up with the leader; retention uses the local state");
+        while !is_up_to_date(&cluster, &config).await {
+            sleep(CATCH_UP_RETRY_DELAY).await;
         }
 
+        let mut limits = config.get().retention;
         let mut is_degraded = false;
         loop {
+            if config.get().retention != limits && is_up_to_date(&cluster, &config).await {
+                limits = config.get().retention;
+            }
+            history.set_retention(limits);
+
             let now = cluster.expiry_time();
             update(&cluster, &history, now);
 
+            // With a database, the local history is only a buffer and may be short.
             let problem = describe_problem(&history.size_pressure(), now, is_degraded)
-                .filter(|_| !uses_database());
+                .filter(|_| config.get().database.is_none());
             is_degraded = problem.is_some();
             match problem {
                 Some(reason) => cluster
@@ -64,18 +70,18 @@ pub fn start(
     }));
 }
 
-async fn catch_up(cluster: &Cluster) {
-    while cluster.catch_up().await.is_err() {
-        sleep(CATCH_UP_RETRY_DELAY).await;
+/// Returns whether this member has the latest state and has activated its configuration. A member
+/// that is behind replays old limits and decisions, and must not delete alerts because of them.
+async fn is_up_to_date(cluster: &Cluster, config: &CurrentConfig) -> bool {
+    if cluster.catch_up().await.is_err() {
+        return false;
     }
+
+    let latest = cluster.read(|state| state.config().current().map(|version| version.number));
+    latest == Some(config.status().version)
 }
 
 fn update(cluster: &Cluster, history: &History, now: UnixMillis) {
-    // This member hasn't received any state yet.
-    if now == UnixMillis::default() {
-        return;
-    }
-
     let (holds, as_of) = cluster.read(|state| {
         let holds = state
             .incidents()

@@ -2,12 +2,12 @@
 //! reports configuration problems.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use tiercel_health::State;
-use tiercel_history::{ClickHouse, History};
+use tiercel_history::ClickHouse;
 use tiercel_raft::Cluster;
 use tiercel_state::ConfigOwner;
 use tokio::runtime::Handle;
@@ -39,7 +39,6 @@ pub const IGNORED_FILE_WARNING: &str = "`cluster.config_file` is ignored because
 pub fn start(
     cluster: &Cluster,
     current: &CurrentConfig,
-    history: &Arc<History>,
     config: &Config,
     file: &Path,
     stop: &CancellationToken,
@@ -51,12 +50,9 @@ pub fn start(
     let follower = VersionFollower {
         cluster: cluster.clone(),
         current: current.clone(),
-        history: Arc::downgrade(history),
         data_dir: config.data_dir.clone(),
     };
 
-    let is_enforced = false;
-    history.set_retention(current.get().retention, is_enforced);
     report_health(cluster, current);
 
     tokio::spawn(
@@ -88,7 +84,6 @@ pub async fn wait_for_version(current: &CurrentConfig) {
 struct VersionFollower {
     cluster: Cluster,
     current: CurrentConfig,
-    history: Weak<History>,
     data_dir: PathBuf,
 }
 
@@ -99,11 +94,11 @@ impl VersionFollower {
 
         loop {
             // A member that is behind replays old versions from the Raft log. A new member must not
-            // start with one of them, and no member may delete alerts because of one.
+            // start with one of them.
             let is_caught_up = self.cluster.catch_up().await.is_ok();
             let has_version = self.current.status().version > 0;
             if is_caught_up || has_version {
-                self.activate(is_reload, is_caught_up).await;
+                self.activate(is_reload).await;
             }
 
             let must_retry = !is_caught_up || !self.current.status().version_errors.is_empty();
@@ -121,12 +116,11 @@ impl VersionFollower {
         }
     }
 
-    async fn activate(&self, is_reload: bool, is_caught_up: bool) {
+    async fn activate(&self, is_reload: bool) {
         let Self {
             cluster,
             current,
             data_dir,
-            ..
         } = self;
         let Some(version) = cluster.read(|state| state.config().current().cloned()) else {
             return;
@@ -137,11 +131,6 @@ impl VersionFollower {
         report_health(cluster, current);
 
         let config = current.get();
-        let is_latest = is_caught_up && current.status().version >= version.number;
-        if is_latest && let Some(history) = self.history.upgrade() {
-            let is_enforced = true;
-            history.set_retention(config.retention, is_enforced);
-        }
         shared_cache::save(&config.source.text, &version.owner, data_dir).await;
     }
 }

@@ -112,27 +112,8 @@ impl History {
     /// format.
     pub fn open(data_dir: &Path, retention: Retention) -> Result<Self, HistoryError> {
         let (history, writer) = Self::open_idle(data_dir, retention)?;
-        history.start_writers(writer)
-    }
-
-    /// Like [`Self::open`], but deletes nothing until [`Self::set_retention`] allows it.
-    pub fn open_without_retention(data_dir: &Path) -> Result<Self, HistoryError> {
-        let (history, writer) = Self::open_idle(data_dir, Retention::default())?;
-        let is_enforced = false;
-        history.set_retention(Retention::default(), is_enforced);
-        history.start_writers(writer)
-    }
-
-    /// Changes the retention limits. Unless `is_enforced` is set, nothing is deleted, and the limits
-    /// only determine file sizes and which gaps are reported.
-    pub fn set_retention(&self, retention: Retention, is_enforced: bool) {
-        self.store.set_retention(retention, is_enforced);
-        self.activity.set_retention(retention, is_enforced);
-    }
-
-    fn start_writers(self, writer: Writer) -> Result<Self, HistoryError> {
         let activity_writer = Writer {
-            store: Arc::clone(&self.activity),
+            store: Arc::clone(&history.activity),
             eviction_logged_at: None,
         };
 
@@ -142,11 +123,12 @@ impl History {
         ] {
             let thread = std::thread::Builder::new().name(name.to_owned());
             let thread = thread.spawn(move || writer.run());
-            self.writers
+            history
+                .writers
                 .lock()
                 .push(thread.map_err(|source| HistoryError::StartWriter { source })?);
         }
-        Ok(self)
+        Ok(history)
     }
 
     /// Like [`Self::open`], but doesn't start the writer threads, so tests can call
@@ -214,6 +196,12 @@ impl History {
     pub fn set_time(&self, now: UnixMillis) {
         *self.store.time.lock() = now;
         *self.activity.time.lock() = now;
+    }
+
+    /// Changes the retention limits.
+    pub fn set_retention(&self, retention: Retention) {
+        self.store.set_retention(retention);
+        self.activity.set_retention(retention);
     }
 
     /// Sets the incidents whose evidence is kept. Nothing is expired or evicted before the first

@@ -68,18 +68,11 @@ impl Segment {
     }
 }
 
-/// See [`History::set_retention`](crate::History::set_retention).
-#[derive(Debug)]
-pub(crate) struct Limits {
-    pub(crate) retention: Retention,
-    pub(crate) is_enforced: bool,
-}
-
 /// A directory of non-overlapping segments.
 #[derive(Debug)]
 pub(crate) struct Segments {
     pub(crate) directory: PathBuf,
-    pub(crate) limits: Mutex<Limits>,
+    pub(crate) retention: Mutex<Retention>,
     /// Oldest first.
     list: Mutex<Vec<Arc<Segment>>>,
     /// Held while replacing files.
@@ -116,10 +109,7 @@ impl Segments {
         let (list, overlapping) = split_overlapping(scan_directory(directory)?);
         let segments = Self {
             directory: directory.to_owned(),
-            limits: Mutex::new(Limits {
-                retention,
-                is_enforced: true,
-            }),
+            retention: Mutex::new(retention),
             list: Mutex::new(list),
             write_lock: Mutex::new(()),
             progress_at: Arc::new(Mutex::new(Instant::now())),
@@ -140,7 +130,7 @@ impl Segments {
     }
 
     pub(crate) fn retention(&self) -> Retention {
-        self.limits.lock().retention
+        *self.retention.lock()
     }
 
     pub(crate) fn list(&self) -> Vec<Arc<Segment>> {

@@ -17,7 +17,7 @@ use crate::cache::AlertCache;
 use crate::holds::Holds;
 use crate::queue::Queue;
 use crate::record::{Cursor, Row, Span};
-use crate::segment::{Limits, Segments};
+use crate::segment::Segments;
 use crate::series::{self, SeriesTable};
 use crate::trim::TrimStats;
 use crate::{HistoryError, Retention};
@@ -186,13 +186,10 @@ impl Store {
         Ok(store)
     }
 
-    pub(crate) fn set_retention(&self, configured: Retention, is_enforced: bool) {
+    pub(crate) fn set_retention(&self, configured: Retention) {
         let retention = self.kind.retention(configured);
         self.recent.lock().bytes_max = retention.block_bytes();
-        *self.segments.limits.lock() = Limits {
-            retention,
-            is_enforced,
-        };
+        *self.segments.retention.lock() = retention;
     }
 
     pub(crate) fn time(&self) -> UnixMillis {

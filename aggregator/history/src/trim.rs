@@ -56,9 +56,6 @@ impl Segments {
         loop {
             let _guard = self.write_lock.lock();
             self.remove_corrupt_blocks()?;
-            if !self.limits.lock().is_enforced {
-                return Ok(stats);
-            }
             let segments = self.list();
 
             // Expire first, then evict until the history fits, and finally merge.

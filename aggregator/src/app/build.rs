@@ -80,14 +80,7 @@ pub(super) async fn start(
         core.serve_peers(listeners.raft, &credentials)
     })?;
     in_runtime(&runtimes.ingest, || {
-        sync::start(
-            &core.cluster,
-            &core.config,
-            &core.history,
-            config,
-            config_file,
-            &core.stop,
-        )
+        sync::start(&core.cluster, &core.config, config, config_file, &core.stop)
     })?;
     if must_wait_for_version {
         core.wait_for_version().await?;
@@ -290,11 +283,10 @@ impl Core {
             stop.clone(),
         );
         history::start_activity_repair(cluster.clone(), &self.history, stop.clone());
-        let shared = self.config.clone();
         retention::start(
             cluster.clone(),
             self.history.clone(),
-            move || shared.get().database.is_some(),
+            self.config.clone(),
             stop.clone(),
         );
         memory::start(cluster.clone(), submitter.budget, stop.clone());

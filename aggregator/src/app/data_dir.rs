@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use tiercel_aggregator_config::Config;
-use tiercel_history::History;
+use tiercel_history::{History, Retention};
 use tiercel_raft::{Failure, JoinToken, LogOwner, MemberId};
 use tiercel_state::UnixMillis;
 use tiercel_tls::Credentials;
@@ -26,7 +26,8 @@ pub fn prepare_data_dir(config: &Config) -> anyhow::Result<()> {
 /// Opens the history in `data_dir` and creates the directory if necessary. Nothing is deleted until
 /// the cluster's retention is known.
 pub fn open_history(config: &Config) -> anyhow::Result<History> {
-    History::open_without_retention(&config.data_dir).context("failed to open history")
+    // Nothing is deleted until the retention task has set the cluster's limits and holds.
+    History::open(&config.data_dir, Retention::default()).context("failed to open history")
 }
 
 /// Returns the member that owns `data_dir`. This verifies the entire Raft log, so call it only

@@ -190,7 +190,6 @@ impl Harness {
         sync::start(
             &member.cluster,
             member.config(),
-            member.history.as_ref().unwrap(),
             &config,
             &file,
             &member.stop,

@@ -149,7 +149,7 @@ fn flush(store: &Store) {
 
 /// Applies `retention` as the writer would at time `now`.
 fn trim(store: &mut Store, retention: Retention, now: u64) -> TrimStats {
-    store.segments.limits.get_mut().retention = retention;
+    *store.segments.retention.get_mut() = retention;
     store.write(false, UnixMillis(now)).unwrap();
     let removed = store.trim(UnixMillis(now)).unwrap();
     store.update_totals();
@@ -569,12 +569,12 @@ fn after_returns_only_newer_alerts() {
 }
 
 #[test]
-fn nothing_is_deleted_until_retention_is_enforced() {
+fn new_limits_apply_without_reopening() {
     let (_directory, store) = store_with(&ten_alerts(), 4);
     flush(&store);
 
-    for (is_enforced, remaining) in [(false, 10), (true, 0)] {
-        store.set_retention(KEEP_NONE, is_enforced);
+    for (retention, remaining) in [(KEEP_ALL, 10), (KEEP_NONE, 0)] {
+        store.set_retention(retention);
         store.trim(UnixMillis(100)).unwrap();
         assert_eq!(numbers(&store).len(), remaining);
     }
@@ -620,7 +620,7 @@ fn expired_alerts_are_removed() {
         );
 
         // Expired alerts don't become a gap, even if retention is later extended.
-        store.segments.limits.get_mut().retention = KEEP_ALL;
+        *store.segments.retention.get_mut() = KEEP_ALL;
         assert_eq!(
             (store.stats.lock().totals.alerts, store.gaps()),
             (0, vec![])

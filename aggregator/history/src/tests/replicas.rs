@@ -288,7 +288,7 @@ fn check_reports_unreachable_members() {
 fn backfill_respects_size_limit_and_counts_evictions() {
     let complete = member(1..=3_000, 500);
     let (directory, mut new) = store_with(&[], 1);
-    new.segments.limits.lock().retention.bytes_max = (256 << 10) + 20_000;
+    new.segments.retention.get_mut().bytes_max = (256 << 10) + 20_000;
     new.skip_to(ArchiveCursor {
         offset: u32::MAX,
         ..shell_alert(3_000).cursor
