@@ -29,7 +29,8 @@
 //! - [`dispatch`] runs one worker per receiver, with retries and a circuit breaker.
 //!   `minimal_fallback.rs` sends a minimal notification if a receiver rejects the full text.
 //!   `archives.rs` sends every accepted alert from the history to the archives in batches, and
-//!   commits a cursor for each archive.
+//!   commits a cursor for each archive. `relay.rs` has another member contact a receiver that the
+//!   leader can't reach.
 //! - [`agents`] detects offline agents, rule drift and nodes that Kubernetes has removed.
 //! - [`requests`] lets the API on any member query any agent. Requests have a deadline, bypass Raft
 //!   and are relayed by the member that the agent is connected to.

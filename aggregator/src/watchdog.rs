@@ -1,6 +1,6 @@
 //! Sends the watchdog, a periodic notification to an external dead man's switch. The watchdog is
 //! delivered like any other notification, so it stops if there's no leader, no quorum or no
-//! connection to the receiver.
+//! member that can reach the receiver.
 
 use std::time::{Duration, Instant};
 

@@ -13,6 +13,7 @@ listen:
   raft: 0.0.0.0:5051                # other members, mutual TLS
   http_input: 127.0.0.1:2801        # Falco's http_output and /metrics, plain HTTP; set http_input_tls for remote senders
   api: 0.0.0.0:2802                 # REST API and web UI, TLS
+  metrics: 127.0.0.1:2804           # /metrics only, plain HTTP without a login
 
 tls:
   ca_file: /etc/tiercel/certs/ca.pem

@@ -183,7 +183,7 @@ def find_metrics(directory):
 def metrics():
     yield "# Metrics"
     yield "Names that end with `_total` are counters. See [Monitor Tiercel](../tasks/monitoring.md#metrics) for the most important metrics and how to act on them."
-    for title, port, directory in [("Agent", 8765, "node-agent"), ("Aggregator", 2801, "aggregator")]:
+    for title, port, directory in [("Agent", 8765, "node-agent"), ("Aggregator", 2804, "aggregator")]:
         yield f"## {title}"
         yield f"These metrics are served at `/metrics` on port {port}."
         yield table(["Metric", "Description"], find_metrics(directory))

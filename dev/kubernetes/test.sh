@@ -190,7 +190,7 @@ enforces_policies() {
 test_scrapers() {
   step 'expose metrics to all pods, then restrict them to scrapers'
   local target monitoring=$namespace-monitoring
-  local targets=("tiercel.$namespace.svc:2801" "tiercel-agent.$namespace.svc:8765")
+  local targets=("tiercel.$namespace.svc:"{2801,2804} "tiercel-agent.$namespace.svc:8765")
   kubectl create namespace "$monitoring"
   start_shell_pod "$monitoring" prometheus --labels app.kubernetes.io/name=prometheus
   start_shell_pod "$namespace" unrelated

@@ -66,6 +66,7 @@ pub use member::cluster_keys::ClusterKeys;
 pub use member::inputs::{InputStats, Rejection, RejectionReason};
 pub use member::kubernetes::Kubernetes;
 pub use member::operations::Operations;
+pub use member::receivers::{TestNotification, TestReceiver};
 pub use resources::rule_sets::advice_by_rule;
 pub use server::readiness;
 pub use server::stream_permits::StreamPermits;
@@ -79,6 +80,8 @@ pub struct Api {
     pub operations: Arc<dyn Operations>,
     /// Sends requests to agents.
     pub agents: Arc<dyn QueryAgents>,
+    /// Sends test notifications.
+    pub receivers: Arc<dyn TestReceiver>,
     pub history: Arc<History>,
     /// This member's active configuration.
     pub config: CurrentConfig,

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
 use prost::Message as _;
+use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::{Alert, Fingerprint, SpreadKey, Tactics};
 use tiercel_config::{Document, Section};
 use tiercel_history::{History, Retention};
@@ -13,16 +14,26 @@ use tiercel_raft::{
     BackupRecord, ClusterStatus, DiskSpace, Health, HealthReport, Member, MemberStatus, Operation,
     OperationError, Outcome, ProposeError, Role,
 };
+use tiercel_rest::MemberTest;
 use tiercel_state::{
     Admission, AgentState, AlertOutcome, Author, Backlog, Batch, Command, Counters, Item,
     LastError, Numbering, Policy, Record, Reply, Sender, SenderKind, State, StoredAlert, Target,
     UnixMillis, UserAction, UserActionError,
 };
 
-use crate::{ClusterView, Operations, ReplicatedCounters, StoreAlerts};
+use crate::{
+    ClusterView, Operations, ReplicatedCounters, StoreAlerts, TestNotification, TestReceiver,
+};
 
 /// The fake cluster's fixed time, about 30 seconds after the first alerts in the history.
 pub const NOW: UnixMillis = UnixMillis(1_795_430_034_000);
+
+/// Tests a receiver from the fake cluster's only running member.
+impl TestReceiver for CurrentConfig {
+    fn test<'a>(&'a self, test: &'a TestNotification) -> BoxFuture<'a, Vec<MemberTest>> {
+        Box::pin(async { vec![test.send(&self.get(), "aggregator-1").await] })
+    }
+}
 
 /// A cluster with canned responses that tests can change.
 #[derive(Debug)]

@@ -238,6 +238,8 @@ pub struct Listen {
     pub api: String,
     /// Plain HTTP address for the REST API and web UI, for use behind a TLS-terminating proxy.
     pub api_http: Option<String>,
+    /// Plain HTTP address that serves only the metrics.
+    pub metrics: Option<String>,
 }
 
 /// Cluster membership and timeouts.

@@ -119,6 +119,9 @@ pub(super) struct RawListen {
     /// Plain HTTP address for the REST API and web UI, for use behind a TLS-terminating proxy. If
     /// `api.proxy.addresses` is set, only those addresses can use it. Default: none.
     pub(super) api_http: Option<Located<String>>,
+    /// Plain HTTP address that serves only /metrics, usually on port 2804. The metrics need no
+    /// login, and show which rules have matched on which hosts. Default: none.
+    pub(super) metrics: Option<Located<String>>,
 }
 
 /// HTTP input for Falco and other senders. Custom fields and tags also apply to alerts from agents

@@ -116,13 +116,21 @@ impl SharedConfig {
     /// if `name` was removed from the configuration. Returns `None` if the receiver is unavailable
     /// on this member.
     pub fn notifier(&self, name: &str) -> Option<&InstrumentedNotifier> {
-        let is_removed =
-            self.receivers.notifier(name).is_none() && !self.receivers.is_unavailable(name);
-        self.receivers.notifier(if is_removed {
-            &self.router.root.receiver
-        } else {
+        self.receivers.notifier(self.name_or_substitute(name))
+    }
+
+    /// Whether a pending notification for `name` must not be resent after an unknown result.
+    pub fn is_at_most_once(&self, name: &str) -> bool {
+        self.receivers
+            .is_at_most_once(self.name_or_substitute(name))
+    }
+
+    fn name_or_substitute<'a>(&'a self, name: &'a str) -> &'a str {
+        if self.receivers.notifier(name).is_some() || self.receivers.is_unavailable(name) {
             name
-        })
+        } else {
+            &self.router.root.receiver
+        }
     }
 }
 

@@ -350,14 +350,22 @@ fn check_member_id(id: Option<&Located<MemberId>>, cluster: &RawCluster, documen
 
 /// Resolves the listen addresses and reports any that are invalid or duplicated.
 fn listen(raw: RawListen, document: &mut Document) -> Listen {
-    let raw = [raw.ingest, raw.raft, raw.http_input, raw.api, raw.api_http];
+    let raw = [
+        raw.ingest,
+        raw.raft,
+        raw.http_input,
+        raw.api,
+        raw.api_http,
+        raw.metrics,
+    ];
 
-    // Same order as `raw`. An empty string disables `api_http`.
+    // Same order as `raw`. An empty string disables a listener.
     let defaults = [
         "127.0.0.1:5050",
         "127.0.0.1:5051",
         "127.0.0.1:2801",
         "127.0.0.1:2802",
+        "",
         "",
     ];
 
@@ -378,13 +386,14 @@ fn listen(raw: RawListen, document: &mut Document) -> Listen {
         self::validate_address(address, document);
     }
 
-    let [ingest, raft, http_input, api, api_http] = addresses;
+    let [ingest, raft, http_input, api, api_http, metrics] = addresses;
     Listen {
         ingest,
         raft,
         http_input,
         api,
         api_http: Some(api_http).filter(|address| !address.is_empty()),
+        metrics: Some(metrics).filter(|address| !address.is_empty()),
     }
 }
 

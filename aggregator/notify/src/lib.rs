@@ -66,6 +66,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use ring::hmac;
+use serde::{Deserialize, Serialize};
 
 pub use archiving::{store_or_skip, store_out_of_order};
 pub use filter::{check_label, read_matchers};
@@ -163,7 +164,7 @@ pub trait Archive: Receiver {
 }
 
 /// An archive's batching policy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batching {
     /// The maximum batch size. At most one batch is resent after a leader failure.
     pub alerts_max: usize,
@@ -182,7 +183,7 @@ impl Default for Batching {
 }
 
 /// An alert that an archive service rejected with a non-retryable error.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RejectedAlert {
     pub alert_id: String,
     /// The reason, as given by the service.

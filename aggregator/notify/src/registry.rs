@@ -173,7 +173,10 @@ pub fn build(
                 }
                 receivers.insert_archive(name.value.clone(), archive);
             }
-            None => receivers.insert_unavailable(name.value.clone()),
+            None => {
+                let delivery = delivery.map(|delivery| delivery.value).unwrap_or_default();
+                receivers.insert_unavailable(name.value.clone(), delivery);
+            }
         }
 
         names.push(name.value);

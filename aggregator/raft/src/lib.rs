@@ -75,7 +75,8 @@ pub use recovery::backup::{BackupError, Manifest, verify_backup};
 pub use recovery::encryption::{Backup, BackupRecipients, CA_FILES, DecryptError, RecipientError};
 pub use recovery::{Losses, RestoreError, RestoreOptions, RestoreSummary, recover, restore};
 pub use service::{
-    AgentQueryHandler, HistoryRequestHandler, PeerRequestError, SecretRequestHandler,
+    AgentQueryHandler, DeliveryHandler, HistoryRequestHandler, PeerHandlers, PeerRequestError,
+    SecretRequestHandler,
 };
 pub use start_error::StartError;
 pub use state_machine::snapshot::SnapshotError;

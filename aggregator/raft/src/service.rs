@@ -59,7 +59,22 @@ pub trait AgentQueryHandler: Send + Sync + 'static {
     fn handle_query(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, prost::DecodeError>>;
 }
 
-/// Why a request to another member's history or agents failed.
+/// Handles [`Cluster::relay_delivery`] requests from peers.
+pub trait DeliveryHandler: Send + Sync + 'static {
+    fn handle_delivery(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, String>>;
+}
+
+/// The handlers for the peer requests that this crate only transports.
+#[expect(missing_debug_implementations, reason = "contains only trait objects")]
+pub struct PeerHandlers {
+    pub forwarding: Arc<dyn ProposalForwarding>,
+    pub history: HistoryRequestHandler,
+    pub agents: Arc<dyn AgentQueryHandler>,
+    pub secrets: SecretRequestHandler,
+    pub deliveries: Arc<dyn DeliveryHandler>,
+}
+
+/// Why a request to another member failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerRequestError {
     #[error("not a cluster member")]
@@ -106,6 +121,22 @@ impl Cluster {
         response?.map_err(PeerRequestError::Remote)
     }
 
+    /// Asks another member to contact a receiver. Fails immediately if that member didn't respond
+    /// to the last probe.
+    pub async fn relay_delivery(
+        &self,
+        member_id: MemberId,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, PeerRequestError> {
+        let member = self.responding_member(member_id)?;
+        let peers = &self.inner.peers;
+        let response = peers
+            .relay_delivery(member_id, &member, request, timeout)
+            .await;
+        response?.map_err(PeerRequestError::Remote)
+    }
+
     /// Fetches a receiver secret from another member. Returns `None` if that member doesn't have it
     /// or doesn't respond.
     pub async fn read_secret(&self, member_id: MemberId, name: &str) -> Option<String> {
@@ -142,17 +173,11 @@ impl Cluster {
         &self,
         listener: TcpListener,
         credentials: &Credentials,
-        forwarding: Arc<dyn ProposalForwarding>,
-        history: HistoryRequestHandler,
-        agents: Arc<dyn AgentQueryHandler>,
-        secrets: SecretRequestHandler,
+        handlers: PeerHandlers,
     ) -> io::Result<()> {
         let service = RaftServer::new(Service {
             cluster: self.clone(),
-            forwarding,
-            history,
-            agents,
-            secrets,
+            handlers,
         })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -188,10 +213,7 @@ impl Cluster {
 /// Handles peer requests. The listener accepts only certificates with the `aggregator` role.
 struct Service {
     cluster: Cluster,
-    forwarding: Arc<dyn ProposalForwarding>,
-    history: HistoryRequestHandler,
-    agents: Arc<dyn AgentQueryHandler>,
-    secrets: SecretRequestHandler,
+    handlers: PeerHandlers,
 }
 
 impl Service {
@@ -287,7 +309,7 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let batches = self.open_stored(&request.into_inner().body)?;
-        respond(&self.forwarding.admit(batches).await)
+        respond(&self.handlers.forwarding.admit(batches).await)
     }
 
     async fn peer_info(
@@ -365,7 +387,7 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let heartbeats = self.open_stored(&request.into_inner().body)?;
-        respond(&self.forwarding.record_heartbeats(heartbeats))
+        respond(&self.handlers.forwarding.record_heartbeats(heartbeats))
     }
 
     async fn read_history(
@@ -373,7 +395,7 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let request: Bytes = self.open(&request.into_inner().body)?;
-        let history = self.history.clone();
+        let history = self.handlers.history.clone();
         let response = tokio::task::spawn_blocking(move || history(&request)).await;
         let response = response.map_err(|_| Status::unavailable("member is shutting down"))?;
         respond(&response.map_err(|error| error.to_string()))
@@ -384,8 +406,16 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let request: Bytes = self.open(&request.into_inner().body)?;
-        let response = self.agents.handle_query(request).await;
+        let response = self.handlers.agents.handle_query(request).await;
         respond(&response.map_err(|error| error.to_string()))
+    }
+
+    async fn relay_delivery(
+        &self,
+        request: Request<v1::RaftRequest>,
+    ) -> Result<Response<v1::RaftResponse>, Status> {
+        let request: Bytes = self.open(&request.into_inner().body)?;
+        respond(&self.handlers.deliveries.handle_delivery(request).await)
     }
 
     async fn read_secret(
@@ -393,7 +423,7 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let name: String = self.open(&request.into_inner().body)?;
-        let secrets = self.secrets.clone();
+        let secrets = self.handlers.secrets.clone();
         let secret = tokio::task::spawn_blocking(move || secrets(&name)).await;
         respond(&secret.map_err(|_| Status::unavailable("member is shutting down"))?)
     }

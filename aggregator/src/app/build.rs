@@ -12,7 +12,7 @@ use tiercel_api::{
     preload_agent_token,
 };
 use tiercel_history::{History, Replica};
-use tiercel_raft::{Cluster, ClusterConfig, Member, SnapshotTriggers};
+use tiercel_raft::{Cluster, ClusterConfig, Member, PeerHandlers, SnapshotTriggers};
 use tiercel_tls::{Credentials, HttpsFiles};
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinHandle;
@@ -26,10 +26,11 @@ use super::running::Aggregator;
 use super::runtimes::Runtimes;
 use crate::agents::{self, RULE_DRIFT_GRACE};
 use crate::dispatch::archives::{self, Archives};
+use crate::dispatch::{Relay, RelayService};
 use crate::http_input::{self, HttpInput};
 use crate::ingest::{self, AlertSubmitter, MemorySpool, Parser};
 use crate::memory::{self, Budget};
-use crate::metrics::{Metrics, install_recorder};
+use crate::metrics::{self, Metrics, install_recorder};
 use crate::{backups, certificates, dispatch, health, history, retention, watchdog};
 
 /// The subsystems that all others depend on.
@@ -40,6 +41,7 @@ struct Core {
     config: CurrentConfig,
     secrets: SecretFiles,
     submitter: AlertSubmitter,
+    relay: Relay,
     /// Stops the agent service and the background tasks.
     stop: CancellationToken,
 }
@@ -107,7 +109,7 @@ pub(super) async fn start(
         });
     }
 
-    let dispatch = dispatch::start(core.cluster.clone(), core.config.clone());
+    let dispatch = dispatch::start(core.relay.clone());
     let archives = in_runtime(&runtimes.ingest, || core.start_archives());
 
     let spool = MemorySpool::start(core.submitter.clone());
@@ -122,6 +124,12 @@ pub(super) async fn start(
         .spawn(stop.run_until_cancelled_owned(preload));
 
     let rejections = credentials.rejections();
+    let mut api_servers = Vec::new();
+    if let Some(listener) = listeners.metrics {
+        let server = metrics::serve(listener.socket, rejections.clone(), input.metrics.clone());
+        api_servers.push(server.context("failed to start metrics listener")?);
+    }
+
     let http_input = http_input::serve(
         listeners.http_input.socket,
         http_input_tls.map(HttpsFiles::into_shared_config),
@@ -130,7 +138,6 @@ pub(super) async fn start(
     )
     .context("failed to start HTTP input")?;
 
-    let mut api_servers = Vec::new();
     if let Some(plain) = listeners.api_http {
         let server = tiercel_api::serve_behind_proxy(plain.socket, rejections, api.clone());
         api_servers.push(server.context("failed to start API")?);
@@ -188,6 +195,7 @@ impl Core {
         let parser = Parser::new(shared.clone());
         let submitter = ingest::start(cluster.clone(), parser, Some(history.clone()), budget);
         Ok(Self {
+            relay: Relay::new(cluster.clone(), shared.clone()),
             recorder,
             cluster,
             history,
@@ -219,20 +227,20 @@ impl Core {
 
     fn serve_peers(&self, listener: Listener, credentials: &Credentials) -> anyhow::Result<()> {
         let history = self.history.clone();
-        let read_history = Arc::new(move |request: &[u8]| Ok(history.respond(request)?));
-        let forwarding = Arc::new(self.submitter.clone());
-        let agents = Arc::new(self.submitter.agent_requests().clone());
         let secrets = self.secrets.clone();
-        let read_secret = Arc::new(move |name: &str| secrets.read(name));
+        let handlers = PeerHandlers {
+            forwarding: Arc::new(self.submitter.clone()),
+            history: Arc::new(move |request: &[u8]| Ok(history.respond(request)?)),
+            agents: Arc::new(self.submitter.agent_requests().clone()),
+            secrets: Arc::new(move |name: &str| secrets.read(name)),
+            deliveries: Arc::new(RelayService::new(
+                self.relay.clone(),
+                self.replica(),
+                self.activity_replica(),
+            )),
+        };
         self.cluster
-            .serve_peers(
-                listener.socket,
-                credentials,
-                forwarding,
-                read_history,
-                agents,
-                read_secret,
-            )
+            .serve_peers(listener.socket, credentials, handlers)
             .context("failed to start peer service")
     }
 
@@ -290,6 +298,7 @@ impl Core {
             stop.clone(),
         );
         memory::start(cluster.clone(), submitter.budget, stop.clone());
+        dispatch::announce_removals(cluster.clone(), self.parser(), stop.clone());
         watchdog::start(cluster.clone(), self.parser(), stop.clone());
     }
 
@@ -307,15 +316,12 @@ impl Core {
     }
 
     fn start_archives(&self) -> Archives {
-        let activity = self
-            .history
-            .activity_replica(history::Peers(self.cluster.clone()));
-        archives::start(
-            self.cluster.clone(),
-            self.replica(),
-            activity,
-            self.config.clone(),
-        )
+        archives::start(self.relay.clone(), self.replica(), self.activity_replica())
+    }
+
+    fn activity_replica(&self) -> Replica<history::Peers> {
+        self.history
+            .activity_replica(history::Peers(self.cluster.clone()))
     }
 
     fn replica(&self) -> Replica<history::Peers> {
@@ -354,6 +360,7 @@ impl Core {
             member_name: member_name.into(),
             view: Arc::new(self.cluster.clone()),
             operations: Arc::new(self.cluster.clone()),
+            receivers: Arc::new(self.relay.clone()),
             agents: Arc::new(self.submitter.agent_requests().clone()),
             history: self.history.clone(),
             config: self.config.clone(),

@@ -12,12 +12,13 @@ pub(super) struct Listeners {
     pub(super) ingest: Listener,
     /// The listener for other members.
     pub(super) raft: Listener,
-    /// The listener for Falco's HTTP output and for metrics.
+    /// The listener for Falco's HTTP output.
     pub(super) http_input: Listener,
     /// The listener for the API and the UI.
     pub(super) api: Listener,
     /// The plaintext listener for the API and the UI, if configured.
     pub(super) api_http: Option<Listener>,
+    pub(super) metrics: Option<Listener>,
 }
 
 /// A bound socket and its actual address.
@@ -39,6 +40,11 @@ impl Listeners {
                 .api_http
                 .as_ref()
                 .map(|address| Listener::bind("api_http", address))
+                .transpose()?,
+            metrics: listen
+                .metrics
+                .as_ref()
+                .map(|address| Listener::bind("metrics", address))
                 .transpose()?,
         })
     }

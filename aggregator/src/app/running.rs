@@ -41,6 +41,7 @@ pub(super) struct Aggregator {
     pub(super) dispatch: Dispatch,
     pub(super) spool: MemorySpool,
     pub(super) http_input: RunningServer,
+    /// The API and metrics listeners.
     pub(super) api: Vec<RunningServer>,
     /// Closing this terminates the API's event streams, which would otherwise stay open forever.
     pub(super) streams: StreamPermits,

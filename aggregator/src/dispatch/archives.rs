@@ -8,15 +8,13 @@
 //! neither feed can delay the other.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::Text;
 use tiercel_health::{Component, LOSS_WARNING_DURATION, State};
 use tiercel_history::{ArchivePage, Members, Replica};
-use tiercel_notify::{Archive, Batching, DeliveryError, Receivers, RejectedAlert, store_or_skip};
+use tiercel_notify::{Batching, RejectedAlert};
 use tiercel_proto::AlertId;
 use tiercel_raft::Cluster;
 use tiercel_state::{
@@ -27,7 +25,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
+use super::attempt::{self, Declined, Outcome, ReceiverSettings};
 use super::circuit_breaker::CircuitBreaker;
+use super::feed::Feed;
+use super::relay::{Job, Relay, StoreTask, Task, UNUSABLE_ERROR};
+use super::relay_service::HISTORY_TIMEOUT;
 
 /// How often to check for new alerts.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -39,37 +41,9 @@ const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 /// outage, such as HTTP 500, are treated as possibly caused by an alert's content.
 const SUSPECT_CONTENT_PERIOD: Duration = Duration::from_mins(10);
 
-/// What a worker sends to its archive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Feed {
-    Alerts,
-    Activity,
-}
-
-impl Feed {
-    /// Returns `None` if the receiver doesn't exist or doesn't store this feed.
-    fn archive(self, receivers: &Receivers, name: &str) -> Option<Arc<dyn Archive>> {
-        let archive = receivers.archive(name)?;
-        match self {
-            Self::Alerts => Some(Arc::clone(archive)),
-            Self::Activity => archive.activity(),
-        }
-    }
-
-    fn cursor_name(self, receiver: &str) -> Text {
-        match self {
-            Self::Alerts => receiver.into(),
-            Self::Activity => self.component_name(receiver).into(),
-        }
-    }
-
-    fn component_name(self, receiver: &str) -> String {
-        match self {
-            Self::Alerts => Component::name_for_receiver(receiver),
-            Self::Activity => format!("activity_archive/{receiver}"),
-        }
-    }
-}
+/// The most requests that one batch can take: the batch itself, a test alert, and five retries to
+/// confirm a rejection.
+const REQUESTS_PER_BATCH_MAX: u32 = 7;
 
 /// A handle to the archive workers.
 #[derive(Debug)]
@@ -81,10 +55,9 @@ pub struct Archives {
 /// Starts a worker for each archive, including archives that are configured later. Must be called
 /// inside a tokio runtime.
 pub fn start<M: Members + Clone + 'static>(
-    cluster: Cluster,
+    relay: Relay,
     alerts: Replica<M>,
     activity: Replica<M>,
-    config: CurrentConfig,
 ) -> Archives {
     let archives = Archives {
         tasks: TaskTracker::new(),
@@ -94,26 +67,29 @@ pub fn start<M: Members + Clone + 'static>(
     let stop = archives.stop.clone();
 
     archives.tasks.spawn(async move {
-        let mut changes = config.subscribe();
+        let mut changes = relay.config.subscribe();
 
         // On each configuration change, stop the workers for removed archives and start workers for
         // new ones.
         let mut running: BTreeMap<(Text, Feed), CancellationToken> = BTreeMap::new();
         loop {
             let current = changes.borrow_and_update().clone();
-            let removed = running.extract_if(.., |(name, feed), _| {
-                feed.archive(&current.receivers, name).is_none()
-            });
+
+            // A receiver that is unavailable here may be an archive that another member can use.
+            let receivers = &current.receivers;
+            let needs_worker = |name: &str, feed: Feed| {
+                feed.archive(receivers, name).is_some() || receivers.is_unavailable(name)
+            };
+
+            let removed = running.extract_if(.., |(name, feed), _| !needs_worker(name, *feed));
             for (_, stop_worker) in removed {
                 stop_worker.cancel();
             }
 
-            for (name, _) in current.receivers.archives() {
+            for name in receivers.names() {
                 for (feed, history) in [(Feed::Alerts, &alerts), (Feed::Activity, &activity)] {
                     let key = (Text::from(name), feed);
-                    if running.contains_key(&key)
-                        || feed.archive(&current.receivers, name).is_none()
-                    {
+                    if running.contains_key(&key) || !needs_worker(name, feed) {
                         continue;
                     }
                     let worker = ArchiveWorker {
@@ -121,9 +97,9 @@ pub fn start<M: Members + Clone + 'static>(
                         feed,
                         cursor_name: feed.cursor_name(name),
                         health_component: feed.component_name(name),
-                        added_at: cluster.now(),
-                        config: config.clone(),
-                        cluster: cluster.clone(),
+                        added_at: relay.cluster.now(),
+                        relay: relay.clone(),
+                        cluster: relay.cluster.clone(),
                         history: history.clone(),
                         circuit_breaker: CircuitBreaker::default(),
                         batch_alerts_max: usize::MAX,
@@ -163,7 +139,7 @@ struct ArchiveWorker<M> {
     health_component: String,
     /// When this member first saw the archive in its configuration.
     added_at: UnixMillis,
-    config: CurrentConfig,
+    relay: Relay,
     cluster: Cluster,
     history: Replica<M>,
     circuit_breaker: CircuitBreaker,
@@ -214,10 +190,6 @@ impl<M: Members> ArchiveWorker<M> {
             self.caught_up_term = Some(term);
         }
 
-        let Some(archive) = self.feed.archive(&self.config.get().receivers, &self.name) else {
-            return Ok(POLL_INTERVAL);
-        };
-
         // The cursor is `None` for a new archive. Its `number` counts alerts the same way as
         // `accepted`, the cluster's total, so the difference is the backlog.
         let (progress, accepted) = self.cluster.read(|state| {
@@ -227,15 +199,26 @@ impl<M: Members> ArchiveWorker<M> {
             };
             (state.archives().get(&self.cursor_name).copied(), accepted)
         });
+
+        let Some(settings) = self.relay.settings(&self.name, self.feed).await else {
+            if progress.is_some() {
+                let components = self.cluster.components();
+                components.set(&self.health_component, State::Failed, UNUSABLE_ERROR);
+            }
+            return Ok(RETRY_DELAY_MIN);
+        };
+        let Some(Batching {
+            alerts_max,
+            interval,
+        }) = settings.batching
+        else {
+            return Ok(RETRY_DELAY_MIN);
+        };
         let Some(progress) = progress else {
-            return self.commit_first_cursor(&*archive, accepted).await;
+            return self.commit_first_cursor(settings, accepted).await;
         };
         let after = progress.cursor;
 
-        let Batching {
-            alerts_max,
-            interval,
-        } = archive.batching();
         self.batch_alerts_max = self.batch_alerts_max.min(alerts_max);
 
         // Hold a partial batch until its oldest alert is `interval` old. Peek at just that alert,
@@ -258,7 +241,7 @@ impl<M: Members> ArchiveWorker<M> {
         if !page.is_full && self.must_wait(&page.alerts, interval) {
             return Ok(POLL_INTERVAL);
         }
-        self.send_batch(&*archive, &page.alerts, progress, through)
+        self.send_batch(settings, &page.alerts, progress, through)
             .await
     }
 
@@ -266,34 +249,40 @@ impl<M: Members> ArchiveWorker<M> {
     /// Returns the delay before the next batch.
     async fn send_batch(
         &mut self,
-        archive: &dyn Archive,
+        settings: ReceiverSettings,
         alerts: &[ArchiveAlert],
         progress: ArchiveProgress,
         through: ArchiveCursor,
     ) -> anyhow::Result<Duration> {
-        // Individually rejected alerts are dead-lettered. A permanent error from `store_or_skip`
-        // means that the archive rejected a multi-alert batch as a whole.
         let suspect_content = self.circuit_breaker.is_open()
             || self
                 .rejected_at
                 .is_some_and(|at| at.elapsed() < SUSPECT_CONTENT_PERIOD);
-        let dead_letters = match store_or_skip(archive, alerts, suspect_content).await {
+        let job = StoreJob {
+            relay: &self.relay,
+            receiver: &self.name,
+            timeout: settings.timeout,
+            feed: self.feed,
+            after: progress.cursor,
+            alerts,
+            suspect_content,
+        };
+        let outcome = self.relay.deliver(&self.name, job).await;
+
+        let dead_letters = match outcome.result {
             Ok(dead_letters) => dead_letters,
-            Err(DeliveryError::Permanent { .. }) => {
+            Err(failure) if failure.is_permanent => {
                 // Bisect the batch to isolate the rejected alert.
                 self.batch_alerts_max = alerts.len() / 2;
                 self.rejected_at = Some(Instant::now());
                 return Ok(Duration::ZERO);
             }
-            Err(DeliveryError::Retryable {
-                after: retry_after,
-                source,
-                ..
-            }) => {
+            Err(failure) => {
                 // Retry with exactly the same alerts. If the retry included more alerts, the failed
                 // request could arrive late and overwrite the stored object with a shorter one.
                 self.batch_alerts_max = alerts.len().max(1);
-                return Ok(self.record_failure(retry_after, &source));
+                let error = anyhow::Error::msg(failure.message);
+                return Ok(self.record_failure(failure.retry_after, &error));
             }
         };
 
@@ -302,7 +291,7 @@ impl<M: Members> ArchiveWorker<M> {
         self.record_success(&dead_letters);
 
         let components = self.cluster.components();
-        if let Some(warning) = archive.take_warning() {
+        if let Some(warning) = outcome.warning {
             components.warn(&self.health_component, &warning, LOSS_WARNING_DURATION);
         }
 
@@ -337,10 +326,10 @@ impl<M: Members> ArchiveWorker<M> {
     /// Commits a new archive's starting position, and returns the delay before its first batch.
     async fn commit_first_cursor(
         &self,
-        archive: &dyn Archive,
+        settings: ReceiverSettings,
         accepted: u64,
     ) -> anyhow::Result<Duration> {
-        let Some(through) = self.first_cursor(archive, accepted).await? else {
+        let Some(through) = self.first_cursor(settings, accepted).await? else {
             return Ok(POLL_INTERVAL);
         };
         self.commit(ArchivedBatch {
@@ -359,10 +348,10 @@ impl<M: Members> ArchiveWorker<M> {
     /// history is empty.
     async fn first_cursor(
         &self,
-        archive: &dyn Archive,
+        settings: ReceiverSettings,
         accepted: u64,
     ) -> anyhow::Result<Option<ArchiveCursor>> {
-        if !archive.wants_backfill() {
+        if !settings.wants_backfill {
             return Ok(Some(ArchiveCursor {
                 received_at: self.added_at,
                 number: accepted,
@@ -453,5 +442,49 @@ impl<M: Members> ArchiveWorker<M> {
                 .components()
                 .warn(&self.health_component, &reason, LOSS_WARNING_DURATION);
         }
+    }
+}
+
+struct StoreJob<'a> {
+    relay: &'a Relay,
+    receiver: &'a str,
+    feed: Feed,
+    /// The archive's timeout for one request.
+    timeout: Duration,
+    after: ArchiveCursor,
+    alerts: &'a [ArchiveAlert],
+    suspect_content: bool,
+}
+
+impl Job for StoreJob<'_> {
+    type Output = Vec<RejectedAlert>;
+
+    async fn run_locally(&self) -> Result<Outcome<Self::Output>, Declined> {
+        let config = self.relay.config.get();
+        let archive = self
+            .feed
+            .archive(&config.receivers, self.receiver)
+            .ok_or(Declined::Unusable)?;
+        Ok(attempt::store(&*archive, self.alerts, self.suspect_content).await)
+    }
+
+    fn feed(&self) -> Feed {
+        self.feed
+    }
+
+    fn to_task(&self) -> (Task, Duration) {
+        let task = StoreTask {
+            feed: self.feed,
+            after: self.after,
+            count: self.alerts.len(),
+            last_alert: self.alerts.last().map(|alert| alert.alert_id),
+            suspect_content: self.suspect_content,
+        };
+        let timeout = HISTORY_TIMEOUT + self.timeout * REQUESTS_PER_BATCH_MAX;
+        (Task::Store(task), timeout)
+    }
+
+    fn can_continue(&self) -> bool {
+        self.relay.cluster.ensure_leader().is_ok()
     }
 }

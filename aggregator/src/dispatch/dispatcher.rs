@@ -7,18 +7,17 @@ use std::time::{Duration, Instant};
 use actix::prelude::*;
 use futures::StreamExt as _;
 use futures::future::join_all;
-use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::Text;
-use tiercel_notify::InstrumentedNotifier;
-use tiercel_raft::{Cluster, Leadership, ProposeError};
+use tiercel_raft::{Leadership, ProposeError};
 use tiercel_state::{Author, AuthorKind, Command, NotificationId, Owner, UserAction};
 use tokio::sync::oneshot;
 use tokio_stream::wrappers::WatchStream;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use super::claim_store::ClaimStore;
 use super::expired_claims::ClaimExpiryTracker;
 use super::receiver_worker::{ReceiverWorker, Shutdown, Wake};
+use super::relay::Relay;
 use crate::progress;
 
 /// How often to check for due notifications.
@@ -26,19 +25,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 const MAILBOX_MESSAGES_MAX: usize = 16;
 
-/// Minimum interval between warnings about unusable receivers.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-
 /// Starts the dispatcher on the current actix arbiter. It sends notifications only while this
 /// member is the leader.
-pub fn start(cluster: Cluster, config: CurrentConfig) -> Dispatch {
+pub fn start(relay: Relay) -> Dispatch {
     let dispatcher = Dispatcher {
-        claim_store: ClaimStore::new(cluster),
-        config,
+        claim_store: ClaimStore::new(relay.cluster.clone()),
+        relay,
         workers: BTreeMap::new(),
         claim_expiry: ClaimExpiryTracker::default(),
         proposing: false,
-        warned_at: None,
         shutting_down: false,
     };
     Dispatch {
@@ -71,13 +66,11 @@ struct ShutdownAll(oneshot::Sender<()>);
 /// The actor that controls the workers.
 pub(super) struct Dispatcher {
     claim_store: ClaimStore,
-    config: CurrentConfig,
+    relay: Relay,
     workers: BTreeMap<Text, Addr<ReceiverWorker>>,
     claim_expiry: ClaimExpiryTracker,
     /// Whether a command from [`Self::propose_maintenance`] is being committed.
     proposing: bool,
-    /// When the last warning about an unusable receiver was logged.
-    warned_at: Option<Instant>,
     shutting_down: bool,
 }
 
@@ -102,22 +95,16 @@ impl Dispatcher {
         }
     }
 
-    /// Wakes workers that have pending notifications. If this member can't use a receiver because a
-    /// file is missing, the notifications remain pending, since the next leader may have that file.
+    /// Wakes workers that have pending notifications.
     fn wake_workers(&mut self) {
         let pending: Vec<Text> = self
             .claim_store
             .cluster
             .read(|state| state.pending_receivers().cloned().collect());
-        let config = self.config.get();
 
         for receiver in pending {
-            if config.notifier(&receiver).is_none() {
-                self.warn_unusable_receiver(&receiver);
-                continue;
-            }
             let worker = self.workers.entry(receiver.clone()).or_insert_with(|| {
-                ReceiverWorker::new(receiver, self.config.clone(), self.claim_store.clone()).start()
+                ReceiverWorker::new(receiver, self.relay.clone(), self.claim_store.clone()).start()
             });
             // If the mailbox is full, it already contains a `Wake`.
             drop(worker.try_send(Wake));
@@ -129,24 +116,7 @@ impl Dispatcher {
             .claim_store
             .cluster
             .read(|state| state.notification_receiver(id).cloned());
-        let config = self.config.get();
-        receiver
-            .and_then(|receiver| config.notifier(&receiver))
-            .is_some_and(InstrumentedNotifier::is_at_most_once)
-    }
-
-    fn warn_unusable_receiver(&mut self, receiver: &str) {
-        if self
-            .warned_at
-            .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
-        {
-            self.warned_at = Some(Instant::now());
-            error!(
-                receiver,
-                "notifications are pending for a receiver that this member cannot use; see \
-                 `/readyz` for the reason"
-            );
-        }
+        receiver.is_some_and(|receiver| self.relay.config.get().is_at_most_once(&receiver))
     }
 
     /// Proposes at most one maintenance command. In priority order: expire previous leaders'
@@ -214,7 +184,10 @@ impl Actor for Dispatcher {
         ctx.add_stream(
             WatchStream::new(self.claim_store.cluster.leadership()).map(LeadershipChanged),
         );
-        ctx.run_interval(POLL_INTERVAL, |dispatcher, ctx| dispatcher.poll(ctx));
+        ctx.run_interval(POLL_INTERVAL, |dispatcher, ctx| {
+            dispatcher.relay.update_health();
+            dispatcher.poll(ctx);
+        });
         // The workers run on the same thread, so this also detects a stuck worker.
         progress::report(
             ctx,

@@ -5,24 +5,26 @@
 //! attempt.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::prelude::*;
-use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
 use tiercel_alert::Text;
 use tiercel_health::{Component, LOSS_WARNING_DURATION, State};
-use tiercel_notify::{DeliveryError, Notifier as _, Receiver as _};
 use tiercel_state::{
-    AttemptResult, Completion, FailureReason, NotificationEvent, NotificationId, Owner, UnixMillis,
+    AttemptResult, Completion, FailureReason, Notification, NotificationEvent, NotificationId,
+    Owner, UnixMillis,
 };
 use tokio::sync::oneshot;
 use tracing::{debug, info, warn};
 
+use super::attempt::{Declined, Delivered, Failure, Outcome};
 use super::circuit_breaker::{CONCURRENT_ATTEMPTS_MAX, CircuitBreaker, backoff_delay};
 use super::claim_store::ClaimStore;
-use super::minimal_fallback::{Delivery, deliver};
+use super::failover::Contact;
+use super::feed::Feed;
 use super::rejections::{Rejection, Rejections};
+use super::relay::{Job, NotifyTask, Relay, Task, UNUSABLE_ERROR};
+use super::removed_receivers::is_last_message;
 use super::window::Window;
 
 /// A small mailbox is enough, because one [`Wake`] has the same effect as many.
@@ -35,6 +37,9 @@ const CLAIM_MARGIN: Duration = Duration::from_secs(3);
 /// An attempt must finish this long before its claim expires, and doesn't start if less time
 /// remains.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
+
+/// How often to check whether an unusable receiver has become usable on any member.
+const UNUSABLE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Notifications are retried for one day.
 const RETRY_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -65,6 +70,8 @@ struct Claim {
     attempt: u32,
     /// When the claim expires, after which another leader may send the notification.
     valid_until: Instant,
+    /// The receiver's timeout.
+    timeout: Duration,
 }
 
 /// An attempt result that hasn't been committed yet.
@@ -100,7 +107,7 @@ impl PendingResult {
 /// Delivers to one receiver.
 pub(super) struct ReceiverWorker {
     receiver: Text,
-    config: CurrentConfig,
+    relay: Relay,
     claim_store: ClaimStore,
     circuit_breaker: CircuitBreaker,
     rejections: Rejections,
@@ -124,10 +131,10 @@ pub(super) struct ReceiverWorker {
 }
 
 impl ReceiverWorker {
-    pub(super) fn new(receiver: Text, config: CurrentConfig, claim_store: ClaimStore) -> Self {
+    pub(super) fn new(receiver: Text, relay: Relay, claim_store: ClaimStore) -> Self {
         Self {
             receiver,
-            config,
+            relay,
             claim_store,
             circuit_breaker: CircuitBreaker::default(),
             rejections: Rejections::default(),
@@ -196,17 +203,12 @@ impl ReceiverWorker {
     /// of claims is committed. Each batch uses one log entry. The [`Window`] limits the total
     /// number of `ready` and `in_flight` claims.
     fn claim(&mut self, owner: Owner, ctx: &mut Context<Self>) {
-        let config = self.config.get();
-        let Some(notifier) = config.notifier(&self.receiver) else {
-            return;
-        };
-
         // The circuit breaker allows fewer concurrent attempts while the receiver is failing.
         let attempts_max = self.circuit_breaker.concurrent_attempts_max(Instant::now());
         // If this member fails, the outcome of all its claims is unknown, so don't claim ahead for
         // a failing or at-most-once receiver.
-        let prefetch_disabled =
-            attempts_max < CONCURRENT_ATTEMPTS_MAX || notifier.is_at_most_once();
+        let prefetch_disabled = attempts_max < CONCURRENT_ATTEMPTS_MAX
+            || self.relay.config.get().is_at_most_once(&self.receiver);
         let claims_max = if prefetch_disabled {
             attempts_max
         } else {
@@ -229,9 +231,7 @@ impl ReceiverWorker {
 
         self.claiming = true;
         let fills_window = due.len() == room && !prefetch_disabled;
-        let ttl = notifier.timeout() + CLAIM_MARGIN;
-        let valid_until = Instant::now() + ttl;
-        let claim = self.claim_store.clone().claim(owner, ttl, due);
+        let claim = self.request_claims(owner, due);
         ctx.spawn(claim.into_actor(self).map(move |granted, worker, ctx| {
             worker.claiming = false;
 
@@ -241,15 +241,42 @@ impl ReceiverWorker {
                 let outstanding = worker.ready.len() + worker.in_flight.len();
                 worker.window.adjust(outstanding);
             }
-            let granted = granted.into_iter().map(|(id, attempt)| Claim {
+            worker.ready.extend(granted);
+            worker.poll(ctx);
+        }));
+    }
+
+    /// Proposes claims, unless no member can use the receiver.
+    fn request_claims(
+        &self,
+        owner: Owner,
+        ids: Vec<NotificationId>,
+    ) -> impl Future<Output = Vec<Claim>> + use<> {
+        let receiver = self.receiver.clone();
+        let relay = self.relay.clone();
+        let claim_store = self.claim_store.clone();
+
+        async move {
+            let Some(settings) = relay.settings(&receiver, Feed::Alerts).await else {
+                let component = Component::name_for_receiver(&receiver);
+                let components = relay.cluster.components();
+                components.set(&component, State::Failed, UNUSABLE_ERROR);
+                tokio::time::sleep(UNUSABLE_RETRY_DELAY).await;
+                return Vec::new();
+            };
+
+            let ttl = settings.timeout + CLAIM_MARGIN;
+            let valid_until = Instant::now() + ttl;
+            let granted = claim_store.claim(owner, ttl, ids).await;
+            let claims = granted.into_iter().map(|(id, attempt)| Claim {
                 owner,
                 id,
                 attempt,
                 valid_until,
+                timeout: settings.timeout,
             });
-            worker.ready.extend(granted);
-            worker.poll(ctx);
-        }));
+            claims.collect()
+        }
     }
 
     fn send(&mut self, claim: Claim, ctx: &mut Context<Self>) {
@@ -259,7 +286,7 @@ impl ReceiverWorker {
             self.circuit_breaker.is_open() || claim.attempt >= SUSPECT_CONTENT_ATTEMPT;
         let attempt = attempt(
             self.claim_store.clone(),
-            self.config.get(),
+            self.relay.clone(),
             claim,
             suspect_content,
         );
@@ -287,16 +314,24 @@ impl ReceiverWorker {
         (id, attempt): (NotificationId, u32),
         outcome: AttemptOutcome,
     ) -> AttemptResult {
-        let failure = match outcome.result {
-            Ok(reference) => {
-                if outcome.was_sent {
-                    self.record_success(id, attempt);
+        let Outcome {
+            result,
+            contact,
+            warning,
+        } = outcome.delivery;
+        let failure = match result {
+            Ok(Delivered {
+                reference,
+                content_rejection,
+            }) => {
+                if contact == Contact::Succeeded {
+                    self.record_success(id, attempt, warning);
                 }
-                let Some(content_error) = outcome.content_rejection else {
+                let Some(content_error) = content_rejection else {
                     return AttemptResult::Delivered { reference };
                 };
 
-                let error = truncate_error(content_error.to_string());
+                let error = truncate_error(content_error);
                 let receiver = &*self.receiver;
                 warn!(receiver, %id, attempt, %error, "notification rejected; dead-lettered it and sent a minimal notification \
                      instead");
@@ -307,18 +342,20 @@ impl ReceiverWorker {
 
         // A rejected alert may be retried, because the receiver could be at fault (see
         // `Rejections`). Rejection of an update to an earlier message is always final.
-        let error = truncate_error(failure.to_string());
-        let (retry_after, may_have_arrived, rejection) = match failure {
-            DeliveryError::Retryable {
-                after,
-                may_have_arrived,
-                ..
-            } => (after, may_have_arrived, None),
-            DeliveryError::Permanent { .. } if outcome.is_alert => {
-                (None, false, Some(self.rejections.record_rejection(id)))
+        let Failure {
+            message,
+            is_permanent,
+            may_have_arrived,
+            retry_after,
+        } = failure;
+        let error = truncate_error(message);
+        let rejection = is_permanent.then(|| {
+            if outcome.is_alert {
+                self.rejections.record_rejection(id)
+            } else {
+                Rejection::Final
             }
-            DeliveryError::Permanent { .. } => (None, false, Some(Rejection::Final)),
-        };
+        });
 
         let random = &mut rand::rng();
         // Don't back off on a repeated rejection, since only other notifications can show whether
@@ -375,7 +412,7 @@ impl ReceiverWorker {
     }
 
     /// Marks the receiver as available after it accepts a notification.
-    fn record_success(&mut self, id: NotificationId, attempt: u32) {
+    fn record_success(&mut self, id: NotificationId, attempt: u32, warning: Option<String>) {
         let receiver = &*self.receiver;
         let component = Component::name_for_receiver(receiver);
         let components = self.claim_store.cluster.components();
@@ -384,10 +421,7 @@ impl ReceiverWorker {
         }
         components.set(&component, State::Ok, "");
 
-        let config = self.config.get();
-        if let Some(notifier) = config.notifier(receiver)
-            && let Some(warning) = notifier.take_warning()
-        {
+        if let Some(warning) = warning {
             components.warn(&component, &warning, LOSS_WARNING_DURATION);
         }
 
@@ -518,12 +552,7 @@ impl Handler<Shutdown> for ReceiverWorker {
 
 /// The result of an attempt.
 struct AttemptOutcome {
-    result: Result<Option<Text>, DeliveryError>,
-    /// Set if the receiver rejected the full notification but accepted the minimal one. `result` is
-    /// then for the minimal notification.
-    content_rejection: Option<DeliveryError>,
-    /// Whether the receiver was contacted. False for an update that the receiver does not support.
-    was_sent: bool,
+    delivery: Outcome<Delivered>,
     /// Whether this is an alert rather than an update to an earlier message. A rejected update
     /// isn't retried, because the message may have been deleted.
     is_alert: bool,
@@ -534,84 +563,97 @@ struct AttemptOutcome {
     renewed_at: UnixMillis,
 }
 
-impl AttemptOutcome {
-    fn unsent(result: Result<Option<Text>, DeliveryError>, renewed_at: UnixMillis) -> Self {
-        Self {
-            result,
-            content_rejection: None,
-            was_sent: false,
-            is_alert: false,
-            is_at_most_once: false,
-            renewed_at,
-        }
-    }
-}
-
-/// Sends a claimed notification, using `config` throughout even if the configuration is reloaded.
-/// Returns `None` if the claim is no longer valid or this member can't use the receiver.
+/// Sends a claimed notification. Returns `None` if the claim is no longer valid.
 async fn attempt(
     claim_store: ClaimStore,
-    config: Arc<SharedConfig>,
+    relay: Relay,
     claim: Claim,
     suspect_content: bool,
 ) -> Option<AttemptOutcome> {
-    let Claim {
-        owner,
-        id,
-        attempt,
-        valid_until,
-    } = claim;
-
     // A notification whose stored alert cannot be decoded fails without being sent.
-    let mut notification = match claim_store.notification(owner, id, attempt)? {
+    let notification = match claim_store.notification(claim.owner, claim.id, claim.attempt)? {
         Ok(notification) => notification,
         Err(error) => {
-            let result = Err(DeliveryError::Permanent {
-                source: anyhow::Error::new(error),
+            let message = format!("{:#}", anyhow::Error::new(error));
+            return Some(AttemptOutcome {
+                delivery: Outcome::unsent(Err(Failure::permanent(message))),
+                is_alert: false,
+                is_at_most_once: false,
+                renewed_at: claim_store.now(),
             });
-            return Some(AttemptOutcome::unsent(result, claim_store.now()));
         }
     };
 
-    let notifier = config.notifier(&notification.receiver)?;
-    if config.receivers.notifier(&notification.receiver).is_none() {
-        // The receiver was removed from the configuration, so a substitute gets the notification.
-        // The substitute cannot edit earlier messages or reply to them: drop updates, and send
-        // alerts as new messages.
-        if notification.event != NotificationEvent::Alert {
-            return Some(AttemptOutcome::unsent(Ok(None), notification.renewed_at()));
-        }
-        notification.reference = None;
-        notification.thread = None;
-    }
-
-    // Check the claim right before sending, because another leader may send the notification once
-    // the claim expires. The attempt must finish `EXPIRY_MARGIN` before then, and this member must
-    // still be the leader.
-    let time_left = valid_until
-        .saturating_duration_since(Instant::now())
-        .checked_sub(EXPIRY_MARGIN)?;
-    if claim_store.owner() != Some(owner) {
+    let job = NotifyJob {
+        relay: &relay,
+        claim_store: &claim_store,
+        claim,
+        notification: &notification,
+        suspect_content,
+    };
+    if job.time_left().is_zero() {
         return None;
     }
 
-    let deadline = Instant::now() + time_left;
-    let Delivery {
-        result,
-        content_rejection,
-    } = deliver(notifier, &notification, deadline, suspect_content).await;
-
-    // A notifier skips updates that its receiver does not support, without contacting it.
-    let was_sent = notifier.sends(&notification);
-    let is_alert = notification.event == NotificationEvent::Alert;
     Some(AttemptOutcome {
-        result,
-        content_rejection,
-        was_sent,
-        is_alert,
-        is_at_most_once: notifier.is_at_most_once(),
+        is_alert: notification.event == NotificationEvent::Alert && !is_last_message(&notification),
+        is_at_most_once: relay.config.get().is_at_most_once(&notification.receiver),
         renewed_at: notification.renewed_at(),
+        delivery: relay.deliver(&notification.receiver, job).await,
     })
+}
+
+struct NotifyJob<'a> {
+    relay: &'a Relay,
+    claim_store: &'a ClaimStore,
+    claim: Claim,
+    notification: &'a Notification,
+    suspect_content: bool,
+}
+
+impl NotifyJob<'_> {
+    /// Returns how long sending may take. Another leader may send the notification once the claim
+    /// expires, so no time is left if this member is no longer the leader.
+    fn time_left(&self) -> Duration {
+        if self.claim_store.owner() != Some(self.claim.owner) {
+            return Duration::ZERO;
+        }
+        self.claim
+            .valid_until
+            .saturating_duration_since(Instant::now() + EXPIRY_MARGIN)
+    }
+}
+
+impl Job for NotifyJob<'_> {
+    type Output = Delivered;
+
+    async fn run_locally(&self) -> Result<Outcome<Delivered>, Declined> {
+        let deadline = Instant::now() + self.time_left();
+        self.relay
+            .notify_locally(self.notification, deadline, self.suspect_content)
+            .await
+    }
+
+    fn feed(&self) -> Feed {
+        Feed::Alerts
+    }
+
+    fn to_task(&self) -> (Task, Duration) {
+        let time_left = self.time_left();
+        let task = NotifyTask {
+            owner: self.claim.owner,
+            id: self.claim.id,
+            attempt: self.claim.attempt,
+            time_left,
+            suspect_content: self.suspect_content,
+        };
+        (Task::Notify(task), time_left + EXPIRY_MARGIN)
+    }
+
+    /// A request that is cut short has an unknown result, so most of the timeout must be left.
+    fn can_continue(&self) -> bool {
+        self.time_left() > self.claim.timeout * 3 / 4
+    }
 }
 
 /// Truncates an error message to [`ERROR_BYTES_MAX`].

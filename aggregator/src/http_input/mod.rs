@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::header::{CONTENT_TYPE, HOST, ORIGIN, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::{CONTENT_TYPE, ORIGIN, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
@@ -50,10 +50,6 @@ const LIMITS: Limits = Limits {
     body_timeout: Duration::from_secs(60),
     buffered_bytes_max: crate::memory::HTTP_INPUT_BUFFERED_BYTES_MAX,
 };
-
-/// The maximum length of the `Host` header in a `/metrics` request. The value identifies the scrape
-/// target, and is included in every probe that this member sends to its peers.
-const HOST_BYTES_MAX: usize = 300;
 
 /// State shared by the request handlers.
 #[derive(Clone)]
@@ -133,12 +129,7 @@ async fn readyz(State(input): State<Arc<HttpInput>>, url: Uri) -> Response {
     readiness::respond(&*input.metrics.view, &url)
 }
 
-async fn scrape(State(input): State<Arc<HttpInput>>, headers: HeaderMap) -> impl IntoResponse {
-    let target = headers
-        .get(HOST)
-        .and_then(|host| host.to_str().ok())
-        .filter(|host| host.len() < HOST_BYTES_MAX);
-
-    let text = input.metrics.scrape(target.unwrap_or_default()).await;
-    ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], text)
+/// falcosidekick serves its metrics on the same port as its input.
+async fn scrape(State(input): State<Arc<HttpInput>>, headers: HeaderMap) -> Response {
+    metrics::scrape(State(input.metrics.clone()), headers).await
 }

@@ -8,6 +8,7 @@ mod events;
 mod exposition;
 mod names;
 mod recorder;
+mod server;
 #[cfg(test)]
 mod tests;
 
@@ -19,9 +20,9 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_api::InputStats;
 use tiercel_tls::Credentials;
 
-pub(crate) use exposition::CONTENT_TYPE;
 pub use recorder::build_recorder;
 pub(crate) use recorder::install_recorder;
+pub(crate) use server::{scrape, serve};
 
 use tiercel_aggregator_config::{ConfigStatus, CurrentConfig};
 use tiercel_api::{ClusterView, ReplicatedCounters};

@@ -1,5 +1,6 @@
 //! Commands: the only way to change the replicated state.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -86,6 +87,15 @@ pub enum Command {
         at: UnixMillis,
         batch: ArchivedBatch,
     },
+    /// Records the names of the configured receivers, and announces the ones that were removed. A
+    /// no-op if the names are unchanged.
+    UpdateReceivers {
+        names: BTreeSet<Text>,
+        /// An alert about each removed receiver.
+        alerts: Admission,
+        /// A notification to each removed receiver.
+        last_messages: Vec<StoredAlert>,
+    },
 }
 
 impl fmt::Display for Command {
@@ -117,6 +127,9 @@ impl fmt::Display for Command {
                 write!(formatter, "update {} agents", agent_updates.updates.len())
             }
             Self::SendWatchdog { at, .. } => write!(formatter, "send watchdog at {at}"),
+            Self::UpdateReceivers { names, .. } => {
+                write!(formatter, "update {} receivers", names.len())
+            }
             Self::AdvanceArchive { batch, .. } => {
                 write!(formatter, "advance archive {}", batch.receiver)
             }

@@ -22,6 +22,7 @@ pub(crate) fn serve(harness: &Harness, member_id: u64) -> String {
         notes: Arc::default(),
         member_name: format!("aggregator-{member_id}").into(),
         view: cluster.clone(),
+        receivers: Arc::new(harness.member(member_id).config().clone()),
         operations: cluster,
         agents: Arc::new(harness.member(member_id).submitter.agent_requests().clone()),
         history,

@@ -263,6 +263,82 @@ fn new_leader_retries_in_flight_attempt_as_possible_duplicate() {
     });
 }
 
+/// Starts three members that each have their own view of the receiver, and sends one alert. Returns
+/// the leader's ID and the members' receivers, starting with the leader's.
+async fn send_with_scripts(
+    harness: &mut Harness,
+    scripts: [&[Behavior]; 3],
+) -> (u64, [Receiver; 3]) {
+    harness.start_all().await;
+    let leader = harness.settle().await;
+    let mut ids = harness.ids();
+    ids.sort_by_key(|id| *id != leader);
+
+    let receivers = scripts.map(|script| Receiver::new(script.iter().copied()));
+    for (id, receiver) in ids.into_iter().zip(&receivers) {
+        harness.member(id).config().set(SharedConfig {
+            receivers: receiver.receivers(),
+            ..Route::root("hook".into(), Vec::new()).into()
+        });
+    }
+    wait_until("the leader to probe its peers", || {
+        let peers = harness.member(leader).cluster.peer_statuses();
+        (peers.values().filter(|peer| peer.response.is_ok()).count() == 2).then_some(())
+    })
+    .await;
+
+    let mut agent = Agent::connect(harness, leader, "web-1").await.unwrap();
+    assert_eq!(agent.send(1, &["shell"]).await, BatchResponse::Ack(1));
+    (leader, receivers)
+}
+
+#[test]
+fn follower_delivers_what_the_leader_cannot() {
+    run(async {
+        let mut harness = Harness::new(3);
+        let blocked = [Behavior::Fail; 100];
+        let (leader, receivers) = send_with_scripts(&mut harness, [&blocked, &blocked, &[]]).await;
+        wait_for_counters(&harness, leader, "the delivery", |counts| {
+            counts.delivered == 1
+        })
+        .await;
+
+        let received = receivers[2].received();
+        assert_eq!(received.len(), 1);
+        assert!(!received[0].possible_duplicate);
+
+        let egress = wait_until("the leader to report its egress", || {
+            let mut components = harness
+                .member(leader)
+                .cluster
+                .components()
+                .all()
+                .into_iter();
+            components.find(|component| component.name == "egress" && !component.reason.is_empty())
+        })
+        .await;
+        let expected = format!("aggregator-{leader} cannot reach `hook`");
+        assert!(egress.reason.starts_with(&expected), "{egress:?}");
+    });
+}
+
+#[test]
+fn follower_needs_a_new_claim_after_an_unknown_result() {
+    run(async {
+        let mut harness = Harness::new(3);
+        let (leader, receivers) =
+            send_with_scripts(&mut harness, [&[Behavior::LoseResponse], &[], &[]]).await;
+        wait_for_counters(&harness, leader, "the delivery", |counts| {
+            counts.delivered == 1
+        })
+        .await;
+
+        let relayed = receivers[1..].iter().flat_map(Receiver::received);
+        let attempts = relayed.map(|sent| (sent.attempt, sent.possible_duplicate));
+        assert_eq!(Vec::from_iter(attempts), [(2, true)]);
+    });
+}
+
 #[test]
 fn delivery_continues_when_the_log_is_ahead_of_the_clock() {
     run(async {

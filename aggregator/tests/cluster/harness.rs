@@ -21,8 +21,8 @@ use tiercel_history::{History, Retention};
 use tiercel_notify::Receivers;
 use tiercel_ports::free_address;
 use tiercel_raft::{
-    Cluster, ClusterConfig, Leadership, Losses, Member, MemberId, Operation, RestoreError,
-    RestoreOptions, RestoreSummary, SnapshotTriggers,
+    Cluster, ClusterConfig, Leadership, Losses, Member, MemberId, Operation, PeerHandlers,
+    RestoreError, RestoreOptions, RestoreSummary, SnapshotTriggers,
 };
 use tiercel_state::{AlertSink, Author, AuthorKind, Policy, Record, Route, State};
 use tiercel_tls::{ClientRole, Credentials, Role, TlsFiles};
@@ -245,28 +245,40 @@ impl Harness {
             None,
             Budget::default(),
         );
+        let relay = dispatch::Relay::new(cluster.clone(), current);
         let stop = CancellationToken::new();
         {
             let _entered = runtime.enter();
             let member = &self.members[&id];
+
+            // Without a history, lookups of alerts from an agent's previous run find nothing.
+            let lookup_history = history.clone().unwrap_or_else(|| {
+                let empty = tempfile::tempdir_in(self.dir.path()).unwrap().keep();
+                Arc::new(History::open_idle(&empty, Default::default()).unwrap().0)
+            });
+            let replica =
+                lookup_history.replica(tiercel_aggregator::history::Peers(cluster.clone()));
+            let activity = lookup_history
+                .activity_replica(tiercel_aggregator::history::Peers(cluster.clone()));
+
+            let weak_history = history.as_ref().map(Arc::downgrade).unwrap_or_default();
+            let handlers = PeerHandlers {
+                forwarding: Arc::new(submitter.clone()),
+                history: Arc::new(move |request| {
+                    let history = weak_history.upgrade().ok_or("history is disabled")?;
+                    Ok(history.respond(request)?)
+                }),
+                agents: Arc::new(submitter.agent_requests().clone()),
+                secrets: Arc::new(|_| None),
+                deliveries: Arc::new(dispatch::RelayService::new(
+                    relay.clone(),
+                    replica.clone(),
+                    activity,
+                )),
+            };
+            let peers = slow_listener(&member.raft, self.round_trip).into_std();
             cluster
-                .serve_peers(
-                    slow_listener(&member.raft, self.round_trip)
-                        .into_std()
-                        .unwrap(),
-                    &credentials,
-                    Arc::new(submitter.clone()),
-                    // Handles history requests from peers.
-                    {
-                        let history = history.as_ref().map(Arc::downgrade).unwrap_or_default();
-                        Arc::new(move |request| {
-                            let history = history.upgrade().ok_or("history is disabled")?;
-                            Ok(history.respond(request)?)
-                        })
-                    },
-                    Arc::new(submitter.agent_requests().clone()),
-                    Arc::new(|_| None),
-                )
+                .serve_peers(peers.unwrap(), &credentials, handlers)
                 .unwrap();
 
             // The test CA also issues certificates to agents that enroll or renew.
@@ -286,14 +298,9 @@ impl Harness {
                 DEFAULT_TRUST_DOMAIN,
             )));
 
-            // Without a history, lookups of alerts from an agent's previous run find nothing.
-            let lookup_history = history.clone().unwrap_or_else(|| {
-                let empty = tempfile::tempdir_in(self.dir.path()).unwrap().keep();
-                Arc::new(History::open_idle(&empty, Default::default()).unwrap().0)
-            });
             ingest::serve(
                 submitter.clone(),
-                lookup_history.replica(tiercel_aggregator::history::Peers(cluster.clone())),
+                replica,
                 listener(&member.ingest).into_std().unwrap(),
                 &credentials,
                 ca.clone(),
@@ -322,10 +329,10 @@ impl Harness {
             );
             let activity =
                 history.activity_replica(tiercel_aggregator::history::Peers(cluster.clone()));
-            archives::start(cluster.clone(), replica, activity, current.clone());
+            archives::start(relay.clone(), replica, activity);
         }
 
-        let dispatch = dispatch::start(cluster.clone(), current);
+        let dispatch = dispatch::start(relay);
         self.running.insert(
             id,
             RunningMember {

@@ -22,7 +22,7 @@ use super::hung_disks::Hang;
 use super::invariant_checker::InvariantChecker;
 use tiercel_aggregator::ingest::AlertSubmitter;
 use tiercel_raft::testing::{Raft, RaftError, SharedState, Snapshot, Vote};
-use tiercel_raft::{Cluster, Member, MemberId, TypeConfig};
+use tiercel_raft::{Cluster, DeliveryHandler, Member, MemberId, TypeConfig};
 
 /// The delay before retrying a peer that refused the connection.
 const DEAD_PEER_BACKOFF: Duration = Duration::from_millis(200);
@@ -45,6 +45,7 @@ pub(super) struct Host {
     pub(super) checker: InvariantChecker,
     pub(super) submitter: AlertSubmitter,
     pub(super) history: Arc<tiercel_history::History>,
+    pub(super) deliveries: Arc<dyn DeliveryHandler>,
     /// Held while a batch is forwarded to the leader.
     pub(super) forward_lock: Arc<tokio::sync::Mutex<()>>,
     /// Canceled when the member loses power.

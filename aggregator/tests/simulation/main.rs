@@ -12,6 +12,7 @@ mod agent;
 mod clocks;
 #[path = "../../raft/src/tests/disk.rs"]
 mod disk;
+mod egress;
 mod faults;
 mod history;
 mod hostile;
@@ -92,7 +93,8 @@ const SNAPSHOT_KINDS: [Option<SnapshotKind>; 3] =
 
 /// The faults and code paths that must be exercised at least once in any `COVERAGE_SEEDS`
 /// consecutive seeds. If one is missing, the simulation no longer tests that case.
-const COVERAGE_POINTS: [&str; 21] = [
+const COVERAGE_POINTS: [&str; 22] = [
+    "lost egress",
     "clock skew",
     "leader clock skew",
     "skewed clock probed by a single member",
@@ -244,6 +246,7 @@ impl Simulation {
             credentials: credentials(),
             receivers: receivers.into(),
             archive: history::SimulatedArchive::default(),
+            firewall: egress::Firewall::default(),
         };
         let mut simulation = Self {
             setup,
@@ -285,6 +288,21 @@ impl Simulation {
             parser: self.setup.parser.clone(),
         };
         actix::spawn(hostile.run(busy_until));
+    }
+
+    fn start_egress_faults(&self, seed: u64, ends_at: Instant) {
+        let SharedSetup {
+            firewall,
+            receivers,
+            lan,
+            checker,
+            ..
+        } = &self.setup;
+        let names = receivers.keys().copied().chain([member::ARCHIVE]).collect();
+        let faults = firewall
+            .clone()
+            .inject(seed, names, lan.clone(), checker.clone(), ends_at);
+        actix::spawn(faults);
     }
 
     /// Returns the total number of unacked alerts across all honest agents.
@@ -478,6 +496,7 @@ async fn run_simulation(seed: u64) -> Summary {
     let mut simulation = Simulation::new(seed).await;
     let ends_at = Instant::now() + FAULTS_DURATION;
     simulation.start_agents(ends_at);
+    simulation.start_egress_faults(seed, ends_at);
     actix::spawn(simulation.setup.clocks.clone().inject_skew(
         simulation.setup.lan.clone(),
         simulation.setup.checker.clone(),
@@ -500,7 +519,8 @@ async fn run_simulation(seed: u64) -> Summary {
         simulation.inject_fault().await;
     }
 
-    // Repair the network, receivers, archive and members. One clock may remain skewed.
+    // Repair the network, receivers, archive and members. One clock may remain skewed, and the
+    // firewall stays in place.
     simulation.setup.checker.log("fault injection finished");
     let cut_links = [];
     let loss_percent = 0;

@@ -8,7 +8,7 @@ use actix::Arbiter;
 use futures::FutureExt as _;
 use rand::Rng as _;
 use tempfile::TempDir;
-use tiercel_aggregator::dispatch::archives;
+use tiercel_aggregator::dispatch::{Relay, RelayService, archives};
 use tiercel_aggregator::ingest::{self, AlertSubmitter, Parser};
 use tiercel_aggregator::memory::Budget;
 use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::clocks::Clocks;
 use super::disk::Disk;
+use super::egress::{Firewall, SimulatedTransport};
 use super::history::{SimulatedArchive, SimulatedHistory, SimulatedPeers};
 use super::invariant_checker::InvariantChecker;
 use super::lan::{Host, Lan, NetworkFactory, Run};
@@ -53,6 +54,8 @@ const OPERATIONS_BEFORE_CUT_MAX: u64 = 40;
 /// The maximum interval between read index requests.
 const READ_INTERVAL_MS_MAX: u64 = 200;
 
+pub(super) const ARCHIVE: &str = "archive";
+
 /// The setup shared by all members.
 pub(super) struct SharedSetup {
     pub(super) lan: Lan,
@@ -64,6 +67,7 @@ pub(super) struct SharedSetup {
     /// The behavior and delivery guarantee of each receiver, by name.
     pub(super) receivers: BTreeMap<&'static str, (SharedBehavior, DeliveryGuarantee)>,
     pub(super) archive: SimulatedArchive,
+    pub(super) firewall: Firewall,
 }
 
 /// One member, which may be powered off.
@@ -193,6 +197,19 @@ impl SimulatedMember {
             Budget::default(),
         );
         self.submitters.push(submitter.clone());
+
+        let peers = SimulatedPeers {
+            lan: setup.lan.clone(),
+            run,
+            cluster: Some(cluster.clone()),
+        };
+        let replica = history.replica(peers.clone());
+        let activity = history.activity_replica(peers);
+        let transport = SimulatedTransport {
+            lan: setup.lan.clone(),
+            run,
+        };
+        let relay = Relay::with_transport(cluster.clone(), config, transport);
         let host = Host {
             run,
             raft: raft.clone(),
@@ -202,6 +219,11 @@ impl SimulatedMember {
             checker: setup.checker.clone(),
             submitter,
             history: history.clone(),
+            deliveries: Arc::new(RelayService::new(
+                relay.clone(),
+                replica.clone(),
+                activity.clone(),
+            )),
             forward_lock: Arc::default(),
             power: power.clone(),
         };
@@ -216,13 +238,6 @@ impl SimulatedMember {
         let probes = clocks.probe(setup.lan.clone(), host, setup.checker.clone());
         actix::spawn(power.clone().run_until_cancelled_owned(probes));
 
-        let peers = SimulatedPeers {
-            lan: setup.lan.clone(),
-            run,
-            cluster: Some(cluster.clone()),
-        };
-        let replica = history.replica(peers.clone());
-        let activity = history.activity_replica(peers);
         let check_interval = Duration::from_secs(5);
         tiercel_aggregator::history::start(
             cluster.clone(),
@@ -230,10 +245,10 @@ impl SimulatedMember {
             check_interval,
             power.clone(),
         );
-        let archives = archives::start(cluster.clone(), replica, activity, config.clone());
+        let archives = archives::start(relay.clone(), replica, activity);
         let power_off = power.clone();
         actix::spawn(async move { power_off.cancelled().then(|()| archives.shutdown()).await });
-        tiercel_aggregator::dispatch::start(cluster.clone(), config);
+        tiercel_aggregator::dispatch::start(relay);
 
         // Start the tasks that report to the invariant checker.
         actix::spawn(watch_leadership(raft, setup.checker.clone(), run));
@@ -254,7 +269,10 @@ impl SimulatedMember {
 
     fn receivers(&self, setup: &SharedSetup, power: &CancellationToken) -> Receivers {
         let mut receivers = Receivers::default();
-        receivers.insert_archive("archive".to_owned(), Arc::new(setup.archive.clone()));
+        let archive = setup
+            .firewall
+            .guard(self.id, ARCHIVE, setup.archive.clone());
+        receivers.insert_archive(ARCHIVE.to_owned(), Arc::new(archive));
         for (name, (behavior, delivery)) in &setup.receivers {
             let receiver = SimulatedReceiver {
                 behavior: behavior.clone(),
@@ -262,6 +280,7 @@ impl SimulatedMember {
                 allows_duplicates: *delivery == DeliveryGuarantee::AtLeastOnce,
                 power: power.clone(),
             };
+            let receiver = setup.firewall.guard(self.id, name, receiver);
             receivers.insert_notifier_with((*name).to_owned(), Box::new(receiver), *delivery, true);
         }
         receivers

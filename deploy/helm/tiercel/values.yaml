@@ -176,7 +176,7 @@ networkPolicy:
   # Peers allowed to reach the web UI over plain HTTP.
   proxies: []
   # Peers allowed to scrape /metrics on agents and aggregators. Metrics can reveal to an attacker whether a rule matched. The HTTP
-  # input shares the aggregators' metrics port, so also list any Falco `http_output` senders.
+  # input serves the metrics too, so also list any Falco `http_output` senders.
   scrapers: []
 
 # Resources for the Prometheus Operator and the Grafana sidecar. Set `labels` to match their selectors.

@@ -76,8 +76,9 @@ pub use incidents::{
 };
 pub use notifications::{
     AlertNotification, AlertNotifications, Attempt, DeadLetter, DeadLetterSelection, DeadLetters,
-    DiscardResult, FailureReason, LocalAttempts, Notification, NotificationState, Notifications,
-    Receiver, ReceiverMode, ReceiverTest, Receivers, ResendResult, Route, Routes, Step, StepKind,
+    DiscardResult, FailureReason, LocalAttempts, MemberTest, Notification, NotificationState,
+    Notifications, Receiver, ReceiverMode, ReceiverTest, Receivers, ResendResult, Route, Routes,
+    Step, StepKind,
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
 pub use response::{

@@ -261,10 +261,20 @@ pub struct LocalAttempts {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ReceiverTest {
+    /// One result per member.
+    pub members: Vec<MemberTest>,
+}
+
+/// The result of one member's test notification.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct MemberTest {
     /// Name of the member that sent the test notification.
     pub member: String,
     /// Whether the receiver accepted the test notification.
     pub delivered: bool,
+    /// Whether the member could not be tested, for example because it is down.
+    pub skipped: bool,
     /// How long the receiver took to respond.
     pub duration_ms: u64,
     /// The message ID assigned by the receiver, if it returned one.

@@ -156,14 +156,14 @@
 # Any pod can read metrics unless `scrapers` is set.
 - values: {}
   NetworkPolicy/falco-agent: ["{ports: [{port: 8765, protocol: TCP}]}", not from]
-  NetworkPolicy/falco-aggregator: ["{ports: [{port: http-input, protocol: TCP}]}"]
+  NetworkPolicy/falco-aggregator: ["{ports: [{port: http-input, protocol: TCP}, {port: metrics, protocol: TCP}]}"]
 - values:
     networkPolicy: {scrapers: [{podSelector: {matchLabels: {app: prometheus}}}]}
     agent: {services: [{name: custom, ports: [{name: a, port: 8765}, {name: b, port: 80, targetPort: metrics}]}]}
   NetworkPolicy/falco-agent:
     - "ingress: [{from: [{podSelector: {matchLabels: {app: prometheus}}}], ports: [{port: 8765, protocol: TCP}]}, {ports: [{port: 5060, protocol: TCP}, {port: 9765, protocol: TCP}]}]"
   NetworkPolicy/falco-aggregator:
-    - "ingress: [{ports: [{port: ingest, protocol: TCP}, {port: api, protocol: TCP}]}, {from: [{podSelector: {matchLabels: {app: prometheus}}}], ports: [{port: http-input, protocol: TCP}]}"
+    - "ingress: [{ports: [{port: ingest, protocol: TCP}, {port: api, protocol: TCP}]}, {from: [{podSelector: {matchLabels: {app: prometheus}}}], ports: [{port: http-input, protocol: TCP}, {port: metrics, protocol: TCP}]}"
 - {values: {networkPolicy: {enabled: false, scrapers: [{podSelector: {}}]}}, error: [has no effect without networkPolicy.enabled]}
 # Existing Falco pod selectors and falcosidekick senders keep working. Only the agents print alerts.
 - values: {falcosidekick: {enabled: true, service: {annotations: {prometheus.io/scrape: "true", team: a}}}}

@@ -7,3 +7,4 @@ pub(crate) mod cluster_keys;
 pub(crate) mod inputs;
 pub(crate) mod kubernetes;
 pub(crate) mod operations;
+pub(crate) mod receivers;

@@ -134,6 +134,11 @@ impl TestServer {
         let tokens = viewer_token
             .map(|token| Token::new("ci", ClientRole::Viewer, token))
             .into_iter();
+        let config = CurrentConfig::from(SharedConfig {
+            receivers,
+            external_url: Some("http://proxy.example/tiercel/".to_owned()),
+            ..Route::root("audit".into(), Vec::new()).into()
+        });
         let api = Api {
             notes: Arc::default(),
             member_name: "aggregator-1".into(),
@@ -141,11 +146,8 @@ impl TestServer {
             operations: cluster.clone(),
             agents: cluster.clone(),
             history: history.clone(),
-            config: CurrentConfig::from(SharedConfig {
-                receivers,
-                external_url: Some("http://proxy.example/tiercel/".to_owned()),
-                ..Route::root("audit".into(), Vec::new()).into()
-            }),
+            receivers: Arc::new(config.clone()),
+            config,
             alert_store: cluster.clone(),
             inputs: Arc::default(),
             auth: Arc::new(Authenticator::new(tokens.collect(), ApiProxy::default())),
@@ -1222,6 +1224,7 @@ async fn tests_receiver_and_retries_its_notifications() {
 
     // The `audit` receiver writes the test notification to its file.
     let (status, test) = post("audit/test").await;
+    let test = &test["members"][0];
     assert_eq!(
         (status, &test["delivered"], &test["member"]),
         (StatusCode::OK, &json!(true), &json!("aggregator-1"))
@@ -1239,7 +1242,10 @@ async fn tests_receiver_and_retries_its_notifications() {
     std::fs::create_dir(&path).unwrap();
     let (_, test) = post("audit/test").await;
     assert!(
-        test["error"].as_str().unwrap().contains("alerts.jsonl"),
+        test["members"][0]["error"]
+            .as_str()
+            .unwrap()
+            .contains("alerts.jsonl"),
         "{test}"
     );
     assert_eq!(post("pager/test").await.0, StatusCode::NOT_FOUND);

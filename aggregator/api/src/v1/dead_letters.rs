@@ -240,7 +240,7 @@ fn select(api: &Api, selection: &DeadLetterSelection) -> Result<DeadLettersByRec
     // still has dead letters.
     if let Some(name) = &selection.receiver
         && selected.is_empty()
-        && !is_configured(api, name)
+        && !api.config.get().receivers.contains(name)
     {
         return Err(ApiError::NotFound {
             message: format!("unknown receiver `{name}`"),
@@ -248,13 +248,6 @@ fn select(api: &Api, selection: &DeadLetterSelection) -> Result<DeadLettersByRec
         });
     }
     Ok(selected)
-}
-
-fn is_configured(api: &Api, name: &str) -> bool {
-    let receivers = &api.config.get().receivers;
-    receivers.notifier(name).is_some()
-        || receivers.archive(name).is_some()
-        || receivers.is_unavailable(name)
 }
 
 /// If the request names an archive, selects every alert ID in the request. This lets users resend

@@ -1,14 +1,11 @@
 //! `/api/v1/receivers`: listing and testing receivers.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use axum::extract::State;
-use tiercel_alert::Priority;
 use tiercel_notify::{Receiver as _, Receivers};
-use tiercel_proto::Sequence;
 use tiercel_rest::{self as rest, LocalAttempts};
-use tiercel_state::{Change, Notification, direct_id, internal_alert, rfc3339};
+use tiercel_state::{Change, rfc3339};
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
@@ -16,9 +13,7 @@ use crate::auth::Principal;
 use crate::resources::{audit, components};
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
-use crate::{Api, ApiError, ReplicatedCounters};
-
-const TEST_RULE: &str = "Tiercel internal: test notification";
+use crate::{Api, ApiError, ReplicatedCounters, TestNotification};
 
 /// Allows only one test at a time because receivers are often rate-limited.
 static TEST_PERMITS: Semaphore = Semaphore::const_new(1);
@@ -63,77 +58,37 @@ pub(crate) async fn list(
     Ok(Json(rest::Receivers { receivers }))
 }
 
-/// Sends a test notification from this member and returns the receiver's response.
+/// Sends a test notification from every member and returns the receiver's responses.
 pub(crate) async fn test(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(name): Path<String>,
 ) -> Result<Json<rest::ReceiverTest>, ApiError> {
     let config = api.config.get();
-    let notifier = config
-        .receivers
-        .notifier(&name)
-        .ok_or_else(|| ApiError::NotFound {
+    if config.receivers.notifier(&name).is_none() && !config.receivers.is_unavailable(&name) {
+        return Err(ApiError::NotFound {
             message: format!("no notification receiver named `{name}`"),
             hint: "run `tiercelctl receiver list` to see receiver names; archives cannot be tested",
-        })?;
+        });
+    }
 
     let _permit = TEST_PERMITS.try_acquire().map_err(|_| ApiError::Rejected {
         message: "another test is in progress".to_owned(),
         hint: "try again when it finishes".to_owned(),
     })?;
 
-    let notification = test_notification(&api, &principal, &name)?;
+    let notification = TestNotification {
+        receiver: name.as_str().into(),
+        author: principal.confirmed_author(&api)?.to_string(),
+        key: Uuid::new_v4(),
+        at: api.view.now(),
+    };
 
     let change = Change::new("test receiver", &name, "", "");
     audit::record(&api, &principal.author, change).await;
 
-    // Don't add a deadline here. The receiver's configured timeout still applies.
-    let started = Instant::now();
-    let response = notifier.deliver_within(Duration::MAX, &notification).await;
-    Ok(Json(rest::ReceiverTest {
-        member: api.member_name.to_string(),
-        delivered: response.is_ok(),
-        duration_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
-        error: response.as_ref().err().map(ToString::to_string),
-        reference: response
-            .ok()
-            .flatten()
-            .map(|reference| reference.to_string()),
-    }))
-}
-
-/// Builds a notification for a synthetic alert that names the user running the test.
-fn test_notification(
-    api: &Api,
-    principal: &Principal,
-    name: &str,
-) -> Result<Notification, ApiError> {
-    let internal_error = || ApiError::Internal {
-        message: "failed to create the test notification",
-    };
-
-    let author = principal.confirmed_author(api)?;
-    let text = format!("{author} sent this test notification to {name}. No action is required.");
-    let alert = internal_alert(TEST_RULE, Priority::Informational, &text, api.view.now());
-    let sender = tiercel_state::Sender::cluster();
-    let alert = api
-        .config
-        .get()
-        .router
-        .route((&alert).into(), sender, api.view.now())
-        .map_err(|_| internal_error())?;
-
-    // The alert is not stored, so it has no sequence number.
-    let id = direct_id(&alert, Sequence(0));
-    let notification = Notification::for_alert(id, &alert, name.into(), api.view.now())
-        .map_err(|_| internal_error())?;
-
-    // Use a fresh key so that receivers don't deduplicate repeated tests.
-    Ok(Notification {
-        key: Uuid::new_v4(),
-        ..notification
-    })
+    let members = api.receivers.test(&notification).await;
+    Ok(Json(rest::ReceiverTest { members }))
 }
 
 /// Converts the receivers to their REST representation: notification receivers first, then

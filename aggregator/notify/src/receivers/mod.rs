@@ -39,7 +39,7 @@ pub(crate) mod stdout;
 pub(crate) mod syslog;
 pub(crate) mod webhook;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -57,7 +57,7 @@ use crate::attempts::{AttemptStats, KindMetrics};
 pub struct Receivers {
     notifiers: BTreeMap<String, InstrumentedNotifier>,
     archives: BTreeMap<String, Arc<dyn Archive>>,
-    unavailable: BTreeSet<String>,
+    unavailable: BTreeMap<String, DeliveryGuarantee>,
     /// Each receiver's type, and whether it's human-facing.
     kinds: BTreeMap<String, (&'static str, bool)>,
 }
@@ -109,18 +109,35 @@ impl Receivers {
     }
 
     /// Marks a receiver as unavailable on this member, for example because a file is missing.
-    pub(crate) fn insert_unavailable(&mut self, name: String) {
-        self.unavailable.insert(name);
+    pub(crate) fn insert_unavailable(&mut self, name: String, delivery: DeliveryGuarantee) {
+        self.unavailable.insert(name, delivery);
     }
 
     /// Whether the receiver is configured but unavailable on this member.
     pub fn is_unavailable(&self, name: &str) -> bool {
-        self.unavailable.contains(name)
+        self.unavailable.contains_key(name)
     }
 
     /// Returns the names of the receivers that are unavailable on this member.
     pub fn unavailable(&self) -> impl Iterator<Item = &str> {
-        self.unavailable.iter().map(String::as_str)
+        self.unavailable.keys().map(String::as_str)
+    }
+
+    /// Returns the names of all receivers, including the unavailable ones.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        let available = self.notifiers.keys().chain(self.archives.keys());
+        available.map(String::as_str).chain(self.unavailable())
+    }
+
+    /// Whether the receiver is configured, even if it's unavailable on this member.
+    pub fn contains(&self, name: &str) -> bool {
+        self.notifier(name).is_some() || self.archive(name).is_some() || self.is_unavailable(name)
+    }
+
+    /// Whether the receiver uses at-most-once delivery, even if it's unavailable on this member.
+    pub fn is_at_most_once(&self, name: &str) -> bool {
+        let delivery = self.notifier(name).map(|notifier| &notifier.delivery);
+        delivery.or(self.unavailable.get(name)) == Some(&DeliveryGuarantee::AtMostOnce)
     }
 
     /// Carries over statistics from receivers in `previous` with the same name and type.

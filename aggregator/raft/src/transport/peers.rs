@@ -34,6 +34,8 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) enum Traffic {
     Entries,
     History,
+    /// Relayed deliveries, which last as long as a receiver takes to respond.
+    Deliveries,
     /// Votes, heartbeats and forwarded requests. Periodic status probes keep this connection open.
     Other,
 }
@@ -235,6 +237,20 @@ impl Peers {
             .shared_client(&member.raft, Traffic::History)
             .map_err(unavailable)?;
         call(timeout, body, |request| client.query_agents(request)).await
+    }
+
+    pub(crate) async fn relay_delivery(
+        &self,
+        member_id: MemberId,
+        member: &Member,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Result<Bytes, String>, WireError> {
+        let body = self.local_member.seal(member_id, member, &request)?;
+        let mut client = self
+            .shared_client(&member.raft, Traffic::Deliveries)
+            .map_err(unavailable)?;
+        call(timeout, body, |request| client.relay_delivery(request)).await
     }
 
     pub(crate) async fn read_secret(

@@ -180,7 +180,7 @@ impl Member {
             r#"# Settings for this member. For more options, see /usr/share/doc/tiercel-aggregator/examples/aggregator.yaml
 # The cluster stores all other settings, such as receivers, retention and backups: see `tiercelctl config show`.
 member: {{id: {id}}}
-listen: {{ingest: "[::]:{INGEST_PORT}", raft: "[::]:{RAFT_PORT}", api: "[::]:{API_PORT}"}}
+listen: {{ingest: "[::]:{INGEST_PORT}", raft: "[::]:{RAFT_PORT}", api: "[::]:{API_PORT}", metrics: "127.0.0.1:2804"}}
 tls:
   ca_file: {CERTS_DIR}/ca.pem
   ca_key_file: {CERTS_DIR}/ca.key

@@ -85,6 +85,8 @@ pub struct State {
     pub(super) rate_limits: RateLimits,
 
     // Delivery.
+    /// The receiver names that the leader last recorded.
+    receivers: BTreeSet<Text>,
     pub(super) conversations: Conversations,
     /// How many times a silence has canceled findings that a pending notification included only as
     /// a count. Those findings can't be identified, so incrementing this counter makes every
@@ -174,7 +176,21 @@ impl State {
             }
             Command::SendWatchdog { at, alert } => {
                 self.advance_time(at, &mut effects);
-                self.send_watchdog(&alert, &mut effects);
+                self.send_directly(&alert, &mut effects);
+                Reply::Done
+            }
+            Command::UpdateReceivers {
+                names,
+                alerts,
+                last_messages,
+            } => {
+                if self.receivers != names {
+                    self.receivers = names;
+                    self.admit(alerts, &mut effects);
+                    for message in &last_messages {
+                        self.send_directly(message, &mut effects);
+                    }
+                }
                 Reply::Done
             }
             Command::AdvanceArchive { at, batch } => {
@@ -258,6 +274,11 @@ impl State {
         let expire_at = self.last_expiry_at.plus_ms(EXPIRE_INTERVAL_MS);
         let timer = self.conversations.next_due();
         timer.map_or(expire_at, |due| due.min(expire_at))
+    }
+
+    /// Returns the names from the last [`Command::UpdateReceivers`].
+    pub fn receivers(&self) -> &BTreeSet<Text> {
+        &self.receivers
     }
 
     /// Number of known spools.

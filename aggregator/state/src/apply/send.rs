@@ -278,9 +278,9 @@ impl State {
         );
     }
 
-    /// Enqueues a watchdog notification, or refreshes one that's still pending. Doesn't update the
-    /// alert counters.
-    pub(super) fn send_watchdog(&mut self, alert: &StoredAlert, effects: &mut Vec<Effect>) {
+    /// Enqueues a notification that belongs to no incident, such as the watchdog, or refreshes one
+    /// that's still pending. Doesn't update the alert counters.
+    pub(super) fn send_directly(&mut self, alert: &StoredAlert, effects: &mut Vec<Effect>) {
         let entry = DigestEntry::new(direct_id(alert, Sequence(0)), alert, self.now);
         let subject = Arc::new(Subject::activity(&entry, 0));
         let message = MessageKey(entry.fingerprint.0);

@@ -4,9 +4,9 @@ mod add;
 pub(super) mod draft;
 mod remove;
 
-use anyhow::bail;
+use anyhow::ensure;
 use clap::Subcommand;
-use tiercel_rest::{Empty, Receiver, ReceiverTest, Receivers};
+use tiercel_rest::{Empty, MemberTest, Receiver, ReceiverTest, Receivers};
 
 use crate::client::{Client, encode_segment};
 use crate::output::{Output, optional};
@@ -25,8 +25,7 @@ pub(crate) enum ReceiverCommand {
     },
     /// List receivers with their pending and delivered notification counts.
     List,
-    /// Send a test notification from the member that you are connected to, and show the receiver's
-    /// response.
+    /// Send a test notification from every member, and show the receiver's responses.
     Test {
         /// Receiver name.
         name: String,
@@ -51,7 +50,7 @@ async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
     output.list(&response.receivers, table, "no receivers")
 }
 
-/// Sends a test notification and prints the receiver's response.
+/// Sends a test notification and prints each member's result.
 async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
     let result: ReceiverTest = client
         .post(
@@ -63,26 +62,37 @@ async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
         output.data(&result)?;
     }
 
-    let ReceiverTest {
+    let mut failures = Vec::new();
+    for test in &result.members {
+        if !test.delivered && !test.skipped {
+            failures.push(describe_test(test));
+        } else if !output.is_structured() {
+            output.line(&describe_test(test))?;
+        }
+    }
+    ensure!(failures.is_empty(), failures.join("\n"));
+    Ok(())
+}
+
+fn describe_test(test: &MemberTest) -> String {
+    let MemberTest {
         member,
         duration_ms,
-        reference,
-        error,
         ..
-    } = &result;
-    if let Some(error) = error {
-        bail!("{member} failed to deliver the test notification after {duration_ms} ms: {error}");
+    } = test;
+
+    match (&test.error, test.reference.as_deref()) {
+        (Some(error), _) if test.skipped => format!("{member} was not tested: {error}"),
+        (Some(error), _) => format!(
+            "{member} failed to deliver the test notification after {duration_ms} ms: {error}"
+        ),
+        (None, None | Some("")) => {
+            format!("{member} delivered a test notification in {duration_ms} ms")
+        }
+        (None, Some(id)) => {
+            format!("{member} delivered a test notification in {duration_ms} ms (message ID {id})")
+        }
     }
-    if !output.is_structured() {
-        let message_id_suffix = reference
-            .as_ref()
-            .map(|message_id| format!(" (message ID {message_id})"))
-            .unwrap_or_default();
-        output.line(&format!(
-            "{member} delivered a test notification in {duration_ms} ms{message_id_suffix}"
-        ))?;
-    }
-    Ok(())
 }
 
 fn table(receivers: &[Receiver]) -> Table {

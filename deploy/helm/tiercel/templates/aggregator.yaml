@@ -149,6 +149,7 @@ spec:
             - {name: http-input, containerPort: 2801}
             - {name: api, containerPort: 2802}
             - {name: api-http, containerPort: 2803}
+            - {name: metrics, containerPort: 2804}
           # After an unclean shutdown, the member reads its entire log at startup.
           startupProbe: {httpGet: {path: /healthz, port: api, scheme: HTTPS}, periodSeconds: 2, failureThreshold: 300}
           livenessProbe: {httpGet: {path: /healthz, port: api, scheme: HTTPS}, periodSeconds: 15, timeoutSeconds: 5}
@@ -225,11 +226,11 @@ spec:
 apiVersion: v1
 kind: Service
 {{ include "tiercel.metadata" (prepend $aggregator $service) }}
-  annotations: {{ merge dict .Values.aggregator.service.annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "2801") | toJson }}
+  annotations: {{ merge dict .Values.aggregator.service.annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "2804") | toJson }}
 spec:
   type: {{ .Values.aggregator.service.type }}
   selector: {{ $selector }}
-  ports: [{name: api, port: 2802, appProtocol: https}, {name: http-input, port: 2801}, {name: ingest, port: 5050}]
+  ports: [{name: api, port: 2802, appProtocol: https}, {name: http-input, port: 2801}, {name: ingest, port: 5050}, {name: metrics, port: 2804}]
 
 {{- /* Lets the aggregators verify agent tokens and check that nodes still exist. Pass true to also allow writing policy reports. */}}
 {{- define "tiercel.aggregatorRules" -}}
@@ -259,7 +260,7 @@ spec:
 
 {{- define "tiercel.aggregatorConfig" -}}
 {{- $name := include "tiercel.name" . -}}
-listen: {ingest: "[::]:5050", raft: "[::]:5051", http_input: "[::]:2801", api: "[::]:2802"{{ if include "tiercel.hasProxy" . }}, api_http: "[::]:2803"{{ end }}}
+listen: {ingest: "[::]:5050", raft: "[::]:5051", http_input: "[::]:2801", api: "[::]:2802", metrics: "[::]:2804"{{ if include "tiercel.hasProxy" . }}, api_http: "[::]:2803"{{ end }}}
 {{- if not (include "tiercel.hasOpenInput" .) }}
 http_input: {token_file: /etc/tiercel/certs/http-input-token}
 {{- end }}

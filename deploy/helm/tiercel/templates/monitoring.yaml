@@ -2,14 +2,14 @@
 {{- $name := include "tiercel.name" . }}
 {{- with .Values.monitoring.serviceMonitor }}
 {{- if .enabled }}
-{{- range $component, $port := dict "agent" "metrics" "aggregator" "http-input" }}
+{{- range $component := list "agent" "aggregator" }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 {{ include "tiercel.metadata" (list (printf "%s-%s" $name $component) $component $.Values.monitoring.serviceMonitor.labels $) }}
 spec:
   selector: {matchLabels: {{ include "tiercel.selector" (list $component $) }}}
   endpoints:
-    - {{ set (pick $.Values.monitoring.serviceMonitor "interval" "scrapeTimeout" "relabelings") "port" $port | toJson }}
+    - {{ set (pick $.Values.monitoring.serviceMonitor "interval" "scrapeTimeout" "relabelings") "port" "metrics" | toJson }}
 ---
 {{- end }}
 {{- end }}

@@ -16,7 +16,7 @@ spec:
   podSelector: {matchLabels: {{ $selector }}}
   ingress:
     - ports: [{port: ingest, protocol: TCP}, {port: api, protocol: TCP}]
-    - {ports: [{port: http-input, protocol: TCP}]{{ with $scrapers }}, from: {{ toJson . }}{{ end }}}
+    - {ports: [{port: http-input, protocol: TCP}, {port: metrics, protocol: TCP}]{{ with $scrapers }}, from: {{ toJson . }}{{ end }}}
     - {ports: [{port: raft, protocol: TCP}], from: [{podSelector: {matchLabels: {{ $selector }}}}]}
     {{- if include "tiercel.hasProxy" . }}
     - {ports: [{port: api-http, protocol: TCP}]{{ with .Values.networkPolicy.proxies }}, from: {{ toJson . }}{{ end }}}

@@ -168,7 +168,26 @@ const receiverPath = ({ name }: Receiver) => `/v1/receivers/${encodeURIComponent
 
 function TestResult({ test }: { test: ReceiverTest | "running" }) {
   if (test === "running") return <span class="quiet">Sending a test notification…</span>;
-  const { member, delivered, duration_ms, reference, error } = test;
+  return (
+    <>
+      {test.members.map((result) => (
+        <div key={result.member}>
+          <MemberResult result={result} />
+        </div>
+      ))}
+    </>
+  );
+}
+
+function MemberResult({ result }: { result: ReceiverTest["members"][number] }) {
+  const { member, delivered, skipped, duration_ms, reference, error } = result;
+  if (skipped) {
+    return (
+      <span class="quiet">
+        Not tested on {sanitize(member)}: {sanitize(error ?? "")}
+      </span>
+    );
+  }
   if (!delivered) {
     return (
       <>

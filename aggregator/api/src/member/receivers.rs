@@ -1,0 +1,79 @@
+//! Test notifications.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use tiercel_aggregator_config::SharedConfig;
+use tiercel_alert::{Priority, Text};
+use tiercel_proto::Sequence;
+use tiercel_rest::MemberTest;
+use tiercel_state::{Notification, Sender, UnixMillis, direct_id, internal_alert};
+use uuid::Uuid;
+
+const TEST_RULE: &str = "Tiercel internal: test notification";
+
+/// Sends a test notification from every member.
+pub trait TestReceiver: Send + Sync + 'static {
+    fn test<'a>(&'a self, test: &'a TestNotification) -> BoxFuture<'a, Vec<MemberTest>>;
+}
+
+/// A test notification. It is identical on all members, so a paging service pages only once.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct TestNotification {
+    pub receiver: Text,
+    /// The user who requested the test.
+    pub author: String,
+    /// Unique to this test, so that receivers don't deduplicate repeated tests.
+    pub key: Uuid,
+    pub at: UnixMillis,
+}
+
+impl TestNotification {
+    /// Sends the notification from this member.
+    pub async fn send(&self, config: &SharedConfig, member_name: &str) -> MemberTest {
+        let started = Instant::now();
+        let result = self.deliver(config).await;
+
+        MemberTest {
+            member: member_name.to_owned(),
+            delivered: result.is_ok(),
+            skipped: false,
+            duration_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            error: result.as_ref().err().map(ToString::to_string),
+            reference: result.ok().flatten().map(|reference| reference.to_string()),
+        }
+    }
+
+    async fn deliver(&self, config: &SharedConfig) -> anyhow::Result<Option<Text>> {
+        let Self {
+            receiver,
+            author,
+            key,
+            at,
+        } = self;
+        let notifier = config.receivers.notifier(receiver).context(
+            "this member cannot use the receiver; run `tiercelctl cluster doctor` for the reason",
+        )?;
+
+        let text =
+            format!("{author} sent this test notification to {receiver}. No action is required.");
+        let alert = internal_alert(TEST_RULE, Priority::Informational, &text, *at);
+        let alert = config
+            .router
+            .route((&alert).into(), Sender::cluster(), *at)?;
+
+        // The alert is not stored, so it has no sequence number.
+        let id = direct_id(&alert, Sequence(0));
+        let notification = Notification {
+            key: *key,
+            ..Notification::for_alert(id, &alert, receiver.clone(), *at)?
+        };
+
+        // The receiver's configured timeout still applies.
+        Ok(notifier
+            .deliver_within(Duration::MAX, &notification)
+            .await?)
+    }
+}

@@ -1,0 +1,157 @@
+//! One member's attempt to deliver a notification or a batch of alerts. The outcomes are
+//! serializable, because the member may be acting for the leader.
+
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use tiercel_aggregator_config::SharedConfig;
+use tiercel_alert::Text;
+use tiercel_notify::{
+    Archive, Batching, DeliveryError, InstrumentedNotifier, Notifier as _, Receiver as _,
+    RejectedAlert, store_or_skip,
+};
+use tiercel_state::{ArchiveAlert, Notification};
+
+use super::failover::Contact;
+use super::feed::Feed;
+use super::minimal_fallback::{Delivery, deliver};
+
+/// The receiver settings that the leader needs in order to schedule attempts.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct ReceiverSettings {
+    pub(super) timeout: Duration,
+    /// `None` unless the receiver is an archive.
+    pub(super) batching: Option<Batching>,
+    pub(super) wants_backfill: bool,
+}
+
+impl ReceiverSettings {
+    /// Returns `None` if this member can't use the receiver.
+    pub(super) fn find(config: &SharedConfig, receiver: &str, feed: Feed) -> Option<Self> {
+        let archive = feed.archive(&config.receivers, receiver);
+        let timeout = match &archive {
+            Some(archive) => archive.timeout(),
+            None => config.notifier(receiver)?.timeout(),
+        };
+        Some(Self {
+            timeout,
+            batching: archive.as_ref().map(|archive| archive.batching()),
+            wants_backfill: archive.is_some_and(|archive| archive.wants_backfill()),
+        })
+    }
+}
+
+/// Why a member didn't make an attempt.
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
+pub(super) enum Declined {
+    #[error("cannot use this receiver; run `tiercelctl cluster doctor` for the reason")]
+    Unusable,
+    #[error("is not in sync with the cluster")]
+    OutOfSync,
+    #[error("is not responding")]
+    NotResponding,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Outcome<T> {
+    pub(super) result: Result<T, Failure>,
+    pub(super) contact: Contact,
+    /// A nonfatal error, such as a template that failed to render.
+    pub(super) warning: Option<String>,
+}
+
+/// A delivered notification.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Delivered {
+    /// The receiver's reference for the message.
+    pub(super) reference: Option<Text>,
+    /// Set if the receiver rejected the full notification but accepted the minimal one.
+    pub(super) content_rejection: Option<String>,
+}
+
+/// The serializable form of a [`DeliveryError`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Failure {
+    pub(super) message: String,
+    pub(super) is_permanent: bool,
+    pub(super) may_have_arrived: bool,
+    /// The delay that the receiver requested.
+    pub(super) retry_after: Option<Duration>,
+}
+
+impl Failure {
+    pub(super) fn permanent(message: String) -> Self {
+        Self {
+            message,
+            is_permanent: true,
+            ..Self::default()
+        }
+    }
+}
+
+impl From<DeliveryError> for Failure {
+    fn from(error: DeliveryError) -> Self {
+        let message = error.to_string();
+        match error {
+            DeliveryError::Permanent { .. } => Self::permanent(message),
+            DeliveryError::Retryable {
+                after,
+                may_have_arrived,
+                ..
+            } => Self {
+                message,
+                is_permanent: false,
+                may_have_arrived,
+                retry_after: after,
+            },
+        }
+    }
+}
+
+impl<T> Outcome<T> {
+    /// Creates an outcome that was decided without contacting the receiver.
+    pub(super) fn unsent(result: Result<T, Failure>) -> Self {
+        Self {
+            result,
+            contact: Contact::Inconclusive,
+            warning: None,
+        }
+    }
+}
+
+pub(super) async fn notify(
+    notifier: &InstrumentedNotifier,
+    notification: &Notification,
+    deadline: Instant,
+    suspect_content: bool,
+) -> Outcome<Delivered> {
+    let Delivery {
+        result,
+        content_rejection,
+    } = deliver(notifier, notification, deadline, suspect_content).await;
+
+    Outcome {
+        contact: Contact::from_result(&result, notifier.sends(notification)),
+        warning: result.as_ref().ok().and_then(|_| notifier.take_warning()),
+        result: result.map_err(Failure::from).map(|reference| Delivered {
+            reference,
+            content_rejection: content_rejection.map(|error| error.to_string()),
+        }),
+    }
+}
+
+/// Stores a batch. A permanent failure means that the archive rejected the batch as a whole.
+pub(super) async fn store(
+    archive: &dyn Archive,
+    alerts: &[ArchiveAlert],
+    suspect_content: bool,
+) -> Outcome<Vec<RejectedAlert>> {
+    let result = store_or_skip(archive, alerts, suspect_content).await;
+    let was_sent = alerts.iter().any(|alert| archive.selects(alert));
+
+    Outcome {
+        contact: Contact::from_result(&result, was_sent),
+        warning: result.as_ref().ok().and_then(|_| archive.take_warning()),
+        result: result.map_err(Failure::from),
+    }
+}

@@ -1,0 +1,37 @@
+#!/usr/bin/env bash
+# A renamed PagerDuty receiver is announced, and leaves no page open, even after a restart.
+source "$(dirname "$0")/../hosts.sh"
+
+# Succeeds if exactly COUNT pages were triggered and not resolved.
+has_open_pages() { # has_open_pages COUNT
+  jq --slurp --exit-status --argjson count "$1" '
+    [.[] | select(.receiver == "pager").body] | group_by(.dedup_key)
+    | map(select(last.event_action != "resolve")) | length == $count' received
+}
+
+create_cluster 1
+on 1 sh -c 'echo routing-key >/etc/tiercel/secrets/key; chmod 640 /etc/tiercel/secrets/key'
+cat >shared.yaml <<'YAML'
+route: {receiver: chat, routes: [{receiver: old-name, matchers: ["priority <= critical"]}]}
+receivers:
+  - {name: log, stdout: {}}
+  - {name: chat, webhook: {url: "http://10.0.0.254/chat"}}
+  - {name: old-name, pagerduty: {url: "http://10.0.0.254/pager", routing_key_file: /etc/tiercel/secrets/key}}
+YAML
+on 1 tiercelctl config apply "$tmp_dir/shared.yaml"
+expect prints old-name on 1 tiercelctl receiver list
+post_alert 1 Intrusion
+expect has_open_pages 1
+incident=$(on 1 tiercelctl incidents list --output json | jq -er .id)
+
+step 'the removed receiver and the remaining ones are notified'
+on 1 tiercelctl config show | sed s/old-name/new-name/g >shared.yaml
+on 1 tiercelctl config apply "$tmp_dir/shared.yaml"
+for receiver in pager chat; do expect has_received $receiver 'Receiver old-name gets no more alerts'; done
+expect has_open_pages 1
+
+step 'resolving the incident resolves its page'
+stop 1
+start 1
+expect on 1 tiercelctl incidents resolve "$incident" --classification benign
+expect has_open_pages 0
