@@ -18,7 +18,7 @@ use tiercel_tls::Role;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use self::alerts::{Outages, Owner};
+use self::alerts::{Outages, Owner, Presence};
 use crate::ingest::{Parser, REVOCATION_COMPONENT};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,6 +54,7 @@ pub fn start(cluster: Cluster, history: Arc<History>, parser: Parser, stop: Canc
         history_progress_at: None,
         fatal_rounds: 0,
         outages: Outages::default(),
+        adopted_term: None,
     };
 
     tokio::spawn(async move {
@@ -74,6 +75,8 @@ struct Monitor {
     history_progress_at: Option<Instant>,
     fatal_rounds: u32,
     outages: Outages,
+    /// The last term in which this member, as leader, took over the open outage incidents.
+    adopted_term: Option<u64>,
 }
 
 impl Monitor {
@@ -101,27 +104,63 @@ impl Monitor {
         self.warn_about_dead_letters();
         self.warn_about_exhausted_quotas();
 
-        let now = self.cluster.now();
-        let agent_components = self
-            .cluster
-            .read(|state| self.outages.agent_components(state.agents(), now));
-        let member_components = health
-            .all_components(self.cluster.member_id())
-            .into_iter()
-            .map(|(member_id, component)| (Owner::Member(member_id), component.clone()));
-        self.outages
-            .update(member_components.chain(agent_components));
-
-        // The leader raises all alerts, because a stuck member can't raise its own. Followers just
-        // stop tracking components that have recovered. If there is no leader or the commit fails,
-        // the outages carry over to the next round.
-        match self.cluster.status().leader {
-            Some(leader) if leader != self.cluster.member_id() => self.outages.remove_recovered(),
-            Some(_) if self.raise_alerts().await => self.outages.mark_reported(),
-            Some(_) | None => {}
-        }
+        self.track_outages(&health);
+        self.report_outages().await;
 
         self.resign_if_stuck(&health).await;
+    }
+
+    fn track_outages(&mut self, health: &Health) {
+        let now = self.cluster.now();
+        let status = self.cluster.status();
+        let member_components = health
+            .all_components(status.member_id)
+            .into_iter()
+            .map(|(member_id, component)| (Owner::Member(member_id), component.clone()));
+
+        // A removed member counts as reporting no problems, which resolves its incidents.
+        let is_silent = |id| {
+            id != status.member_id
+                && status.members.iter().any(|member| member.member_id == id)
+                && health
+                    .peers
+                    .get(&id)
+                    .is_none_or(|peer| peer.response.is_err())
+        };
+
+        self.cluster.read(|state| {
+            let presence = |owner: &Owner| match owner {
+                Owner::Member(Some(id)) if is_silent(*id) => Presence::Silent,
+                Owner::Member(_) => Presence::Reporting,
+                Owner::Agent(name) => match state.agents().get(name) {
+                    Some(agent) if agent.state == AgentState::Connected => Presence::Reporting,
+                    Some(_) => Presence::Silent,
+                    None => Presence::Removed,
+                },
+            };
+            let components = member_components.chain(alerts::agent_components(state.agents()));
+            self.outages.update(components, presence, now);
+        });
+    }
+
+    /// The leader raises all alerts, because a stuck member can't raise its own. If a commit fails,
+    /// the alerts carry over to the next round.
+    async fn report_outages(&mut self) {
+        let Ok(term) = self.cluster.ensure_leader() else {
+            return;
+        };
+
+        if self.adopted_term != Some(term) {
+            if self.cluster.catch_up().await.is_err() {
+                return;
+            }
+            self.cluster.read(|state| self.outages.adopt(state));
+            self.adopted_term = Some(term);
+        }
+
+        if self.raise_alerts().await {
+            self.outages.mark_reported();
+        }
     }
 
     /// Steps down if a fatal problem persists. A broken leader can't send any notifications, even
@@ -181,40 +220,35 @@ impl Monitor {
         let components = self.cluster.components();
         let receivers = &self.parser.config().get().receivers;
 
-        // Only the leader sends notifications, so only it knows which receivers work. Followers
+        // Only the leader sees delivery results, so only it knows which receivers work. Followers
         // copy the receivers' health from the leader, to display it and to preserve it across a
         // failover.
         let leader = self.cluster.status().leader;
         let leader_info =
             leader.and_then(|leader| health.peers.get(&leader)?.response.as_ref().ok());
-        for component in leader_info.iter().flat_map(|info| &info.components) {
-            if component.receiver().is_some() {
+        let leader_components = leader_info.iter().flat_map(|info| &info.components);
+        for component in leader_components.filter(|component| component.receiver().is_some()) {
+            if component.state == State::Degraded {
+                // This is a temporary warning, which must still expire after a failover.
+                components.set(&component.name, State::Ok, "");
+                components.warn(&component.name, &component.reason, ROUND_INTERVAL * 10);
+            } else {
                 components.overwrite(component.clone());
             }
         }
 
-        let names: BTreeSet<&str> = receivers
-            .notifiers()
-            .map(|(name, _)| name)
-            .chain(receivers.archives().map(|(name, _)| name))
-            .chain(receivers.unavailable())
-            .collect();
-        components.retain(|component| component.receiver().is_none_or(|name| names.contains(name)));
+        components.retain(|component| {
+            component
+                .receiver()
+                .is_none_or(|name| receivers.contains(name))
+        });
 
-        // Add missing components. The leader also marks receivers that it can't use as failed,
-        // until they become usable.
         let is_leader = self.cluster.ensure_leader().is_ok();
-        for receiver in names {
+        for receiver in receivers.names() {
             let name = Component::name_for_receiver(receiver);
-            let was_unavailable = health.components.iter().any(|component| {
-                component.name == name && component.reason == UNAVAILABLE_RECEIVER_REASON
-            });
+            components.add(&name);
             if is_leader && receivers.is_unavailable(receiver) {
-                components.set(&name, State::Failed, UNAVAILABLE_RECEIVER_REASON);
-            } else if is_leader && was_unavailable {
-                components.set(&name, State::Ok, "");
-            } else {
-                components.add(&name);
+                components.warn(&name, UNAVAILABLE_RECEIVER_REASON, ROUND_INTERVAL * 5);
             }
         }
     }
@@ -235,7 +269,7 @@ impl Monitor {
         // Each round renews the warning, so it expires five rounds after the dead letters are gone.
         for receiver in recent
             .iter()
-            .filter(|receiver| receivers.notifier(receiver).is_some())
+            .filter(|receiver| receivers.contains(receiver))
         {
             let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
             let reason = format!("has dead letters; resend them with `{command}`");
