@@ -156,6 +156,8 @@ build_package() {
   fi
   if [ "$name" = tiercel-aggregator ]; then
     install -D -m 644 deploy/packages/sysusers.conf "$root/usr/lib/sysusers.d/$name.conf"
+    install -D -m 644 -t "$root/usr/share/$name/prometheus" deploy/prometheus/tiercel-rules.yaml
+    install -D -m 644 -t "$root/usr/share/$name/grafana" deploy/helm/tiercel/dashboards/*.json
   fi
   mkdir -p "$root/etc/tiercel"
 

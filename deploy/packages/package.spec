@@ -25,7 +25,7 @@ Requires(post,preun,postun): systemd
 cp -a %{tiercel_root}/. %{buildroot}
 cd %{buildroot}
 find usr -type f ! -path 'usr/share/doc/*' ! -path 'usr/share/licenses/*' -printf '/%%p\n' >%{_builddir}/files
-find usr/share -maxdepth 1 -name tiercel -printf '%%%%dir /%%p\n' >>%{_builddir}/files
+find usr/share -type d -path 'usr/share/tiercel*' -printf '%%%%dir /%%p\n' >>%{_builddir}/files
 
 %files -f %{_builddir}/files
 %dir /etc/tiercel

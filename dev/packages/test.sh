@@ -22,6 +22,7 @@ start debian-12 target/packages/*
 say 'install'
 run_docs air-gapped
 inside sh -c 'apt install /root/tiercel*.deb'
+inside ls /usr/share/tiercel-aggregator/{prometheus/tiercel-rules.yaml,grafana/cluster.json}
 inside tiercel-aggregator init --address aggregator-1.example.org >/dev/null
 expect inside tiercelctl agents list
 
