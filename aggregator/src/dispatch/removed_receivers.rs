@@ -110,7 +110,7 @@ fn removal_alert(
     let message = format!(
         "Receiver {receiver} gets no more alerts, because it is not in configuration version \
          {number}, which {author} applied. If it has open pages, resolve their incidents before \
-         you revoke its secret. To undo the change, run `tiercelctl config rollback`."
+         you revoke its secret. For details, run `tiercelctl config history`."
     );
 
     // The version keeps a later removal from being deduplicated against this one.

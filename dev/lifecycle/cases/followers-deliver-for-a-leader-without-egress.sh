@@ -23,7 +23,7 @@ YAML
 
 step 'a secret file is missing only on the leader'
 on "$blocked" rm /etc/tiercel/secrets/url
-on $follower tiercelctl config apply "$tmp_dir/shared.yaml"
+on $follower tiercelctl config apply --yes "$tmp_dir/shared.yaml"
 expect doctor_reports /etc/tiercel/secrets/url
 post_alert $follower 'Without a file'
 arrives filed 'Without a file'

@@ -18,7 +18,7 @@ receivers:
   - {name: chat, webhook: {url: "http://10.0.0.254/chat"}}
   - {name: old-name, pagerduty: {url: "http://10.0.0.254/pager", routing_key_file: /etc/tiercel/secrets/key}}
 YAML
-on 1 tiercelctl config apply "$tmp_dir/shared.yaml"
+on 1 tiercelctl config apply --yes "$tmp_dir/shared.yaml"
 expect prints old-name on 1 tiercelctl receiver list
 post_alert 1 Intrusion
 expect has_open_pages 1
@@ -26,7 +26,7 @@ incident=$(on 1 tiercelctl incidents list --output json | jq -er .id)
 
 step 'the removed receiver and the remaining ones are notified'
 on 1 tiercelctl config show | sed s/old-name/new-name/g >shared.yaml
-on 1 tiercelctl config apply "$tmp_dir/shared.yaml"
+on 1 tiercelctl config apply --yes "$tmp_dir/shared.yaml"
 for receiver in pager chat; do expect has_received $receiver 'Receiver old-name gets no more alerts'; done
 expect has_open_pages 1
 
