@@ -33,6 +33,7 @@ receivers:
 
 # One member backs up the cluster state, including pending notifications, and verifies the file. Use a different disk from data_dir,
 # ideally one shared by all members.
+# Add `recipients: [AGE_PUBLIC_KEY]` to encrypt backups and include the CA keys and secrets.
 backup: {interval: 24h, directory: /var/backups/tiercel, keep: 14}    # `keep` is a count or an age, such as 30d
 
 history: {retention_time: 30d, retention_size: 1GiB}

@@ -61,6 +61,7 @@ pub use auth::{Authenticator, FirstUser, Token, TokenError, add_first_user, prel
 pub use error::ApiError;
 pub use member::agent_ca::{AgentCa, AgentCaError, IssueError, IssueTimes};
 pub use member::agents::QueryAgents;
+pub use member::backup::BackupFile;
 pub use member::cluster::{ClusterView, ReplicatedCounters, StoreAlerts};
 pub use member::cluster_keys::ClusterKeys;
 pub use member::inputs::{InputStats, Rejection, RejectionReason};

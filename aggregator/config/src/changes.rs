@@ -69,6 +69,9 @@ fn removals(old: &SharedConfig, new: &SharedConfig) -> Vec<String> {
         }
     }
 
+    if !old.backup_recipients.is_empty() && new.backup_recipients.is_empty() {
+        removals.push("backup encryption".to_owned());
+    }
     if new.retention.age_max < old.retention.age_max {
         removals.push(format!(
             "alerts older than {}",

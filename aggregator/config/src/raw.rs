@@ -462,8 +462,12 @@ pub(super) struct RawBackup {
     /// Time between backups. At least 1m. Default: 24h.
     pub(super) interval: Option<Located<TimeSpan>>,
     /// Directory to write backups to. Use a different disk from `data_dir`, ideally one that all
-    /// members share.
-    pub(super) directory: Located<PathBuf>,
+    /// members share. Required for scheduled backups.
+    pub(super) directory: Option<Located<PathBuf>>,
+    /// Public keys from `age-keygen`. If set, scheduled and manual backups are encrypted to these
+    /// keys, and also contain the CA keys and the secrets that this configuration references.
+    #[serde(default)]
+    pub(super) recipients: Vec<Located<String>>,
     /// Number of backups to keep, such as 14, or their maximum age, such as 30d. Default: 14.
     #[schemars(extend("type" = ["string", "integer"]))]
     pub(super) keep: Option<Located<String>>,

@@ -1,8 +1,8 @@
 //! Secrets that are uploaded to the cluster instead of provisioned on each member.
 //!
 //! Each secret is an immutable, randomly named file in `data_dir`. The shared configuration
-//! contains only its path, which keeps the secret out of the Raft log and backups. A member that is
-//! missing the file copies it from a peer.
+//! contains only its path, which keeps the secret out of the Raft log and unencrypted backups. A
+//! member that is missing the file copies it from a peer.
 
 use std::fs;
 use std::io;
@@ -48,6 +48,16 @@ impl SecretFiles {
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, reason));
         }
         self.write(&Uuid::new_v4().simple().to_string(), secret)
+    }
+
+    /// Writes a secret from a backup. Does nothing unless `path` is that of an uploaded secret.
+    pub fn restore(&self, path: &Path, secret: &[u8]) -> io::Result<()> {
+        let directory = std::path::absolute(&self.directory)?;
+        let name = path.strip_prefix(directory).ok().and_then(Path::to_str);
+        if let Some(name) = name.filter(|name| is_valid_name(name)) {
+            self.write(name, &io::read_to_string(secret)?)?;
+        }
+        Ok(())
     }
 
     /// Reads a secret on behalf of another member. `name` is validated to prevent path traversal.
@@ -157,6 +167,21 @@ mod tests {
 
         assert_eq!(secrets.read(names[0]).as_deref(), Some("hunter2"));
         assert_eq!(secrets.read("../other"), None);
+    }
+
+    #[test]
+    fn restore_writes_only_uploaded_secrets() {
+        let data_dir = tempfile::tempdir().unwrap();
+        let secrets = SecretFiles::new(data_dir.path());
+        let is_restored = |name: &str| {
+            let path = data_dir.path().join(name);
+            secrets.restore(&path, b"hunter2").unwrap();
+            path.exists()
+        };
+
+        assert!(is_restored(&format!("secrets/{}", "a".repeat(NAME_CHARS))));
+        assert!(!is_restored("log.redb"));
+        assert!(!is_restored("secrets/../log.redb"));
     }
 
     #[test]

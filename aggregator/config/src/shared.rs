@@ -1,5 +1,6 @@
 //! The configuration that all members share, which can change at runtime.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,11 @@ use tiercel_alert::Text;
 use tiercel_config::{ConfigWarning, Part};
 use tiercel_history::{ClickHouse, ClickHouseOptions, Retention};
 use tiercel_notify::{InstrumentedNotifier, Receivers};
-use tiercel_state::{ConfigSource, NewConfig, Policy, Route, Router};
+use tiercel_raft::BackupRecipients;
+use tiercel_state::{
+    Author, ConfigSource, KeyGrant, KeyHandover, NewConfig, Policy, Route, Router, UnixMillis,
+    UserAction,
+};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -43,6 +48,8 @@ pub struct SharedConfig {
     pub database: Option<Arc<ClickHouse>>,
     /// The backup schedule, if backups are enabled.
     pub backups: Option<BackupSchedule>,
+    /// Empty if backups are unencrypted.
+    pub backup_recipients: BackupRecipients,
     /// The single sign-on provider.
     pub oidc: Option<OidcSettings>,
     pub http_input: HttpInputSettings,
@@ -87,6 +94,7 @@ impl From<Route> for SharedConfig {
             clickhouse: None,
             database: None,
             backups: None,
+            backup_recipients: BackupRecipients::default(),
             oidc: None,
             http_input: HttpInputSettings::default(),
             source: Part::default(),
@@ -105,6 +113,34 @@ impl SharedConfig {
             changed_keys: changed_keys.join(", ").into(),
             source,
         }
+    }
+
+    /// Returns the action that replaces this configuration with `new`, given its `proposal`.
+    ///
+    /// Changing the backup recipients is a key handover. Its alert takes the old routes, so that
+    /// the same edit can't route it away.
+    pub fn replacement_action(
+        &self,
+        new: &Self,
+        proposal: NewConfig,
+        author: &Author,
+        client: Option<IpAddr>,
+        now: UnixMillis,
+    ) -> UserAction {
+        let changes_recipients = proposal
+            .changed_keys
+            .split(", ")
+            .any(|key| key == "backup.recipients");
+        if !changes_recipients {
+            return UserAction::ApplyConfig(proposal);
+        }
+
+        let grant = KeyGrant::Backups {
+            config: proposal,
+            recipients: new.backup_recipients.to_string().into(),
+        };
+        let handover = KeyHandover::new(grant, author, client, &self.router, self.policy, now);
+        UserAction::HandOverKeys(handover.into())
     }
 
     /// Returns a content hash that ignores formatting and comments.

@@ -77,6 +77,17 @@ fn checks_heartbeat_interval_against_default_election_timeout() {
 }
 
 #[test]
+fn backup_needs_valid_recipients_and_a_directory_for_its_schedule() {
+    for (section, expected) in [
+        ("{recipients: [age1x]}", "expected an age public key"),
+        ("{interval: 1h}", "missing key `directory`"),
+    ] {
+        let errors = parse_shared(&format!("{SHARED}backup: {section}\n")).unwrap_err();
+        assert!(errors.to_string().contains(expected), "{errors}");
+    }
+}
+
+#[test]
 fn backup_retention_is_a_count_or_an_age() {
     let keep = |keep: &str| {
         let text = format!("{SHARED}backup: {{directory: /backups, keep: {keep}}}\n");

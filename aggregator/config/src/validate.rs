@@ -15,7 +15,7 @@ use tiercel_detection::search::{Lists, SearchCondition};
 use tiercel_history::{ClickHouseOptions, Retention};
 use tiercel_http_client::{HttpOptions, OptionError, is_confidential, read_secret};
 use tiercel_notify::{Receivers, check_label, read_matchers};
-use tiercel_raft::{Member, MemberId, check_address};
+use tiercel_raft::{BackupRecipients, Member, MemberId, check_address};
 use tiercel_state::{Access, GroupBy, InhibitRule, Policy, Route, Router, TimeInterval};
 use tiercel_tls::ClientRole;
 
@@ -217,10 +217,10 @@ pub(super) fn validate_shared(
         files,
         clickhouse: clickhouse(&raw.history, document),
         retention: retention(raw.history, document),
+        backup_recipients: backup_recipients(raw.backup.as_ref(), document),
         backups: raw
             .backup
-            .filter(|backup| !document.is_forbidden(&backup.directory))
-            .map(|backup| backup_schedule(backup, document)),
+            .and_then(|backup| backup_schedule(backup, document)),
         oidc: raw.oidc.and_then(|oidc| self::oidc(oidc, document)),
         http_input: http_input::validate(raw.http_input, document),
         source,
@@ -781,18 +781,40 @@ fn clickhouse(raw: &RawHistory, document: &mut Document) -> Option<ClickHouseOpt
     Some(ClickHouseOptions { http, table })
 }
 
-fn backup_schedule(raw: RawBackup, document: &mut Document) -> BackupSchedule {
+fn backup_recipients(raw: Option<&RawBackup>, document: &mut Document) -> BackupRecipients {
+    let mut recipients = BackupRecipients::default();
+    for key in raw.iter().flat_map(|raw| &raw.recipients) {
+        if let Err(error) = recipients.add(&key.value) {
+            document.error(key, error.to_string());
+        }
+    }
+    recipients
+}
+
+fn backup_schedule(raw: RawBackup, document: &mut Document) -> Option<BackupSchedule> {
+    let has_schedule = raw.interval.is_some() || raw.keep.is_some() || raw.include_history;
+    if has_schedule && raw.directory.is_none() {
+        let section = document.root().child("backup");
+        document.error(
+            &section,
+            "missing key `directory`, which scheduled backups require",
+        );
+    }
+    let directory = raw
+        .directory
+        .filter(|directory| !document.is_forbidden(directory))?;
+
     let keep = raw.keep.map_or(BACKUPS_KEPT_DEFAULT, |text| {
         backup_retention(&text, document)
     });
     let TimeSpan(interval) =
         document.in_range(raw.interval, BACKUP_INTERVAL_MIN.., BACKUP_INTERVAL_DEFAULT);
-    BackupSchedule {
+    Some(BackupSchedule {
         interval,
-        directory: raw.directory.value,
+        directory: directory.value,
         keep,
         include_history: raw.include_history,
-    }
+    })
 }
 
 /// Parses `backup.keep`, which is either a count or a maximum age.

@@ -167,7 +167,15 @@ impl FileWatcher {
         };
 
         let author = Author::new(AuthorKind::Member, self.cluster.name());
-        let action = UserAction::ApplyConfig(proposal);
+        let action = match &self.shared {
+            Some(new) => {
+                let now = self.cluster.now();
+                self.current
+                    .get()
+                    .replacement_action(new, proposal, &author, None, now)
+            }
+            None => UserAction::ApplyConfig(proposal),
+        };
         let result = self.cluster.apply_user_action(author, action).await;
         if let Err(error) = &result {
             debug!(%error, "failed to submit the shared configuration, retrying");

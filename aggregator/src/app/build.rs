@@ -275,6 +275,7 @@ impl Core {
             cluster.clone(),
             self.history.clone(),
             self.config.clone(),
+            ClusterKeys::from_config(config).map(Arc::new),
             stop.clone(),
         );
         agents::start(cluster.clone(), submitter.clone(), agent_ca, stop.clone());

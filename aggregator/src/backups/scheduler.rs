@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use humantime::format_duration;
-use tiercel_aggregator_config::{BackupSchedule, CurrentConfig};
+use tiercel_aggregator_config::{BackupSchedule, CurrentConfig, Directories};
+use tiercel_api::{BackupFile, ClusterKeys};
 use tiercel_health::{Components, LOSS_WARNING_DURATION, State};
 use tiercel_history::{CopySummary, History};
 use tiercel_raft::{BackupFailure, BackupRecord, Cluster, wall_clock};
@@ -46,6 +47,7 @@ pub fn start(
     cluster: Cluster,
     history: Arc<History>,
     config: CurrentConfig,
+    keys: Option<Arc<ClusterKeys>>,
     stop: CancellationToken,
 ) {
     tokio::spawn(stop.run_until_cancelled_owned(async move {
@@ -53,8 +55,12 @@ pub fn start(
             let schedule = config.get().backups.clone();
             match schedule {
                 Some(schedule) => {
-                    let scheduler =
-                        BackupScheduler::new(cluster.clone(), history.clone(), schedule);
+                    let scheduler = BackupScheduler::new(
+                        cluster.clone(),
+                        history.clone(),
+                        keys.clone(),
+                        schedule,
+                    );
                     scheduler.run_until_changed(&config).await;
                 }
                 None => {
@@ -79,7 +85,7 @@ fn report_disabled(cluster: &Cluster, config: &CurrentConfig) {
         return components.set(COMPONENT, State::Failed, reason);
     }
 
-    // `backup.directory` is required, so the last version that changed it removed the section.
+    // `backup.directory` isn't set, so the last version that changed it removed it.
     let last_change = cluster.read(|state| {
         let mut versions = state
             .config()
@@ -118,12 +124,18 @@ fn report_disabled(cluster: &Cluster, config: &CurrentConfig) {
 struct BackupScheduler {
     cluster: Cluster,
     history: Arc<History>,
+    keys: Option<Arc<ClusterKeys>>,
     schedule: BackupSchedule,
     record: BackupRecord,
 }
 
 impl BackupScheduler {
-    fn new(cluster: Cluster, history: Arc<History>, schedule: BackupSchedule) -> Self {
+    fn new(
+        cluster: Cluster,
+        history: Arc<History>,
+        keys: Option<Arc<ClusterKeys>>,
+        schedule: BackupSchedule,
+    ) -> Self {
         let now = cluster.now().max(wall_clock());
         let record = BackupRecord {
             interval_ms: u64::try_from(schedule.interval.as_millis()).unwrap_or(u64::MAX),
@@ -133,6 +145,7 @@ impl BackupScheduler {
         Self {
             cluster,
             history,
+            keys,
             schedule,
             record,
         }
@@ -149,7 +162,7 @@ impl BackupScheduler {
             }
 
             if self.is_backup_writer() && self.is_due(self.cluster.now()) {
-                self.write().await;
+                self.write(config.directories()).await;
             }
         }
     }
@@ -204,9 +217,9 @@ impl BackupScheduler {
             && has_passed(failed_at, RETRY_DELAY)
     }
 
-    async fn write(&mut self) {
+    async fn write(&mut self, directories: Arc<Directories>) {
         let at = self.cluster.now();
-        match self.try_write(at).await {
+        match self.try_write(at, directories).await {
             Ok(()) => {
                 self.record.succeeded_at = Some(at);
                 self.record.failure = None;
@@ -221,10 +234,12 @@ impl BackupScheduler {
         }
     }
 
-    async fn try_write(&self, at: UnixMillis) -> anyhow::Result<()> {
+    async fn try_write(&self, at: UnixMillis, directories: Arc<Directories>) -> anyhow::Result<()> {
         self.cluster.catch_up().await?;
-        let backup = self.cluster.backup().await?;
+        let state = self.cluster.backup().await?;
 
+        let cluster = self.cluster.clone();
+        let keys = self.keys.clone();
         let history = self.history.clone();
         let components = self.cluster.components().clone();
         let schedule = self.schedule.clone();
@@ -242,9 +257,10 @@ impl BackupScheduler {
             if schedule.include_history {
                 back_up_history(&schedule.directory, at, writer, &history, &components)?;
             }
-            let path = storage::write(&schedule.directory, at, &backup)
+            let seal = |state| seal(state, &cluster, &directories, keys.as_deref());
+            let path = storage::write(&schedule.directory, at, state, seal)
                 .inspect_err(|_| storage::discard_history(&schedule.directory, at))?;
-            info!(path = %path.display(), bytes = backup.len(), "backup written and verified");
+            info!(path = %path.display(), "backup written and verified");
             remove_old_backups(&schedule, prune_from..=at);
             Ok(())
         };
@@ -252,6 +268,26 @@ impl BackupScheduler {
             .await
             .context("backup task panicked")?
     }
+}
+
+/// Returns the contents of the backup file, and reports anything that is missing from it.
+fn seal(
+    state: Vec<u8>,
+    cluster: &Cluster,
+    directories: &Directories,
+    keys: Option<&ClusterKeys>,
+) -> anyhow::Result<Vec<u8>> {
+    let backup = BackupFile::create(state, cluster, directories, keys)?;
+
+    for reason in backup.warnings() {
+        warn!(reason, "backup is incomplete");
+    }
+    if let Some(reason) = &backup.missing_secrets {
+        cluster
+            .components()
+            .warn(COMPONENT, reason, LOSS_WARNING_DURATION);
+    }
+    Ok(backup.bytes)
 }
 
 /// Returns false for a timestamp more than [`POLL_INTERVAL`] in the future. Trusting such a

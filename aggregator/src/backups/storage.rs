@@ -29,9 +29,15 @@ const PARTIAL_HISTORY_PREFIX: &str = "history.partial";
 /// The file that records which cluster a history directory came from.
 const CLUSTER_FILE: &str = "cluster";
 
-/// Writes a backup. The file is read back and verified before it is renamed into place, so any file
-/// with a final name is complete.
-pub(super) fn write(dir: &Path, at: UnixMillis, backup: &[u8]) -> anyhow::Result<PathBuf> {
+/// Writes a backup of `state`. `seal` turns it into the file's contents, which this member may be
+/// unable to decrypt, so the state is verified first. The file is read back before it is renamed
+/// into place, so any file with a final name is complete.
+pub(super) fn write(
+    dir: &Path,
+    at: UnixMillis,
+    state: Vec<u8>,
+    seal: impl FnOnce(Vec<u8>) -> anyhow::Result<Vec<u8>>,
+) -> anyhow::Result<PathBuf> {
     fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
     let path = dir.join(file_name(at)?);
     let write_error = |error: io::Error| {
@@ -39,9 +45,16 @@ pub(super) fn write(dir: &Path, at: UnixMillis, backup: &[u8]) -> anyhow::Result
             .context(format!("failed to write {}", path.display()))
     };
 
+    tiercel_raft::verify_backup(&path, &state).context("failed to verify backup")?;
+    let backup = seal(state)?;
+
     let mut file = AtomicFile::create(&path, Durability::Synced).map_err(write_error)?;
-    file.write_all(backup).map_err(write_error)?;
-    tiercel_raft::verify_backup(file.temporary_path()).context("failed to verify backup")?;
+    file.write_all(&backup).map_err(write_error)?;
+    anyhow::ensure!(
+        fs::read(file.temporary_path()).map_err(write_error)? == backup,
+        "failed to verify backup: {} differs from what was written",
+        path.display()
+    );
     file.commit().map_err(write_error)?;
     Ok(path)
 }
@@ -275,7 +288,7 @@ mod tests {
     #[test]
     fn invalid_backup_leaves_no_file() {
         let dir = tempfile::tempdir().unwrap();
-        let error = write(dir.path(), UnixMillis(0), b"nonsense").unwrap_err();
+        let error = write(dir.path(), UnixMillis(0), b"nonsense".to_vec(), Ok).unwrap_err();
         assert!(
             format!("{error:#}").starts_with("failed to verify backup: "),
             "{error:#}"

@@ -1,5 +1,6 @@
 //! The command-line interface.
 
+mod address;
 mod privileges;
 mod recovery;
 mod setup;
@@ -9,13 +10,11 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use tiercel_aggregator::app;
-use tiercel_aggregator::backups::history_dir;
 use tiercel_aggregator_config::{Config, DEFAULT_PATH, sync};
 use tiercel_cli::Generate;
 use tiercel_cli::logging::{self, LogFormat};
-use tiercel_history::{CopySummary, History};
 use tiercel_proto::error::Chain;
-use tiercel_raft::{Failure, Losses, MemberId, wall_clock};
+use tiercel_raft::{Failure, Losses, MemberId};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -63,7 +62,8 @@ enum Command {
     Run(ConfigArguments),
     /// Join a cluster using a token from `tiercelctl cluster add`, read from standard input
     Join(JoinArguments),
-    /// Create a new single-member cluster from a backup. The data directory must be empty
+    /// Create a new single-member cluster from a backup. The data directory must be empty. A new
+    /// host is set up as with `init`, which requires an encrypted backup
     Restore(RestoreArguments),
     /// Create a new single-member cluster from this aggregator's data after a permanent loss of
     /// quorum
@@ -116,6 +116,9 @@ struct RestoreArguments {
     /// New DNS name or IP address for this member [default: its previous address]
     #[arg(long, value_name = "HOST", value_parser = setup::check_address)]
     address: Option<String>,
+    /// File containing the age secret key for an encrypted backup
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
     /// File written by `tiercelctl cluster backup` or a scheduled backup
     backup: PathBuf,
 }
@@ -201,54 +204,20 @@ fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Restores a backup and prints a summary of its pending notifications and alert history.
 fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
+    // Read the files first, because only root may be able to.
+    let source = recovery::Source::read(&arguments.backup, arguments.identity.as_deref())?;
+    let address = arguments.address.as_deref();
+
+    let config_file = &arguments.config.config;
+    if config_file == Path::new(DEFAULT_PATH) && !config_file.exists() {
+        return setup::restore(source, address);
+    }
+
     let config = arguments.config.load_as_data_dir_owner()?;
-    let (summary, history) =
-        recovery::restore(&config, &arguments.backup, arguments.address.as_deref())?;
+    let summary = recovery::restore(&config, &source, address)?;
+    source.warn_about_missing_secrets();
     println!("{}", recovery::describe(&summary));
-
-    println!(
-        "notifications pending in the backup: {}",
-        summary.pending_notifications
-    );
-    if summary.pending_notifications > 0 {
-        println!(
-            "pending notifications were dead-lettered; once the cluster is running, resend them \
-             with `tiercelctl dead-letters resend --reason restored` or discard them with \
-             `tiercelctl dead-letters discard --reason restored`"
-        );
-    }
-
-    match history {
-        Some(CopySummary {
-            alerts,
-            missing: None,
-        }) => println!("alerts in the history: {alerts}"),
-        Some(CopySummary {
-            alerts,
-            missing: Some(missing),
-        }) => {
-            println!("alerts in the history: {alerts}; warning: the backup is missing {missing}");
-        }
-        None => {
-            let directory = history_dir(&arguments.backup);
-            println!(
-                "no alerts were restored: directory {} does not exist",
-                directory.display()
-            )
-        }
-    }
-
-    let retention = recovery::restored_retention(&summary)?;
-    let expired = History::count_expired(&config.data_dir, retention, wall_clock())?;
-    if expired > 0 {
-        println!(
-            "warning: {expired} of these alerts are older than `history.retention_time` and will \
-             be deleted in 24 hours unless their incident is unresolved or confirmed; to keep \
-             them, increase that setting before then"
-        );
-    }
     Ok(())
 }
 

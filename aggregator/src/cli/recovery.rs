@@ -1,28 +1,79 @@
 //! The offline `restore` and `recover` commands, which create a new single-member cluster.
 
-use std::path::Path;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use tiercel_aggregator::app::{
     FIRST_MEMBER_ID, carry_over_history, find_owner, load_credentials, open_history,
     prepare_data_dir, runtime,
 };
 use tiercel_aggregator::backups::history_dir;
-use tiercel_aggregator_config::{Config, read_retention};
+use tiercel_aggregator_config::{Config, SecretFiles, read_retention};
 use tiercel_history::{CopySummary, History, Retention};
-use tiercel_raft::{Losses, Member, MemberId, RestoreOptions, RestoreSummary};
+use tiercel_raft::{Backup, Losses, Member, MemberId, RestoreOptions, RestoreSummary, wall_clock};
 use tiercel_state::{Author, AuthorKind};
 
-use super::setup::with_port;
+use super::address::with_port;
 
-/// Restores a backup into the configured data directory as a new cluster. If there is a history
-/// directory next to the backup file, also restores the history and returns a summary of it.
+/// The backup to restore.
+pub(super) struct Source {
+    pub(super) path: PathBuf,
+    pub(super) backup: Backup,
+    /// The directory that holds the backup's alerts, if there is one.
+    pub(super) history: Option<PathBuf>,
+}
+
+impl Source {
+    /// Reads a backup, and decrypts it in memory if necessary.
+    pub(super) fn read(path: &Path, identity_file: Option<&Path>) -> anyhow::Result<Self> {
+        let name = path.display();
+        let mut bytes = Vec::new();
+        tiercel_disk::open(path)
+            .and_then(|mut file| file.read_to_end(&mut bytes))
+            .with_context(|| format!("failed to read backup {name}"))?;
+
+        let backup = match (Backup::is_encrypted(&bytes), identity_file) {
+            (true, Some(file)) => {
+                let identity =
+                    tiercel_disk::read(file).context("failed to read the --identity file")?;
+                Backup::decrypt(&bytes, &identity)
+                    .with_context(|| format!("failed to decrypt {name}"))?
+            }
+            (true, None) => bail!("{name} is encrypted; set --identity to its age secret key file"),
+            (false, Some(_)) => bail!("{name} is not an encrypted backup; omit --identity"),
+            (false, None) => Backup {
+                state: bytes,
+                ..Backup::default()
+            },
+        };
+
+        Ok(Self {
+            path: path.to_owned(),
+            backup,
+            history: Some(history_dir(path)).filter(|directory| directory.is_dir()),
+        })
+    }
+
+    /// Lists the backup's secrets that this host still lacks.
+    pub(super) fn warn_about_missing_secrets(&self) {
+        for path in self.backup.secrets.keys().filter(|path| !path.exists()) {
+            println!(
+                "warning: {path:?} was not restored; extract it from the backup with `age \
+                 --decrypt` and `tar`, and install it yourself"
+            );
+        }
+    }
+}
+
+/// Restores the state, uploaded secrets and history into the configured data directory as a new
+/// cluster, and prints what was restored.
 pub(super) fn restore(
     config: &Config,
-    backup: &Path,
+    source: &Source,
     host: Option<&str>,
-) -> anyhow::Result<(RestoreSummary, Option<CopySummary>)> {
+) -> anyhow::Result<RestoreSummary> {
     prepare_data_dir(config)?;
 
     // Set the cluster's clock back if it's ahead of this machine's. The backup isn't modified, so
@@ -31,13 +82,22 @@ pub(super) fn restore(
         set_clock_back: true,
         ..restore_options(config, config.member_id.unwrap_or(FIRST_MEMBER_ID), host)?
     };
-    let summary = tiercel_raft::restore(&options, backup).context("failed to restore")?;
+    let summary = tiercel_raft::restore(&options, &source.path, &source.backup.state)
+        .context("failed to restore")?;
+
+    let uploads = SecretFiles::new(&config.data_dir);
+    for (path, secret) in &source.backup.secrets {
+        uploads
+            .restore(path, secret)
+            .context("restored the state, but not the secrets; empty data_dir before retrying")?;
+    }
 
     let retention = restored_retention(&summary)?;
-    let history = Some(history_dir(backup))
-        .filter(|directory| directory.is_dir())
+    let history = source
+        .history
+        .as_deref()
         .map(|directory| {
-            History::restore(&directory, summary.end_cursor, &config.data_dir, retention)
+            History::restore(directory, summary.end_cursor, &config.data_dir, retention)
         })
         .transpose();
     let history = history
@@ -45,11 +105,64 @@ pub(super) fn restore(
 
     History::set_clock_back(&config.data_dir, summary.end_cursor.received_at)?;
     carry_over_history(config, summary.end_cursor.received_at)?;
-    Ok((summary, history))
+
+    print_restored(config, source, &summary, history)?;
+    Ok(summary)
+}
+
+/// Prints a summary of the backup's pending notifications and alert history.
+fn print_restored(
+    config: &Config,
+    source: &Source,
+    summary: &RestoreSummary,
+    history: Option<CopySummary>,
+) -> anyhow::Result<()> {
+    println!(
+        "notifications pending in the backup: {}",
+        summary.pending_notifications
+    );
+    if summary.pending_notifications > 0 {
+        println!(
+            "pending notifications were dead-lettered; once the cluster is running, resend them \
+             with `tiercelctl dead-letters resend --reason restored` or discard them with \
+             `tiercelctl dead-letters discard --reason restored`"
+        );
+    }
+
+    match history {
+        Some(CopySummary {
+            alerts,
+            missing: None,
+        }) => println!("alerts in the history: {alerts}"),
+        Some(CopySummary {
+            alerts,
+            missing: Some(missing),
+        }) => {
+            println!("alerts in the history: {alerts}; warning: the backup is missing {missing}");
+        }
+        None => {
+            let directory = history_dir(&source.path);
+            println!(
+                "no alerts were restored: directory {} does not exist",
+                directory.display()
+            )
+        }
+    }
+
+    let retention = restored_retention(summary)?;
+    let expired = History::count_expired(&config.data_dir, retention, wall_clock())?;
+    if expired > 0 {
+        println!(
+            "warning: {expired} of these alerts are older than `history.retention_time` and will \
+             be deleted in 24 hours unless their incident is unresolved or confirmed; to keep \
+             them, increase that setting before then"
+        );
+    }
+    Ok(())
 }
 
 /// Returns the retention limits in the restored shared configuration.
-pub(super) fn restored_retention(summary: &RestoreSummary) -> anyhow::Result<Retention> {
+fn restored_retention(summary: &RestoreSummary) -> anyhow::Result<Retention> {
     let text = summary
         .config
         .as_ref()

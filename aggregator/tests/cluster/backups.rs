@@ -28,6 +28,7 @@ fn schedule_backups(harness: &Harness, destination: &Path) -> CancellationToken 
             harness.member(id).cluster.clone(),
             harness.member(id).history.clone().unwrap(),
             config.into(),
+            None,
             stop.clone(),
         );
     }
@@ -52,7 +53,8 @@ fn one_member_writes_the_backup_and_all_record_it() {
         .await;
         let backup_files = file_names(dir.path());
         assert_eq!(backup_files.len(), 1, "{backup_files:?}");
-        verify_backup(&dir.path().join(&backup_files[0])).unwrap();
+        let path = dir.path().join(&backup_files[0]);
+        verify_backup(&path, &std::fs::read(&path).unwrap()).unwrap();
         let warnings = harness.member(1).cluster.check_health().await.warnings;
         assert!(
             !warnings.iter().any(|warning| warning.contains("backup")),

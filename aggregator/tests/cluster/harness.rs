@@ -462,8 +462,6 @@ impl Harness {
                 self.wipe(id).await;
             }
         }
-        let file = self.dir.path().join("backup");
-        std::fs::write(&file, backup).unwrap();
         let member = Member {
             name: format!("aggregator-{member_id}"),
             ..self.members[&member_id].clone()
@@ -475,7 +473,7 @@ impl Harness {
             author: ada(),
             set_clock_back: false,
         };
-        tiercel_raft::restore(&options, &file).unwrap();
+        tiercel_raft::restore(&options, "backup".as_ref(), backup).unwrap();
     }
 
     /// Creates a new cluster from one stopped member's data.

@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::string_enum::string_enum;
 
+/// A response header that explains why a downloaded backup can't restore the cluster on its own.
+pub const BACKUP_WARNING_HEADER: &str = "tiercel-backup-warning";
+
 /// Adds a member.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -53,9 +53,9 @@ pub use bundles::{
     NewRuleBundle, Rollback, RolloutState, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
 };
 pub use cluster::{
-    AuditEntry, AuditLog, Author, AuthorKind, ClusterChange, ConfirmedTime, HealthReport,
-    MemberAddresses, MemberHealth, MemberKeys, MemberKeysRequest, MembershipOptions, NewMember,
-    Replacement, Snapshot, TimeConfirmation, TransferTarget,
+    AuditEntry, AuditLog, Author, AuthorKind, BACKUP_WARNING_HEADER, ClusterChange, ConfirmedTime,
+    HealthReport, MemberAddresses, MemberHealth, MemberKeys, MemberKeysRequest, MembershipOptions,
+    NewMember, Replacement, Snapshot, TimeConfirmation, TransferTarget,
 };
 pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse, Secret};
 pub use config::{

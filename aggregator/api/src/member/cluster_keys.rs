@@ -1,11 +1,13 @@
 //! The keys handed out to joining members, so that operators don't have to copy files.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
 use anyhow::Context as _;
 use tiercel_aggregator_config::Config;
 use tiercel_certs::{KeyPairFiles, token_with_ca};
+use tiercel_raft::CA_FILES;
 use tiercel_rest as rest;
 use tiercel_state::JoiningMember;
 
@@ -33,6 +35,21 @@ impl ClusterKeys {
     /// server before sending the token.
     pub(crate) fn append_ca_to_token(&self, token: &str) -> anyhow::Result<String> {
         Ok(token_with_ca(token, &self.ca.certificate)?)
+    }
+
+    /// Reads the files for an encrypted backup.
+    pub(crate) fn read_files(&self) -> anyhow::Result<BTreeMap<&'static str, Vec<u8>>> {
+        let Self { ca, agent_ca } = self;
+        let paths = [
+            &ca.certificate,
+            &ca.key,
+            &agent_ca.certificate,
+            &agent_ca.key,
+        ];
+        let files = CA_FILES.into_iter().zip(paths);
+        files
+            .map(|(name, path)| Ok((name, read(path)?.into_bytes())))
+            .collect()
     }
 
     /// Returns the keys for a joining member, along with its registered name and addresses.

@@ -2,6 +2,7 @@
 
 pub(crate) mod agent_ca;
 pub(crate) mod agents;
+pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod cluster_keys;
 pub(crate) mod inputs;

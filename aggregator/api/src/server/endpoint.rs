@@ -11,7 +11,7 @@ use axum::extract::State;
 use axum::handler::Handler;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH, LOCATION, SET_COOKIE};
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -211,7 +211,7 @@ impl Describe for RawBody {
     }
 }
 
-impl Describe for Result<Bytes, ApiError> {
+impl Describe for Result<(HeaderMap, Bytes), ApiError> {
     fn describe(operation: &mut Operation<'_>) {
         operation.response_content.push((
             "application/octet-stream",

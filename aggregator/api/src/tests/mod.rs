@@ -1897,7 +1897,8 @@ async fn every_route_requires_its_permission() {
             "{url}"
         );
 
-        // The lowest role that has the permission. Tokens can never create credentials.
+        // The lowest role that has the permission. Tokens can never create credentials or download
+        // an unencrypted backup.
         let required_role = match permission {
             Permission::Public | Permission::Read | Permission::ManageOwnAccount => {
                 ClientRole::Viewer
@@ -1921,7 +1922,7 @@ async fn every_route_requires_its_permission() {
         let excludes_tokens = matches!(
             permission,
             Permission::ManageOwnAccount | Permission::ManageUsers | Permission::CreateJoinTokens
-        );
+        ) || url.ends_with("/cluster/backup");
         for role in ClientRole::ALL {
             let is_forbidden = status(server.client(role)).await == StatusCode::FORBIDDEN;
             assert_eq!(

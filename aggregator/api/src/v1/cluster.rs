@@ -6,19 +6,22 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::http::request::Parts;
-use tiercel_raft::{JoinToken, MemberId, Operation, OperationError};
+use axum::http::{HeaderMap, HeaderValue};
+use tiercel_raft::{Backup, JoinToken, MemberId, Operation, OperationError};
 use tiercel_rest::{
-    ClusterChange, ConfirmedTime, MemberAddresses, MemberHealth, MemberKeys, MemberKeysRequest,
-    MembershipOptions, NewMember, Replacement, Snapshot, TimeConfirmation, TransferTarget,
+    BACKUP_WARNING_HEADER, ClusterChange, ConfirmedTime, MemberAddresses, MemberHealth, MemberKeys,
+    MemberKeysRequest, MembershipOptions, NewMember, Replacement, Snapshot, TimeConfirmation,
+    TransferTarget,
 };
 use tiercel_state::{Author, AuthorKind, Change, KeyGrant, KeyHandover, UserAction, rfc3339};
 use tiercel_tls::Identity;
 
 use crate::auth::Principal;
 use crate::resources::audit;
+use crate::resources::search::SHUTTING_DOWN;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
-use crate::{Api, ApiError, ClusterKeys};
+use crate::{Api, ApiError, BackupFile, ClusterKeys};
 
 pub(crate) async fn add(
     principal: Principal,
@@ -289,18 +292,47 @@ pub(crate) async fn backup(
     principal: Principal,
     State(api): State<Arc<Api>>,
     UrlQuery(consistency): UrlQuery<Consistency>,
-) -> Result<Bytes, ApiError> {
+) -> Result<(HeaderMap, Bytes), ApiError> {
     consistency.wait(&api).await?;
-    let file = api.operations.backup().await?;
+    let file = create_backup(api.clone()).await?;
+
+    // Password hashes and the key that signs action links would outlive the token.
+    if principal.author.kind == AuthorKind::Token && !Backup::is_encrypted(&file.bytes) {
+        return Err(ApiError::Forbidden {
+            message: "API tokens can download only encrypted backups".to_owned(),
+            hint: "set `backup.recipients`, log in, or use a client certificate".to_owned(),
+        });
+    }
 
     let change = Change::new(
         "download backup",
         &api.member_name,
         "",
-        format_args!("{} bytes", file.len()),
+        format_args!("{} bytes", file.bytes.len()),
     );
     audit::record_unless_recent(&api, &principal.author, change).await;
-    Ok(file.into())
+
+    let mut headers = HeaderMap::new();
+    for warning in file.warnings() {
+        let warning = warning.replace(char::is_control, " ");
+        let value = HeaderValue::try_from(warning).expect("only control characters are invalid");
+        headers.append(BACKUP_WARNING_HEADER, value);
+    }
+    Ok((headers, file.bytes.into()))
+}
+
+async fn create_backup(api: Arc<Api>) -> Result<BackupFile, ApiError> {
+    let state = api.operations.backup().await?;
+    let task = tokio::task::spawn_blocking(move || {
+        let keys = api.cluster_keys.as_deref();
+        BackupFile::create(state, &*api.view, &api.config.directories(), keys)
+    });
+
+    let result = task.await.map_err(|_| SHUTTING_DOWN)?;
+    result.map_err(|error| ApiError::Rejected {
+        message: format!("failed to create the backup: {error:#}"),
+        hint: "try another member, and run `tiercelctl cluster doctor`".to_owned(),
+    })
 }
 
 /// Runs a health check on every member.

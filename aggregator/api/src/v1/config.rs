@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use axum::extract::State;
+use axum::http::request::Parts;
 use tiercel_aggregator_config::{Changes, Directories, SharedConfig, read_shared};
 use tiercel_rest as rest;
-use tiercel_state::{
-    AuthorKind, Change, ConfigOwner, ConfigSource, ConfigVersion, UserAction, rfc3339,
-};
+use tiercel_state::{AuthorKind, Change, ConfigOwner, ConfigSource, ConfigVersion, rfc3339};
 use tokio::task::spawn_blocking;
 
 use crate::auth::Principal;
@@ -68,6 +67,7 @@ pub(crate) async fn show(
 pub(crate) async fn apply(
     principal: Principal,
     State(api): State<Arc<Api>>,
+    request: Parts,
     Json(body): Json<rest::NewConfig>,
 ) -> Result<Json<rest::ConfigChange>, ApiError> {
     let current = current_version(&api).await?;
@@ -91,13 +91,14 @@ pub(crate) async fn apply(
         current,
         new,
     };
-    edit.submit(&api, &principal).await.map(Json)
+    edit.submit(&api, &principal, &request).await.map(Json)
 }
 
 /// Makes the API or this member's `cluster.config_file` the owner.
 pub(crate) async fn set_owner(
     principal: Principal,
     State(api): State<Arc<Api>>,
+    request: Parts,
     Json(body): Json<rest::NewConfigOwner>,
 ) -> Result<Json<rest::ConfigChange>, ApiError> {
     reject_tokens(&principal, "the configuration's owner")?;
@@ -128,7 +129,7 @@ pub(crate) async fn set_owner(
         current,
         new,
     };
-    edit.submit(&api, &principal).await.map(Json)
+    edit.submit(&api, &principal, &request).await.map(Json)
 }
 
 /// A request to replace `current` with `new`.
@@ -146,8 +147,10 @@ impl Edit {
         self,
         api: &Api,
         principal: &Principal,
+        request: &Parts,
     ) -> Result<rest::ConfigChange, ApiError> {
-        let mut changes = Changes::between(&parse_stored(api, &self.current).await?, &self.new);
+        let old = parse_stored(api, &self.current).await?;
+        let mut changes = Changes::between(&old, &self.new);
         if self
             .new_owner
             .as_ref()
@@ -174,7 +177,13 @@ impl Edit {
                 None => ConfigSource::Api { base_version },
             };
 
-            let action = UserAction::ApplyConfig(self.new.to_proposal(&changes.keys, source));
+            let action = old.replacement_action(
+                &self.new,
+                self.new.to_proposal(&changes.keys, source),
+                &principal.author,
+                Some(api.auth.client_address(request)),
+                api.view.now(),
+            );
             apply_user_action(api, principal, action).await?;
             api.view
                 .read(&mut |state| version = state.config().current_number());

@@ -14,6 +14,10 @@ impl WatchedFiles {
         self.0.insert(path.to_owned(), Version::of(path));
     }
 
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.0.keys().map(PathBuf::as_path)
+    }
+
     /// Returns whether a file was created, modified, replaced or removed. May block.
     pub(crate) fn have_changed(&self) -> bool {
         self.0

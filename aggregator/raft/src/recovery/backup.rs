@@ -1,11 +1,11 @@
 //! Backup files, which consist of a one-line JSON manifest followed by a snapshot.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::clock::wall_clock;
 use crate::cluster::Cluster;
 use crate::protocol::operation::OperationError;
+use crate::protocol::types::Member;
 use crate::state_machine::snapshot;
 use crate::state_machine::snapshot::{Contents, SnapshotError};
 use ring::digest;
@@ -42,13 +42,6 @@ pub enum BackupError {
     /// The snapshot in the backup cannot be decoded.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// The file cannot be read.
-    #[error("failed to read {}", path.display())]
-    Io {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
 }
 
 impl Cluster {
@@ -66,13 +59,12 @@ impl Cluster {
     }
 }
 
-/// Reads and validates a backup the same way a restore does.
-pub fn verify_backup(path: &Path) -> Result<Manifest, BackupError> {
-    let file = std::fs::read(path).map_err(|source| BackupError::Io {
-        path: path.to_owned(),
-        source,
-    })?;
-    decode(path, &file).map(|(manifest, _)| manifest)
+/// Validates an unencrypted backup the same way a restore does, and returns its cluster's members.
+/// `path` is for error messages.
+pub fn verify_backup(path: &Path, file: &[u8]) -> Result<Vec<Member>, BackupError> {
+    let (_, contents) = decode(path, file)?;
+    let members = contents.meta.last_membership.membership().nodes();
+    Ok(members.map(|(_, member)| member.clone()).collect())
 }
 
 fn encode(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {

@@ -84,14 +84,6 @@ pub enum RestoreError {
         /// The data directory.
         path: PathBuf,
     },
-    /// The backup file cannot be read.
-    #[error("failed to read backup {}", path.display())]
-    Read {
-        /// The backup file.
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
     /// The backup is invalid.
     #[error("failed to use backup {}", path.display())]
     Backup {
@@ -154,23 +146,23 @@ pub enum RestoreError {
 
 /// Creates a new single-member cluster from a backup. Notifications that were pending in the backup
 /// are dead-lettered, because the old cluster probably delivered most of them after the backup was
-/// taken.
+/// taken. `file` is for error messages.
 #[expect(
     clippy::result_large_err,
     reason = "returned at most once, just before the process exits"
 )]
-pub fn restore(options: &RestoreOptions, file: &Path) -> Result<RestoreSummary, RestoreError> {
+pub fn restore(
+    options: &RestoreOptions,
+    file: &Path,
+    state: &[u8],
+) -> Result<RestoreSummary, RestoreError> {
     if data_directory::is_used(&options.data_dir) {
         return Err(RestoreError::NotEmpty {
             path: options.data_dir.clone(),
         });
     }
 
-    let bytes = std::fs::read(file).map_err(|source| RestoreError::Read {
-        path: file.to_owned(),
-        source,
-    })?;
-    let backup = backup::decode(file, &bytes);
+    let backup = backup::decode(file, state);
     let (_, mut contents) = backup.map_err(|source| RestoreError::Backup {
         path: file.to_owned(),
         source,

@@ -9,6 +9,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context as _, bail, ensure};
 use nix::unistd::User;
+use tiercel_aggregator::app::FIRST_MEMBER_ID;
 use tiercel_aggregator_config::{DEFAULT_DATA_DIR, DEFAULT_PATH};
 use tiercel_certs::{CERTIFICATE_DAYS, Ca, KeyPairFiles, Request, Validity};
 use tiercel_raft::MemberId;
@@ -26,7 +27,7 @@ pub(super) const CERTS_DIR: &str = "/etc/tiercel/certs";
 const ADMIN_DIR: &str = "/etc/tiercel/admin";
 
 /// Holds secrets that operators manage themselves. Read-only for the service.
-const SECRETS_DIR: &str = "/etc/tiercel/secrets";
+pub(super) const SECRETS_DIR: &str = "/etc/tiercel/secrets";
 
 /// Created on every member, because any of them can become the leader and write scheduled backups.
 const BACKUPS_DIR: &str = "/var/backups/tiercel";
@@ -158,6 +159,15 @@ impl Drop for NewHost {
 }
 
 impl Member {
+    /// Returns the first member of a new cluster.
+    pub(super) fn first(host: String) -> Self {
+        Self {
+            id: FIRST_MEMBER_ID,
+            name: host.replace(':', "-"),
+            host,
+        }
+    }
+
     /// Returns the URL of the web UI and the API.
     pub(super) fn url(&self) -> String {
         format!("https://{}", with_port(&self.host, API_PORT))

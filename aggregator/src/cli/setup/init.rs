@@ -6,13 +6,12 @@ use std::num::NonZeroU32;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, User};
-use tiercel_aggregator::app::FIRST_MEMBER_ID;
 use tiercel_aggregator_config::{DEFAULT_DATA_DIR, DEFAULT_SHARED_CONFIG};
 use tiercel_certs::{CA_DAYS, Ca, DEFAULT_TRUST_DOMAIN, Validity};
 use tiercel_rest as rest;
@@ -20,9 +19,7 @@ use tiercel_rest as rest;
 use super::api::ApiClient;
 use super::host::{CERTS_DIR, Member, NewHost, PUBLIC_MODE, local_api, write};
 use super::waiter::Waiter;
-use super::{API_PORT, service, with_port};
-
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+use super::{API_PORT, START_TIMEOUT, service, with_port};
 
 /// How many agents can enroll with the token that `init` prints.
 const AGENT_TOKEN_USES: NonZeroU32 = NonZeroU32::new(100).expect("100 is nonzero");
@@ -47,11 +44,7 @@ pub(in crate::cli) fn init(arguments: &InitArguments) -> anyhow::Result<()> {
         Some(address) => check_address(address)?,
         None => default_route_address()?.to_string(),
     };
-    let member = Member {
-        id: FIRST_MEMBER_ID,
-        name: host.replace(':', "-"),
-        host,
-    };
+    let member = Member::first(host);
 
     let waiter = Waiter::new()?;
     let new_host = NewHost::prepare()?;
@@ -62,16 +55,7 @@ pub(in crate::cli) fn init(arguments: &InitArguments) -> anyhow::Result<()> {
     let invitations = bootstrap_cluster(&member, &new_host, &api, &waiter)?;
     new_host.commit(&member)?;
 
-    if service::start()? {
-        waiter
-            .until("the service is ready", START_TIMEOUT, || {
-                Ok(api.get::<rest::Config>("config"))
-            })
-            .context(
-                "this host is set up, but the service is not ready; see `journalctl --unit \
-                 tiercel-aggregator`",
-            )?;
-    }
+    service::start_and_wait(&waiter, &api)?;
     print_next_steps(&member, &invitations);
     Ok(())
 }

@@ -6,6 +6,9 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use nix::unistd::{User, geteuid};
 
+use super::START_TIMEOUT;
+use super::api::ApiClient;
+use super::waiter::Waiter;
 use crate::cli::privileges::switch_user;
 
 /// This directory exists if the machine was booted with systemd (`sd_booted(3)`).
@@ -43,4 +46,19 @@ pub(super) fn start() -> anyhow::Result<bool> {
         "this host is set up, but its service failed to start; see `journalctl --unit tiercel-aggregator`"
     );
     Ok(true)
+}
+
+/// Like [`start`], but also waits until the member's API is ready.
+pub(super) fn start_and_wait(waiter: &Waiter, api: &ApiClient<'_>) -> anyhow::Result<()> {
+    if start()? {
+        waiter
+            .until("the service is ready", START_TIMEOUT, || {
+                Ok(api.get::<tiercel_rest::Config>("config"))
+            })
+            .context(
+                "this host is set up, but the service is not ready; see `journalctl --unit \
+                 tiercel-aggregator`",
+            )?;
+    }
+    Ok(())
 }

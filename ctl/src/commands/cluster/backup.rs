@@ -1,5 +1,5 @@
-//! The `cluster backup` and `cluster verify-backup` commands. A backup's first line is a JSON
-//! manifest that records the size and checksum of the rest of the file.
+//! The `cluster backup` and `cluster verify-backup` commands. An unencrypted backup starts with a
+//! JSON manifest that records the size and checksum of the rest of the file.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::path::Path;
@@ -8,12 +8,15 @@ use anyhow::{Context as _, bail, ensure};
 use ring::digest::{Context, SHA256};
 use serde_json::{Value, json};
 use tiercel_disk::{AtomicFile, Durability};
+use tiercel_rest::BACKUP_WARNING_HEADER;
 
 use crate::client::Client;
-use crate::output::{Output, text};
+use crate::output::{Output, message, text};
 
 /// A typical manifest is about 300 bytes.
 const MANIFEST_BYTES_MAX: usize = 64 << 10;
+
+const AGE_FIRST_LINE: &[u8] = b"age-encryption.org/v1\n";
 
 /// Downloads a backup to a temporary file and renames it after verification, so `file` is never
 /// partial. A stale backup doesn't require a quorum, but may be missing recent changes.
@@ -45,14 +48,36 @@ pub(super) async fn download(
     }
 
     // Verify before committing, so that a corrupt download never ends up at `file`.
-    verify(temp_file.temporary_path())?;
+    let manifest = verify(temp_file.temporary_path())?;
     temp_file.commit().with_context(write_context)?;
-    verify_and_print(file, output)
+
+    for warning in response.headers().get_all(BACKUP_WARNING_HEADER) {
+        message(&format!(
+            "warning: {}",
+            String::from_utf8_lossy(warning.as_bytes())
+        ));
+    }
+    match manifest {
+        Some(manifest) => print_manifest(file, &manifest, output),
+        None => output.document(&json!({"file": file, "encrypted": true}), |_| {
+            vec![format!("{}: encrypted backup", file.display())]
+        }),
+    }
 }
 
 /// Verifies a backup and prints a summary of its manifest.
 pub(super) fn verify_and_print(file: &Path, output: &mut Output) -> anyhow::Result<()> {
-    let manifest = verify(file)?;
+    let manifest = verify(file)?.with_context(|| {
+        format!(
+            "{0} is encrypted; verify it with: age --decrypt --identity KEY_FILE {0} | tar -xO \
+             state | tiercelctl cluster verify-backup /dev/stdin",
+            file.display()
+        )
+    })?;
+    print_manifest(file, &manifest, output)
+}
+
+fn print_manifest(file: &Path, manifest: &Value, output: &mut Output) -> anyhow::Result<()> {
     let summary = format!(
         "{}: valid backup of cluster {}, log index {}, {} bytes",
         file.display(),
@@ -65,8 +90,9 @@ pub(super) fn verify_and_print(file: &Path, output: &mut Output) -> anyhow::Resu
     })
 }
 
-/// Verifies a backup's size and checksum against its manifest, and returns the manifest.
-fn verify(path: &Path) -> anyhow::Result<Value> {
+/// Verifies a backup's size and checksum against its manifest, and returns the manifest. Returns
+/// `None` for an encrypted backup, which can't be verified without its key.
+fn verify(path: &Path) -> anyhow::Result<Option<Value>> {
     let name = path.display();
     let read_context = || format!("failed to read {name}");
     let mut file = BufReader::new(tiercel_disk::open(path).with_context(read_context)?);
@@ -75,6 +101,10 @@ fn verify(path: &Path) -> anyhow::Result<Value> {
     io::Read::take(&mut file, MANIFEST_BYTES_MAX as u64)
         .read_until(b'\n', &mut manifest_line)
         .with_context(read_context)?;
+    if manifest_line == AGE_FIRST_LINE {
+        return Ok(None);
+    }
+
     let manifest: Value = serde_json::from_slice(&manifest_line).unwrap_or_default();
     if manifest["kind"] != "tiercel-backup" {
         bail!("{name} is not a backup: expected a file created by `tiercelctl cluster backup`");
@@ -96,7 +126,7 @@ fn verify(path: &Path) -> anyhow::Result<Value> {
         manifest["sha256"] == digest,
         "{name} is corrupt: SHA-256 checksum does not match"
     );
-    Ok(manifest)
+    Ok(Some(manifest))
 }
 
 /// Computes the length and SHA-256 hash of the data written to it.
