@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use tiercel_alert::Text;
-use tiercel_health::{Component, LOSS_WARNING_DURATION, State};
+use tiercel_health::{LOSS_WARNING_DURATION, State};
 use tiercel_history::{ArchivePage, Members, Replica};
 use tiercel_notify::{Batching, RejectedAlert};
 use tiercel_proto::AlertId;

@@ -5,9 +5,9 @@ mod session;
 mod tests;
 
 use std::error::Error as _;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fs, io};
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;

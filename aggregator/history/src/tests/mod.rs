@@ -576,7 +576,7 @@ fn new_limits_apply_without_reopening() {
     for (retention, remaining) in [(KEEP_ALL, 10), (KEEP_NONE, 0)] {
         store.set_retention(retention);
         store.trim(UnixMillis(100)).unwrap();
-        assert_eq!(numbers(&store).len(), remaining);
+        assert_eq!(all_alerts(&store).len(), remaining);
     }
 }
 
