@@ -1,7 +1,7 @@
 //! Runs the scripts in `dev/lifecycle`, which use operator commands to create, reconfigure, restore
 //! and upgrade a cluster.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ fn cluster_lifecycle_loses_no_alerts() {
     }
     let scratch = Scratch::new("lifecycle").unwrap();
     let aggregator = binary("tiercel-aggregator").unwrap();
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../dev/lifecycle/lifecycle.sh");
+    let script = script_path("lifecycle.sh");
     let mut command = Command::new("timeout");
     command
         .arg(TIMEOUT_SECONDS)
@@ -52,12 +52,70 @@ fn cluster_lifecycle_loses_no_alerts() {
 /// checks are in `dev/lifecycle/setup.sh`.
 #[test]
 fn three_hosts_are_set_up_without_an_editor() {
+    run_on_hosts("setup.sh");
+}
+
+/// Each script in `dev/lifecycle/cases` puts a cluster made by `init` and `join` through one
+/// difficult situation.
+mod cases {
+    /// Defines one test per script. The `state_is_private` test runs `state-is-private.sh`.
+    macro_rules! cases {
+        ($($name:ident),* $(,)?) => {
+            $(
+                #[test]
+                fn $name() {
+                    let script = stringify!($name).replace('_', "-");
+                    super::run_on_hosts(&format!("cases/{script}.sh"));
+                }
+            )*
+
+            #[test]
+            fn every_script_has_a_test() {
+                let scripts = std::fs::read_dir(super::script_path("cases")).unwrap();
+                let tests: &[&str] = &[$(stringify!($name)),*];
+                assert_eq!(scripts.count(), tests.len());
+            }
+        };
+    }
+
+    cases! {
+        agent_joins_through_a_load_balancer,
+        agents_spread_over_members,
+        backup_and_key_restore_a_destroyed_cluster,
+        component_incidents_resolve_after_restarts,
+        edits_keep_receivers,
+        followers_deliver_for_a_leader_without_egress,
+        healthy_member_keeps_its_log_after_a_revert,
+        member_with_hung_disk_is_not_ready,
+        members_change_their_addresses,
+        metrics_need_no_alert_input,
+        missing_agents_are_reported,
+        new_members_share_settings,
+        only_member_changes_its_address,
+        receivers_are_confined,
+        renamed_pager_resolves_its_pages,
+        root_ignores_planted_links,
+        single_sign_on_after_init,
+        state_is_private,
+        tiercelctl_works_through_a_proxy,
+        tokens_cannot_be_traded_for_keys,
+        unresolved_incident_keeps_its_evidence,
+    }
+}
+
+fn script_path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../dev/lifecycle")
+        .join(name)
+}
+
+/// Runs a script that uses the simulated hosts in `dev/lifecycle/hosts.sh`.
+fn run_on_hosts(name: &str) {
     if !nix::unistd::geteuid().is_root() {
-        return skip("three_hosts_are_set_up_without_an_editor", "requires root");
+        return skip(name, "requires root");
     }
     let aggregator = binary("tiercel-aggregator").unwrap();
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../dev/lifecycle/setup.sh");
-    let mut command = Command::new(script);
+    let mut command = Command::new(script_path(name));
     command.env("TIERCEL_BIN_DIR", aggregator.parent().unwrap());
 
     let output = run_with_timeout(&mut command, Duration::from_secs(540)).unwrap();
