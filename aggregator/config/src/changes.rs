@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use serde_json::Value;
 use tiercel_config::TimeSpan;
 
 use crate::SharedConfig;
@@ -37,16 +38,20 @@ impl Changes {
     pub fn between(old: &SharedConfig, new: &SharedConfig) -> Self {
         let keys = old.source.key_hashes.changed(&new.source.key_hashes);
 
-        let has_changed = |section: &&str| {
-            keys.iter()
-                .any(|key| key.split(['.', '[']).next() == Some(*section))
-        };
+        let has_changed = |name: &&str| section(old, name) != section(new, name);
         Self {
             protected_sections: PROTECTED_SECTIONS.into_iter().filter(has_changed).collect(),
             removals: removals(old, new),
             keys,
         }
     }
+}
+
+/// Returns a top-level key's value, or its JSON text if that is nested too deeply to parse.
+fn section<'a>(config: &'a SharedConfig, name: &str) -> Option<Result<Value, &'a str>> {
+    let mut lines = config.source.values.lines();
+    let json = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))?;
+    Some(serde_json::from_str(json).map_err(|_| json))
 }
 
 fn removals(old: &SharedConfig, new: &SharedConfig) -> Vec<String> {
@@ -161,5 +166,18 @@ http_input: {token_file: /missing-token}
         assert_eq!(protected("&admins leads", "&admins everyone"), ["oidc"]);
         assert!(protected("*admins", "leads").is_empty());
         assert!(protected("chat", "backup").is_empty());
+    }
+
+    #[test]
+    fn list_order_is_a_change_but_key_order_is_not() {
+        let with_roles = |roles| FULL.replace("{group: *admins, role: admin}", roles);
+        let old = with_roles("{group: a, role: viewer}, {role: admin}");
+        let protected = |roles| changes(&old, &with_roles(roles)).protected_sections;
+
+        assert_eq!(
+            protected("{role: admin}, {group: a, role: viewer}"),
+            ["oidc"]
+        );
+        assert!(protected("{role: viewer, group: a}, {role: admin}").is_empty());
     }
 }

@@ -15,7 +15,7 @@ mod token;
 mod users;
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use anyhow::Context as _;
 use axum::extract::{FromRequestParts, Request, State};
@@ -50,7 +50,7 @@ pub use token::{Token, TokenError};
 use users::enabled_access;
 pub(crate) use users::read_user;
 
-use tiercel_aggregator_config::{ApiProxy, ApiSettings, OidcSettings};
+use tiercel_aggregator_config::{ApiProxy, ApiSettings, SharedConfig};
 use tiercel_history::Filter;
 
 use self::login::verify_login;
@@ -72,8 +72,8 @@ pub struct Authenticator {
     proxies: TrustedProxies,
     pub(crate) passwords: Passwords,
     pub(crate) failed_logins: FailedLogins,
-    /// The client for the most recently used `oidc` settings.
-    oidc: Mutex<Option<(OidcSettings, Arc<Oidc>)>>,
+    /// The single sign-on client, and the configuration that it was created from.
+    oidc: Mutex<Option<(Weak<SharedConfig>, Arc<Oidc>)>>,
     pub(crate) lookups: Semaphore,
     /// Allows only one in-flight update of a secret's last-used time.
     last_used_updates: Arc<Semaphore>,
@@ -115,16 +115,19 @@ impl Authenticator {
         }
     }
 
-    /// Returns a client for the provider. It's cached because creating one loads the trust store,
-    /// and anyone can start a login.
-    pub(crate) fn oidc(&self, settings: &OidcSettings) -> anyhow::Result<Arc<Oidc>> {
+    /// Returns the single sign-on client. It's cached because creating one loads the trust store,
+    /// and anyone can start a login. A rotated `ca_file` activates a new `config`, which replaces
+    /// the client.
+    pub(crate) fn oidc(&self, config: &Arc<SharedConfig>) -> anyhow::Result<Arc<Oidc>> {
+        let source = Arc::downgrade(config);
         let mut cached = self.oidc.lock();
-        if let Some((_, oidc)) = cached.as_ref().filter(|(used, _)| used == settings) {
+        if let Some((_, oidc)) = cached.as_ref().filter(|(used, _)| used.ptr_eq(&source)) {
             return Ok(oidc.clone());
         }
 
-        let oidc = Arc::new(Oidc::new(settings.clone())?);
-        *cached = Some((settings.clone(), oidc.clone()));
+        let settings = config.oidc.clone().context("`oidc` is not set")?;
+        let oidc = Arc::new(Oidc::new(settings)?);
+        *cached = Some((source, oidc.clone()));
         Ok(oidc)
     }
 

@@ -172,9 +172,11 @@ fn provider(api: &Api) -> Result<(Arc<Oidc>, Url), ApiError> {
         message,
         hint: "set `oidc` and `external_url` in the shared configuration",
     };
-    let (settings, url) = config.oidc.as_ref().zip(url).ok_or(not_configured)?;
+    let url = url
+        .filter(|_| config.oidc.is_some())
+        .ok_or(not_configured)?;
 
-    let oidc = api.auth.oidc(settings).map_err(|error| {
+    let oidc = api.auth.oidc(&config).map_err(|error| {
         tracing::warn!(error = %Chain(&*error), "failed to set up single sign-on");
         ApiError::Internal {
             message: "single sign-on is unavailable on this member",

@@ -6,11 +6,11 @@
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use tiercel_aggregator_config::{Config, SharedConfig};
+use tiercel_aggregator_config::{Config, Directories, SharedConfig};
 
 fuzz_target!(|text: &str| {
     let local = Config::parse(Path::new("fuzz.yaml"), text, []).err();
-    let shared = SharedConfig::parse("fuzz.yaml", text).err();
+    let shared = SharedConfig::parse("fuzz.yaml", text, &Directories::default()).err();
 
     for errors in local.into_iter().chain(shared) {
         drop(errors.to_string());
