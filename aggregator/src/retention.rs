@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tiercel_aggregator_config::CurrentConfig;
+use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
 use tiercel_health::State;
 use tiercel_history::{History, Hold, Holds, SizePressure};
 use tiercel_raft::Cluster;
@@ -55,9 +55,8 @@ pub fn start(
             let now = cluster.expiry_time();
             update(&cluster, &history, now);
 
-            // With a database, the local history is only a buffer and may be short.
             let problem = describe_problem(&history.size_pressure(), now, is_degraded)
-                .filter(|_| config.get().database.is_none());
+                .filter(|_| !is_only_a_buffer(&config.get()));
             is_degraded = problem.is_some();
             match problem {
                 Some(reason) => cluster
@@ -79,6 +78,13 @@ async fn is_up_to_date(cluster: &Cluster, config: &CurrentConfig) -> bool {
 
     let latest = cluster.read(|state| state.config().current().map(|version| version.number));
     latest == Some(config.status().version)
+}
+
+/// Returns whether searches use a database that gets everything, so the local history may be short.
+/// An archive that stores activity has no `matchers`, which means that it also gets every alert.
+fn is_only_a_buffer(config: &SharedConfig) -> bool {
+    let mut archives = config.receivers.archives();
+    config.database.is_some() && archives.any(|(_, archive)| archive.activity().is_some())
 }
 
 fn update(cluster: &Cluster, history: &History, now: UnixMillis) {

@@ -26,7 +26,6 @@ pub fn prepare_data_dir(config: &Config) -> anyhow::Result<()> {
 /// Opens the history in `data_dir` and creates the directory if necessary. Nothing is deleted until
 /// the cluster's retention is known.
 pub fn open_history(config: &Config) -> anyhow::Result<History> {
-    // Nothing is deleted until the retention task has set the cluster's limits and holds.
     History::open(&config.data_dir, Retention::default()).context("failed to open history")
 }
 

@@ -5,6 +5,7 @@ source "$(dirname "$0")/../hosts.sh"
 
 # Environment variables that set the members' clocks.
 clock=()
+as_ada=(--ca /etc/tiercel/certs/ca.pem --token-file "$tmp_dir/token")
 ctl() { on "$1" "${clock[@]}" tiercelctl "${@:2}"; } # ctl NUMBER ARGUMENT...
 clickhouse() { on 1 curl --silent --show-error --fail-with-body --data-binary "$1" http://127.0.0.1:8123; }
 outputs() { "${@:2}" | jq --exit-status "$1"; } # outputs JQ_FILTER COMMAND...
@@ -16,7 +17,7 @@ set_history() { # set_history YAML
 }
 
 scoped_incidents() { # scoped_incidents NUMBER
-  ctl "$1" --token-file "$tmp_dir/token" incidents list --output json
+  ctl "$1" "${as_ada[@]}" incidents list --output json
 }
 
 has_evidence() { # has_evidence NUMBER
@@ -34,7 +35,7 @@ on 1 "$root/.tools/bin/python3" "$root/aggregator/history/src/clickhouse/server.
 expect clickhouse 'SELECT 1'
 clickhouse "$(sed -n '/^CREATE TABLE falco (/,/;$/p' "$root/docs/tasks/history.md")"
 clickhouse "$(grep '^CREATE TABLE falco_activity' "$root/docs/tasks/history.md")"
-echo http://127.0.0.1:8123 | ctl 1 receiver add database clickhouse --secret url
+echo http://127.0.0.1:8123 | ctl 1 receiver add database clickhouse --archive --secret url
 ctl 1 user add ada --role analyst --scope 'hostname = host-2'
 ctl 1 token create queue --user ada --role analyst >token
 
@@ -89,7 +90,7 @@ launch 1 "${clock[@]}"
 expect ctl 1 cluster confirm-time
 expect outputs '.timeline == []' ctl 1 incidents show "$routine" --output json
 has_evidence 1
-prints Loud ctl 1 --token-file "$tmp_dir/token" incidents queue
+prints Loud ctl 1 "${as_ada[@]}" incidents queue
 prints 'retention has removed' ctl 1 alerts list --condition 'rule = Routine' --since 90days
 
 step 'a new member copies the evidence of a confirmed incident'
