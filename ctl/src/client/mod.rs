@@ -252,12 +252,17 @@ impl Client {
     }
 
     /// Returns the server's `host:port` for a command that the user will run on another host.
-    /// Prints a reminder to replace the host if it is `localhost` or a loopback address.
+    /// Prints a reminder to replace the host if it is a loopback address or may be a proxy.
     pub(crate) async fn join_address(&self) -> anyhow::Result<String> {
         let url = self.public_url().await?;
         let host = url.host_str().unwrap_or_default();
         if matches!(host, "localhost" | "[::1]") || host.starts_with("127.") {
             crate::output::message(&format!("replace {host} with this aggregator's hostname"));
+        } else if self.credentials.is_none() {
+            crate::output::message(&format!(
+                "if {host} is a proxy that terminates TLS, set --server to a member's API address \
+                 instead"
+            ));
         }
         let port = url.port_or_known_default().unwrap_or_default();
         Ok(format!("{host}:{port}"))

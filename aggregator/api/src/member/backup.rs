@@ -49,7 +49,7 @@ impl BackupFile {
         };
 
         let ca_files = keys.map(ClusterKeys::read_files).transpose()?;
-        let (secrets, missing_secrets) = read_secrets(config.files.paths());
+        let (secrets, missing_secrets) = read_secrets(config.files.paths(), &config.files.errors);
         let backup = Backup {
             state,
             ca_files: ca_files.unwrap_or_default(),
@@ -103,9 +103,10 @@ fn stored_config(
 /// backups.
 fn read_secrets<'a>(
     paths: impl Iterator<Item = &'a Path>,
+    config_errors: &[String],
 ) -> (BTreeMap<PathBuf, Vec<u8>>, Option<String>) {
     let mut secrets = BTreeMap::new();
-    let mut errors = Vec::new();
+    let mut errors = config_errors.to_vec();
     let mut free_bytes = SECRETS_BYTES_MAX;
 
     for path in paths {
@@ -139,7 +140,7 @@ mod tests {
         let [missing, present] = ["missing", "present"].map(|name| directory.path().join(name));
         std::fs::write(&present, "hunter2").unwrap();
 
-        let (secrets, warning) = read_secrets([&*missing, &*present].into_iter());
+        let (secrets, warning) = read_secrets([&*missing, &*present].into_iter(), &[]);
 
         assert_eq!(secrets, BTreeMap::from([(present, b"hunter2".to_vec())]));
         let expected = format!("missing 1 secret: failed to read {}", missing.display());

@@ -168,7 +168,13 @@ impl Directories {
                 .check(reference)
                 .and_then(|()| check_exclusive(reference, &references));
             match (result, reference.purpose) {
-                (Err(message), _) => document.forbid(&reference.text, message),
+                (Err(message), Purpose::Secret | Purpose::CaBundle) => {
+                    document.forbid(&reference.text, &message);
+                    files.errors.push(message);
+                }
+                (Err(message), Purpose::Output | Purpose::Backup) => {
+                    document.forbid(&reference.text, message)
+                }
                 (Ok(()), Purpose::Secret | Purpose::CaBundle) => files.add(reference.path()),
                 (Ok(()), Purpose::Output | Purpose::Backup) => {}
             }

@@ -150,6 +150,7 @@ receivers:
         .unwrap();
     assert!(config.notifier("good").is_some());
     assert!(config.receivers.is_unavailable("bad"));
+    assert!(config.files.errors[0].contains(OUTSIDE));
 }
 
 #[test]

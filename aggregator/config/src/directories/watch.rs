@@ -7,20 +7,24 @@ use std::path::{Path, PathBuf};
 
 /// Files and their versions just before they were read. A missing file has no version.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct WatchedFiles(BTreeMap<PathBuf, Option<Version>>);
+pub struct WatchedFiles {
+    versions: BTreeMap<PathBuf, Option<Version>>,
+    /// Why the configuration's other files must not be read.
+    pub errors: Vec<String>,
+}
 
 impl WatchedFiles {
     pub(super) fn add(&mut self, path: &Path) {
-        self.0.insert(path.to_owned(), Version::of(path));
+        self.versions.insert(path.to_owned(), Version::of(path));
     }
 
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
-        self.0.keys().map(PathBuf::as_path)
+        self.versions.keys().map(PathBuf::as_path)
     }
 
     /// Returns whether a file was created, modified, replaced or removed. May block.
     pub(crate) fn have_changed(&self) -> bool {
-        self.0
+        self.versions
             .iter()
             .any(|(path, version)| Version::of(path) != *version)
     }
