@@ -26,7 +26,7 @@ use super::running::Aggregator;
 use super::runtimes::Runtimes;
 use crate::agents::{self, RULE_DRIFT_GRACE};
 use crate::dispatch::archives::{self, Archives};
-use crate::dispatch::{Relay, RelayService};
+use crate::dispatch::{Offloaded, Relay, RelayService};
 use crate::http_input::{self, HttpInput};
 use crate::ingest::{self, AlertSubmitter, MemorySpool, Parser};
 use crate::memory::{self, Budget};
@@ -79,7 +79,7 @@ pub(super) async fn start(
         .for_each(|error| core.report_startup_error(error));
 
     in_runtime(&runtimes.consensus, || {
-        core.serve_peers(listeners.raft, &credentials)
+        core.serve_peers(listeners.raft, &credentials, runtimes.ingest.handle())
     })?;
     in_runtime(&runtimes.ingest, || {
         sync::start(&core.cluster, &core.config, config, config_file, &core.stop)
@@ -225,7 +225,12 @@ impl Core {
         self.submitter.parser().clone()
     }
 
-    fn serve_peers(&self, listener: Listener, credentials: &Credentials) -> anyhow::Result<()> {
+    fn serve_peers(
+        &self,
+        listener: Listener,
+        credentials: &Credentials,
+        ingest: &Handle,
+    ) -> anyhow::Result<()> {
         let history = self.history.clone();
         let secrets = self.secrets.clone();
         let handlers = PeerHandlers {
@@ -233,11 +238,14 @@ impl Core {
             history: Arc::new(move |request: &[u8]| Ok(history.respond(request)?)),
             agents: Arc::new(self.submitter.agent_requests().clone()),
             secrets: Arc::new(move |name: &str| secrets.read(name)),
-            deliveries: Arc::new(RelayService::new(
-                self.relay.clone(),
-                self.replica(),
-                self.activity_replica(),
-            )),
+            deliveries: Arc::new(Offloaded {
+                handler: Arc::new(RelayService::new(
+                    self.relay.clone(),
+                    self.replica(),
+                    self.activity_replica(),
+                )),
+                runtime: ingest.clone(),
+            }),
         };
         self.cluster
             .serve_peers(listener.socket, credentials, handlers)

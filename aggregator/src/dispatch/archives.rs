@@ -201,7 +201,8 @@ impl<M: Members> ArchiveWorker<M> {
         });
 
         let Some(settings) = self.relay.settings(&self.name, self.feed).await else {
-            if progress.is_some() {
+            // Only a delivery clears the failure, so there must be something to deliver.
+            if progress.is_some_and(|progress| progress.lag(accepted) > 0) {
                 let components = self.cluster.components();
                 components.set(&self.health_component, State::Failed, UNUSABLE_ERROR);
             }

@@ -10,7 +10,7 @@ use tiercel_notify::{
     Archive, Batching, DeliveryError, InstrumentedNotifier, Notifier as _, Receiver as _,
     RejectedAlert, store_or_skip,
 };
-use tiercel_state::{ArchiveAlert, Notification};
+use tiercel_state::{ArchiveAlert, Notification, NotificationEvent};
 
 use super::failover::Contact;
 use super::feed::Feed;
@@ -130,8 +130,17 @@ pub(super) async fn notify(
         content_rejection,
     } = deliver(notifier, notification, deadline, suspect_content).await;
 
+    // If even the minimal form of an alert is rejected, the cause may be this member's proxy or its
+    // copy of a secret, so another member should make the next attempt.
+    let is_rejected = matches!(result, Err(DeliveryError::Permanent { .. }));
+    let contact = if is_rejected && notification.event == NotificationEvent::Alert {
+        Contact::Failed
+    } else {
+        Contact::from_result(&result, notifier.sends(notification))
+    };
+
     Outcome {
-        contact: Contact::from_result(&result, notifier.sends(notification)),
+        contact,
         warning: result.as_ref().ok().and_then(|_| notifier.take_warning()),
         result: result.map_err(Failure::from).map(|reference| Delivered {
             reference,

@@ -23,5 +23,6 @@ mod window;
 
 pub use dispatcher::{Dispatch, start};
 pub use relay::{Relay, RelayTransport};
+pub(crate) use relay_service::Offloaded;
 pub use relay_service::RelayService;
 pub use removed_receivers::announce_removals;

@@ -1,5 +1,6 @@
 //! Contacts receivers on behalf of another member. `relay.rs` sends the requests.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -9,7 +10,9 @@ use tiercel_history::{Members, Replica};
 use tiercel_notify::RejectedAlert;
 use tiercel_raft::DeliveryHandler;
 use tiercel_state::ArchiveAlert;
+use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::attempt::{self, Declined, Delivered, Outcome, ReceiverSettings};
 use super::claim_store::ClaimStore;
@@ -145,6 +148,21 @@ impl<M: Members + 'static> DeliveryHandler for RelayService<M> {
                 .await
                 .map_err(|error| error.to_string())
         })
+    }
+}
+
+/// Runs a handler on another runtime, so that encoding large batches can't delay Raft heartbeats.
+pub(crate) struct Offloaded {
+    pub(crate) handler: Arc<dyn DeliveryHandler>,
+    pub(crate) runtime: Handle,
+}
+
+impl DeliveryHandler for Offloaded {
+    fn handle_delivery(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+        let handler = self.handler.clone();
+        let work = async move { handler.handle_delivery(request).await };
+        let task = AbortOnDropHandle::new(self.runtime.spawn(work));
+        Box::pin(async move { task.await.unwrap_or_else(|error| Err(error.to_string())) })
     }
 }
 
