@@ -6,6 +6,9 @@ use std::fmt;
 use std::io::{self, Read as _, Write};
 use std::path::{Component, Path, PathBuf};
 
+use ring::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephemeral};
+use ring::rand::SystemRandom;
+
 /// The certificate and key of the cluster CA, followed by those of the agent CA.
 pub const CA_FILES: [&str; 4] = ["ca.pem", "ca.key", "agent-ca.pem", "agent-ca.key"];
 
@@ -50,6 +53,7 @@ impl BackupRecipients {
         }
 
         match (text.parse(), text.parse()) {
+            (Ok(_), _) if !is_usable_x25519_key(text) => return Err(RecipientError::Invalid),
             (Ok(key), _) if self.post_quantum.is_empty() => self.x25519.push(key),
             (_, Ok(key)) if self.x25519.is_empty() => self.post_quantum.push(key),
             (Err(_), Err(_)) => return Err(RecipientError::Invalid),
@@ -70,6 +74,17 @@ impl BackupRecipients {
                 .map(|key| -> &dyn age::Recipient { key }),
         )
     }
+}
+
+/// Returns false for a low-order point, which age parses but then panics on during encryption.
+fn is_usable_x25519_key(recipient: &str) -> bool {
+    let Ok((_, point)) = bech32::decode(recipient) else {
+        return false;
+    };
+    let public_key = UnparsedPublicKey::new(&X25519, point);
+    EphemeralPrivateKey::generate(&X25519, &SystemRandom::new())
+        .and_then(|private_key| agree_ephemeral(private_key, &public_key, |_| ()))
+        .is_ok()
 }
 
 impl fmt::Display for BackupRecipients {
@@ -284,6 +299,19 @@ mod tests {
             Err(RecipientError::Mixed)
         );
         assert_eq!(recipients.to_string(), key.recipient);
+    }
+
+    #[test]
+    fn low_order_points_are_rejected() {
+        for (first_byte, last_byte) in [(0, 0), (1, 0), (1, 0x80)] {
+            let mut point = [0; 32];
+            (point[0], point[31]) = (first_byte, last_byte);
+            let prefix = bech32::Hrp::parse("age").unwrap();
+            let recipient = bech32::encode::<bech32::Bech32>(prefix, &point).unwrap();
+
+            let result = BackupRecipients::default().add(&recipient);
+            assert_eq!(result, Err(RecipientError::Invalid), "{recipient}");
+        }
     }
 
     #[test]
