@@ -404,6 +404,12 @@ fn oidc_client_secret_is_sent_with_a_supported_method() {
 }
 
 #[test]
+fn oidc_auth_method_can_be_configured() {
+    let settings = json!({ "token_endpoint_auth_method": "client_secret_post" });
+    check_oidc("pinnedClientAuth", &settings);
+}
+
+#[test]
 fn unverified_email_is_not_used_as_oidc_username() {
     check_oidc("email", &json!({ "user_claim": "email" }));
 }

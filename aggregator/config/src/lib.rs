@@ -58,6 +58,7 @@ pub use changes::Changes;
 pub use custom_data::CustomData;
 pub use directories::{Directories, WatchedFiles};
 pub use http_input::{HttpInputSettings, InputAuth};
+pub use raw::OidcAuthMethod;
 pub use secrets::SecretFiles;
 pub use shared::{ConfigStatus, CurrentConfig, SharedConfig, Watchdog};
 pub use shared_cache::SharedCheck;
@@ -168,6 +169,8 @@ pub struct OidcSettings {
     pub client_id: String,
     /// File containing the client secret, or `None` for a public client.
     pub client_secret_file: Option<PathBuf>,
+    /// How to send the client secret, or `None` to follow the provider's discovery document.
+    pub auth_method: Option<OidcAuthMethod>,
     /// Requested scopes.
     pub scopes: Vec<String>,
     /// Claim that contains the user's display name.

@@ -521,6 +521,9 @@ pub(super) struct RawOidc {
     pub(super) client_id: String,
     /// File containing the client secret. Default: no secret (public client).
     pub(super) client_secret_file: Option<Located<PathBuf>>,
+    /// How to send the client secret. Default: `client_secret_basic`, unless the provider's
+    /// discovery document offers only `client_secret_post`.
+    pub(super) token_endpoint_auth_method: Option<OidcAuthMethod>,
     /// Scopes to request. Default: openid, profile, email.
     pub(super) scopes: Option<Vec<String>>,
     /// Claim that contains the user's display name. Default: `preferred_username`, falling back to
@@ -572,6 +575,16 @@ pub(super) struct RawToken {
     pub(super) role: RawClientRole,
     /// File containing the token, which must be at least 16 characters long.
     pub(super) token_file: PathBuf,
+}
+
+/// How a client authenticates to an OpenID Connect provider.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OidcAuthMethod {
+    /// Sends the client secret in the `Authorization` header.
+    ClientSecretBasic,
+    /// Sends the client secret in the request body.
+    ClientSecretPost,
 }
 
 /// A client's role.

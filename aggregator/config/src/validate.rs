@@ -912,6 +912,7 @@ fn oidc(raw: RawOidc, document: &mut Document) -> Option<OidcSettings> {
         ca_file: raw.ca_file.map(|file| file.value),
         client_id: raw.client_id,
         client_secret_file: raw.client_secret_file.map(|file| file.value),
+        auth_method: raw.token_endpoint_auth_method,
         scopes: raw
             .scopes
             .unwrap_or_else(|| ["openid", "profile", "email"].map(str::to_owned).into()),

@@ -19,7 +19,7 @@ use openidconnect::{
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use tiercel_aggregator_config::OidcSettings;
+use tiercel_aggregator_config::{OidcAuthMethod, OidcSettings};
 use tiercel_http_client::header::CONNECTION;
 use tiercel_http_client::{HttpClient, HttpOptions, Url, is_confidential, read_secret, read_text};
 use tiercel_state::{Access, OidcIdentity};
@@ -190,7 +190,11 @@ impl Oidc {
             .transpose();
         let secret = secret?.map(ClientSecret::new);
 
-        let auth_type = auth_type(&provider);
+        let auth_type = match self.settings.auth_method {
+            Some(OidcAuthMethod::ClientSecretBasic) => AuthType::BasicAuth,
+            Some(OidcAuthMethod::ClientSecretPost) => AuthType::RequestBody,
+            None => default_auth_type(&provider),
+        };
         let client = CoreClient::from_provider_metadata(
             provider,
             ClientId::new(self.settings.client_id.clone()),
@@ -349,7 +353,7 @@ impl Claims {
 
 /// Chooses how to send the client secret. `client_secret_basic` is preferred because it is the
 /// default for registered clients (OpenID Connect Core, section 9).
-fn auth_type(provider: &CoreProviderMetadata) -> AuthType {
+fn default_auth_type(provider: &CoreProviderMetadata) -> AuthType {
     let methods = provider.token_endpoint_auth_methods_supported();
     let supports = |method| methods.is_some_and(|methods| methods.contains(&method));
 

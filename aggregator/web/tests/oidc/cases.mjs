@@ -316,22 +316,25 @@ async function groupsClaim() {
   assertRejected(await logIn(withEmail(false)), "no role in `oidc.roles`", "no_role");
 }
 
-async function clientAuth() {
-  for (const clientAuthMethods of [
-    ["client_secret_post"],
-    ["client_secret_basic", "client_secret_post"],
-  ]) {
-    const [expected] = clientAuthMethods;
-    rotateKey({ clientAuthMethods, clientDefaults: { token_endpoint_auth_method: expected } });
+async function assertClientAuth(expected, clientAuthMethods) {
+  rotateKey({ clientAuthMethods, clientDefaults: { token_endpoint_auth_method: expected } });
 
-    // This provider accepts either method from any client, so inspect the request.
-    let method;
-    const recordMethod = intercept("/token", ({ headers }) => {
-      method = headers.authorization ? "client_secret_basic" : "client_secret_post";
-    });
-    const { status } = await logIn({ ...ada, ...recordMethod });
-    assert.deepEqual([status, method], [200, expected]);
-  }
+  // This provider accepts either method from any client, so inspect the request.
+  let method;
+  const recordMethod = intercept("/token", ({ headers }) => {
+    method = headers.authorization ? "client_secret_basic" : "client_secret_post";
+  });
+  const { status } = await logIn({ ...ada, ...recordMethod });
+  assert.deepEqual([status, method], [200, expected]);
+}
+
+async function clientAuth() {
+  await assertClientAuth("client_secret_post", ["client_secret_post"]);
+  await assertClientAuth("client_secret_basic", ["client_secret_basic", "client_secret_post"]);
+}
+
+async function pinnedClientAuth() {
+  await assertClientAuth("client_secret_post", ["client_secret_basic", "client_secret_post"]);
 }
 
 async function faults() {
@@ -385,7 +388,16 @@ async function faults() {
 
 setTimeout(() => assert.fail("timeout"), 120_000);
 await start();
-await { groups, sameName, otherUsers, email, audience, providers, groupsClaim, clientAuth, faults }[
-  process.argv[2]
-]();
+await {
+  groups,
+  sameName,
+  otherUsers,
+  email,
+  audience,
+  providers,
+  groupsClaim,
+  clientAuth,
+  pinnedClientAuth,
+  faults,
+}[process.argv[2]]();
 process.exit();
