@@ -166,7 +166,8 @@ impl Directories {
         for reference in &references {
             let result = self
                 .check(reference)
-                .and_then(|()| check_exclusive(reference, &references));
+                .and_then(|()| check_exclusive(reference, &references))
+                .and_then(|()| check_not_backup(reference, &references));
             match (result, reference.purpose) {
                 (Err(message), Purpose::Secret | Purpose::CaBundle) => {
                     document.forbid(&reference.text, &message);
@@ -276,6 +277,29 @@ fn check_exclusive(reference: &Reference, all: &[Reference]) -> Result<(), Strin
                 "{name} is reserved for `{key}`; use a separate file"
             ));
         }
+    }
+    Ok(())
+}
+
+/// One volume can be allowed for several purposes, as in the Helm chart. Its backups must stay out
+/// of reach, because appending a single alert would corrupt one.
+fn check_not_backup(reference: &Reference, all: &[Reference]) -> Result<(), String> {
+    let Some(backups) = all
+        .iter()
+        .find(|other| other.text.key() == "backup.directory")
+    else {
+        return Ok(());
+    };
+
+    let path = resolve_partially(reference.path()).0;
+    let relative = path.strip_prefix(resolve_partially(backups.path()).0).ok();
+    let entry = relative.and_then(|relative| relative.iter().next()?.to_str());
+    let mut name_parts = entry.unwrap_or_default().split('.');
+    if name_parts.any(|part| matches!(part, "backup" | "history")) {
+        let name = reference.path().display();
+        return Err(format!(
+            "{name} is reserved for backups; use another name or directory"
+        ));
     }
     Ok(())
 }

@@ -117,6 +117,22 @@ fn each_purpose_has_its_own_directories() {
 }
 
 #[test]
+fn receivers_cannot_touch_backups_on_a_shared_volume() {
+    let mut member = Member::new();
+    member.directories.additional.backups = vec![member.path("log")];
+
+    for (name, expected) in [
+        ("alerts.jsonl", None),
+        ("tiercel-20270101T000000Z.backup", Some("reserved")),
+        ("tiercel-20270101T000000Z.history/cluster", Some("reserved")),
+        ("history.partial-1/cluster", Some("reserved")),
+    ] {
+        let yaml = format!("{{backup: {{directory: @/log}}, file: {{path: @/log/{name}}}}}");
+        member.check(&yaml, expected);
+    }
+}
+
+#[test]
 fn uploaded_credentials_cannot_name_other_files() {
     let member = Member::new();
     let error = Some("cannot refer to other credentials");
