@@ -42,6 +42,19 @@ export async function request<T>(
   throw parseError(response.status, text);
 }
 
+/** Saves a response as a file and returns its headers. Throws a `RequestError` if it fails. */
+export async function download(path: string, fileName: string): Promise<Headers> {
+  const response = await send(path, { cache: "no-store" });
+  if (!response.ok) throw parseError(response.status, await response.text());
+
+  const link = document.createElement("a");
+  link.href = URL.createObjectURL(await response.blob());
+  link.download = fileName;
+  link.click();
+  URL.revokeObjectURL(link.href);
+  return response.headers;
+}
+
 /** Increment this to make all components refetch their data, such as after a write. */
 export const refreshCount = signal(0);
 

@@ -1,7 +1,7 @@
 /** The Cluster page: member health, alert accounting and the audit log. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { change } from "../../api/client";
+import { change, changeError, download, errorMessage, toSentence } from "../../api/client";
 import { useData } from "../../api/data";
 import { can } from "../../api/session";
 import type { AuditLog, Counters, HealthReport, MemberHealth, Status } from "../../api/types";
@@ -53,6 +53,16 @@ function headline({ members, voters, quorum }: HealthReport, status: Status | nu
     : `${unavailable}; the cluster can tolerate ${plural(tolerated, "more failure")}`;
 }
 
+/** Downloads a backup, and shows a banner if it can't restore the cluster on its own. */
+async function backUp() {
+  try {
+    const headers = await download("/v1/cluster/backup", "tiercel-backup");
+    changeError.value = toSentence(headers.get("tiercel-backup-warning") ?? "");
+  } catch (error) {
+    changeError.value = `Failed to back up: ${errorMessage(error)}`;
+  }
+}
+
 /** The member table and cluster warnings. Members that haven't joined yet are listed last. */
 function Members({ report, status }: { report: HealthReport; status: Status | null }) {
   const [isAdding, setAdding] = useState(false);
@@ -72,9 +82,9 @@ function Members({ report, status }: { report: HealthReport; status: Status | nu
             </button>
           )}
           {can("backup") && (
-            <a class="button" href={href("/api/v1/cluster/backup")} download="tiercel-backup">
+            <button type="button" onClick={backUp}>
               Back up now
-            </a>
+            </button>
           )}
         </span>
       </div>
