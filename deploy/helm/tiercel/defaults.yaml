@@ -99,7 +99,8 @@ aggregator:
   # Storage class and size of each member's volume. With `enabled: false`, a deleted pod can't rejoin the cluster, so disable
   # persistence only for single-replica evaluations.
   persistence: {enabled: true, storageClassName: "", size: 10Gi}
-  # Resource requests and limits.
+  # Resource requests and limits. Each member reads the memory limit from its cgroup, and derives its queue sizes and the
+  # number of agents that it accepts from it.
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 1Gi}
