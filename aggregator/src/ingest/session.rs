@@ -440,6 +440,10 @@ impl Session {
             lane: batch.lane,
         };
         let Some(reservation) = self.submitter.windows.reserve(&self.agent, &batch, bytes) else {
+            // The response repeats the spool ID, so an oversized one would stay in memory.
+            SpoolId::from_slice(&batch.spool_id)
+                .map_err(|error| Status::invalid_argument(error.to_string()))?;
+
             let outcome = address.batch_outcome(&self.agent, Err(ProposeError::Busy), None);
             let response = finish_batch(&self.submitter, outcome, 0);
             self.in_flight
