@@ -5,7 +5,8 @@
 
 member: {id: 1, name: aggregator-1}   # never reuse another member's ID
 data_dir: /var/lib/tiercel/aggregator
-# Where the shared configuration may use files, besides /etc/tiercel/secrets, /var/log/tiercel and /var/backups/tiercel.
+# Where the shared configuration may use files, besides /etc/tiercel/secrets, /var/log/tiercel/aggregator and
+# /var/backups/tiercel.
 # directories: {secrets: [/run/secrets], outputs: [/srv/alerts], backups: [/mnt/backups]}
 
 listen:

@@ -90,7 +90,12 @@ impl ConfigArguments {
 
     fn load_as_data_dir_owner(&self) -> anyhow::Result<Config> {
         self.become_data_dir_owner()?;
-        Config::load(&self.config)
+        let config = Config::load(&self.config)?;
+
+        if self.config == Path::new(DEFAULT_PATH) {
+            setup::ensure_not_root(&config.data_dir)?;
+        }
+        Ok(config)
     }
 }
 

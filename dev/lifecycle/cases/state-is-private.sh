@@ -72,7 +72,11 @@ test_umask() { # test_umask MASK FIRST_MEMBER SECOND_MEMBER AGENT
   stop "$first"
 
   step "umask $1: restore"
-  on "$first" sh -ec "rm -r $data; mkdir $data; chown tiercel: $data /var/lib/manual.backup"
+  on "$first" rm -r $data
+  expect_failure 'missing or owned by root' on "$first" tiercel-aggregator restore /var/lib/manual.backup
+  on "$first" mkdir $data
+  expect_failure 'missing or owned by root' on "$first" tiercel-aggregator restore /var/lib/manual.backup
+  on "$first" chown tiercel: $data
   on "$first" tiercel-aggregator restore /var/lib/manual.backup
   assert_private "$first"
   start "$first"

@@ -61,7 +61,7 @@ const FREE_FORM_MAPPINGS: [&str; 6] = [
 pub(crate) struct RawDirectories {
     /// Directories for keys that end in `_file`, in addition to /etc/tiercel/secrets.
     secrets: Vec<PathBuf>,
-    /// Directories for `file` receivers, in addition to /var/log/tiercel.
+    /// Directories for `file` receivers, in addition to /var/log/tiercel/aggregator.
     outputs: Vec<PathBuf>,
     /// Directories for `backup.directory`, in addition to /var/backups/tiercel.
     backups: Vec<PathBuf>,
@@ -93,7 +93,7 @@ impl Purpose {
     fn default_directory(self) -> &'static str {
         match self {
             Self::Secret | Self::CaBundle => "/etc/tiercel/secrets",
-            Self::Output => "/var/log/tiercel",
+            Self::Output => "/var/log/tiercel/aggregator",
             Self::Backup => "/var/backups/tiercel",
         }
     }

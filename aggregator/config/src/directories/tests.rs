@@ -101,6 +101,10 @@ fn each_purpose_has_its_own_directories() {
     for (yaml, expected) in [
         ("file: {path: @/log/alerts}", None),
         ("file: {path: /dev/null}", None),
+        (
+            "file: {path: /var/log/tiercel/alerts.json}",
+            Some("use /var/log/tiercel/aggregator,"),
+        ),
         ("file: {path: @/etc/url}", Some(OUTSIDE)),
         ("file: {path: @/log/dangling}", Some(OUTSIDE)),
         ("backup: {directory: @/log}", Some(OUTSIDE)),

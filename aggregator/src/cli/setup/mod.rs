@@ -18,7 +18,7 @@ use std::time::Duration;
 pub(super) use init::{InitArguments, check_address, init};
 pub(super) use join::join;
 pub(super) use restore::restore;
-pub(super) use service::become_service_user;
+pub(super) use service::{become_service_user, ensure_not_root};
 
 use super::address::with_port;
 

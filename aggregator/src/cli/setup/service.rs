@@ -30,6 +30,17 @@ pub(in crate::cli) fn become_service_user() -> anyhow::Result<bool> {
     Ok(true)
 }
 
+/// Fails if this process would fill `data_dir` with files that the service can't read.
+pub(in crate::cli) fn ensure_not_root(data_dir: &Path) -> anyhow::Result<()> {
+    ensure!(
+        !geteuid().is_root() || service_user()?.is_none(),
+        "{0} is missing or owned by root, so the service could not use it; first run `install -d \
+         -o tiercel -g tiercel {0}`",
+        data_dir.display()
+    );
+    Ok(())
+}
+
 /// Enables and starts the service. Returns false if systemd isn't running.
 pub(super) fn start() -> anyhow::Result<bool> {
     if !Path::new(SYSTEMD_RUNTIME_DIR).exists() {

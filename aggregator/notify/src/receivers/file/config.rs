@@ -16,14 +16,14 @@ use crate::options::{BuiltReceiver, Context, Mode, NoOptions, ReceiverConfig};
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FileConfig {
-    /// Output file in /var/log/tiercel or `directories.outputs`, created with mode 0640 if it
-    /// doesn't exist. It is safe to rename the file at any time, for example with logrotate.
+    /// Output file in /var/log/tiercel/aggregator or `directories.outputs`, created with mode 0640
+    /// if it doesn't exist. It is safe to rename the file at any time, for example with logrotate.
     path: PathBuf,
 }
 
 impl ReceiverConfig for FileConfig {
     const KIND: &'static str = "file";
-    const EXAMPLE: &'static str = "path: /var/log/tiercel/alerts.jsonl";
+    const EXAMPLE: &'static str = "path: /var/log/tiercel/aggregator/alerts.jsonl";
     type Shared = NoOptions;
 
     // Default to archive mode, since an audit trail should be complete.
