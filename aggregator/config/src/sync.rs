@@ -147,19 +147,16 @@ async fn wait_for_file_change(current: &CurrentConfig) {
 }
 
 pub(crate) fn report_health(cluster: &Cluster, current: &CurrentConfig) {
-    let (is_owned_by_api, is_outdated) = cluster.read(|state| {
+    let (owner, is_outdated) = cluster.read(|state| {
         let versions = state.config();
-        let owner = versions.current().map(|version| &version.owner);
-        (
-            owner == Some(&ConfigOwner::Api),
-            versions.is_outdated(cluster.member_id()),
-        )
+        let owner = versions.current().map(|version| version.owner.clone());
+        (owner, versions.is_outdated(cluster.member_id()))
     });
 
     // Two tasks call this function. Hold the status lock until the health is set, so that neither
     // reports a stale result.
     let status = current.status();
-    let (state, reason) = match first_problem(&status, is_owned_by_api, is_outdated) {
+    let (state, reason) = match first_problem(&status, owner.as_ref(), is_outdated) {
         Some(problem) => (State::Degraded, problem),
         None => {
             let version = status.version;
@@ -175,7 +172,7 @@ pub(crate) fn report_health(cluster: &Cluster, current: &CurrentConfig) {
 /// Describes the most important configuration problem, if any.
 fn first_problem(
     status: &ConfigStatus,
-    is_owned_by_api: bool,
+    owner: Option<&ConfigOwner>,
     is_outdated: bool,
 ) -> Option<String> {
     if let Some(error) = status
@@ -195,8 +192,14 @@ fn first_problem(
             "restart this member to apply changes to {}",
             status.changed_keys
         ))
-    } else if is_owned_by_api && status.shared_file.is_some() {
+    } else if owner == Some(&ConfigOwner::Api) && status.shared_file.is_some() {
         Some(IGNORED_FILE_WARNING.to_owned())
+    } else if let (Some(ConfigOwner::File { path }), None) = (owner, &status.shared_file) {
+        Some(format!(
+            "the file {path} owns the shared configuration, but this member has no \
+             `cluster.config_file`; copy the file, set that key and restart this member, or run \
+             `tiercelctl config owner api`"
+        ))
     } else if is_outdated && let Some(file) = &status.shared_file {
         Some(format!(
             "{} differs from the cluster's active version ({}); update it, or run `tiercelctl \
@@ -256,4 +259,36 @@ pub async fn activate_current_version(cluster: &Cluster, current: &CurrentConfig
     current.set(config);
     current.status().version = number;
     info!(version = number, author = %version.author, "activated shared configuration");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn config_file_must_be_set_exactly_if_a_file_is_the_owner() {
+        let problem = |owner: Option<&ConfigOwner>, shared_file: Option<&str>| {
+            let status = ConfigStatus {
+                shared_file: shared_file.map(PathBuf::from),
+                ..ConfigStatus::default()
+            };
+            first_problem(&status, owner, false)
+        };
+        let file = ConfigOwner::File {
+            path: "shared.yaml".into(),
+        };
+
+        assert!(
+            problem(Some(&file), None)
+                .unwrap()
+                .contains("has no `cluster.config_file`")
+        );
+        assert_eq!(
+            problem(Some(&ConfigOwner::Api), Some("a")).unwrap(),
+            IGNORED_FILE_WARNING
+        );
+        assert_eq!(problem(Some(&file), Some("a")), None);
+        assert_eq!(problem(Some(&ConfigOwner::Api), None), None);
+        assert_eq!(problem(None, None), None);
+    }
 }

@@ -166,11 +166,20 @@ impl ConfigVersions {
 
         let was_current = previous == Some(current.digest);
         let other_copies = self.file_digests.values().filter(|other| **other == digest);
-        let has_majority = other_copies.count() + 1 > self.member_count / 2;
+        let copies = other_copies.count() + 1;
+        let has_majority = copies > self.member_count / 2;
 
-        // On a single member, a rollback is indistinguishable from a stale copy.
-        if self.iter().any(|version| version.digest == digest) {
-            return was_current && has_majority;
+        // On a single member, a rollback is indistinguishable from a stale copy. On a majority, the
+        // direction tells them apart: a copy that is catching up only moves forward.
+        if let Some(target) = self.iter().find(|version| version.digest == digest) {
+            let source = self
+                .versions
+                .iter()
+                .find(|version| Some(version.digest) == previous);
+            let moved_back =
+                was_current || source.is_some_and(|source| source.number > target.number);
+            let is_unanimous = previous.is_some() && copies >= self.member_count;
+            return (moved_back && has_majority) || is_unanimous;
         }
         match previous {
             Some(_) => was_current || has_majority,
@@ -317,6 +326,19 @@ mod tests {
         check("1:a  1:b 2:b 3:b  2:a 1:a 3:b 2:a 3:a", "a b a");
         // The change only ever reached member 1.
         check("1:a  1:b 2:a 3:a  1:a", "a b a");
+    }
+
+    #[test]
+    fn rollback_applies_after_an_incomplete_rollout() {
+        // Only member 1 has `c`. The order doesn't matter, and member 1 may be down.
+        for edits in ["1:a 2:a", "2:a 1:a", "2:a 3:a"] {
+            check(&format!("1:a 1:b 1:c 2:b 3:b  {edits}"), "a b c a");
+        }
+        check("1:a 1:b 1:c 2:b 3:b  2:a", "a b c");
+
+        // Copies that move forward, or that had unknown contents, must all agree.
+        check("1:a 1:b 1:c 2:a 3:x  1:b 2:b", "a b c");
+        check("1:a 1:b 1:c 2:a 3:x  1:b 2:b 3:b", "a b c b");
     }
 
     #[test]
