@@ -164,3 +164,74 @@ pub(super) async fn store(
         result: result.map_err(Failure::from),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::future::BoxFuture;
+    use tiercel_alert::Priority;
+    use tiercel_notify::Receivers;
+    use tiercel_proto::Sequence;
+    use tiercel_state::{Route, Sender, UnixMillis, direct_id, internal_alert};
+
+    use super::*;
+    use crate::dispatch::failover::Failover;
+    use crate::ingest::Parser;
+
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    #[derive(Debug)]
+    struct RejectsEverything;
+
+    impl tiercel_notify::Receiver for RejectsEverything {
+        fn target(&self) -> String {
+            "test".to_owned()
+        }
+
+        fn timeout(&self) -> Duration {
+            TIMEOUT
+        }
+    }
+
+    impl tiercel_notify::Notifier for RejectsEverything {
+        fn deliver<'a>(
+            &'a self,
+            _: &'a Notification,
+        ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
+            let source = anyhow::anyhow!("invalid routing key");
+            Box::pin(async { Err(DeliveryError::Permanent { source }) })
+        }
+
+        fn sends(&self, _: &Notification) -> bool {
+            true
+        }
+    }
+
+    #[tokio::test]
+    async fn rejected_alert_moves_to_another_member_but_rejected_update_does_not() {
+        let mut receivers = Receivers::default();
+        receivers.insert_notifier("pager".to_owned(), Box::new(RejectsEverything));
+        let notifier = receivers.notifier("pager").unwrap();
+
+        let at = UnixMillis(1_795_430_034_000);
+        let parser = Parser::new(Route::root("pager".into(), Vec::new()));
+        let alert = internal_alert("Shell", Priority::Critical, "A shell started.", at);
+        let alert = parser.parse_alert(&alert, Sender::cluster()).unwrap();
+        let id = direct_id(&alert, Sequence(0));
+        let mut notification = Notification::for_alert(id, &alert, "pager".into(), at).unwrap();
+
+        let (leader, follower) = (1, 2);
+        for (event, next) in [
+            (NotificationEvent::Alert, follower),
+            (NotificationEvent::Expired, leader),
+        ] {
+            notification.event = event;
+            let now = Instant::now();
+            let outcome = notify(notifier, &notification, now + TIMEOUT, false).await;
+            assert!(outcome.result.unwrap_err().is_permanent);
+
+            let mut failover = Failover::new(leader);
+            failover.record(leader, outcome.contact, now);
+            assert_eq!(failover.order(vec![leader, follower], now)[0], next);
+        }
+    }
+}

@@ -34,6 +34,7 @@ const FATAL_ROUNDS_MAX: u32 = 5;
 const AGENTS_COMPONENT: &str = "agents";
 const HISTORY_COMPONENT: &str = "history";
 const INCIDENTS_COMPONENT: &str = "incidents";
+const REMOVED_RECEIVERS_COMPONENT: &str = "removed_receivers";
 
 /// Maximum number of senders to list in a warning.
 const SENDERS_LISTED_MAX: usize = 3;
@@ -267,17 +268,11 @@ impl Monitor {
             .read(|state| state.receivers_with_dead_letters(since).cloned().collect());
 
         // Each round renews the warning, so it expires five rounds after the dead letters are gone.
-        for receiver in recent
-            .iter()
-            .filter(|receiver| receivers.contains(receiver))
-        {
-            let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
-            let reason = format!("has dead letters; resend them with `{command}`");
-            self.cluster.components().warn(
-                &Component::name_for_receiver(receiver),
-                &reason,
-                ROUND_INTERVAL * 5,
-            );
+        for receiver in recent {
+            let (component, reason) = dead_letter_warning(&receiver, receivers.contains(&receiver));
+            self.cluster
+                .components()
+                .warn(&component, &reason, ROUND_INTERVAL * 5);
         }
     }
 
@@ -338,6 +333,23 @@ fn is_revoked(state: &tiercel_state::State, name: &str, agent: &Agent) -> bool {
 
     components.any(|component| component.name == REVOCATION_COMPONENT)
         || revocation.is_some_and(|revocation| revocation.at >= agent.last_heartbeat_at)
+}
+
+/// Returns the component that reports a receiver's dead letters, and its reason.
+fn dead_letter_warning(receiver: &str, is_configured: bool) -> (String, String) {
+    let command = |verb| format!("`tiercelctl dead-letters {verb} --receiver {receiver}`");
+    if is_configured {
+        let reason = format!("has dead letters; resend them with {}", command("resend"));
+        return (Component::name_for_receiver(receiver), reason);
+    }
+
+    let reason = format!(
+        "removed receiver `{receiver}` has dead letters, so its pages may still be open; review \
+         them with {}, close any pages manually, and then run {}",
+        command("list"),
+        command("discard")
+    );
+    (REMOVED_RECEIVERS_COMPONENT.to_owned(), reason)
 }
 
 /// Returns a warning if any senders are over their finding quota, or if incidents recently expired
