@@ -19,11 +19,11 @@ pub(super) struct Addresses {
     members: Vec<String>,
     /// The address in use, or the next one to try while disconnected.
     current: String,
-    /// The position in the ranking. Differs from `current` while the load balancer is retried.
+    /// The position in the ranking. Differs from `current` while the fallback is retried.
     position: String,
-    /// The last address that worked, if it isn't a member's. It may be the only one that this agent
-    /// can reach, so it gets every second connection attempt.
-    load_balancer: Option<String>,
+    /// A configured address that may be the only one that this agent can reach, such as a load
+    /// balancer. It gets every second connection attempt.
+    fallback: Option<String>,
 }
 
 /// Returns an address's sort key. The lowest key is ranked highest.
@@ -34,20 +34,28 @@ pub(super) fn rank(seed: u64, address: &str) -> u64 {
 }
 
 impl Addresses {
-    /// Starts with a configured address, since the `members` from an earlier run may be unreachable
-    /// from this node. Panics if `configured` is empty.
+    /// Starts with the best of the `members` from an earlier run if the configuration names one of
+    /// them. Otherwise, they may be behind a load balancer. Panics if `configured` is empty.
     pub(super) fn new(configured: Vec<String>, members: Vec<String>, seed: u64) -> Self {
-        let first = configured.iter().min_by_key(|address| rank(seed, address));
-        let current = first
-            .expect("the configuration requires an address")
-            .clone();
+        let best = |addresses: &[String]| {
+            addresses
+                .iter()
+                .min_by_key(|address| rank(seed, address))
+                .cloned()
+        };
+        let first = best(&configured).expect("the configuration requires an address");
+        let (current, fallback) = match best(&members) {
+            Some(member) if member != first && members.contains(&first) => (member, Some(first)),
+            Some(_) | None => (first, None),
+        };
+
         Self {
             seed,
             configured,
             members,
             position: current.clone(),
             current,
-            load_balancer: None,
+            fallback,
         }
     }
 
@@ -71,7 +79,7 @@ impl Addresses {
         }
 
         members.truncate(MEMBERS_MAX);
-        self.load_balancer = Some(self.current.clone())
+        self.fallback = Some(self.current.clone())
             .filter(|current| self.configured.contains(current) && !members.contains(current));
         self.members = members;
     }
@@ -83,10 +91,10 @@ impl Addresses {
 
     /// Moves on to the next address after a failure.
     pub(super) fn advance(&mut self) {
-        if let Some(load_balancer) = &self.load_balancer
-            && *load_balancer != self.current
+        if let Some(fallback) = &self.fallback
+            && *fallback != self.current
         {
-            return self.current.clone_from(load_balancer);
+            return self.current.clone_from(fallback);
         }
 
         // Subtracting makes the ranking wrap around, with the current position last.
@@ -95,7 +103,7 @@ impl Addresses {
             .configured
             .iter()
             .chain(&self.members)
-            .filter(|address| Some(*address) != self.load_balancer.as_ref())
+            .filter(|address| Some(*address) != self.fallback.as_ref())
             .min_by_key(|address| rank(self.seed, address).wrapping_sub(start));
         if let Some(next) = next.cloned() {
             self.switch_to(next);

@@ -78,3 +78,29 @@ fn load_balancer_alternates_with_the_members() {
         assert_eq!(Vec::from_iter(tried), MEMBERS);
     }
 }
+
+#[test]
+fn restarted_agents_spread_out_but_fall_back_to_the_configured_address() {
+    let restart = |configured: &str| {
+        let start = |seed| {
+            Addresses::new(
+                vec![configured.to_owned()],
+                MEMBERS.map(str::to_owned).into(),
+                seed,
+            )
+        };
+        Vec::from_iter((0..3_000).map(start))
+    };
+
+    let mut fleet = restart("a:1");
+    assert_load(&fleet, [1_000; 3]);
+    fleet.retain(|agent| agent.current() != "a:1");
+    fleet.iter_mut().for_each(Addresses::advance);
+    assert!(fleet.iter().all(|agent| agent.current() == "a:1"));
+
+    assert!(
+        restart("lb:1")
+            .iter()
+            .all(|agent| agent.current() == "lb:1")
+    );
+}
