@@ -632,6 +632,34 @@ mod tests {
     }
 
     #[test]
+    fn revoking_a_stopped_or_pending_agent_prevents_the_warning() {
+        let mut fixture = Fixture::new();
+        fixture.record(0, "web-1", Presence::Running);
+        fixture.check(0);
+        fixture.record(1, "web-1", Presence::Stopping(StopCause::Unspecified));
+        fixture.check(1);
+        fixture.enroll(1, "web-2");
+
+        let at = fixture.now(2).cluster;
+        for name in ["web-1", "web-2"] {
+            fixture.state.apply(Command::UserAction {
+                at,
+                author: Author::new(AuthorKind::Token, "test"),
+                action: UserAction::Revoke(tiercel_state::NewRevocation {
+                    role: tiercel_tls::Role::Agent,
+                    name: name.into(),
+                    reason: Text::default(),
+                }),
+            });
+        }
+
+        assert_eq!(
+            fixture.check_until(2..=400),
+            ["web-1 missed: agent stopped"]
+        );
+    }
+
+    #[test]
     fn cluster_outage_does_not_count_against_a_pending_agent() {
         let mut fixture = Fixture::new();
         fixture.enroll(0, "dmz-1");

@@ -234,6 +234,12 @@ impl State {
             reason: new.reason,
             token_hashes,
         };
-        self.revocations.add(new.role, new.name, revocation)
+        let change = self
+            .revocations
+            .add(new.role, new.name.clone(), revocation)?;
+        if new.role == Role::Agent {
+            self.agents.mark_revoked(&new.name);
+        }
+        Ok(change)
     }
 }

@@ -98,7 +98,7 @@ pub enum StopCause {
     Unspecified,
     Reboot,
     PowerOff,
-    /// A member closed the stream because the agent's certificate was revoked.
+    /// The agent's certificate was revoked.
     Revoked,
 }
 
@@ -304,6 +304,16 @@ impl Agents {
                 self.by_name
                     .insert(name, Agent::new(AgentState::Pending, now, report));
             }
+        }
+    }
+
+    /// Stops waiting for a pending or stopped agent, which can no longer connect.
+    pub(crate) fn mark_revoked(&mut self, name: &str) {
+        if let Some(agent) = self.by_name.get_mut(name)
+            && matches!(agent.state, AgentState::Pending | AgentState::Stopped)
+        {
+            agent.state = AgentState::Stopped;
+            agent.stop_cause = Some(StopCause::Revoked);
         }
     }
 
