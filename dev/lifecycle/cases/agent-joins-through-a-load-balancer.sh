@@ -47,6 +47,10 @@ start 1
 raise_alert 2 second-alert
 expect prints second-alert on 1 tiercelctl alerts list --output json
 
+step 'join says that it does not move an agent with a handwritten configuration'
+on 2 sed -i 1d /etc/tiercel/agent.yaml
+prints 'was not moved to 10.0.0.1:5050' on 2 sh -c "$join_command"
+
 step 'a second host with the same name cannot join'
 expect has_agent 2 connected
 create_host 3

@@ -80,6 +80,10 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
         writeln!(stdout(), "{message}")?;
     }
 
+    if let Some(warning) = host.not_moved_warning() {
+        writeln!(io::stderr(), "warning: {warning}")?;
+    }
+
     let needs_restart = host.was_config_replaced();
     let has_systemd = Path::new(SYSTEMD_RUN_DIRECTORY).exists();
     if has_systemd {
@@ -298,6 +302,23 @@ impl<'a> Host<'a> {
             }
             None => text,
         })
+    }
+
+    /// Returns a warning if `--server` names a new host, but this command can't edit the file.
+    fn not_moved_warning(&self) -> Option<String> {
+        let uplink = self.uplink?;
+        let given = ingest_address(&self.arguments.server, &uplink.aggregators);
+        let moved = self.moved_config(uplink, std::slice::from_ref(&given));
+        if uplink.aggregators.contains(&given) || moved.is_some() {
+            return None;
+        }
+
+        Some(format!(
+            "the agent was not moved to {given}, because {} was edited by hand; it still uses {}; \
+             to move it, change `uplink.aggregators` and restart it",
+            self.file.display(),
+            uplink.aggregators.join(", ")
+        ))
     }
 
     fn was_config_replaced(&self) -> bool {
