@@ -65,6 +65,12 @@ inside systemd-analyze security --threshold=34 tiercel-agent | tail -n 1 ||
 inside systemd-analyze security --threshold=20 tiercel-aggregator | tail -n 1 ||
   fail 'the aggregator exposure score exceeds 2.0'
 
+say 'tell the agent why it is stopping'
+inside systemctl stop tiercel-agent
+inside grep 'tiercel-agent.service *stop' /run/tiercel-agent/jobs
+inside systemctl start tiercel-agent
+inside test ! -e /run/tiercel-agent/jobs
+
 say 'detect a sensitive file read'
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
 inside systemd-run --quiet --wait -p StandardOutput=null cat /etc/shadow
