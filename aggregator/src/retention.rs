@@ -44,15 +44,10 @@ pub fn start(
             sleep(CATCH_UP_RETRY_DELAY).await;
         }
 
-        let mut limits = config.get().retention;
+        history.set_retention(config.get().retention);
+        let mut now = cluster.expiry_time();
         let mut is_degraded = false;
         loop {
-            if config.get().retention != limits && is_up_to_date(&cluster, &config).await {
-                limits = config.get().retention;
-            }
-            history.set_retention(limits);
-
-            let now = cluster.expiry_time();
             update(&cluster, &history, now);
 
             let problem = describe_problem(&history.size_pressure(), now, is_degraded)
@@ -65,6 +60,12 @@ pub fn start(
                 None => cluster.components().set(COMPONENT, State::Ok, ""),
             }
             sleep(UPDATE_INTERVAL).await;
+
+            // A member that is behind keeps its limits and its time, so nothing more expires.
+            if is_up_to_date(&cluster, &config).await {
+                history.set_retention(config.get().retention);
+                now = cluster.expiry_time();
+            }
         }
     }));
 }
@@ -91,7 +92,7 @@ fn update(cluster: &Cluster, history: &History, now: UnixMillis) {
     let (holds, as_of) = cluster.read(|state| {
         let holds = state
             .incidents()
-            .filter_map(|incident| Hold::for_incident(incident));
+            .filter_map(|incident| Hold::for_incident(incident, now));
         (Vec::from_iter(holds), state.now())
     });
 

@@ -19,6 +19,11 @@ route: {receiver: default}
 receivers: [{name: default, stdout: {}}]
 ";
 
+const CLICKHOUSE: &str = "
+route: {receiver: default}
+receivers: [{name: default, stdout: {}}, {name: db, clickhouse: {url: 'http://db:8123'}}]
+";
+
 fn parse_shared(text: &str) -> Result<SharedConfig, ConfigErrors> {
     SharedConfig::parse("shared.yaml", text, &any_directory())
 }
@@ -107,10 +112,22 @@ fn backup_retention_is_a_count_or_an_age() {
 }
 
 #[test]
+fn clickhouse_backend_needs_a_receiver_for_all_alerts() {
+    let filtered = CLICKHOUSE.replace("name: db,", "name: db, matchers: ['rule = Shell'],");
+    for receivers in [SHARED, &filtered] {
+        let history = "history: {backend: clickhouse, clickhouse: {url: 'http://db:8123'}}";
+        let error = parse_shared(&format!("{receivers}{history}\n"))
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("add a `clickhouse` receiver"), "{error}");
+    }
+}
+
+#[test]
 fn parses_clickhouse_backend() {
     let parse = |extra: &str| {
         parse_shared(&format!(
-            "{SHARED}history: {{backend: clickhouse{extra}}}\n"
+            "{CLICKHOUSE}history: {{backend: clickhouse{extra}}}\n"
         ))
     };
     let options = parse(", clickhouse: {url: 'http://db:8123', table: alerts}")

@@ -211,11 +211,11 @@ pub(super) fn validate_shared(
         watchdog: raw
             .watchdog
             .map(|watchdog| self::watchdog(watchdog, &receiver_names, document)),
+        clickhouse: clickhouse(&raw.history, &receivers, document),
         receivers,
         unused_receivers: Vec::new(),
         external_url,
         files,
-        clickhouse: clickhouse(&raw.history, document),
         retention: retention(raw.history, document),
         backup_recipients: backup_recipients(raw.backup.as_ref(), document),
         backups: raw
@@ -752,7 +752,11 @@ pub(super) fn retention(raw: RawHistory, document: &mut Document) -> Retention {
     }
 }
 
-fn clickhouse(raw: &RawHistory, document: &mut Document) -> Option<ClickHouseOptions> {
+fn clickhouse(
+    raw: &RawHistory,
+    receivers: &Receivers,
+    document: &mut Document,
+) -> Option<ClickHouseOptions> {
     let backend = raw
         .backend
         .as_ref()
@@ -764,6 +768,19 @@ fn clickhouse(raw: &RawHistory, document: &mut Document) -> Option<ClickHouseOpt
         );
         return None;
     };
+
+    // Only an unfiltered `clickhouse` receiver stores activity. An unavailable receiver could be
+    // one, and has already been reported.
+    let has_writer = receivers
+        .archives()
+        .any(|(_, archive)| archive.activity().is_some());
+    if !has_writer && receivers.unavailable().next().is_none() {
+        document.error(
+            backend,
+            "searches would miss alerts that aren't written to ClickHouse; add a `clickhouse` \
+             receiver without `matchers`",
+        );
+    }
 
     if document.is_forbidden(section) {
         return None;

@@ -10,6 +10,9 @@ use tiercel_state::{Incident, IncidentStatus, UnixMillis};
 use crate::block::AlertMetadata;
 use crate::record::Span;
 
+/// How long a dismissed incident keeps its evidence, so that a wrong verdict can be undone.
+const RELEASE_DELAY_MS: u64 = 24 * 3_600_000;
+
 /// Why an alert is held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum HoldReason {
@@ -17,6 +20,8 @@ pub(crate) enum HoldReason {
     Triaged,
     /// Its incident is waiting for triage.
     Open,
+    /// A user recently resolved its incident as benign or false positive.
+    Dismissed,
     /// The alert is newer than the holds, so its incident may turn out to need it.
     Unknown,
 }
@@ -31,16 +36,16 @@ pub struct Hold {
 }
 
 impl Hold {
-    /// Returns a hold if the incident is unresolved or confirmed.
-    pub fn for_incident(incident: &Incident) -> Option<Self> {
-        if incident.status.is_closed() && !incident.is_confirmed() {
-            return None;
-        }
-
-        let reason = if incident.status == IncidentStatus::Open && incident.assignee.is_none() {
-            HoldReason::Open
-        } else {
-            HoldReason::Triaged
+    /// Returns a hold if the incident is unresolved, confirmed or recently dismissed.
+    pub fn for_incident(incident: &Incident, now: UnixMillis) -> Option<Self> {
+        let reason = match incident.status {
+            IncidentStatus::Open if incident.assignee.is_none() => HoldReason::Open,
+            IncidentStatus::Open | IncidentStatus::Acknowledged => HoldReason::Triaged,
+            IncidentStatus::Resolved if incident.is_confirmed() => HoldReason::Triaged,
+            IncidentStatus::Resolved if was_recently_dismissed(incident, now) => {
+                HoldReason::Dismissed
+            }
+            IncidentStatus::Resolved | IncidentStatus::Expired => return None,
         };
         Some(Self {
             incident: incident.id,
@@ -49,6 +54,15 @@ impl Hold {
             ends_at: incident.ends_at,
         })
     }
+}
+
+/// Uses the last log entry, because a user can push the verdict's own entry out of the log.
+fn was_recently_dismissed(incident: &Incident, now: UnixMillis) -> bool {
+    incident.classification.is_some()
+        && incident
+            .log
+            .last()
+            .is_some_and(|entry| now.since_ms(entry.at) < RELEASE_DELAY_MS)
 }
 
 /// All holds at one point in time.

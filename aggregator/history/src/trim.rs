@@ -178,7 +178,7 @@ impl Segments {
             if !is_kept
                 && holds
                     .reason(alert)
-                    .is_some_and(|reason| reason != HoldReason::Unknown)
+                    .is_some_and(|reason| matches!(reason, HoldReason::Triaged | HoldReason::Open))
             {
                 stats.evicted_evidence += 1;
             }

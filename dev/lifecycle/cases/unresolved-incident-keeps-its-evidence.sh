@@ -10,6 +10,15 @@ ctl() { on "$1" "${clock[@]}" tiercelctl "${@:2}"; } # ctl NUMBER ARGUMENT...
 clickhouse() { on 1 curl --silent --show-error --fail-with-body --data-binary "$1" http://127.0.0.1:8123; }
 outputs() { "${@:2}" | jq --exit-status "$1"; } # outputs JQ_FILTER COMMAND...
 
+restart_on_day() { # restart_on_day DAY NUMBER...
+  local number
+  for number in "${@:2}"; do stop "$number"; done
+  clock=("LD_PRELOAD=$(find /usr/lib -name libfaketimeMT.so.1 -print -quit)" "FAKETIME=+$1d"
+    FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_DISABLE_SHM=1)
+  for number in "${@:2}"; do launch "$number" "${clock[@]}"; done
+  expect ctl 1 cluster confirm-time
+}
+
 set_history() { # set_history YAML
   ctl 1 config show | grep -v '^history:' >shared.yaml
   echo "history: $1" >>shared.yaml
@@ -83,11 +92,7 @@ post_alert 1 Routine
 expect prints Routine ctl 1 incidents list --output json
 routine=$(ctl 1 incidents list --condition 'rule = Routine' --output json | jq -r .id)
 ctl 1 incidents resolve "$routine" --classification benign
-stop 1
-clock=("LD_PRELOAD=$(find /usr/lib -name libfaketimeMT.so.1 -print -quit)" FAKETIME=+33d
-  FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_DISABLE_SHM=1)
-launch 1 "${clock[@]}"
-expect ctl 1 cluster confirm-time
+restart_on_day 33 1
 expect outputs '.timeline == []' ctl 1 incidents show "$routine" --output json
 has_evidence 1
 prints Loud ctl 1 "${as_ada[@]}" incidents queue
@@ -100,8 +105,9 @@ on 3 "${clock[@]}" sh -c "$(ctl 1 cluster add 10.0.0.3)"
 launch 3 "${clock[@]}"
 expect has_evidence 3
 
-step 'any other verdict releases the evidence, and results say that it is gone'
+step 'any other verdict releases the evidence after a day, and results say that it is gone'
 ctl 1 incidents resolve "$incident" --classification benign
+restart_on_day 35 3 1
 expect prints 'deleted by the retention policy' ctl 1 incidents export "$incident"
 expect outputs '.timeline == [] and .missing != null' ctl 1 incidents show "$incident" --output json
 prints 'may be missing' ctl 1 incidents list --condition 'rule = Loud' --since 90days

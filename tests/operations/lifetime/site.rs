@@ -263,7 +263,7 @@ impl Site {
         self.wait("the agent to accept an event", send);
     }
 
-    /// Resolves the incidents about `Mark` alerts, so that retention can delete those alerts.
+    /// Resolves the incidents about `Mark` alerts, so that those alerts can expire a day later.
     pub(super) fn release_evidence(&self) {
         self.run(
             "tiercelctl incidents list --condition 'rule = Mark' --limit 1000 -o json | jq -r .id |

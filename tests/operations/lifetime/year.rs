@@ -286,6 +286,7 @@ fn cluster_runs_for_a_year() {
 
     // Retention deletes whole files, so some alerts outlive the retention period.
     year.site.release_evidence();
+    year.advance_to_day(year.day + STEP_DAYS);
     year.site.wait("old alerts to expire", || {
         let found = year.site.stored_markers("m7")?;
         let oldest = found

@@ -788,3 +788,24 @@ async fn stream_reports_a_decision() {
     let incident: Value = serde_json::from_str(data.lines().next().unwrap()).unwrap();
     assert_eq!(incident["status"], "acknowledged");
 }
+
+#[tokio::test]
+async fn dismissed_incident_keeps_its_evidence_for_a_day() {
+    for (classification, expected) in [
+        ("benign", [true, false]),
+        ("false_positive", [true, false]),
+        ("true_positive", [true, true]),
+    ] {
+        let mut scenario = Scenario::new();
+        scenario.send(&[alert(60, "web-1", "Warning", "Shell", &json!({}))]);
+        let incidents = scenario.incidents(&[]).await;
+        scenario.resolve(&incidents, classification).await;
+
+        let state = scenario.server.cluster.state.lock().unwrap();
+        let incident = state.incidents().next().unwrap();
+        let is_held_after = |hours: u64| {
+            tiercel_history::Hold::for_incident(incident, NOW.plus_ms(hours * 3_600_000)).is_some()
+        };
+        assert_eq!([23, 25].map(is_held_after), expected, "{classification}");
+    }
+}
