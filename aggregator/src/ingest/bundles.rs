@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tiercel_alert::Text;
@@ -18,6 +19,14 @@ pub(super) const CONCURRENT_CHANGES_MAX: usize = 16;
 
 /// The maximum length of a failure reason, which every member keeps in memory.
 const FAILURE_REASON_BYTES_MAX: usize = 512;
+
+/// The memory limit for a node's labels, and the cost of a label besides its text. This allows
+/// about 500 typical Kubernetes labels.
+const LABELS_BYTES_MAX: usize = 64 << 10;
+const LABEL_OVERHEAD_BYTES: usize = 64;
+
+/// The size of an Ed25519 signature.
+const SIGNATURE_BYTES: usize = 64;
 
 /// The rate at which each of the concurrent changes sends bundles. Every bundle in transit is a
 /// separate copy, so a rollout must not get far ahead of the network.
@@ -51,7 +60,7 @@ impl BundleSync {
         while statuses.changed().await.is_ok() {
             let status = statuses.borrow_and_update().lock().take();
             // Boxed so that the task is small while it waits.
-            if let Err(error) = Box::pin(self.sync(status.as_ref())).await {
+            if let Err(error) = Box::pin(self.sync(status.as_ref(), statuses.clone())).await {
                 tracing::debug!(agent = &*self.agent, %error, "failed to update agent's rule bundle, retrying");
             }
         }
@@ -69,13 +78,24 @@ impl BundleSync {
 
     /// Sends any changes to the cluster and the agent. Does nothing while the agent hasn't loaded
     /// its node labels, because the labels determine which bundle it gets.
-    async fn sync(&self, status: Option<&v1::BundleStatus>) -> anyhow::Result<()> {
+    async fn sync(
+        &self,
+        status: Option<&v1::BundleStatus>,
+        mut statuses: watch::Receiver<PendingStatus>,
+    ) -> anyhow::Result<()> {
         let has_no_labels = status.is_some_and(|status| status.labels.is_empty());
         if has_no_labels || self.changes(status) == Changes::default() {
             return Ok(());
         }
 
-        let _permit = self.permits.acquire().await?;
+        // Stop waiting when the session ends, or an agent could pile up tasks by reconnecting.
+        let session_ended = async { while statuses.changed().await.is_ok() {} };
+        let _permit = tokio::select! {
+            biased;
+            permit = self.permits.acquire() => permit?,
+            () = session_ended => return Ok(()),
+        };
+
         // Catch up first, so that a lagging member doesn't send a stale bundle.
         self.cluster.catch_up().await?;
 
@@ -148,12 +168,61 @@ impl BundleSync {
     }
 }
 
+/// Limits the size of a status, which may have to wait for its turn. Drops all labels if they are
+/// too large, because a subset could select the wrong bundle.
+pub(super) fn limit_status(agent: &str, mut status: v1::BundleStatus) -> v1::BundleStatus {
+    let failure_bytes = status.failure.floor_char_boundary(FAILURE_REASON_BYTES_MAX);
+    status.failure = status.failure[..failure_bytes].to_owned();
+    if status.received.len() > SIGNATURE_BYTES {
+        status.received = Bytes::new();
+    }
+
+    let labels = status.labels.iter();
+    let bytes: usize = labels
+        .map(|(name, value)| LABEL_OVERHEAD_BYTES + name.len() + value.len())
+        .sum();
+    if bytes > LABELS_BYTES_MAX {
+        tracing::warn!(
+            agent,
+            bytes,
+            limit = LABELS_BYTES_MAX,
+            "node labels are too large, so the agent gets no rule bundle updates"
+        );
+        status.labels.clear();
+    }
+    status
+}
+
 fn bundle_result(status: &v1::BundleStatus) -> BundleResult {
     match status.failure.as_str() {
         "" if status.in_canary_period => BundleResult::Pending,
         "" => BundleResult::Passed,
-        reason => BundleResult::Failed(
-            reason[..reason.floor_char_boundary(FAILURE_REASON_BYTES_MAX)].into(),
-        ),
+        reason => BundleResult::Failed(reason.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(labels: usize, text_bytes: usize) -> v1::BundleStatus {
+        v1::BundleStatus {
+            labels: (0..labels)
+                .map(|number| (format!("{number:050}"), "true".to_owned()))
+                .collect(),
+            received: vec![1; text_bytes].into(),
+            failure: "x".repeat(text_bytes),
+            ..v1::BundleStatus::default()
+        }
+    }
+
+    #[test]
+    fn only_oversized_statuses_are_changed() {
+        let normal = status(500, SIGNATURE_BYTES);
+        assert_eq!(limit_status("web-1", normal.clone()), normal);
+
+        let limited = limit_status("web-1", status(1_000, 1 << 20));
+        assert!(limited.labels.is_empty() && limited.received.is_empty());
+        assert_eq!(limited.failure.capacity(), FAILURE_REASON_BYTES_MAX);
     }
 }

@@ -50,7 +50,7 @@ struct Request {
     bytes: usize,
     expires_at: Instant,
     result_tx: oneshot::Sender<Result<(), ProposeError>>,
-    _permit: OwnedSemaphorePermit,
+    _permit: Arc<OwnedSemaphorePermit>,
 }
 
 impl MemorySpool {
@@ -78,19 +78,23 @@ impl MemorySpool {
         (self.capacity_kib - self.free_space.available_permits()) << 10
     }
 
+    /// Reserves space for a whole HTTP request, so that a full spool doesn't store only part of it.
+    ///
+    /// Custom fields and replaced invalid UTF-8 can make the alerts larger than the spool. Capping
+    /// the charge lets one such request through at a time, and leaves room for others.
+    fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let kib = bytes.div_ceil(1024).min(self.capacity_kib / 4 * 3);
+        let free_space = self.free_space.clone();
+        free_space.try_acquire_many_owned(kib.try_into().ok()?).ok()
+    }
+
     /// Enqueues alerts as one request and returns a channel for the result.
     fn add(
         &self,
         alerts: Vec<StoredAlert>,
+        permit: Arc<OwnedSemaphorePermit>,
     ) -> Result<oneshot::Receiver<Result<(), ProposeError>>, ProposeError> {
         let bytes = alerts.iter().map(|alert| alert.body.len()).sum::<usize>();
-        let kib = u32::try_from(bytes / 1024 + 1).unwrap_or(u32::MAX);
-        let permit = self
-            .free_space
-            .clone()
-            .try_acquire_many_owned(kib)
-            .map_err(|_| ProposeError::Busy)?;
-
         let (result_tx, result_rx) = oneshot::channel();
         let request = Request {
             alerts,
@@ -109,9 +113,14 @@ impl MemorySpool {
 
 impl StoreAlerts for MemorySpool {
     fn store(&self, alerts: Vec<StoredAlert>) -> BoxFuture<'_, Result<(), ProposeError>> {
+        let bytes = alerts.iter().map(|alert| alert.body.len()).sum();
+        let Some(permit) = self.reserve(bytes).map(Arc::new) else {
+            return Box::pin(std::future::ready(Err(ProposeError::Busy)));
+        };
+
         let requests: Vec<_> = split(alerts)
             .into_iter()
-            .map(|alerts| self.add(alerts))
+            .map(|alerts| self.add(alerts, permit.clone()))
             .collect();
         Box::pin(async move {
             for result_rx in requests {
@@ -253,5 +262,27 @@ fn finish(requests: impl Iterator<Item = Request>, result: &Result<(), ProposeEr
     for request in requests {
         // The sender may have disconnected.
         drop(request.result_tx.send(result.clone()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_request_at_a_time_can_exceed_the_capacity() {
+        let spool = MemorySpool {
+            requests: mpsc::channel(1).0,
+            capacity_kib: 16,
+            free_space: Arc::new(Semaphore::new(16)),
+        };
+        let _small = spool.reserve(1_000).unwrap();
+
+        let oversized = spool.reserve(24 << 10).unwrap();
+        assert!(spool.reserve(24 << 10).is_none());
+        assert!(spool.reserve(1_000).is_some());
+
+        drop(oversized);
+        assert!(spool.reserve(24 << 10).is_some());
     }
 }

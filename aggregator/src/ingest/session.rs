@@ -25,7 +25,7 @@ use tonic::Status;
 use tracing::{debug, info, trace, warn};
 
 use super::admission::{Rejection, is_revoked};
-use super::bundles::{BundleSync, PendingStatus};
+use super::bundles::{BundleSync, PendingStatus, limit_status};
 use super::submit::AlertSubmitter;
 use super::{EarlierBatch, activity, heartbeats, rules, suspension};
 use crate::grpc::{MessageReader, Received};
@@ -338,8 +338,10 @@ impl Session {
         self.send_members();
         self.request_rules();
         self.sync_suspension(heartbeat.is_response_suspended);
-        self.bundle_status
-            .send_replace(Mutex::new(heartbeat.bundle));
+        let bundle = heartbeat
+            .bundle
+            .map(|status| limit_status(&self.agent, status));
+        self.bundle_status.send_replace(Mutex::new(bundle));
 
         if self.submitter.heartbeats().is_cut_off(Instant::now()) {
             return Err(Status::unavailable(

@@ -8,6 +8,7 @@
 mod cgroup;
 mod monitor;
 
+use nix::sys::sysinfo::sysinfo;
 use tracing::{info, warn};
 
 pub(crate) use self::monitor::start;
@@ -23,17 +24,21 @@ const BASELINE_BYTES: usize = 40 * MIB;
 
 /// The parts that don't depend on the limit. Replicated tables must be the same on all members, and
 /// the other parts are sized by the largest message that they have to hold.
-const FIXED_PARTS: [usize; 6] = [
+const FIXED_PARTS: [usize; 7] = [
     BASELINE_BYTES,
     tiercel_state::ALERT_TABLES_BYTES_MAX,
     tiercel_raft::MEMORY_BYTES_MAX,
     tiercel_history::MEMORY_BYTES_MAX,
     tiercel_api::LIMITS.buffered_bytes_max,
     HTTP_INPUT_BUFFERED_BYTES_MAX,
+    METRICS_BUFFERED_BYTES_MAX,
 ];
 
 /// The limit for the HTTP input's partially received requests: five of the maximum size.
 pub(crate) const HTTP_INPUT_BUFFERED_BYTES_MAX: usize = 40 * MIB;
+
+/// The limit for the metrics listener's unread responses.
+pub(crate) const METRICS_BUFFERED_BYTES_MAX: usize = 8 * MIB;
 
 /// The cost of a connected agent: its TLS and HTTP/2 state, and its session.
 const AGENT_BYTES: usize = 64 << 10;
@@ -62,12 +67,10 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// Returns the budget for `memory_limit` or this process's cgroup limit, whichever is lower.
+    /// Returns the budget for the lowest of `memory_limit`, the cgroup limit and the machine's RAM.
     pub(crate) fn for_this_process(memory_limit: Option<u64>) -> Self {
-        let limit = memory_limit.into_iter().chain(cgroup::memory_limit()).min();
-        let budget = limit.map_or_else(Self::default, |bytes| {
-            Self::new(usize::try_from(bytes).unwrap_or(usize::MAX))
-        });
+        let ram = sysinfo().ok().map(|system| system.ram_total());
+        let budget = Self::new(choose_limit(memory_limit, cgroup::memory_limit(), ram));
 
         let limit_mib = budget.limit_bytes / MIB;
         info!(
@@ -92,7 +95,7 @@ impl Budget {
 
         let transit_bytes = buffer(4);
         let http_input_bytes = buffer(4);
-        let queue_bytes = buffer(10);
+        let queue_bytes = buffer(9);
         let for_agents = available.saturating_sub(transit_bytes + http_input_bytes + queue_bytes);
 
         Self {
@@ -120,9 +123,27 @@ impl Default for Budget {
     }
 }
 
+/// RAM only caps the limit, because the member may share its machine.
+fn choose_limit(configured: Option<u64>, cgroup: Option<u64>, ram: Option<u64>) -> usize {
+    let requested = configured.into_iter().chain(cgroup).min();
+    let bytes = requested
+        .unwrap_or(DEFAULT_LIMIT_BYTES as u64)
+        .min(ram.unwrap_or(u64::MAX));
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lowest_limit_applies() {
+        assert_eq!(choose_limit(None, None, Some(1 << 40)), DEFAULT_LIMIT_BYTES);
+        assert_eq!(choose_limit(None, Some(2 << 30), None), 2 << 30);
+        assert_eq!(choose_limit(None, None, Some(5)), 5);
+        assert_eq!(choose_limit(Some(9), None, Some(5)), 5);
+        assert_eq!(choose_limit(Some(9), Some(3), Some(5)), 3);
+    }
 
     #[test]
     fn parts_fit_in_any_limit_from_768_mib() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use metrics::gauge;
 use tiercel_raft::Cluster;
+use tiercel_state::{AgentState, State};
 use tokio_util::sync::CancellationToken;
 
 use super::{Budget, MIB};
@@ -42,7 +43,11 @@ pub(crate) fn start(cluster: Cluster, budget: Budget, stop: CancellationToken) {
             used.set(used_bytes.unwrap_or_default() as f64);
 
             let agents = cluster.connected_agents().load(Ordering::Relaxed);
-            if let Some(reason) = warning(&budget, used_bytes, agents) {
+            let fleet = cluster.read(count_connected_agents);
+            let members = cluster.status().members.len();
+            let reason = warning(&budget, used_bytes, agents)
+                .or_else(|| failover_warning(&budget, fleet, members));
+            if let Some(reason) = reason {
                 cluster
                     .components()
                     .warn(COMPONENT, &reason, WARNING_DURATION);
@@ -84,6 +89,28 @@ fn warning(budget: &Budget, used_bytes: Option<usize>, agents: u64) -> Option<St
     }
 }
 
+fn count_connected_agents(state: &State) -> usize {
+    let agents = state.agents().iter();
+    agents
+        .filter(|(_, agent)| agent.state == AgentState::Connected)
+        .count()
+}
+
+/// Warns if this member couldn't take its share of the fleet after another member fails.
+fn failover_warning(budget: &Budget, fleet: usize, members: usize) -> Option<String> {
+    let survivors = members.saturating_sub(1).max(1);
+    let share = fleet.div_ceil(survivors);
+    let limit_mib = budget.limit_bytes / MIB;
+    let agents_max = budget.agents_max;
+
+    (members > 1 && share > agents_max).then(|| {
+        format!(
+            "losing a member would leave {share} agents for this one, but {limit_mib} MiB allows \
+             {agents_max}; {ADVICE}"
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -101,6 +128,16 @@ mod tests {
                 .unwrap()
                 .contains("agents are connected")
         );
+    }
+
+    #[test]
+    fn warns_if_the_survivors_could_not_take_the_fleet() {
+        let check = |fleet, members| failover_warning(&Budget::default(), fleet, members);
+
+        assert!(check(12_000, 3).unwrap().contains("6000 agents"));
+        for (fleet, members) in [(10_000, 3), (12_000, 5), (5_000, 1), (0, 0)] {
+            assert_eq!(check(fleet, members), None);
+        }
     }
 
     #[test]

@@ -28,7 +28,7 @@ const LIMITS: Limits = Limits {
     streams_max: 1,
     headers_bytes_max: 8 << 10,
     body_timeout: Duration::from_secs(30),
-    buffered_bytes_max: 32 << 20,
+    buffered_bytes_max: crate::memory::METRICS_BUFFERED_BYTES_MAX,
 };
 
 /// The maximum length of the `Host` header. The value identifies the scrape target, and is included
