@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tiercel_disk::{Durability, create_private_directory, write_atomically};
 use tiercel_raft::Cluster;
+use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 use uuid::Uuid;
 
@@ -81,11 +82,17 @@ impl SecretFiles {
         };
 
         for name in self.referenced_names(current) {
-            if !self.directory.join(name).exists() {
+            if tokio::fs::metadata(self.directory.join(name))
+                .await
+                .is_err()
+            {
                 self.copy_from_members(cluster, name).await;
             }
         }
-        self.delete_unused(|name| version_texts.iter().any(|text| text.contains(name)));
+
+        let files = self.clone();
+        let is_used = move |name: &str| version_texts.iter().any(|text| text.contains(name));
+        drop(spawn_blocking(move || files.delete_unused(is_used)).await);
     }
 
     async fn copy_from_members(&self, cluster: &Cluster, name: &str) {
@@ -97,7 +104,11 @@ impl SecretFiles {
                 continue;
             };
 
-            match self.write(name, &secret) {
+            let (files, file_name) = (self.clone(), name.to_owned());
+            let Ok(result) = spawn_blocking(move || files.write(&file_name, &secret)).await else {
+                return;
+            };
+            match result {
                 Ok(_) => info!(name, from = member.member_id, "copied secret"),
                 Err(error) => warn!(name, %error, "failed to write secret"),
             }

@@ -1,4 +1,6 @@
 //! Data disk statistics: free space, plus the hourly trend in disk usage and log write latency.
+//!
+//! Health checks read the last sample, because any call to a hung file system can block.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -7,8 +9,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::blocking::blocking;
 use crate::clock::wall_clock;
-use crate::log::{LogStore, WriteStats};
+use crate::log::{LOG_FILE, LogStore, WriteStats};
 use crate::protocol::peer_info::DiskHour;
 use tiercel_state::UnixMillis;
 use tokio_util::sync::CancellationToken;
@@ -16,8 +19,8 @@ use tokio_util::sync::CancellationToken;
 const TREND_HOURS: usize = 24;
 const HOUR_MS: u64 = 3_600_000;
 
-/// How often the current hour's statistics are updated.
-const UPDATE_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the disk is sampled.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Free and total disk space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,12 +31,20 @@ pub struct DiskSpace {
     pub total_bytes: u64,
 }
 
+/// One sample of the data directory.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct DiskUsage {
+    pub(crate) space: Option<DiskSpace>,
+    pub(crate) log_bytes: u64,
+}
+
 /// Disk usage and mean log write latency for each of the last 24 hours.
 #[derive(Debug, Default)]
 pub(crate) struct DiskTrend(Mutex<Trend>);
 
 #[derive(Debug, Default)]
 struct Trend {
+    usage: DiskUsage,
     hours: VecDeque<DiskHour>,
     /// The hour that the last entry in `hours` covers, counted from the Unix epoch.
     current_hour: u64,
@@ -49,6 +60,24 @@ impl DiskTrend {
         self.0.lock().hours.iter().copied().collect()
     }
 
+    /// Returns the last sample.
+    pub(crate) fn usage(&self) -> DiskUsage {
+        self.0.lock().usage
+    }
+
+    pub(crate) async fn sample(&self, log: &LogStore, data_dir: &Path) {
+        let data_dir = data_dir.to_owned();
+        let measure = move || DiskUsage {
+            space: disk_space(&data_dir),
+            log_bytes: std::fs::metadata(data_dir.join(LOG_FILE)).map_or(0, |file| file.len()),
+        };
+
+        if let Ok(usage) = blocking(measure).await {
+            self.0.lock().usage = usage;
+            self.record(wall_clock(), log.write_stats(), usage.space);
+        }
+    }
+
     /// Records the trend until shutdown.
     pub(crate) async fn run(
         self: Arc<Self>,
@@ -57,11 +86,11 @@ impl DiskTrend {
         stop: CancellationToken,
     ) {
         loop {
-            self.record(wall_clock(), log.write_stats(), disk_space(&data_dir));
             let delay = tokio::time::sleep(UPDATE_INTERVAL);
             if stop.run_until_cancelled(delay).await.is_none() {
                 return;
             }
+            self.sample(&log, &data_dir).await;
         }
     }
 
@@ -98,7 +127,7 @@ impl DiskTrend {
     }
 }
 
-pub(crate) fn disk_space(path: &Path) -> Option<DiskSpace> {
+fn disk_space(path: &Path) -> Option<DiskSpace> {
     let stats = rustix::fs::statvfs(path).ok()?;
     Some(DiskSpace {
         free_bytes: stats.f_bavail * stats.f_frsize,

@@ -15,6 +15,9 @@ pub const LAG_MAX: Duration = Duration::from_secs(10);
 /// A member stays behind until its lag drops to this, so that a slow member doesn't flap.
 const RECOVERED_LAG_MAX: Duration = Duration::from_secs(5);
 
+/// A member is stuck if it has entries to apply, but applies none for this long.
+const STUCK_AFTER: Duration = Duration::from_secs(20);
+
 /// Dropping old checkpoints only overstates the lag of a member that is far behind anyway.
 const CHECKPOINTS_MAX: usize = 256;
 
@@ -62,6 +65,8 @@ pub(crate) struct LagTracker {
     pending: VecDeque<Checkpoint>,
     /// When the newest applied checkpoint was requested.
     caught_up_at: Option<Instant>,
+    /// The applied index, and since when it has been short of a checkpoint without advancing.
+    waiting: Option<(Option<u64>, Instant)>,
     log_written_at: Instant,
     is_behind: bool,
 }
@@ -72,6 +77,7 @@ impl LagTracker {
             started_at,
             pending: VecDeque::new(),
             caught_up_at: None,
+            waiting: None,
             log_written_at: started_at,
             is_behind: false,
         }
@@ -91,6 +97,12 @@ impl LagTracker {
         self.log_written_at = now;
     }
 
+    /// Whether the member had stopped applying entries as of the last [`Self::measure`].
+    pub(crate) fn is_stuck(&self, now: Instant) -> bool {
+        self.waiting
+            .is_some_and(|(_, since)| now >= since + STUCK_AFTER)
+    }
+
     /// Returns the lag. `history_lag` is the time since the history writer last made progress.
     pub(crate) fn measure(
         &mut self,
@@ -104,6 +116,12 @@ impl LagTracker {
             self.caught_up_at = Some(self.pending[newest].requested_at);
             self.pending.drain(..=newest);
         }
+
+        self.waiting = match self.waiting {
+            _ if self.pending.is_empty() => None,
+            Some((index, since)) if index == applied_index => Some((index, since)),
+            Some(_) | None => Some((applied_index, now)),
+        };
 
         let apply_lag = now.saturating_duration_since(self.caught_up_at.unwrap_or(self.started_at));
         let disk_lag = now.saturating_duration_since(self.log_written_at);
@@ -181,6 +199,21 @@ mod tests {
         assert!((0..100).all(|second| trail(second, 10).is_up_to_date()));
         assert!((100..200).all(|second| trail(second, 11 - second % 2).is_behind()));
         assert!(trail(200, 5).is_up_to_date());
+    }
+
+    #[test]
+    fn idle_or_slow_member_is_not_stuck() {
+        let tracker = &mut LagTracker::new(Instant::now());
+        let mut is_stuck = |second, leader_index, applied| {
+            step(tracker, second, Some(leader_index), applied);
+            tracker.is_stuck(tracker.started_at + seconds(second))
+        };
+
+        assert!(!(0..100).any(|second| is_stuck(second, 5, 5)));
+        assert!(!(100..=200).any(|second| is_stuck(second, 1_000, second / 10)));
+        assert!(!is_stuck(219, 1_000, 20));
+        assert!(is_stuck(220, 1_000, 20));
+        assert!(!is_stuck(221, 1_000, 21));
     }
 
     #[test]

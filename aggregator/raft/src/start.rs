@@ -72,6 +72,7 @@ impl Cluster {
 
         let inner = &cluster.inner;
         let disk_trend = inner.disk_trend.clone();
+        disk_trend.sample(&inner.log, &inner.data_dir).await;
         tokio::spawn(disk_trend.run(
             inner.log.clone(),
             inner.data_dir.clone(),

@@ -12,8 +12,8 @@ use tiercel_http_server::RunningServer;
 use tiercel_raft::{Cluster, Failure};
 use tiercel_tls::Credentials;
 use tokio::runtime::Handle;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::JoinHandle;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
@@ -109,7 +109,7 @@ impl Aggregator {
         let stop_raft = consensus.spawn(async move { cluster.stop().await });
         step("stop Raft", stop_raft).await;
         let history = self.history;
-        let close_history = tokio::task::spawn_blocking(move || history.close());
+        let close_history = spawn_blocking(move || history.close());
         step("write history", close_history).await;
 
         info!("aggregator stopped");
@@ -131,38 +131,42 @@ async fn drain_api(servers: &[RunningServer], streams: &StreamPermits) {
 async fn wait_for_shutdown(cluster: &Cluster, credentials: &Credentials) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("failed to listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("failed to listen for SIGINT")?;
-    let mut hangup = signal(SignalKind::hangup()).context("failed to listen for SIGHUP")?;
+    let hangup = signal(SignalKind::hangup()).context("failed to listen for SIGHUP")?;
+
+    tokio::select! {
+        () = reload_certificates(credentials, hangup) => {}
+        _ = terminate.recv() => info!("stopping on SIGTERM"),
+        _ = interrupt.recv() => info!("stopping on SIGINT"),
+        failure = cluster.failed() => {
+            error!(%failure, "stopping this member");
+            return Err(failure).context("this member cannot continue");
+        }
+    }
+    Ok(())
+}
+
+/// Reloads certificates on SIGHUP or when their files change. Never returns.
+async fn reload_certificates(credentials: &Credentials, mut hangup: Signal) {
     let mut ticks = tokio::time::interval(CERTIFICATE_POLL_INTERVAL);
 
     // A broken certificate fails on every poll, so log the error only when it changes.
     let mut last_logged_error = String::new();
     loop {
+        let shared = credentials.clone();
         tokio::select! {
-            _ = ticks.tick() => match credentials.refresh() {
-                Ok(true) => info!(identity = %credentials.identity(), "reloaded changed certificates"),
-                Ok(false) => {}
-                Err(error) if error.to_string() == last_logged_error => {}
-                Err(error) => {
+            _ = ticks.tick() => match spawn_blocking(move || shared.refresh()).await {
+                Ok(Ok(true)) => info!(identity = %credentials.identity(), "reloaded changed certificates"),
+                Ok(Err(error)) if error.to_string() != last_logged_error => {
                     warn!(%error, "failed to reload changed certificates, keeping the previous ones");
                     last_logged_error = error.to_string();
                 }
+                Ok(_) | Err(_) => {}
             },
-            _ = terminate.recv() => {
-                info!("stopping on SIGTERM");
-                return Ok(());
-            }
-            _ = interrupt.recv() => {
-                info!("stopping on SIGINT");
-                return Ok(());
-            }
-            _ = hangup.recv() => match credentials.reload() {
-                Ok(()) => info!(identity = %credentials.identity(), "certificates reloaded"),
-                Err(error) => warn!(%error, "failed to reload certificates, keeping the previous ones"),
+            _ = hangup.recv() => match spawn_blocking(move || shared.reload()).await {
+                Ok(Ok(())) => info!(identity = %credentials.identity(), "certificates reloaded"),
+                Ok(Err(error)) => warn!(%error, "failed to reload certificates, keeping the previous ones"),
+                Err(_) => {}
             },
-            failure = cluster.failed() => {
-                error!(%failure, "stopping this member");
-                return Err(failure).context("this member cannot continue");
-            }
         }
     }
 }

@@ -261,6 +261,18 @@ impl Session {
     }
 
     fn handle(&mut self, request: Received<v1::ForwardRequest>) -> Result<(), Status> {
+        // A stuck member misses new routes and revocations. A revoked agent could omit its
+        // heartbeats, so check every request.
+        let is_goodbye = matches!(
+            request.message.kind,
+            Some(v1::forward_request::Kind::Goodbye(_))
+        );
+        if !is_goodbye && self.submitter.cluster.is_stuck() {
+            return Err(Status::unavailable(
+                "this member has stopped applying the log; connect to another member",
+            ));
+        }
+
         match request.message.kind {
             Some(v1::forward_request::Kind::Hello(_)) if request.bytes > HELLO_BYTES_MAX => {
                 Err(Status::invalid_argument("hello message is too large"))

@@ -2,14 +2,19 @@
 # A member whose disk hangs isn't ready, is reported, and never counts as up to date.
 source "$(dirname "$0")/../hosts.sh"
 
-# Makes syncs wait for as long as /var/lib/stall exists on the host.
+# Makes syncs, and lookups under /var/lib, wait for as long as /var/lib/stall exists on the host.
 cc -shared -fPIC -o stall.so -x c - <<'C'
+#include <string.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
 static void stall(void) { while (access("/var/lib/stall", F_OK) == 0) usleep(100000); }
 int fsync(int file) { stall(); return syscall(SYS_fsync, file); }
 int fdatasync(int file) { stall(); return syscall(SYS_fdatasync, file); }
+int statx(int directory, const char *path, int flags, unsigned mask, void *result) {
+  if (path && strncmp(path, "/var/lib/", 9) == 0) stall();
+  return syscall(SYS_statx, directory, path, flags, mask, result);
+}
 C
 
 is_not_ready() { prints 'error: 503' on 3 curl --silent --show-error --fail http://127.0.0.1:2801/readyz; }

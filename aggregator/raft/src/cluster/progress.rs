@@ -30,6 +30,12 @@ impl Cluster {
         tracker.measure(applied_index, history_lag, Instant::now())
     }
 
+    /// Whether this member has stopped applying the leader's entries. An overloaded member that
+    /// still applies some isn't stuck, however far behind it is.
+    pub fn is_stuck(&self) -> bool {
+        self.inner.lag_tracker.lock().is_stuck(Instant::now())
+    }
+
     /// Whether openraft is stuck, which leaves its metrics frozen. It waits for every log write.
     pub(super) fn is_raft_stuck(&self) -> bool {
         self.metrics_age() > LAG_MAX.max(2 * self.inner.lease)
@@ -81,6 +87,9 @@ impl Cluster {
                 let mut tracker = self.inner.lag_tracker.lock();
                 tracker.record_checkpoint(index, requested_at);
             }
+
+            // Measure even if nobody asks, because `is_stuck` relies on the last measurement.
+            self.lag();
 
             let delay = index.map_or(RETRY_DELAY, |_| INTERVAL);
             tokio::select! {

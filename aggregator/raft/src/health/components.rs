@@ -39,7 +39,7 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 type Verdict = (State, String);
 
 impl Cluster {
-    /// Updates the components that don't require disk I/O or cryptography.
+    /// Updates the components that are cheap enough to check on every probe.
     pub(crate) fn update_raft_components(&self) {
         let status = self.status();
         let is_verified = *self.inner.membership_verified.borrow();
@@ -53,9 +53,9 @@ impl Cluster {
     }
 
     /// Updates every component in this module.
-    pub(crate) fn update_components(&self, disk: Option<DiskSpace>) {
+    pub(crate) fn update_components(&self) {
         self.update_raft_components();
-        self.set_component("disk", self::check_disk(disk));
+        self.set_component("disk", check_disk(self.inner.disk_trend.usage().space));
 
         let wall = wall_clock();
         let expires_at = UnixMillis::from(self.inner.credentials.not_after());

@@ -3,7 +3,6 @@
 use crate::cluster::Cluster;
 use crate::cluster::follower::describe_lost_commit;
 use crate::cluster::status::{ClusterStatus, MemberStatus};
-use crate::disk::disk_space;
 use crate::health::addresses::ingest_warnings;
 use crate::health::state_difference::find_difference;
 use crate::health::{MEMBERS_COMPONENT, describe_component, merge_components};
@@ -60,7 +59,7 @@ impl Cluster {
             .then(|| self.why_not_formed(&members));
 
         self.compare_clocks(&members);
-        self.update_components(disk_space(&self.inner.data_dir));
+        self.update_components();
         members.insert(reported_by, self.probe_self());
 
         if let Some(warning) = why_not_formed {

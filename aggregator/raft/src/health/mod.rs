@@ -8,8 +8,7 @@ pub(crate) mod peer_monitor;
 mod state_difference;
 
 use crate::cluster::Cluster;
-use crate::disk::{DiskSpace, disk_space};
-use crate::log::LOG_FILE;
+use crate::disk::DiskSpace;
 use crate::protocol::peer_info::BackupRecord;
 use crate::protocol::types::MemberId;
 use crate::transport::probe::PeerStatus;
@@ -89,15 +88,14 @@ pub fn describe_component(member_id: Option<MemberId>, component: &Component) ->
 }
 
 impl Cluster {
-    /// Refreshes this member's components and returns its health.
+    /// Refreshes this member's components and returns its health. Does no I/O.
     pub fn health(&self) -> Health {
-        let disk = disk_space(&self.inner.data_dir);
-        self.update_components(disk);
+        self.update_components();
 
+        let usage = self.inner.disk_trend.usage();
         Health {
-            disk,
-            log_bytes: std::fs::metadata(self.inner.data_dir.join(LOG_FILE))
-                .map_or(0, |file| file.len()),
+            disk: usage.space,
+            log_bytes: usage.log_bytes,
             quarantine: self.quarantine_reason().map(str::to_owned),
             backups: self.local_backup_record(),
             peers: self.peer_statuses(),

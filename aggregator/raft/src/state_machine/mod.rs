@@ -362,9 +362,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
-        let file = self
-            .snapshots
-            .create_incoming()
+        let snapshots = self.snapshots.clone();
+        let file = blocking_io(move || snapshots.create_incoming())
+            .await
             .map_err(|error| StorageIOError::write_snapshot(None, flatten_error(&error)))?;
         Ok(Box::new(file))
     }
