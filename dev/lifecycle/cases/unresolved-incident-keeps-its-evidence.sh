@@ -14,7 +14,7 @@ restart_on_day() { # restart_on_day DAY NUMBER...
   local number
   for number in "${@:2}"; do stop "$number"; done
   clock=("LD_PRELOAD=$(find /usr/lib -name libfaketimeMT.so.1 -print -quit)" "FAKETIME=+$1d"
-    FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_DISABLE_SHM=1)
+  FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_DISABLE_SHM=1)
   for number in "${@:2}"; do launch "$number" "${clock[@]}"; done
   expect ctl 1 cluster confirm-time
 }

@@ -42,11 +42,7 @@ async function groups() {
     (await logIn({ sub: "2", claims: { preferred_username: "bob", groups: "leads" } })).role,
     "admin",
   );
-  assertRejected(
-    await logIn(account("3", "eve", "sales")),
-    "no role in `oidc.roles`",
-    "no_role",
-  );
+  assertRejected(await logIn(account("3", "eve", "sales")), "no role in `oidc.roles`", "no_role");
   const changeState = (url) => (url.startsWith(CALLBACK) ? url.replace("state=", "state=x") : url);
   assertRejected(await logIn(ada, page, changeState), "another login", "expired");
 
