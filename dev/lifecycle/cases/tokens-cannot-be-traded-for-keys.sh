@@ -40,7 +40,7 @@ token=$(on 1 tiercelctl cluster add x --raft x.test:5051 --ingest x.test:5050)
 expect_failure 'unknown, used or expired' fetch_keys "$token"
 
 step 'a stolen token works once, and a silence does not hide the alert'
-api_as admin ../v2/silences --data '{"matchers": ["source = internal"], "endsAt": "2999-01-01T00:00:00Z"}'
+api_as admin '../v2/silences?force=true' --data '{"matchers": ["source = internal"], "endsAt": "2999-01-01T00:00:00Z"}'
 for attempt in {1..8}; do
   fetch_keys "${secrets[0]}" >"attempt-$attempt" 2>&1 &
   pids+=($!)
