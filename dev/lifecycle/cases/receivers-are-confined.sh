@@ -5,13 +5,14 @@ source "$(dirname "$0")/../hosts.sh"
 
 readonly certs=/etc/tiercel/certs data=/var/lib/tiercel/aggregator secrets=/etc/tiercel/secrets
 
-with_receiver() { # with_receiver NAME OPTIONS diff|apply
-  on 1 tiercelctl config show | sed "s|^receivers:$|&\n  - {name: $1, $2}|" | on 1 tiercelctl config "$3" -
+with_receiver() { # with_receiver NAME OPTIONS [ARGUMENT...]
+  on 1 tiercelctl config show | sed "s|^receivers:$|&\n  - {name: $1, $2}|" |
+    on 1 tiercelctl config apply - "${@:3}"
 }
 
 assert_rejected() { # assert_rejected ERROR OPTIONS
-  expect_failure "$1" with_receiver thief "$2" diff
-  expect_failure "$1" with_receiver thief "$2" apply
+  expect_failure "$1" with_receiver thief "$2" --dry-run
+  expect_failure "$1" with_receiver thief "$2"
 }
 
 sends() { echo "webhook: {url: 'http://10.0.0.254/thief', basic_auth: {username: a, password_file: $1}}"; }
@@ -19,6 +20,8 @@ write_url() { echo "http://10.0.0.254/$1" | on 1 sh -c "cat >$secrets/url"; }
 delivers_to() { on 1 tiercelctl receiver test rotated && has_received "$1" rotated; }
 
 create_cluster 1
+# This also puts `receivers` in block style, which `with_receiver` relies on.
+add_webhook 1 http://10.0.0.254/chat chat
 
 step "a receiver cannot read or write the member's files"
 on 1 ln -s $certs/ca.key $secrets/symlink
@@ -35,14 +38,14 @@ done
 step 'allowing a parent directory does not expose the keys or the data'
 stop 1
 start 1 'TIERCEL_AGGREGATOR__DIRECTORIES__SECRETS=[/etc, /var/lib]'
-expect with_receiver allowed "$(sends /etc/passwd)" apply
+expect with_receiver allowed "$(sends /etc/passwd)"
 for file in $certs/ca.key $data/log.redb; do
   assert_rejected 'outside the allowed directories' "$(sends "$file")"
 done
 
 step 'a rotated url_file takes effect without SIGHUP'
 write_url old
-with_receiver rotated "webhook: {url_file: $secrets/url}" apply
+with_receiver rotated "webhook: {url_file: $secrets/url}"
 expect delivers_to old
 write_url new
 expect delivers_to new
