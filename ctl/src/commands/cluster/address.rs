@@ -71,9 +71,11 @@ pub(super) async fn update(
             .unwrap_or_else(|| with_new_host(&old.ingest)),
         force: arguments.force,
     };
-    let response: ClusterChange = client
-        .post(&format!("{MEMBERS}/{id}/addresses"), &new)
-        .await?;
+
+    // Repeating this request is harmless, even if an earlier attempt took effect.
+    let path = format!("{MEMBERS}/{id}/addresses");
+    let response: ClusterChange =
+        retry_while_reconnecting(|| async { anyhow::Ok(client.post(&path, &new).await?) }).await?;
     output.document(&response, |response| vec![response.message.clone()])?;
 
     if let Some(url) = moved_url(&status, id, &new) {
@@ -132,20 +134,28 @@ fn has_host(url: &Url, address: &str) -> bool {
 }
 
 async fn set_external_url(client: &Client, url: &str) -> anyhow::Result<()> {
+    let mut draft = retry_while_reconnecting(|| Draft::fetch(client)).await?;
+    draft.config["external_url"] = url.into();
+    draft.apply(client).await.map(drop)
+}
+
+/// Retries transient errors. A member that has just moved can't reach the leader until the
+/// connections from its old address have timed out.
+async fn retry_while_reconnecting<T, F>(request: impl Fn() -> F) -> anyhow::Result<T>
+where
+    F: Future<Output = anyhow::Result<T>>,
+{
     let started_at = Instant::now();
     let can_retry = |error: &anyhow::Error| {
         matches!(error.downcast_ref(), Some(RequestError::Transient(_)))
             && started_at.elapsed() < RECONNECT_TIMEOUT
     };
-    let mut draft = loop {
-        match Draft::fetch(client).await {
+    loop {
+        match request().await {
             Err(error) if can_retry(&error) => tokio::time::sleep(RETRY_INTERVAL).await,
-            result => break result?,
+            result => return result,
         }
-    };
-
-    draft.config["external_url"] = url.into();
-    draft.apply(client).await.map(drop)
+    }
 }
 
 #[cfg(test)]
