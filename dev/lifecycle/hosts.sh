@@ -166,6 +166,8 @@ add_webhook() { # add_webhook NUMBER URL NAME [ARGUMENT...]
 }
 
 mount -t tmpfs tmpfs /run
+# libfaketime names its semaphores after PIDs, which repeat in every PID namespace.
+mount -t tmpfs tmpfs /dev/shm
 mount --mkdir --bind "$(realpath "${TIERCEL_BIN_DIR:-$root/target/debug}")" "$tmp_dir/bin"
 cd "$tmp_dir"
 trap 'echo "${BASH_SOURCE[0]}:$LINENO: failed: $BASH_COMMAND" >&2' ERR
