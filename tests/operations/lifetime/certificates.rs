@@ -40,7 +40,9 @@ fn expired_agent_reconnects_only_within_grace_period() {
     // delivers the alert that it raised while it was rejected.
     site.run_until(&Site::join_commands("forgotten"), "joined as");
     site.expect_agent("forgotten", "connected");
-    site.expect_markers(&markers("late", 1));
+
+    // The earlier alert is past the retention period, but its incident is still unresolved.
+    site.expect_markers(&(&markers("back", 1) | &markers("late", 1)));
 }
 
 #[test]
