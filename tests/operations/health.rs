@@ -109,7 +109,11 @@ fn check_component(
         health["state"] == state && health["reason"].as_str().unwrap().contains(reason)
     };
 
-    let ready = &cluster.get(member, "/readyz")?["checks"][name];
+    // The API port's `/readyz` has no details.
+    let (status, body) = get(cluster.http_input_addresses()[member], "/readyz")?;
+    ensure!(status == 200, "{name}: /readyz returned {status}: {body}");
+    let readiness: Value = serde_json::from_str(&body)?;
+    let ready = &readiness["checks"][name];
     ensure!(
         ready["state"] == if state == "ok" { "ok" } else { "warn" },
         "{name}: /readyz returned {ready}"

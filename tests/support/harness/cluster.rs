@@ -312,7 +312,7 @@ impl Cluster {
     /// Waits until a member's `/readyz` check passes.
     ///
     /// # Errors
-    /// Fails after `timeout`, with the reason that the member reported.
+    /// Fails after `timeout`, with the end of the member's log.
     pub fn wait_until_ready(&self, index: usize, timeout: Duration) -> anyhow::Result<()> {
         let ready = wait_for_success("a member to be ready", timeout, || {
             self.get(index, "/readyz")
