@@ -14,7 +14,7 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 use tiercel_ports::free_address;
 use tiercel_tests::harness::{
-    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, wait_for_success,
+    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, get, wait_for_success,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(60);
