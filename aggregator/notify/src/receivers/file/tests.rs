@@ -13,7 +13,7 @@ fn notifier(path: &Path) -> LineFile {
 }
 
 #[tokio::test]
-async fn lines_are_appended_to_a_private_file() {
+async fn lines_are_appended_to_a_group_readable_file() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("alerts.jsonl");
     notifier(&path).deliver(&examples::finding()).await.unwrap();
@@ -26,7 +26,7 @@ async fn lines_are_appended_to_a_private_file() {
     assert_eq!(text.lines().collect::<Vec<_>>(), expected);
     assert_eq!(
         fs::metadata(&path).unwrap().permissions().mode() & 0o777,
-        0o600
+        0o640
     );
 }
 
