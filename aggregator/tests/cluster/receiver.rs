@@ -15,8 +15,10 @@ use tiercel_state::{Content, Notification};
 pub(crate) enum Behavior {
     /// Accepts the notification.
     Accept,
-    /// Fails temporarily.
+    /// Refuses the connection, so the next member tries immediately.
     Fail,
+    /// Asks for a later retry, which applies to all members.
+    Defer,
     /// Fails with an unknown result: the notification may have arrived.
     LoseResponse,
     /// Rejects the notification permanently.
@@ -100,6 +102,11 @@ impl Notifier for Receiver {
                 Behavior::Accept => Ok(None),
                 Behavior::Fail => Err(DeliveryError::Retryable {
                     after: None,
+                    may_have_arrived: false,
+                    source,
+                }),
+                Behavior::Defer => Err(DeliveryError::Retryable {
+                    after: Some(Duration::from_secs(1)),
                     may_have_arrived: false,
                     source,
                 }),

@@ -28,7 +28,7 @@ fn silence(harness: &Harness, member_id: u64, matcher: &str) -> Silence {
 fn silence_suppresses_pending_and_new_notifications() {
     run(async {
         let mut harness = Harness::new(3);
-        let receiver = Receiver::new([Behavior::Fail]);
+        let receiver = Receiver::new([Behavior::Defer]);
         for id in harness.ids() {
             harness.start_with(id, receiver.receivers()).await;
         }
