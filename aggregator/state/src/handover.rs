@@ -69,9 +69,11 @@ impl KeyHandover {
 impl KeyGrant {
     fn alert(&self, author: &Author, source: &str, now: UnixMillis) -> Alert {
         // Each handover has its own origin, so it's never a duplicate or part of an incident that
-        // someone has already acknowledged.
-        let (origin, message) = match self {
+        // someone has already acknowledged. Fingerprinting masks the numbers in that text, so the
+        // ID is what keeps integrations from getting a handover late, in a digest.
+        let (id, origin, message) = match self {
             Self::Member { member_id, .. } => (
+                *member_id,
                 format!("key handover to member {member_id}"),
                 format!(
                     "A client at {source} fetched the CA keys with the join token for {author}. If \
@@ -79,6 +81,7 @@ impl KeyGrant {
                 ),
             ),
             Self::Backups { recipients, .. } => (
+                now.0,
                 format!("backup recipient change at {}", rfc3339(now)),
                 format!(
                     "The backup recipients, who can decrypt the CA keys, were changed to \
@@ -92,6 +95,7 @@ impl KeyGrant {
         Alert {
             fields: vec![
                 text("handover.author", &author.to_string()),
+                text("handover.id", &id.to_string()),
                 text("handover.source", source),
                 text("origin.name", &origin),
             ],
