@@ -21,10 +21,10 @@ pub(super) fn holds(incidents: impl IntoIterator<Item = (u64, HoldReason)>) -> H
     Holds::new(&Vec::from_iter(holds), UnixMillis(u64::MAX))
 }
 
-/// Returns alerts 1 to 10. The odd ones belong to incident 1, and the even ones to incident 0.
+/// Returns alerts 1 to 10. The odd ones belong to incident 1, and the even ones to incident 2.
 fn two_incidents() -> Vec<Row> {
     let rows = (1..=10).map(|n| Row {
-        incident: Some(alert_id(n % 2, 0)),
+        incident: Some(alert_id(2 - n % 2, 0)),
         ..shell_alert(n)
     });
     rows.collect()
@@ -89,19 +89,19 @@ fn search_reports_the_range_that_has_only_evidence() {
     assert_eq!(store.describe_removed(&since(0)), None);
 }
 
-/// Sends ten alerts for incident 0 from `web-1`, and then a flood whose incidents are all open.
+/// Sends ten alerts for incident 1 from `web-1`, and then a flood whose incidents are all open.
 /// `source` returns each flood alert's sender and incident.
 #[track_caller]
 fn check_survives_flood(reason: HoldReason, source: impl Fn(u64) -> (Sender, u64)) {
     let directory = tempfile::tempdir().unwrap();
     let holds = holds(
-        (1..1_000)
+        (2..1_000)
             .map(|n| (n, HoldReason::Open))
-            .chain([(0, reason)]),
+            .chain([(1, reason)]),
     );
     let (store, _) = flood_with_holds(directory.path(), SMALL_BYTES, holds, |n| {
         let (sender, incident) = if n <= 10 {
-            (agent("web-1"), 0)
+            (agent("web-1"), 1)
         } else {
             source(n)
         };
@@ -114,8 +114,8 @@ fn check_survives_flood(reason: HoldReason, source: impl Fn(u64) -> (Sender, u64
 
 #[test]
 fn flood_cannot_evict_the_start_of_its_incident_or_another_incident() {
-    check_survives_flood(HoldReason::Open, |_| (agent("web-1"), 0));
     check_survives_flood(HoldReason::Open, |_| (agent("web-1"), 1));
+    check_survives_flood(HoldReason::Open, |_| (agent("web-1"), 2));
 }
 
 #[test]

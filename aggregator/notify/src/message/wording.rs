@@ -404,7 +404,7 @@ mod tests {
             "origin": {"key": 0, "kind": kind, "host": "web-1", "user": user, "address": address, "name": ""},
             "tactics": 0, "first_at": 0, "last_at": 0, "ends_at": 0, "alerts": 2, "rules": [], "revision": 1,
             "locations": Vec::from_iter((0..pods).map(location)), "status": "Open", "log": [], "findings": {},
-            "contributors": [], "extra_occurrences": {}, "has_unreported_findings": false,
+            "contributors": [], "extra_occurrences": {}, "activity_messages": 0, "has_unreported_findings": false,
         });
 
         let incident = Some(IncidentThread {

@@ -232,7 +232,6 @@ fn quota_pressure_expires_least_severe_incidents_after_a_day() {
 #[test]
 fn quota_pressure_evicts_confirmed_incidents_only_after_90_days() {
     let mut state = State::default();
-    state.expiry_clock.confirm(UnixMillis(91 * DAY_MS));
     for (day, origin) in [(0, "old"), (89, "recent")] {
         let seconds = day * DAY_MS / 1_000;
         for line in [
@@ -244,6 +243,7 @@ fn quota_pressure_evicts_confirmed_incidents_only_after_90_days() {
     }
 
     flood(&mut state, 45_000, "none", with_new_origin);
+    state.expiry_clock.confirm(UnixMillis(91 * DAY_MS));
     state.apply(command(UnixMillis(91 * DAY_MS), "tick", &[]));
 
     assert!(latest_incident(&state, "old+lab-7").is_none());
