@@ -12,7 +12,8 @@
 //! - `raw` defines both formats, and `validate` checks them and applies defaults.
 //! - `shared` provides the active shared configuration to the rest of the aggregator.
 //! - `changes` compares two versions.
-//! - [`sync`] activates each new version, and `watcher` watches this member's files.
+//! - [`sync`] activates each new version, and `watcher` watches this member's files. Both report
+//!   problems through `health`.
 //! - `last_valid` lets a member start with an invalid `aggregator.yaml`.
 //! - `shared_cache` saves the active version to disk for `tiercel-aggregator check`.
 //! - `directories` confines and watches the files that the shared configuration names.
@@ -22,6 +23,7 @@
 mod changes;
 mod custom_data;
 mod directories;
+mod health;
 mod http_input;
 mod last_valid;
 mod raw;

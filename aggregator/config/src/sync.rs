@@ -1,38 +1,25 @@
-//! Activates each shared configuration version as soon as it is replicated to this member, and
-//! reports configuration problems.
+//! Activates each shared configuration version as soon as it is replicated to this member.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use tiercel_health::State;
 use tiercel_history::ClickHouse;
 use tiercel_raft::Cluster;
-use tiercel_state::ConfigOwner;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use crate::watcher::FileWatcher;
-use crate::{Config, ConfigStatus, CurrentConfig, SecretFiles, shared_cache};
-
-/// How often to poll the files and retry unusable settings.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(3);
-
-/// How often to retry while there is no leader, for example right after startup.
-pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+use crate::health::report_health;
+pub use crate::health::{COMPONENT, IGNORED_FILE_WARNING};
+use crate::watcher::{FileWatcher, POLL_INTERVAL, RETRY_INTERVAL};
+use crate::{Config, CurrentConfig, SecretFiles, shared_cache};
 
 /// How often a member logs that it is still waiting for the shared configuration.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The name of this component in health reports.
-pub const COMPONENT: &str = "config";
-
-pub const IGNORED_FILE_WARNING: &str = "`cluster.config_file` is ignored because the API owns the shared configuration; remove the \
-     setting, or run `tiercelctl config owner file`";
 
 /// Spawns tasks that follow the cluster's configuration and watch the local files until `stop` is
 /// canceled. `file` is the path of `aggregator.yaml`. Must be called from within a tokio runtime.
@@ -146,72 +133,6 @@ async fn wait_for_file_change(current: &CurrentConfig) {
     }
 }
 
-pub(crate) fn report_health(cluster: &Cluster, current: &CurrentConfig) {
-    let (owner, is_outdated) = cluster.read(|state| {
-        let versions = state.config();
-        let owner = versions.current().map(|version| version.owner.clone());
-        (owner, versions.is_outdated(cluster.member_id()))
-    });
-
-    // Two tasks call this function. Hold the status lock until the health is set, so that neither
-    // reports a stale result.
-    let status = current.status();
-    let (state, reason) = match first_problem(&status, owner.as_ref(), is_outdated) {
-        Some(problem) => (State::Degraded, problem),
-        None => {
-            let version = status.version;
-            (
-                State::Ok,
-                format!("shared configuration version {version} is active"),
-            )
-        }
-    };
-    cluster.components().set(COMPONENT, state, &reason);
-}
-
-/// Describes the most important configuration problem, if any.
-fn first_problem(
-    status: &ConfigStatus,
-    owner: Option<&ConfigOwner>,
-    is_outdated: bool,
-) -> Option<String> {
-    if let Some(error) = status
-        .file_errors
-        .first()
-        .or(status.shared_file_errors.first())
-    {
-        Some(format!("ignoring invalid configuration file: {error}"))
-    } else if let Some(error) = status.version_errors.first() {
-        Some(format!(
-            "some settings are unusable on this member: {error}"
-        ))
-    } else if let Some(error) = status.startup_errors.first() {
-        Some(format!("{error}; fix the problem and restart this member"))
-    } else if !status.changed_keys.is_empty() {
-        Some(format!(
-            "restart this member to apply changes to {}",
-            status.changed_keys
-        ))
-    } else if owner == Some(&ConfigOwner::Api) && status.shared_file.is_some() {
-        Some(IGNORED_FILE_WARNING.to_owned())
-    } else if let (Some(ConfigOwner::File { path }), None) = (owner, &status.shared_file) {
-        Some(format!(
-            "the file {path} owns the shared configuration, but this member has no \
-             `cluster.config_file`; copy the file, set that key and restart this member, or run \
-             `tiercelctl config owner api`"
-        ))
-    } else if is_outdated && let Some(file) = &status.shared_file {
-        Some(format!(
-            "{} differs from the cluster's active version ({}); update it, or run `tiercelctl \
-             config owner file` on this member to apply it",
-            file.display(),
-            status.version
-        ))
-    } else {
-        None
-    }
-}
-
 /// Activates the cluster's current shared configuration, if any. With `is_reload`, receivers are
 /// recreated even if nothing changed, so that they reread their secret files.
 pub async fn activate_current_version(cluster: &Cluster, current: &CurrentConfig, is_reload: bool) {
@@ -259,36 +180,4 @@ pub async fn activate_current_version(cluster: &Cluster, current: &CurrentConfig
     current.set(config);
     current.status().version = number;
     info!(version = number, author = %version.author, "activated shared configuration");
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn config_file_must_be_set_exactly_if_a_file_is_the_owner() {
-        let problem = |owner: Option<&ConfigOwner>, shared_file: Option<&str>| {
-            let status = ConfigStatus {
-                shared_file: shared_file.map(PathBuf::from),
-                ..ConfigStatus::default()
-            };
-            first_problem(&status, owner, false)
-        };
-        let file = ConfigOwner::File {
-            path: "shared.yaml".into(),
-        };
-
-        assert!(
-            problem(Some(&file), None)
-                .unwrap()
-                .contains("has no `cluster.config_file`")
-        );
-        assert_eq!(
-            problem(Some(&ConfigOwner::Api), Some("a")).unwrap(),
-            IGNORED_FILE_WARNING
-        );
-        assert_eq!(problem(Some(&file), Some("a")), None);
-        assert_eq!(problem(Some(&ConfigOwner::Api), None), None);
-        assert_eq!(problem(None, None), None);
-    }
 }

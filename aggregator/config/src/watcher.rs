@@ -12,8 +12,14 @@ use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::{debug, error, warn};
 
-use crate::sync::{COMPONENT, POLL_INTERVAL, RETRY_INTERVAL, report_health};
+use crate::health::{COMPONENT, report_health};
 use crate::{Config, CurrentConfig, SharedConfig, last_valid};
+
+/// How often to poll the files and retry unusable settings.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(3);
+
+/// How often to retry while there is no leader, for example right after startup.
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The watcher is considered stuck after this long without progress. The timeout exceeds the time
 /// that a submission can spend waiting for the leader.
