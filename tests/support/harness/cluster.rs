@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::Context;
 use serde_json::{Map, Value, json};
 use tiercel_ports::free_address;
-use tiercel_rest::SHARED_CONFIG_KEYS;
 use tiercel_tls::Role;
 
 use super::api::Api;
@@ -22,6 +21,7 @@ const BINARY_NAME: &str = "tiercel-aggregator";
 
 const LOCAL_FILE: &str = "aggregator.yaml";
 const SHARED_FILE: &str = "shared.yaml";
+const SHARED_SCHEMA: &str = include_str!("../../../deploy/config/shared.schema.json");
 
 const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -567,10 +567,11 @@ fn merge(config: &mut Value, settings: &Value) {
 /// # Errors
 /// Fails if a file cannot be written.
 pub fn write_aggregator_config(file: &Path, config: &Value) -> anyhow::Result<()> {
+    let schema: Value = serde_json::from_str(SHARED_SCHEMA)?;
     let sections = config.as_object().cloned().unwrap_or_default();
     let (shared, local): (Map<_, _>, Map<_, _>) = sections
         .into_iter()
-        .partition(|(key, _)| SHARED_CONFIG_KEYS.contains(&key.as_str()));
+        .partition(|(key, _)| schema["properties"].get(key).is_some());
 
     let shared_file = file.with_file_name(SHARED_FILE);
     let mut local = Value::from(local);
