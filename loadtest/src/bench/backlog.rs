@@ -125,6 +125,12 @@ pub(super) fn measure_reconnect(
     }
     let totals = fleet.totals();
     report.print_result(
+        "failed connections, including those to the killed leader",
+        totals.failed_connections() as f64,
+        "",
+        Target::None,
+    );
+    report.print_result(
         "ack timeouts",
         totals.ack_timeouts() as f64,
         "",

@@ -7,10 +7,15 @@ use std::time::{Duration, Instant, SystemTime};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tiercel_certs::{Ca, Request, Validity};
 use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
-use tokio::runtime::Runtime;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::uplink::{Totals, Uplink, Workload};
+
+/// The maximum number of connections that a fleet opens at a time. Unlike real agents, a fleet has
+/// only one thread, so with more, its handshakes would time out while they wait for each other.
+const HANDSHAKES_MAX: usize = 256;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Running agents; disconnected when dropped.
 #[derive(Debug)]
@@ -19,7 +24,7 @@ pub(super) struct Fleet {
     raised: Vec<watch::Sender<usize>>,
     totals: Arc<Totals>,
     started_at: Instant,
-    _runtime: Runtime,
+    _stop_on_drop: oneshot::Sender<()>,
 }
 
 impl Fleet {
@@ -40,25 +45,40 @@ impl Fleet {
             .map(|number| create_tls_client(&ca, directory, &format!("{name}-{number}")))
             .collect::<anyhow::Result<Vec<_>>>()?;
 
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
+        // This scheduler runs tasks in order. Under overload, the multi-threaded one neglects the
+        // tasks that overflow a worker's queue.
+        let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
         let workload = Arc::new(workload);
         let totals = Arc::<Totals>::default();
         let started_at = Instant::now();
 
+        let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+        let mut uplinks = Vec::new();
         let mut raised = Vec::new();
         for tls in tls_clients {
             let (sender, receiver) = watch::channel(backlog);
             raised.push(sender);
-            runtime.spawn(Uplink::new(tls, workload.clone(), receiver, totals.clone()).run());
+            uplinks.push(Uplink::new(tls, workload.clone(), receiver, totals.clone()));
         }
+
+        let (stop, stopped) = oneshot::channel();
+        runtime.spawn(print_progress(name.to_owned(), totals.clone()));
+        std::thread::spawn(move || {
+            runtime.block_on(async {
+                for uplink in uplinks {
+                    tokio::spawn(uplink.run(handshakes.clone()));
+                }
+                stopped.await.ok();
+            });
+        });
+
         Ok(Self {
             raised,
             totals,
             started_at,
-            _runtime: runtime,
+            _stop_on_drop: stop,
         })
     }
 
@@ -73,6 +93,20 @@ impl Fleet {
 
     pub(super) fn elapsed(&self) -> Duration {
         self.started_at.elapsed()
+    }
+}
+
+#[expect(clippy::print_stderr, reason = "progress output")]
+async fn print_progress(name: String, totals: Arc<Totals>) {
+    loop {
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+        eprintln!(
+            "  {name}: {} alerts acked, {} streams opened, {} connections failed, {} ack timeouts",
+            totals.acked(),
+            totals.opened_streams(),
+            totals.failed_connections(),
+            totals.ack_timeouts()
+        );
     }
 }
 

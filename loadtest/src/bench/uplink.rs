@@ -14,7 +14,7 @@ use rand::seq::SliceRandom as _;
 use tiercel_proto::v1::forward_response::Kind as Response;
 use tiercel_proto::{Lane, SendWindow, SpoolId, v1};
 use tiercel_tls::ClientTls;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, interval, sleep, sleep_until, timeout};
 
 use crate::storm::{EncodedBatch, EncodedRequest, forward};
@@ -46,6 +46,8 @@ pub(super) struct Totals {
     acked: AtomicU64,
     ack_timeouts: AtomicU64,
     deferrals: AtomicU64,
+    opened_streams: AtomicU64,
+    failed_connections: AtomicU64,
 }
 
 impl Totals {
@@ -55,6 +57,15 @@ impl Totals {
 
     pub(super) fn ack_timeouts(&self) -> u64 {
         self.ack_timeouts.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn opened_streams(&self) -> u64 {
+        self.opened_streams.load(Ordering::Relaxed)
+    }
+
+    /// Returns how many connections failed to open or were lost later.
+    pub(super) fn failed_connections(&self) -> u64 {
+        self.failed_connections.load(Ordering::Relaxed)
     }
 
     pub(super) fn deferrals(&self) -> u64 {
@@ -101,12 +112,15 @@ impl Uplink {
     }
 
     /// Tries the members in turn, forever.
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(mut self, handshakes: Arc<Semaphore>) {
         let mut members = self.workload.members.clone();
         members.shuffle(&mut rand::rng());
 
         for member in members.iter().cycle() {
-            let Err(_) = self.run_connection(member).await;
+            let Err(_) = self.run_connection(member, &handshakes).await;
+            self.totals
+                .failed_connections
+                .fetch_add(1, Ordering::Relaxed);
             self.unacked.clear();
             self.window = SendWindow::INITIAL;
 
@@ -116,12 +130,19 @@ impl Uplink {
         }
     }
 
-    async fn run_connection(&mut self, member: &SocketAddr) -> anyhow::Result<Infallible> {
+    async fn run_connection(
+        &mut self,
+        member: &SocketAddr,
+        handshakes: &Semaphore,
+    ) -> anyhow::Result<Infallible> {
+        let permit = handshakes.acquire().await?;
         let address = member.to_string();
         let channel = self.tls.connect(&address, Some("localhost")).await?;
         let (requests, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
         requests.try_send(self.hello())?;
         let mut responses = timeout(OPEN_TIMEOUT, forward(channel, receiver)).await??;
+        drop(permit);
+        self.totals.opened_streams.fetch_add(1, Ordering::Relaxed);
 
         let mut heartbeats = interval(HEARTBEAT_INTERVAL);
         self.progress_at = Instant::now();
@@ -141,14 +162,18 @@ impl Uplink {
                 _ = heartbeats.tick() => requests.try_send(heartbeat())?,
                 response = responses.message() => self.handle(response?.context("stream closed")?)?,
                 Ok(()) = self.raised.changed() => {}
-                () = sleep_until(wake_at), if !is_idle => self.paused_until = None,
+                // Last, so that acks that waited for a busy load generator still count.
+                () = sleep_until(wake_at), if !is_idle => {
+                    self.paused_until = None;
+                    if self.progress_at.elapsed() >= ACK_TIMEOUT {
+                        self.totals.ack_timeouts.fetch_add(1, Ordering::Relaxed);
+                        anyhow::bail!("no ack");
+                    }
+                }
             }
 
             if is_idle {
                 self.progress_at = Instant::now();
-            } else if self.progress_at.elapsed() >= ACK_TIMEOUT {
-                self.totals.ack_timeouts.fetch_add(1, Ordering::Relaxed);
-                anyhow::bail!("no ack");
             }
         }
     }
