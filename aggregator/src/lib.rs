@@ -29,14 +29,18 @@
 //! - [`dispatch`] runs one worker per receiver, with retries and a circuit breaker.
 //!   `minimal_fallback.rs` sends a minimal notification if a receiver rejects the full text.
 //!   `archives.rs` sends every accepted alert from the history to the archives in batches, and
-//!   commits a cursor for each archive.
+//!   commits a cursor for each archive. `relay.rs` has another member contact a receiver that the
+//!   leader can't reach.
 //! - [`agents`] detects offline agents, rule drift and nodes that Kubernetes has removed.
 //! - [`requests`] lets the API on any member query any agent. Requests have a deadline, bypass Raft
 //!   and are relayed by the member that the agent is connected to.
 //! - [`health`] raises alerts about unhealthy components. `certificates` renews this member's
 //!   certificate and reports the agent CA's health.
+//! - [`retention`] tells the history which incidents need their evidence.
 //! - [`history`] fills gaps in this member's history, [`backups`] writes scheduled backups, and
 //!   [`watchdog`] notifies a dead man's switch.
+//! - [`memory`] divides `memory_limit` among the subsystems and monitors actual usage.
+//!   `ingest/windows.rs` shares the alert queue among the agents, and `grpc` frames their messages.
 //! - [`metrics`](mod@crate::metrics) serves the counters and histograms from the `metrics` facade,
 //!   plus values that are read at scrape time, such as replicated counters and per-receiver series.
 //!
@@ -56,11 +60,14 @@ pub mod app;
 pub mod backups;
 mod certificates;
 pub mod dispatch;
+mod grpc;
 pub mod health;
 pub mod history;
 pub mod http_input;
 pub mod ingest;
+pub mod memory;
 pub mod metrics;
 mod progress;
 pub mod requests;
+pub mod retention;
 pub mod watchdog;

@@ -15,7 +15,7 @@ services:
         rm -rf ca aggregator-1.*
         tiercel-certs init --dir ca
         tiercel-certs issue aggregator aggregator-1 --dir ca --out . --dns aggregator
-        head -c 24 /dev/urandom | base64 >agent-token
+        (umask 077 && head -c 24 /dev/urandom | base64 >agent-token)
         cp ca/agent-ca.* .
         chown 65532 . ./*.key agent-token
         cp ca/ca.pem .
@@ -30,17 +30,14 @@ services:
     volumes:
       - certificates:/certs:ro
       - ./aggregator.yaml:/etc/tiercel/aggregator.yaml:ro
+      - ./shared.yaml:/etc/tiercel/shared.yaml:ro
       - alerts:/var/lib/tiercel/aggregator
 
   agent:
     image: localhost/tiercel-agent:0.1.0
     depends_on: [aggregator]
     restart: unless-stopped
-    entrypoint: [sh, -ec]
-    command:
-      - |
-        tiercel-agent join --server aggregator:2802 --token-file /certs/agent-token
-        exec tiercel-agent run
+    entrypoint: [tiercel-agent, run]
     # Share the host's namespaces so that the agent can monitor the whole host.
     pid: host
     cgroup: host
@@ -54,6 +51,8 @@ services:
       HOST_ROOT: /host
       TIERCEL_AGENT__NODE__NAME: ${HOSTNAME:-docker-host}
       TIERCEL_AGENT__UPLINK__AGGREGATORS: '["aggregator:5050"]'
+      TIERCEL_AGENT__UPLINK__JOIN__SERVER: aggregator:2802
+      TIERCEL_AGENT__UPLINK__JOIN__TOKEN_FILE: /certs/agent-token
       TIERCEL_AGENT__UPLINK__TLS__CA_FILE: /certs/ca.pem
       TIERCEL_AGENT__UPLINK__TLS__CERT_FILE: /var/lib/tiercel/agent.pem
       TIERCEL_AGENT__UPLINK__TLS__KEY_FILE: /var/lib/tiercel/agent.pem

@@ -44,6 +44,7 @@ start_aggregator() {
   cat >"$demo/aggregator.yaml" <<YAML
 member: {id: 1, name: one}
 data_dir: $demo/data
+directories: {outputs: [$demo/log]}
 listen: {ingest: 127.0.0.1:$ingest_port, raft: 127.0.0.1:$raft_port, http_input: 127.0.0.1:$input_port, api: 127.0.0.1:$api_port}
 tls: {ca_file: $demo/certs/ca.pem, cert_file: $demo/certs/aggregator-one.pem, key_file: $demo/certs/aggregator-one.key}
 cluster:
@@ -51,6 +52,9 @@ cluster:
   members: [{id: 1, raft: "127.0.0.1:$raft_port", ingest: "127.0.0.1:$ingest_port"}]
   heartbeat_interval: 100ms
   election_timeout: {min: 300ms, max: 600ms}
+  config_file: $demo/shared.yaml
+YAML
+  cat >"$demo/shared.yaml" <<YAML
 route: {receiver: pager}
 receivers: [{name: pager, mode: notify, file: {path: $demo/log/notifications.jsonl}}]
 YAML

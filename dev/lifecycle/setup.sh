@@ -1,71 +1,11 @@
 #!/usr/bin/env bash
 # Tests `tiercel-aggregator init`, `join --server` and `tiercelctl receiver add` on three hosts
-# without systemd. Each host is a pair of network and mount namespaces with its own /etc and
-# /var/lib. dev/packages/test-tutorials.sh does the same with packages and systemd, but takes much
-# longer.
-set -euo pipefail
-[ "${1:-}" = isolated ] || exec unshare --net --mount --pid --fork --kill-child --mount-proc "$0" isolated
-root=$(realpath "$(dirname "$0")/../..")
-source "$root/dev/shell.sh"
+# without systemd. dev/packages/test-tutorials.sh does the same with packages and systemd, but takes
+# much longer.
+source "$(dirname "$0")/hosts.sh"
 
-# The test writes only to this tmpfs, which disappears when the test exits.
-readonly tmp_dir=/run/setup
-bin_dir=$(realpath "${TIERCEL_BIN_DIR:-$root/target/debug}")
-mount -t tmpfs tmpfs /run
-mount --mkdir --bind "$bin_dir" "$tmp_dir/bin"
-cd "$tmp_dir"
-declare -A host_pids aggregator_pids
+check_reports() { on "$1" tiercel-aggregator check 2>&1 | grep -F "$2"; } # check_reports NUMBER TEXT
 
-fail() {
-  echo "$*" >&2
-  tail -n 20 ./*.log >&2
-  exit 1
-}
-expect() { wait_until 60 "$@" || fail "timed out waiting for: $*"; }
-
-on() { # on NUMBER COMMAND...
-  nsenter --target "${host_pids[$1]}" --net --mount env -i "PATH=$tmp_dir/bin:/usr/sbin:/usr/bin:/bin" "${@:2}"
-}
-
-create_host() { # create_host NUMBER
-  mkdir -p "$1"/{upper,work}
-  unshare --net --mount sh -ec "
-    mount -t overlay -o lowerdir=/etc,upperdir=$tmp_dir/$1/upper,workdir=$tmp_dir/$1/work overlay /etc
-    mount -t tmpfs -o mode=755 tmpfs /var/lib
-    rm -rf /etc/tiercel
-    id tiercel >/dev/null 2>&1 || useradd --system --no-log-init tiercel
-    touch $tmp_dir/$1/ready
-    exec sleep 900" &
-  host_pids[$1]=$!
-  expect test -e "$1/ready"
-
-  ip link add "host$1" up master bridge type veth peer eth0 netns "${host_pids[$1]}"
-  on "$1" sh -ec "ip link set lo up; ip link set eth0 up; ip address add 10.0.0.$1/24 dev eth0
-    ip route add default via 10.0.0.254"
-}
-
-start() { # start NUMBER
-  on "$1" setpriv --reuid tiercel --regid tiercel --init-groups \
-    sh -c 'echo $$; exec tiercel-aggregator run' >"$1.out" 2>>"$1.log" &
-  expect on "$1" tiercelctl cluster status
-  aggregator_pids[$1]=$(head -n 1 "$1.out")
-}
-
-stop() { # stop NUMBER
-  kill "${aggregator_pids[$1]}"
-  expect test ! -e "/proc/${aggregator_pids[$1]}"
-}
-
-is_config_managed() { on 1 tiercelctl config show --output json | grep '"from_files":false'; }
-doctor_reports() { { on 1 tiercelctl cluster doctor || true; } | grep -F "$1"; }
-check_reports() { on "$1" tiercel-aggregator check 2>&1 | grep -F "$2"; }  # check_reports NUMBER TEXT
-has_received() { grep -F "\"receiver\": \"$1\"" received | grep -F "$2"; } # has_received PATH TEXT
-add_webhook() { echo "$2" | on "$1" tiercelctl receiver add "$3" webhook --secret url "${@:4}"; }
-
-ip link add bridge up type bridge
-ip address add 10.0.0.254/24 dev bridge
-touch received
-python3 "$root/dev/lab/server.py" received /dev/null 2>/dev/null &
 for number in 1 2 3; do create_host $number; done
 
 step 'a failed init leaves nothing behind, and a second init changes nothing'
@@ -77,7 +17,7 @@ kill "$(cat listener)"
 on 1 sh -c 'umask 077; tiercel-aggregator init' >init.txt
 expect_failure 'already been set up' on 1 tiercel-aggregator init
 start 1
-expect is_config_managed
+expect prints api on 1 tiercelctl config owner
 
 step 'the login link and token printed by init work'
 link=$(sed -n 's|^ *https://10.0.0.1:2802/login#link=||p' init.txt)
@@ -145,6 +85,7 @@ on 1 tiercelctl route list >routes
 expect_failure 'receiver.*log' on 1 tiercelctl receiver remove log
 
 step 'unrouted receivers and unreadable secrets are reported'
+on 1 tiercelctl config show >config.yaml
 sed 's/^receivers:$/&\n  - {name: forgotten, stdout: {}}/' config.yaml | on 1 tiercelctl config apply -
 expect doctor_reports 'receiver `forgotten` gets no alerts because no route uses it'
 expect check_reports 3 'receiver `forgotten` gets no alerts because no route uses it'
@@ -153,7 +94,8 @@ on 3 sh -c 'chown root /var/lib/tiercel/aggregator/secrets/*'
 expect_failure 'secrets/[0-9a-f]*: Permission denied' on 3 tiercel-aggregator check
 on 3 sh -ec 'echo http://10.0.0.254/ >/etc/tiercel/secrets/url; chmod 600 /etc/tiercel/secrets/url
   echo "route: {receiver: a}
-receivers: [{name: a, webhook: {url_file: /etc/tiercel/secrets/url}}]" >>/etc/tiercel/aggregator.yaml'
+receivers: [{name: a, webhook: {url_file: /etc/tiercel/secrets/url}}]" >/etc/tiercel/shared.yaml
+  echo "cluster: {config_file: /etc/tiercel/shared.yaml}" >>/etc/tiercel/aggregator.yaml'
 expect_failure 'secrets/url: Permission denied' on 3 tiercel-aggregator check
 
 step 'the initial member does not bootstrap a second cluster after losing its disk'

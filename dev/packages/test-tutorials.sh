@@ -45,10 +45,10 @@ run_docs() {
   local commands
   commands=$(extract_doc_blocks "docs/tutorials/$tutorial.md" test-hosts "$2" | sed "${3:-}")
   as_root "$1" "$commands" | tee "$lab/output" |
-    sed -E 's/(--token|echo) [^ ]+/\1 TOKEN/; s/(#link=admin).*/\1.SECRET/'
+    sed -E 's/echo [^ ]+/echo TOKEN/; s/(#link=admin).*/\1.SECRET/'
 }
 
-printed_token() { grep -oP '(--token|^echo) \K\S+' "$lab/output"; }
+printed_token() { grep -oP '^ *echo \K\S+' "$lab/output"; }
 ctl() { on aggregator-1 tiercelctl "$@"; }
 is_in_chat() { grep -F '"receiver": "slack"' "$lab/received.jsonl" | grep -F "$1"; }
 
@@ -58,13 +58,15 @@ are_agents_healthy() { # are_agents_healthy COUNT
 }
 
 check_quiet() {
-  local machine
+  local machine handover='^Critical Tiercel internal: cluster keys handed over'
   eventually are_agents_healthy 4
   for machine in "${aggregators[@]}"; do eventually on "$machine" tiercelctl cluster doctor; done
   ctl alerts list --output json --limit 1000 |
     jq --raw-output '"\(.priority) \(.rule) on \(.hostname): \(.output)"' >"$lab/alerts"
   grep -q 'Payment key read' "$lab/alerts"
-  ! grep -vE "^\w+ ($expected_rules) on (test-2|web-[12]):" "$lab/alerts" || fail 'found unexpected alerts'
+  [ "$(grep -c "$handover" "$lab/alerts")" = 2 ] || fail 'expected one alert for each new member'
+  ! grep -vE -e "$handover" -e "^\w+ ($expected_rules) on (test-2|web-[12]):" "$lab/alerts" ||
+    fail 'found unexpected alerts'
 }
 
 [ -e target/packages/SHA256SUMS ] || fail "no packages; run 'make packages'"

@@ -22,6 +22,7 @@ start debian-12 target/packages/*
 say 'install'
 run_docs air-gapped
 inside sh -c 'apt install /root/tiercel*.deb'
+inside ls /usr/share/tiercel-aggregator/{prometheus/tiercel-rules.yaml,grafana/cluster.json}
 inside tiercel-aggregator init --address aggregator-1.example.org >/dev/null
 expect inside tiercelctl agents list
 
@@ -29,7 +30,7 @@ say 'join'
 limit_capture
 echo 'Environment=TIERCEL_AGENT__OUTPUTS__GRPC__ENABLED=true' >>"$root/$drop_in"
 inside systemctl daemon-reload
-token=$(inside tiercelctl agents token create | sed -n 's/.*--token //p')
+token=$(inside tiercelctl agents token create | awk '$1 == "echo" {print $2}')
 ! inside tiercel-agent join --server 127.0.0.2:2802 --token "$token" ||
   fail 'join accepted a certificate that is not valid for the server address'
 expect_failure 'Forbidden: unknown, used, revoked or expired agent token; ' inside tiercel-agent join --server aggregator-1.example.org:2802 \
@@ -45,8 +46,9 @@ uplink:
 END
 expect_failure 'the service is not running' inside tiercel-agent join --config /root/elsewhere.yaml \
   --server aggregator-1.example.org:2802 --token "$token"
+inside tiercelctl agents remove elsewhere
 
-inside tiercel-agent join --server wrong.example.org:2802 --token "$token" | grep 'not joined yet'
+expect_failure 'not joined yet' inside tiercel-agent join --server wrong.example.org:2802 --token "$token"
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
 inside systemd-run --quiet --wait -p StandardOutput=null tac /etc/shadow
 run_docs install 'token create'
@@ -62,6 +64,12 @@ inside systemd-analyze security --threshold=34 tiercel-agent | tail -n 1 ||
   fail 'the agent exposure score exceeds 3.4'
 inside systemd-analyze security --threshold=20 tiercel-aggregator | tail -n 1 ||
   fail 'the aggregator exposure score exceeds 2.0'
+
+say 'tell the agent why it is stopping'
+inside systemctl stop tiercel-agent
+inside grep 'tiercel-agent.service *stop' /run/tiercel-agent/jobs
+inside systemctl start tiercel-agent
+inside test ! -e /run/tiercel-agent/jobs
 
 say 'detect a sensitive file read'
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'

@@ -14,7 +14,7 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 use tiercel_ports::free_address;
 use tiercel_tests::harness::{
-    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, wait_for_success,
+    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, get, wait_for_success,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -109,7 +109,11 @@ fn check_component(
         health["state"] == state && health["reason"].as_str().unwrap().contains(reason)
     };
 
-    let ready = &cluster.get(member, "/readyz")?["checks"][name];
+    // The API port's `/readyz` has no details.
+    let (status, body) = get(cluster.http_input_addresses()[member], "/readyz")?;
+    ensure!(status == 200, "{name}: /readyz returned {status}: {body}");
+    let readiness: Value = serde_json::from_str(&body)?;
+    let ready = &readiness["checks"][name];
     ensure!(
         ready["state"] == if state == "ok" { "ok" } else { "warn" },
         "{name}: /readyz returned {ready}"
@@ -247,7 +251,7 @@ fn component_failures_are_reported_until_fixed() {
     // Give the receivers some alerts to fail on, then break the follower's configuration with a
     // receiver that is missing a required key.
     ["A", "B", "A", "C"].into_iter().for_each(post);
-    let file = scratch.join(&format!("aggregator-{}/aggregator.yaml", follower + 1));
+    let file = scratch.join(&format!("aggregator-{}/shared.yaml", follower + 1));
     let valid = fs::read_to_string(&file).unwrap();
     let mut invalid: Value = serde_json::from_str(&valid).unwrap();
     invalid["receivers"]
@@ -413,8 +417,8 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
         let stuck = cluster.wait_for_leader(TIMEOUT).unwrap();
         let pause_guard = cluster.member(stuck).daemon().pause_thread(thread).unwrap();
 
-        // Every stuck thread is reported. A stuck batcher or dispatcher also makes the leader step
-        // down and fail its readiness check.
+        // Every stuck thread is reported and fails the readiness check. A stuck batcher or
+        // dispatcher also makes the leader step down.
         let is_fatal = name != "history";
         // Another member reports the fault, and the webhook is notified.
         let check_reported = || {
@@ -435,7 +439,7 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
             check_notified(name, "component failed")
         };
         wait_for_success(name, TIMEOUT, check_reported).unwrap();
-        assert_eq!(cluster.get(stuck, "/readyz").is_err(), is_fatal, "{name}");
+        assert!(cluster.get(stuck, "/readyz").is_err(), "{name}");
         let metric = format!("component=\"{name}\",state=\"failed\"}} 1");
         assert!(cluster.metrics(stuck).unwrap().contains(&metric), "{name}");
 

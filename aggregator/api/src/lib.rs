@@ -61,11 +61,13 @@ pub use auth::{Authenticator, FirstUser, Token, TokenError, add_first_user, prel
 pub use error::ApiError;
 pub use member::agent_ca::{AgentCa, AgentCaError, IssueError, IssueTimes};
 pub use member::agents::QueryAgents;
+pub use member::backup::BackupFile;
 pub use member::cluster::{ClusterView, ReplicatedCounters, StoreAlerts};
 pub use member::cluster_keys::ClusterKeys;
 pub use member::inputs::{InputStats, Rejection, RejectionReason};
 pub use member::kubernetes::Kubernetes;
 pub use member::operations::Operations;
+pub use member::receivers::{TestNotification, TestReceiver};
 pub use resources::rule_sets::advice_by_rule;
 pub use server::readiness;
 pub use server::stream_permits::StreamPermits;
@@ -79,9 +81,9 @@ pub struct Api {
     pub operations: Arc<dyn Operations>,
     /// Sends requests to agents.
     pub agents: Arc<dyn QueryAgents>,
+    /// Sends test notifications.
+    pub receivers: Arc<dyn TestReceiver>,
     pub history: Arc<History>,
-    /// The alert search backend: either this member's history or a database.
-    pub backend: Arc<dyn Backend>,
     /// This member's active configuration.
     pub config: CurrentConfig,
     /// Stores alerts submitted by clients.
@@ -94,7 +96,7 @@ pub struct Api {
     pub agent_ca: Option<Arc<AgentCa>>,
     /// The keys to hand out to new members, if this member has them.
     pub cluster_keys: Option<Arc<ClusterKeys>>,
-    /// Stores receiver secrets.
+    /// Stores uploaded secrets.
     pub secrets: SecretFiles,
     /// Permits for event streams and exports.
     pub streams: StreamPermits,
@@ -103,6 +105,14 @@ pub struct Api {
 }
 
 impl Api {
+    /// Returns the alert search backend: either a database or this member's history.
+    fn backend(&self) -> Arc<dyn Backend> {
+        match self.config.get().database.clone() {
+            Some(database) => database,
+            None => self.history.backend(),
+        }
+    }
+
     /// Looks up alerts by ID and appends the ones that match `filter` to `found`. Checks the local
     /// history before the search backend, because the history gets new alerts sooner and doesn't
     /// depend on an external database. This function blocks.
@@ -123,7 +133,7 @@ impl Api {
         let is_missing = |id: &AlertId| found.iter().all(|alert| alert.alert_id != *id);
         let missing: Vec<AlertId> = ids.iter().copied().filter(is_missing).collect();
         if !missing.is_empty() {
-            found.extend(self.backend.find(&missing, filter)?);
+            found.extend(self.backend().find(&missing, filter)?);
         }
         Ok(())
     }
@@ -141,7 +151,8 @@ impl std::fmt::Debug for Api {
 /// Searches run on the blocking pool, so two threads are enough to handle requests.
 const THREADS: usize = 2;
 
-const LIMITS: Limits = Limits {
+/// The limits of each API listener.
+pub const LIMITS: Limits = Limits {
     protocol: Protocol::Http {
         cancel_on_disconnect: true,
     },

@@ -1,5 +1,5 @@
-//! The unvalidated `aggregator.yaml` format. The doc comments are user-facing: editors show them
-//! via the generated `deploy/config/aggregator.schema.json`.
+//! The unvalidated formats of `aggregator.yaml` and the shared configuration. The doc comments are
+//! user-facing: editors show them via the generated schemas in `deploy/config`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,8 +10,11 @@ use serde_json::{Value, json};
 use tiercel_config::{ByteSize, Located, Section, TimeSpan};
 use tiercel_http_client::HttpOptions;
 
-/// The member-specific sections of `aggregator.yaml`.
+use crate::directories::RawDirectories;
+
+/// Per-machine settings for `tiercel-aggregator`.
 #[derive(Debug, Deserialize, JsonSchema)]
+#[schemars(title = "aggregator.yaml")]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawConfig {
     #[serde(default)]
@@ -19,25 +22,27 @@ pub(super) struct RawConfig {
     /// Directory for all persistent data. Default: /var/lib/tiercel/aggregator.
     pub(super) data_dir: Option<PathBuf>,
     #[serde(default)]
-    pub(super) listen: RawListen,
+    pub(super) directories: RawDirectories,
     #[serde(default)]
-    pub(super) http_input: RawHttpInput,
+    pub(super) listen: RawListen,
     pub(super) tls: RawTls,
+    pub(super) http_input_tls: Option<RawHttpInputTls>,
     pub(super) agent_ca: Option<RawAgentCa>,
     #[serde(default)]
     pub(super) cluster: RawCluster,
     #[serde(default)]
-    pub(super) history: RawHistory,
-    pub(super) backup: Option<RawBackup>,
-    #[serde(default)]
     pub(super) api: RawApi,
+    /// How much memory this member plans to use, which determines its queue sizes and how many
+    /// agents it accepts. A lower cgroup limit takes precedence. Default: the cgroup limit, or 1GiB
+    /// if there is none.
+    pub(super) memory_limit: Option<Located<ByteSize>>,
     /// Messages to show as warnings in `tiercelctl cluster doctor` and the web UI. The Helm chart
     /// uses this to list values that have no effect.
     #[serde(default)]
     pub(super) notes: Vec<String>,
 }
 
-/// The sections of `aggregator.yaml` that all members share. Changes take effect without a restart.
+/// The settings that all members share. Changes take effect without a restart.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawSharedConfig {
@@ -66,6 +71,21 @@ pub(super) struct RawSharedConfig {
     #[schemars(schema_with = "receivers")]
     pub(super) receivers: Vec<Section>,
     pub(super) watchdog: Option<RawWatchdog>,
+    #[serde(default)]
+    pub(super) history: RawHistory,
+    pub(super) backup: Option<RawBackup>,
+    pub(super) oidc: Option<RawOidc>,
+    #[serde(default)]
+    pub(super) http_input: RawHttpInput,
+}
+
+/// The part of a shared configuration document that isn't stored.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RawBaseVersion {
+    /// The version that this document is based on, as printed by `tiercelctl config show`.
+    /// `tiercelctl config apply` fails if it's no longer current. Ignored in `cluster.config_file`.
+    pub(super) version: Option<u64>,
 }
 
 fn receivers(generator: &mut SchemaGenerator) -> Schema {
@@ -92,13 +112,16 @@ pub(super) struct RawListen {
     /// Address for connections from other members (gRPC with mutual TLS). Default: 127.0.0.1:5051.
     pub(super) raft: Option<Located<String>>,
     /// Address for Falco's `http_output`, falcosidekick-compatible input and /metrics. Uses plain
-    /// HTTP unless `http_input.tls` is set. Default: 127.0.0.1:2801.
+    /// HTTP unless `http_input_tls` is set. Default: 127.0.0.1:2801.
     pub(super) http_input: Option<Located<String>>,
     /// Address for the REST API and web UI (TLS). Default: 127.0.0.1:2802.
     pub(super) api: Option<Located<String>>,
     /// Plain HTTP address for the REST API and web UI, for use behind a TLS-terminating proxy. If
     /// `api.proxy.addresses` is set, only those addresses can use it. Default: none.
     pub(super) api_http: Option<Located<String>>,
+    /// Plain HTTP address that serves only /metrics, usually on port 2804. The metrics need no
+    /// login, and show which rules have matched on which hosts. Default: none.
+    pub(super) metrics: Option<Located<String>>,
 }
 
 /// HTTP input for Falco and other senders. Custom fields and tags also apply to alerts from agents
@@ -123,8 +146,7 @@ pub(super) struct RawHttpInput {
     /// File containing a token of at least 16 characters. Senders must present it as a bearer token
     /// or as the password in Falco's `http_output.url` (`http://falco:TOKEN@host:2801`). Default:
     /// no token.
-    pub(super) token_file: Option<PathBuf>,
-    pub(super) tls: Option<RawHttpInputTls>,
+    pub(super) token_file: Option<Located<PathBuf>>,
     #[serde(default)]
     pub(super) redaction: tiercel_config::Redaction,
 }
@@ -201,6 +223,10 @@ pub(super) struct RawCluster {
     #[serde(default)]
     pub(super) bootstrap: bool,
     pub(super) join: Option<RawJoin>,
+    /// File containing the shared configuration. If set when the cluster is bootstrapped, this file
+    /// owns the configuration. Otherwise, it's ignored until you run `tiercelctl config owner
+    /// file`. Default: none.
+    pub(super) config_file: Option<PathBuf>,
     /// The cluster's initial members. Must be identical on every member. Default: only this member.
     #[serde(default)]
     pub(super) members: Vec<Located<RawMember>>,
@@ -436,8 +462,12 @@ pub(super) struct RawBackup {
     /// Time between backups. At least 1m. Default: 24h.
     pub(super) interval: Option<Located<TimeSpan>>,
     /// Directory to write backups to. Use a different disk from `data_dir`, ideally one that all
-    /// members share.
-    pub(super) directory: PathBuf,
+    /// members share. Required for scheduled backups.
+    pub(super) directory: Option<Located<PathBuf>>,
+    /// Public keys from `age-keygen`. If set, scheduled and manual backups are encrypted to these
+    /// keys, and also contain the CA keys and the secrets that this configuration references.
+    #[serde(default)]
+    pub(super) recipients: Vec<Located<String>>,
     /// Number of backups to keep, such as 14, or their maximum age, such as 30d. Default: 14.
     #[schemars(extend("type" = ["string", "integer"]))]
     pub(super) keep: Option<Located<String>>,
@@ -473,7 +503,6 @@ pub(super) struct RawApi {
     pub(super) admin_password_file: Option<PathBuf>,
     #[serde(default)]
     pub(super) proxy: RawApiProxy,
-    pub(super) oidc: Option<RawOidc>,
 }
 
 /// Single sign-on with OpenID Connect. Requires `external_url`. The redirect URI is
@@ -487,11 +516,14 @@ pub(super) struct RawOidc {
     /// exactly.
     pub(super) issuer_url: Located<String>,
     /// PEM-encoded CA certificates to use instead of the system trust store.
-    pub(super) ca_file: Option<PathBuf>,
+    pub(super) ca_file: Option<Located<PathBuf>>,
     /// Client ID assigned by the provider.
     pub(super) client_id: String,
     /// File containing the client secret. Default: no secret (public client).
-    pub(super) client_secret_file: Option<PathBuf>,
+    pub(super) client_secret_file: Option<Located<PathBuf>>,
+    /// How to send the client secret. Default: `client_secret_basic`, unless the provider's
+    /// discovery document offers only `client_secret_post`.
+    pub(super) token_endpoint_auth_method: Option<OidcAuthMethod>,
     /// Scopes to request. Default: openid, profile, email.
     pub(super) scopes: Option<Vec<String>>,
     /// Claim that contains the user's display name. Default: `preferred_username`, falling back to
@@ -543,6 +575,16 @@ pub(super) struct RawToken {
     pub(super) role: RawClientRole,
     /// File containing the token, which must be at least 16 characters long.
     pub(super) token_file: PathBuf,
+}
+
+/// How a client authenticates to an OpenID Connect provider.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OidcAuthMethod {
+    /// Sends the client secret in the `Authorization` header.
+    ClientSecretBasic,
+    /// Sends the client secret in the request body.
+    ClientSecretPost,
 }
 
 /// A client's role.

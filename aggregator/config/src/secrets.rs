@@ -1,8 +1,8 @@
-//! Receiver secrets that are uploaded to the cluster instead of provisioned on each member.
+//! Secrets that are uploaded to the cluster instead of provisioned on each member.
 //!
 //! Each secret is an immutable, randomly named file in `data_dir`. The shared configuration
-//! contains only its path, which keeps the secret out of the Raft log and backups. A member that is
-//! missing the file copies it from a peer.
+//! contains only its path, which keeps the secret out of the Raft log and unencrypted backups. A
+//! member that is missing the file copies it from a peer.
 
 use std::fs;
 use std::io;
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tiercel_disk::{Durability, create_private_directory, write_atomically};
 use tiercel_raft::Cluster;
+use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 use uuid::Uuid;
 
@@ -26,7 +27,7 @@ const GRACE_PERIOD: Duration = Duration::from_hours(1);
 /// The `secrets` directory in `data_dir`.
 #[derive(Debug, Clone)]
 pub struct SecretFiles {
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
 }
 
 impl SecretFiles {
@@ -50,6 +51,16 @@ impl SecretFiles {
         self.write(&Uuid::new_v4().simple().to_string(), secret)
     }
 
+    /// Writes a secret from a backup. Does nothing unless `path` is that of an uploaded secret.
+    pub fn restore(&self, path: &Path, secret: &[u8]) -> io::Result<()> {
+        let directory = std::path::absolute(&self.directory)?;
+        let name = path.strip_prefix(directory).ok().and_then(Path::to_str);
+        if let Some(name) = name.filter(|name| is_valid_name(name)) {
+            self.write(name, &io::read_to_string(secret)?)?;
+        }
+        Ok(())
+    }
+
     /// Reads a secret on behalf of another member. `name` is validated to prevent path traversal.
     pub fn read(&self, name: &str) -> Option<String> {
         if !is_valid_name(name) {
@@ -60,7 +71,7 @@ impl SecretFiles {
 
     /// Fetches any secrets that the current configuration needs but this member doesn't have, and
     /// deletes secrets that no stored configuration version references. If no other member has a
-    /// secret either, the receiver that needs it reports an error.
+    /// secret either, the setting that needs it reports an error.
     pub(crate) async fn synchronize(&self, cluster: &Cluster) {
         let version_texts = cluster.read(|state| {
             let versions = state.config().iter();
@@ -71,11 +82,17 @@ impl SecretFiles {
         };
 
         for name in self.referenced_names(current) {
-            if !self.directory.join(name).exists() {
+            if tokio::fs::metadata(self.directory.join(name))
+                .await
+                .is_err()
+            {
                 self.copy_from_members(cluster, name).await;
             }
         }
-        self.delete_unused(|name| version_texts.iter().any(|text| text.contains(name)));
+
+        let files = self.clone();
+        let is_used = move |name: &str| version_texts.iter().any(|text| text.contains(name));
+        drop(spawn_blocking(move || files.delete_unused(is_used)).await);
     }
 
     async fn copy_from_members(&self, cluster: &Cluster, name: &str) {
@@ -87,9 +104,13 @@ impl SecretFiles {
                 continue;
             };
 
-            match self.write(name, &secret) {
-                Ok(_) => info!(name, from = member.member_id, "copied receiver secret"),
-                Err(error) => warn!(name, %error, "failed to write receiver secret"),
+            let (files, file_name) = (self.clone(), name.to_owned());
+            let Ok(result) = spawn_blocking(move || files.write(&file_name, &secret)).await else {
+                return;
+            };
+            match result {
+                Ok(_) => info!(name, from = member.member_id, "copied secret"),
+                Err(error) => warn!(name, %error, "failed to write secret"),
             }
             return;
         }
@@ -157,6 +178,21 @@ mod tests {
 
         assert_eq!(secrets.read(names[0]).as_deref(), Some("hunter2"));
         assert_eq!(secrets.read("../other"), None);
+    }
+
+    #[test]
+    fn restore_writes_only_uploaded_secrets() {
+        let data_dir = tempfile::tempdir().unwrap();
+        let secrets = SecretFiles::new(data_dir.path());
+        let is_restored = |name: &str| {
+            let path = data_dir.path().join(name);
+            secrets.restore(&path, b"hunter2").unwrap();
+            path.exists()
+        };
+
+        assert!(is_restored(&format!("secrets/{}", "a".repeat(NAME_CHARS))));
+        assert!(!is_restored("log.redb"));
+        assert!(!is_restored("secrets/../log.redb"));
     }
 
     #[test]

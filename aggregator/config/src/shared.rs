@@ -1,17 +1,26 @@
 //! The configuration that all members share, which can change at runtime.
 
+use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use tiercel_alert::Text;
-use tiercel_config::Part;
+use tiercel_config::{ConfigWarning, Part};
+use tiercel_history::{ClickHouse, ClickHouseOptions, Retention};
 use tiercel_notify::{InstrumentedNotifier, Receivers};
-use tiercel_state::{NewConfig, Policy, Route, Router};
+use tiercel_raft::BackupRecipients;
+use tiercel_state::{
+    Author, ConfigSource, KeyGrant, KeyHandover, NewConfig, Policy, Route, Router, UnixMillis,
+    UserAction,
+};
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// The shared sections of `aggregator.yaml`, validated and with defaults applied.
+use crate::{BackupSchedule, Directories, HttpInputSettings, OidcSettings, WatchedFiles};
+
+/// The shared configuration, validated and with defaults applied.
 #[derive(Debug)]
 pub struct SharedConfig {
     /// Deduplication and rate limits.
@@ -30,8 +39,26 @@ pub struct SharedConfig {
     pub watchdog: Option<Watchdog>,
     /// The web UI's externally reachable URL.
     pub external_url: Option<String>,
-    /// The source text of the shared sections.
+    /// The files that this configuration was built from.
+    pub files: WatchedFiles,
+    pub retention: Retention,
+    /// The ClickHouse search backend, or `None` to search each member's local history.
+    pub clickhouse: Option<ClickHouseOptions>,
+    /// The client for `clickhouse`, which is created when this version is activated.
+    pub database: Option<Arc<ClickHouse>>,
+    /// The backup schedule, if backups are enabled.
+    pub backups: Option<BackupSchedule>,
+    /// Empty if backups are unencrypted.
+    pub backup_recipients: BackupRecipients,
+    /// The single sign-on provider.
+    pub oidc: Option<OidcSettings>,
+    pub http_input: HttpInputSettings,
+    /// The source text, without the `version` key.
     pub source: Part,
+    /// The value of the `version` key.
+    pub base_version: Option<u64>,
+    /// Warnings about values that are valid but probably unintended.
+    pub warnings: Vec<ConfigWarning>,
 }
 
 /// The `watchdog` section.
@@ -62,27 +89,62 @@ impl From<Route> for SharedConfig {
             unused_receivers: Vec::new(),
             watchdog: None,
             external_url: None,
+            files: WatchedFiles::default(),
+            retention: Retention::default(),
+            clickhouse: None,
+            database: None,
+            backups: None,
+            backup_recipients: BackupRecipients::default(),
+            oidc: None,
+            http_input: HttpInputSettings::default(),
             source: Part::default(),
+            base_version: None,
+            warnings: Vec::new(),
         }
     }
 }
 
 impl SharedConfig {
-    /// Returns a placeholder for a file without shared sections. It must never be used to route
-    /// alerts.
-    pub(crate) fn absent() -> Self {
-        Route::root("".into(), Vec::new()).into()
+    /// Returns the proposal that makes this the cluster's configuration.
+    pub fn to_proposal(&self, changed_keys: &[String], source: ConfigSource) -> NewConfig {
+        NewConfig {
+            text: self.source.text.as_str().into(),
+            digest: self.digest(),
+            changed_keys: changed_keys.join(", ").into(),
+            source,
+        }
     }
 
-    pub(crate) fn is_absent(&self) -> bool {
-        self.source.values.is_empty()
+    /// Returns the action that replaces this configuration with `new`, given its `proposal`.
+    ///
+    /// Changing the backup recipients is a key handover. Its alert takes the old routes, so that
+    /// the same edit can't route it away.
+    pub fn replacement_action(
+        &self,
+        new: &Self,
+        proposal: NewConfig,
+        author: &Author,
+        client: Option<IpAddr>,
+        now: UnixMillis,
+    ) -> UserAction {
+        let changes_recipients = proposal
+            .changed_keys
+            .split(", ")
+            .any(|key| key == "backup.recipients");
+        if !changes_recipients {
+            return UserAction::ApplyConfig(proposal);
+        }
+
+        let grant = KeyGrant::Backups {
+            config: proposal,
+            recipients: new.backup_recipients.to_string().into(),
+        };
+        let handover = KeyHandover::new(grant, author, client, &self.router, self.policy, now);
+        UserAction::HandOverKeys(handover.into())
     }
 
     /// Returns a content hash that ignores formatting and comments.
     pub fn digest(&self) -> u128 {
-        if self.is_absent() {
-            return NewConfig::NO_SECTIONS_DIGEST;
-        }
         Uuid::new_v5(&Uuid::nil(), self.source.values.as_bytes()).as_u128()
     }
 
@@ -90,13 +152,21 @@ impl SharedConfig {
     /// if `name` was removed from the configuration. Returns `None` if the receiver is unavailable
     /// on this member.
     pub fn notifier(&self, name: &str) -> Option<&InstrumentedNotifier> {
-        let is_removed =
-            self.receivers.notifier(name).is_none() && !self.receivers.is_unavailable(name);
-        self.receivers.notifier(if is_removed {
-            &self.router.root.receiver
-        } else {
+        self.receivers.notifier(self.name_or_substitute(name))
+    }
+
+    /// Whether a pending notification for `name` must not be resent after an unknown result.
+    pub fn is_at_most_once(&self, name: &str) -> bool {
+        self.receivers
+            .is_at_most_once(self.name_or_substitute(name))
+    }
+
+    fn name_or_substitute<'a>(&'a self, name: &'a str) -> &'a str {
+        if self.receivers.notifier(name).is_some() || self.receivers.is_unavailable(name) {
             name
-        })
+        } else {
+            &self.router.root.receiver
+        }
     }
 }
 
@@ -108,6 +178,7 @@ pub struct CurrentConfig(Arc<Inner>);
 struct Inner {
     config: watch::Sender<Arc<SharedConfig>>,
     status: Mutex<ConfigStatus>,
+    directories: Arc<Directories>,
 }
 
 /// This member's configuration status, as reported to operators.
@@ -115,11 +186,15 @@ struct Inner {
 pub struct ConfigStatus {
     /// The active version, or 0 if the cluster doesn't have one yet.
     pub version: u64,
-    /// Errors that make receivers unavailable on this member, such as a missing file.
-    pub receiver_errors: Vec<String>,
-    /// Errors in this member's configuration file, which is ignored until they are fixed.
+    /// Errors that make part of the active version unusable on this member, such as a missing file.
+    pub version_errors: Vec<String>,
+    /// Errors in `aggregator.yaml`, which is ignored until they are fixed.
     pub file_errors: Vec<String>,
-    /// Comma-separated keys that changed in the file but require a restart.
+    /// This member's `cluster.config_file`.
+    pub shared_file: Option<PathBuf>,
+    /// Errors in `shared_file`, which is ignored until they are fixed.
+    pub shared_file_errors: Vec<String>,
+    /// Comma-separated keys that changed in `aggregator.yaml` but require a restart.
     pub changed_keys: String,
     /// Errors for features that are disabled because their files were unreadable at startup.
     pub startup_errors: Vec<String>,
@@ -127,17 +202,18 @@ pub struct ConfigStatus {
 
 impl<T: Into<SharedConfig>> From<T> for CurrentConfig {
     fn from(config: T) -> Self {
-        Self::new(Arc::new(config.into()))
+        Self::new(Arc::new(config.into()), Arc::default())
     }
 }
 
 impl CurrentConfig {
-    /// Creates a handle with the configuration from this member's file.
-    pub fn new(config: Arc<SharedConfig>) -> Self {
+    /// Creates a handle that holds `config` until a version is activated.
+    pub fn new(config: Arc<SharedConfig>, directories: Arc<Directories>) -> Self {
         config.receivers.register_metrics();
         Self(Arc::new(Inner {
             config: watch::Sender::new(config),
             status: Mutex::default(),
+            directories,
         }))
     }
 
@@ -151,6 +227,11 @@ impl CurrentConfig {
         config.receivers.inherit_stats(&self.get().receivers);
         config.receivers.register_metrics();
         self.0.config.send_replace(Arc::new(config));
+    }
+
+    /// Returns the paths that the configuration may use on this member.
+    pub fn directories(&self) -> Arc<Directories> {
+        self.0.directories.clone()
     }
 
     /// Subscribes to configuration changes.

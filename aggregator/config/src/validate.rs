@@ -13,9 +13,9 @@ use tiercel_certs::KeyPairFiles;
 use tiercel_config::{ByteSize, Document, Located, TimeSpan};
 use tiercel_detection::search::{Lists, SearchCondition};
 use tiercel_history::{ClickHouseOptions, Retention};
-use tiercel_http_client::{HttpOptions, OptionError, is_confidential};
-use tiercel_notify::{AlertTemplate, Receivers, check_label, read_matchers};
-use tiercel_raft::{Member, MemberId, check_address};
+use tiercel_http_client::{HttpOptions, OptionError, is_confidential, read_secret};
+use tiercel_notify::{Receivers, check_label, read_matchers};
+use tiercel_raft::{BackupRecipients, Member, MemberId, check_address};
 use tiercel_state::{Access, GroupBy, InhibitRule, Policy, Route, Router, TimeInterval};
 use tiercel_tls::ClientRole;
 
@@ -27,8 +27,8 @@ use crate::raw::{
 use crate::time_intervals::{find_intervals, parse_intervals};
 use crate::{
     AgentCaSettings, ApiProxy, ApiSettings, ApiToken, BackupRetention, BackupSchedule, Cluster,
-    Config, DEFAULT_DATA_DIR, HttpInputTls, KubernetesSettings, Listen, OidcRole, OidcSettings,
-    SharedConfig, TlsFiles, Watchdog,
+    Config, DEFAULT_DATA_DIR, Directories, HttpInputTls, KubernetesSettings, Listen, OidcRole,
+    OidcSettings, SharedConfig, TlsFiles, Watchdog, http_input,
 };
 
 const fn seconds(seconds: u64) -> TimeSpan {
@@ -54,7 +54,7 @@ const HEARTBEATS_PER_ELECTION_MIN: u32 = 3;
 /// Checksumming reads a copy of the state, but the cost is negligible at this interval.
 const CHECKSUM_INTERVAL_DEFAULT: TimeSpan = seconds(300);
 
-/// Maximum size of the shared sections. Each version is a single Raft log entry, and every member
+/// Maximum size of the shared settings. Each version is a single Raft log entry, and every member
 /// keeps ten versions in memory. The limit is only half of the API's request body limit, because a
 /// request contains the whole file, encoded as JSON.
 const SHARED_BYTES_MAX: usize = 128 << 10;
@@ -94,73 +94,80 @@ const RENEWAL_GRACE_DEFAULT: TimeSpan = seconds(90 * 24 * 3600);
 const KUBERNETES_URL_DEFAULT: &str = "https://kubernetes.default.svc";
 const SERVICE_ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Validates the member-specific sections. Invalid values are reported to `document` and replaced
+/// Validates the per-machine settings. Invalid values are reported to `document` and replaced
 /// with defaults.
-pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Document) -> Config {
+pub(super) fn validate(raw: RawConfig, document: &mut Document) -> Config {
     check_member_id(raw.member.id.as_ref(), &raw.cluster, document);
 
     let agent_token_file = raw.agent_ca.as_ref().and_then(|ca| ca.token_file.clone());
 
     Config {
+        directories: Arc::new(directories(&raw, document)),
         member_id: raw.member.id.map(|id| id.value),
         member_name: raw.member.name,
         data_dir: raw.data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into()),
         listen: listen(raw.listen, document),
-        http_input_tls: raw.http_input.tls.map(|tls| HttpInputTls {
+        http_input_tls: raw.http_input_tls.map(|tls| HttpInputTls {
             cert_file: tls.cert_file,
             key_file: tls.key_file,
             client_ca_file: tls.client_ca_file,
         }),
-        custom_fields: raw.http_input.custom_fields,
-        custom_tags: raw.http_input.custom_tags,
-        templated_fields: templated_fields(raw.http_input.templated_fields, document),
-        bracket_replacer: raw.http_input.bracket_replacer,
-        http_input_token_file: raw.http_input.token_file,
-        http_input_redactor: raw
-            .http_input
-            .redaction
-            .compile_patterns(tiercel_alert::SecretPattern::new, document)
-            .map(|user_patterns| tiercel_alert::Redactor { user_patterns }),
         tls: TlsFiles {
             ca: raw.tls.ca_file,
             certificate: raw.tls.cert_file,
             key: raw.tls.key_file,
         },
         cluster: cluster(raw.cluster, document),
-        clickhouse: clickhouse(&raw.history, document),
-        retention: retention(raw.history, document),
-        backups: raw.backup.map(|backup| backup_schedule(backup, document)),
         api: ApiSettings {
             tokens: tokens(raw.api.tokens, document),
             agent_token_file,
             admin_name: raw.api.admin_name,
             admin_password_file: raw.api.admin_password_file,
             proxy: api_proxy(raw.api.proxy, document),
-            oidc: raw.api.oidc.map(|oidc| self::oidc(oidc, document)),
         },
         ca_key_file: raw.tls.ca_key_file,
         agent_ca: raw.agent_ca.map(|ca| agent_ca(ca, document)),
+        memory_limit: raw.memory_limit.map(|limit| memory_limit(limit, document)),
         notes: raw.notes,
         file_errors: Vec::new(),
         // Filled in by the caller.
         text: String::new(),
-        shared: Arc::new(shared),
-        key_hashes: document.part::<RawConfig>().key_hashes,
+        key_hashes: document.key_hashes(),
         // Keep this field last because the initializers above add warnings.
         warnings: document.warnings(),
     }
 }
 
-/// Validates the shared sections. Invalid values are reported to `document` and replaced with
+fn directories(raw: &RawConfig, document: &Document) -> Directories {
+    let data_dir = raw
+        .data_dir
+        .as_deref()
+        .unwrap_or(Path::new(DEFAULT_DATA_DIR));
+    Directories::new(raw.directories.clone(), data_dir, document)
+}
+
+/// Validates the shared settings. Invalid values are reported to `document` and replaced with
 /// defaults.
-pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> SharedConfig {
+pub(super) fn validate_shared(
+    raw: RawSharedConfig,
+    directories: &Directories,
+    document: &mut Document,
+) -> SharedConfig {
+    // This comes first, because validating a section opens its files.
+    let files = directories.confine(document);
+
     let source = document.part::<RawSharedConfig>();
     if source.text.len() > SHARED_BYTES_MAX {
         let message = format!(
-            "the shared sections total {} bytes, expected at most {SHARED_BYTES_MAX}",
+            "the shared configuration is {} bytes, expected at most {SHARED_BYTES_MAX}",
             source.text.len()
         );
         document.error(&document.root(), message);
+    }
+
+    if let (Some(oidc), None) = (&raw.oidc, &raw.external_url) {
+        let message = "`oidc` requires `external_url`, which the provider redirects to";
+        document.error(&oidc.issuer_url, message);
     }
 
     // Receivers, time intervals and lists come first, because routes refer to them by name.
@@ -204,10 +211,22 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
         watchdog: raw
             .watchdog
             .map(|watchdog| self::watchdog(watchdog, &receiver_names, document)),
+        clickhouse: clickhouse(&raw.history, &receivers, document),
         receivers,
         unused_receivers: Vec::new(),
         external_url,
+        files,
+        retention: retention(raw.history, document),
+        backup_recipients: backup_recipients(raw.backup.as_ref(), document),
+        backups: raw
+            .backup
+            .and_then(|backup| backup_schedule(backup, document)),
+        oidc: raw.oidc.and_then(|oidc| self::oidc(oidc, document)),
+        http_input: http_input::validate(raw.http_input, document),
         source,
+        database: None,
+        base_version: None,
+        warnings: Vec::new(),
     };
 
     // `names` only lines up with `raw.receivers` if every receiver has a name. A missing name is
@@ -225,6 +244,8 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
             }
         }
     }
+
+    config.warnings = document.warnings();
     config
 }
 
@@ -329,14 +350,22 @@ fn check_member_id(id: Option<&Located<MemberId>>, cluster: &RawCluster, documen
 
 /// Resolves the listen addresses and reports any that are invalid or duplicated.
 fn listen(raw: RawListen, document: &mut Document) -> Listen {
-    let raw = [raw.ingest, raw.raft, raw.http_input, raw.api, raw.api_http];
+    let raw = [
+        raw.ingest,
+        raw.raft,
+        raw.http_input,
+        raw.api,
+        raw.api_http,
+        raw.metrics,
+    ];
 
-    // Same order as `raw`. An empty string disables `api_http`.
+    // Same order as `raw`. An empty string disables a listener.
     let defaults = [
         "127.0.0.1:5050",
         "127.0.0.1:5051",
         "127.0.0.1:2801",
         "127.0.0.1:2802",
+        "",
         "",
     ];
 
@@ -357,13 +386,14 @@ fn listen(raw: RawListen, document: &mut Document) -> Listen {
         self::validate_address(address, document);
     }
 
-    let [ingest, raft, http_input, api, api_http] = addresses;
+    let [ingest, raft, http_input, api, api_http, metrics] = addresses;
     Listen {
         ingest,
         raft,
         http_input,
         api,
         api_http: Some(api_http).filter(|address| !address.is_empty()),
+        metrics: Some(metrics).filter(|address| !address.is_empty()),
     }
 }
 
@@ -372,20 +402,6 @@ fn validate_address(address: Located<String>, document: &mut Document) -> String
         document.error(&address, error.to_string());
     }
     address.value
-}
-
-fn templated_fields(
-    raw: BTreeMap<String, Located<String>>,
-    document: &mut Document,
-) -> Vec<(Text, Arc<AlertTemplate>)> {
-    let mut fields = Vec::new();
-    for (name, source) in raw {
-        match AlertTemplate::compile(&source.value) {
-            Ok(template) => fields.push((name.into(), Arc::new(template))),
-            Err(error) => document.error(&source, error.to_string()),
-        }
-    }
-    fields
 }
 
 /// Validates the `cluster` section and applies its defaults.
@@ -430,6 +446,7 @@ fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
     Cluster {
         bootstrap: raw.bootstrap,
         join_token_file: raw.join.map(|join| join.token_file),
+        config_file: raw.config_file,
         members: members(raw.members, document),
         heartbeat_interval: interval,
         election_timeout_min: min,
@@ -714,7 +731,12 @@ fn inhibit_rule(raw: RawInhibitRule, document: &mut Document) -> InhibitRule {
     }
 }
 
-fn retention(raw: RawHistory, document: &mut Document) -> Retention {
+fn memory_limit(limit: Located<ByteSize>, document: &mut Document) -> u64 {
+    const MIN: ByteSize = ByteSize(128 << 20);
+    document.in_range(Some(limit), MIN.., MIN).0
+}
+
+pub(super) fn retention(raw: RawHistory, document: &mut Document) -> Retention {
     let default = Retention::default();
     Retention {
         age_max: document
@@ -730,7 +752,11 @@ fn retention(raw: RawHistory, document: &mut Document) -> Retention {
     }
 }
 
-fn clickhouse(raw: &RawHistory, document: &mut Document) -> Option<ClickHouseOptions> {
+fn clickhouse(
+    raw: &RawHistory,
+    receivers: &Receivers,
+    document: &mut Document,
+) -> Option<ClickHouseOptions> {
     let backend = raw
         .backend
         .as_ref()
@@ -742,6 +768,23 @@ fn clickhouse(raw: &RawHistory, document: &mut Document) -> Option<ClickHouseOpt
         );
         return None;
     };
+
+    // Only an unfiltered `clickhouse` receiver stores activity. An unavailable receiver could be
+    // one, and has already been reported.
+    let has_writer = receivers
+        .archives()
+        .any(|(_, archive)| archive.activity().is_some());
+    if !has_writer && receivers.unavailable().next().is_none() {
+        document.error(
+            backend,
+            "searches would miss alerts that aren't written to ClickHouse; add a `clickhouse` \
+             receiver without `matchers`",
+        );
+    }
+
+    if document.is_forbidden(section) {
+        return None;
+    }
 
     let (http, extra) = document.read_with_extra_keys::<HttpOptions>(section, &["table"])?;
     if let Err(OptionError { key, reason }) = http.client(&[]) {
@@ -755,18 +798,40 @@ fn clickhouse(raw: &RawHistory, document: &mut Document) -> Option<ClickHouseOpt
     Some(ClickHouseOptions { http, table })
 }
 
-fn backup_schedule(raw: RawBackup, document: &mut Document) -> BackupSchedule {
+fn backup_recipients(raw: Option<&RawBackup>, document: &mut Document) -> BackupRecipients {
+    let mut recipients = BackupRecipients::default();
+    for key in raw.iter().flat_map(|raw| &raw.recipients) {
+        if let Err(error) = recipients.add(&key.value) {
+            document.error(key, error.to_string());
+        }
+    }
+    recipients
+}
+
+fn backup_schedule(raw: RawBackup, document: &mut Document) -> Option<BackupSchedule> {
+    let has_schedule = raw.interval.is_some() || raw.keep.is_some() || raw.include_history;
+    if has_schedule && raw.directory.is_none() {
+        let section = document.root().child("backup");
+        document.error(
+            &section,
+            "missing key `directory`, which scheduled backups require",
+        );
+    }
+    let directory = raw
+        .directory
+        .filter(|directory| !document.is_forbidden(directory))?;
+
     let keep = raw.keep.map_or(BACKUPS_KEPT_DEFAULT, |text| {
         backup_retention(&text, document)
     });
     let TimeSpan(interval) =
         document.in_range(raw.interval, BACKUP_INTERVAL_MIN.., BACKUP_INTERVAL_DEFAULT);
-    BackupSchedule {
+    Some(BackupSchedule {
         interval,
-        directory: raw.directory,
+        directory: directory.value,
         keep,
         include_history: raw.include_history,
-    }
+    })
 }
 
 /// Parses `backup.keep`, which is either a count or a maximum age.
@@ -835,12 +900,22 @@ fn client_role(raw: RawClientRole) -> ClientRole {
     }
 }
 
-/// Validates the single sign-on settings and applies their defaults.
-fn oidc(raw: RawOidc, document: &mut Document) -> OidcSettings {
+/// Validates the single sign-on settings and applies their defaults. Returns `None` if they name a
+/// forbidden file.
+fn oidc(raw: RawOidc, document: &mut Document) -> Option<OidcSettings> {
     // TLS is the only guarantee that the ID token signing keys come from the provider.
     let issuer_url = raw.issuer_url.value.parse();
     if !issuer_url.is_ok_and(|url| is_confidential(&url)) {
         document.error(&raw.issuer_url, "expected an https URL");
+    }
+
+    for file in raw.ca_file.iter().chain(&raw.client_secret_file) {
+        if document.is_forbidden(file) {
+            return None;
+        }
+        if let Err(error) = read_secret(&file.value) {
+            document.error(file, error.to_string());
+        }
     }
 
     let roles = raw
@@ -848,19 +923,20 @@ fn oidc(raw: RawOidc, document: &mut Document) -> OidcSettings {
         .into_iter()
         .map(|role| oidc_role(role, document))
         .collect();
-    OidcSettings {
+    Some(OidcSettings {
         name: raw.name.unwrap_or_else(|| "single sign-on".to_owned()),
         issuer_url: raw.issuer_url.value,
-        ca_file: raw.ca_file,
+        ca_file: raw.ca_file.map(|file| file.value),
         client_id: raw.client_id,
-        client_secret_file: raw.client_secret_file,
+        client_secret_file: raw.client_secret_file.map(|file| file.value),
+        auth_method: raw.token_endpoint_auth_method,
         scopes: raw
             .scopes
             .unwrap_or_else(|| ["openid", "profile", "email"].map(str::to_owned).into()),
         user_claim: raw.user_claim,
         groups_claim: raw.groups_claim.unwrap_or_else(|| "groups".to_owned()),
         roles,
-    }
+    })
 }
 
 fn oidc_role(raw: RawOidcRole, document: &mut Document) -> OidcRole {

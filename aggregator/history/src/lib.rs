@@ -13,7 +13,7 @@
 //!   and a [`Writer`] thread stores them.
 //! - [`Backend`] runs a [`Query`] or an aggregation against the local files or [`ClickHouse`].
 //! - [`Replica`] fills gaps from other members and reads alerts for archives.
-//! - [`Retention`] sets the age and size limits.
+//! - [`Retention`] sets the age and size limits, and [`Holds`] exempts incidents' evidence.
 //!
 //! # Where to start reading
 //!
@@ -28,7 +28,10 @@ mod block;
 mod cache;
 mod clickhouse;
 mod error;
+mod evidence;
 mod filter;
+mod holds;
+mod inventory;
 mod query;
 mod queue;
 mod quotas;
@@ -48,6 +51,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 pub use backend::Backend;
 pub use backend::counts::FacetQuery;
@@ -56,12 +60,13 @@ pub use block::columns::{IncidentState, IncidentStates};
 pub use clickhouse::{ClickHouse, ClickHouseOptions};
 pub use error::{HistoryError, RespondError};
 pub use filter::{Filter, ProcessFilter};
+pub use holds::{Hold, Holds};
 pub use query::{Page, Query};
 pub use record::{Cursor, HistoryAlert, LogPosition, ParseCursorError};
 pub use replica::{ArchivePage, ConsistencyCheck, Lookup, Members, RepairOutcome, Replica};
 pub use retention::Retention;
 pub use series::{OTHER, SeriesCount, SeriesLabels};
-pub use store::{ACTIVITY_DIRECTORY, DIRECTORY, HistoryStats, Totals};
+pub use store::{ACTIVITY_DIRECTORY, DIRECTORY, HistoryStats, SizePressure, Totals};
 pub use writer::Writer;
 
 use bytes::Bytes;
@@ -72,6 +77,13 @@ use queue::{CONGESTED_BYTES, QUEUED_BYTES_MAX};
 use record::{Row, Span};
 use segment::Segments;
 use store::{Store, StoreKind};
+
+/// The size limit for activity that is waiting to be written.
+const QUEUED_ACTIVITY_BYTES_MAX: usize = 8 << 20;
+
+/// The combined limits of the write queues and caches for alerts and activity.
+pub const MEMORY_BYTES_MAX: usize =
+    QUEUED_BYTES_MAX + QUEUED_ACTIVITY_BYTES_MAX + 2 * cache::BYTES_MAX;
 
 /// Number of blocks that a backup copies between progress reports.
 const COPY_BATCH_BLOCKS: usize = 1_000;
@@ -145,13 +157,12 @@ impl History {
     /// A bad clock can leave segments with future-dated alerts. Alerts are ordered by time, so the
     /// new log's alerts would sort before them and be mistaken for alerts that are already stored.
     /// To prevent this, those segments are renamed and no longer read.
-    pub fn prepare_for_new_log(
-        data_dir: &Path,
-        retention: Retention,
-        now: UnixMillis,
-    ) -> Result<(), HistoryError> {
+    pub fn prepare_for_new_log(data_dir: &Path, now: UnixMillis) -> Result<(), HistoryError> {
         for kind in StoreKind::ALL {
-            if kind.open(data_dir, retention)?.exclude_after(now)? {
+            if kind
+                .open(data_dir, Retention::default())?
+                .exclude_after(now)?
+            {
                 // Also delete the file of alert counts for metrics. It records the position of the
                 // last counted alert, and that position is in the future too.
                 drop(std::fs::remove_file(
@@ -164,13 +175,12 @@ impl History {
 
     /// Clamps the arrival time of every alert in `data_dir` to `now` after the cluster's clock is
     /// set back. The history must not be in use.
-    pub fn set_clock_back(
-        data_dir: &Path,
-        retention: Retention,
-        now: UnixMillis,
-    ) -> Result<(), HistoryError> {
+    pub fn set_clock_back(data_dir: &Path, now: UnixMillis) -> Result<(), HistoryError> {
         for kind in StoreKind::ALL {
-            if kind.open(data_dir, retention)?.set_clock_back(now)? {
+            if kind
+                .open(data_dir, Retention::default())?
+                .set_clock_back(now)?
+            {
                 // Delete the file of alert counts for metrics. It records the position of the last
                 // counted alert, whose timestamp may have just changed.
                 drop(std::fs::remove_file(
@@ -188,6 +198,29 @@ impl History {
         *self.activity.time.lock() = now;
     }
 
+    /// Changes the retention limits.
+    pub fn set_retention(&self, retention: Retention) {
+        self.store.set_retention(retention);
+        self.activity.set_retention(retention);
+    }
+
+    /// Sets the incidents whose evidence is kept. Nothing is expired or evicted before the first
+    /// call.
+    pub fn set_holds(&self, holds: Holds) {
+        let holds = Arc::new(holds);
+        *self.store.holds.lock() = Some(Arc::clone(&holds));
+        *self.activity.holds.lock() = Some(holds);
+    }
+
+    /// Describes the stores that have reached their size limit.
+    pub fn size_pressure(&self) -> Vec<SizePressure> {
+        let stores = [&self.store, &self.activity];
+        stores
+            .iter()
+            .filter_map(|store| store.size_pressure())
+            .collect()
+    }
+
     /// Incrementally backs up the history to `directory`: copies any alerts that are missing or
     /// corrupt there, then applies retention.
     ///
@@ -203,14 +236,29 @@ impl History {
         // If the writer is stalled, the result reports the queued alerts as missing.
         self.store.queue.flush();
 
-        let target = Segments::open(directory, self.store.segments.retention)?;
+        let target = Segments::open(directory, self.store.segments.retention())?;
         let now = self.store.time();
-        let summary = copy(&self.store.blocks(), latest, &target, now, &progress)?;
+        let holds = self.store.holds();
+        let summary = copy(
+            &self.store.blocks(),
+            latest,
+            &target,
+            now,
+            holds.as_ref(),
+            &progress,
+        )?;
 
         let activity = self.activity.blocks();
         if activity.iter().any(|block| block.summary.rows > 0) {
-            let target = StoreKind::Activity.open(directory, self.store.segments.retention)?;
-            copy(&activity, ArchiveCursor::default(), &target, now, &progress)?;
+            let target = StoreKind::Activity.open(directory, self.store.segments.retention())?;
+            copy(
+                &activity,
+                ArchiveCursor::default(),
+                &target,
+                now,
+                holds.as_ref(),
+                &progress,
+            )?;
         }
         Ok(summary)
     }
@@ -232,11 +280,18 @@ impl History {
         if StoreKind::Activity.directory(directory).is_dir() {
             let activity = StoreKind::Activity.open(directory, retention)?.blocks();
             let target = StoreKind::Activity.open(data_dir, retention)?;
-            copy(&activity, ArchiveCursor::default(), &target, now, || {})?;
+            copy(
+                &activity,
+                ArchiveCursor::default(),
+                &target,
+                now,
+                None,
+                || {},
+            )?;
         }
 
         let target = StoreKind::Alerts.open(data_dir, retention)?;
-        copy(&blocks, latest, &target, now, || {})
+        copy(&blocks, latest, &target, now, None, || {})
     }
 
     /// Counts the alerts in `data_dir` that have expired as of `now`. The history must not be in
@@ -277,15 +332,6 @@ impl History {
     /// [`tiercel_proto::journal`].
     pub fn activity(&self) -> Arc<dyn Backend> {
         self.activity.clone()
-    }
-
-    /// Returns whether retention may have removed activity from the query's time range.
-    pub fn has_removed_activity(&self, query: &Query) -> bool {
-        self.activity.blocks().iter().any(|block| {
-            let Span { after, through } = block.span();
-            let is_outside = query.starts_after(through.into()) || query.ends_before(after.into());
-            !is_outside && block.summary.rows < block.span().alerts()
-        })
     }
 
     pub fn activity_replica<M>(&self, members: M) -> Replica<M> {
@@ -349,7 +395,7 @@ impl AlertSink for History {
     /// is skipped, leaving a gap that is later filled from other members.
     fn record_activity(&self, log_index: u64, records: Vec<Record>) {
         let queue = &self.activity.queue;
-        if !queue.exceeds(QUEUED_BYTES_MAX) {
+        if !queue.exceeds(QUEUED_ACTIVITY_BYTES_MAX) {
             queue.push(rows(log_index, records));
         } else if let Some(last) = rows(log_index, records).last() {
             queue.skip_to(last.cursor);
@@ -362,6 +408,10 @@ impl AlertSink for History {
 
     fn skip_to(&self, latest: ArchiveCursor) {
         self.store.queue.skip_to(latest);
+    }
+
+    fn since_progress(&self) -> Duration {
+        self.store.segments.progress_at.lock().elapsed()
     }
 
     fn is_full(&self) -> bool {
@@ -411,13 +461,14 @@ fn rows(log_index: u64, records: Vec<Record>) -> impl Iterator<Item = Row> {
     numbered.map(move |(offset, record)| Row::new(log_index, offset, record))
 }
 
-/// Copies blocks into `segments` and applies retention as of `now`. The result reports any alerts
-/// up to `latest` that are still missing.
+/// Copies blocks into `segments` and applies retention as of `now` if `holds` are known. The result
+/// reports any alerts up to `latest` that are still missing.
 fn copy(
     blocks: &[Arc<block::Block>],
     latest: ArchiveCursor,
     segments: &Segments,
     now: UnixMillis,
+    holds: Option<&Arc<Holds>>,
     progress: impl Fn(),
 ) -> Result<CopySummary, HistoryError> {
     // Verify the blocks that are already in the target. Reading a corrupt block turns it into a
@@ -433,8 +484,10 @@ fn copy(
     }
 
     // Retention also applies to the copy, where only the segments count toward the size limit.
-    let other_bytes = 0;
-    segments.trim(now, other_bytes)?;
+    if let Some(holds) = holds {
+        let other_bytes = 0;
+        segments.trim(now, holds, other_bytes)?;
+    }
 
     // Gaps are only detected between spans, so add an empty span at `latest` to catch alerts
     // missing after the last block.
@@ -442,12 +495,13 @@ fn copy(
     let is_behind = blocks
         .last()
         .is_none_or(|last| last.span().through.number < latest.number);
-    let gaps = segments.retention.gaps_between(
+    let gaps = segments.retention().gaps_between(
         blocks
             .iter()
             .map(|block| block.span())
             .chain(is_behind.then_some(Span::at(latest))),
         now,
+        holds.map(Arc::as_ref),
     );
     Ok(CopySummary {
         alerts: blocks.iter().map(|block| block.summary.rows).sum(),

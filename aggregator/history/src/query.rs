@@ -26,6 +26,8 @@ pub struct Query {
     pub is_oldest_first: bool,
     /// Maximum number of alerts.
     pub limit: usize,
+    /// Set if this member isn't up to date, to the time of the last command that it applied.
+    pub stale_since: Option<UnixMillis>,
     /// Set when the client disconnects, to stop the search.
     pub canceled: Arc<AtomicBool>,
 }
@@ -44,6 +46,18 @@ pub struct Page {
 }
 
 impl Query {
+    /// Returns the part of the query that a page with this `next_cursor` covers.
+    #[must_use]
+    pub fn up_to(&self, next_cursor: Option<Cursor>) -> Self {
+        let mut covered = self.clone();
+        if self.is_oldest_first {
+            covered.before = next_cursor.or(self.before);
+        } else {
+            covered.after = next_cursor.or(self.after);
+        }
+        covered
+    }
+
     /// Returns the indexes of the keys in the query's range. `keys` must be sorted in ascending
     /// order.
     pub(super) fn rows_within(&self, keys: &[Key]) -> Vec<u32> {

@@ -22,7 +22,7 @@
 //!
 //! If the service accepts JSON over HTTP, write a preset (see `presets/mod.rs`). Otherwise, copy
 //! `receivers/webhook/` and add an entry to `kinds` in `registry.rs`. Define the options as a
-//! struct; configuration diagnostics and the `aggregator.yaml` JSON schema are derived from it.
+//! struct; configuration diagnostics and the `shared.yaml` JSON schema are derived from it.
 //!
 //! ```ignore
 //! /// Posts to an Example Chat channel.
@@ -61,10 +61,12 @@ mod registry;
 mod testing;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use ring::hmac;
+use serde::{Deserialize, Serialize};
 
 pub use archiving::{store_or_skip, store_out_of_order};
 pub use filter::{check_label, read_matchers};
@@ -153,10 +155,16 @@ pub trait Archive: Receiver {
     fn wants_backfill(&self) -> bool {
         true
     }
+
+    /// Returns the archive for incident activity, if this receiver stores activity too. Each
+    /// "alert" sent to it is one message with journal entries.
+    fn activity(&self) -> Option<Arc<dyn Archive>> {
+        None
+    }
 }
 
 /// An archive's batching policy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batching {
     /// The maximum batch size. At most one batch is resent after a leader failure.
     pub alerts_max: usize,
@@ -175,7 +183,7 @@ impl Default for Batching {
 }
 
 /// An alert that an archive service rejected with a non-retryable error.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RejectedAlert {
     pub alert_id: String,
     /// The reason, as given by the service.

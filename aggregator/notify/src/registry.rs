@@ -173,7 +173,10 @@ pub fn build(
                 }
                 receivers.insert_archive(name.value.clone(), archive);
             }
-            None => receivers.insert_unavailable(name.value.clone()),
+            None => {
+                let delivery = delivery.map(|delivery| delivery.value).unwrap_or_default();
+                receivers.insert_unavailable(name.value.clone(), delivery);
+            }
         }
 
         names.push(name.value);
@@ -259,6 +262,11 @@ fn build_entry(
     let mode = mode
         .map(|mode| mode.value)
         .or(kind.modes().first().copied())?;
+
+    // Building a receiver opens its files.
+    if document.is_forbidden(section) {
+        return Some((kind, None));
+    }
 
     Some((
         kind,
@@ -403,7 +411,7 @@ mod tests {
         let mut text = "\
 # Receivers
 
-This page lists the receiver types for `aggregator.yaml`. In `notify` mode, a receiver gets notifications after routing, deduplication,
+This page lists the receiver types for the shared configuration. In `notify` mode, a receiver gets notifications after routing, deduplication,
 grouping, silencing and rate limiting. In `archive` mode, it gets every accepted alert. All HTTP receivers accept the same URL,
 TLS, proxy, header, credential and timeout options as `webhook`. See also [notifications](../tasks/notifications.md) and [archives](../tasks/archives.md).
 

@@ -16,6 +16,8 @@
 //! The supporting modules are:
 //!
 //! - `cluster/elections.rs` decides when to start an election.
+//! - `cluster/follower.rs` stops this member if the leader lacks committed entries.
+//! - `lag` decides whether this member is up to date.
 //! - `clock` derives cluster time from a majority of the voters' clocks.
 //! - `membership` bootstraps the cluster, changes its members and transfers leadership.
 //! - `health` probes peers to exchange component health and compare state checksums.
@@ -29,6 +31,7 @@ mod data_directory;
 mod disk;
 mod failure;
 mod health;
+mod lag;
 mod log;
 mod membership;
 mod protocol;
@@ -50,10 +53,13 @@ pub use cluster::status::{ClusterStatus, Leadership, MemberStatus, Role};
 pub use cluster::{Cluster, PROPOSE_TIMEOUT};
 pub use disk::DiskSpace;
 pub use failure::Failure;
+pub use health::addresses::check_reachable;
 pub use health::doctor::HealthReport;
 pub use health::{Health, MEMBERS_COMPONENT, describe_component};
+pub use lag::{LAG_MAX, Lag};
 pub use log::{LogError, LogOwner, WRITE_BUCKETS_SECONDS};
 pub use membership::admin::OPERATION_TIMEOUT;
+pub use membership::change_address::RENEWAL_COMPONENT;
 pub use membership::join::{JoinError, data_dir_owner, has_log, join};
 pub use protocol::join_token::{JoinToken, JoinTokenError};
 pub use protocol::operation::{Operation, OperationError, Outcome};
@@ -66,10 +72,15 @@ pub use protocol::snapshot_file::SnapshotFile;
 pub use protocol::types::{InvalidAddress, Member, MemberId, TypeConfig, check_address};
 pub use quorum::majority;
 pub use recovery::backup::{BackupError, Manifest, verify_backup};
+pub use recovery::encryption::{Backup, BackupRecipients, CA_FILES, DecryptError, RecipientError};
 pub use recovery::{Losses, RestoreError, RestoreOptions, RestoreSummary, recover, restore};
 pub use service::{
-    AgentQueryHandler, HistoryRequestHandler, PeerRequestError, SecretRequestHandler,
+    AgentQueryHandler, DeliveryHandler, HistoryRequestHandler, PeerHandlers, PeerRequestError,
+    SecretRequestHandler,
 };
 pub use start_error::StartError;
 pub use state_machine::snapshot::SnapshotError;
 pub use transport::probe::PeerStatus;
+
+/// The combined limits of the log's caches and the peer listener's buffers.
+pub const MEMORY_BYTES_MAX: usize = log::CACHES_BYTES_MAX + service::LIMITS.buffered_bytes_max;

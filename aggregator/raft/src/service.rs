@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tiercel_http_server::{Limits, Protocol, Server};
@@ -29,10 +28,10 @@ use crate::protocol::join_token::JoinRequest;
 use crate::protocol::operation::{Operation, OperationRequest};
 use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::proposal::ProposalForwarding;
-use crate::protocol::types::{Member, MemberId, Raft, Snapshot, TypeConfig};
-use crate::protocol::wire::{MESSAGE_BYTES_MAX, SnapshotHeader, decode, encode};
+use crate::protocol::types::{Member, MemberId, Raft, Snapshot};
+use crate::protocol::wire::{IndexRequest, MESSAGE_BYTES_MAX, SnapshotHeader, decode, encode};
 
-const LIMITS: Limits = Limits {
+pub(crate) const LIMITS: Limits = Limits {
     protocol: Protocol::Grpc {
         keep_alive_interval: Duration::from_secs(5),
     },
@@ -43,7 +42,7 @@ const LIMITS: Limits = Limits {
     headers_bytes_max: 8 << 10,
     // Long enough to transfer the largest message at about 0.5 Mbit/s.
     body_timeout: Duration::from_mins(2),
-    buffered_bytes_max: 8 * MESSAGE_BYTES_MAX,
+    buffered_bytes_max: 4 * MESSAGE_BYTES_MAX,
 };
 
 /// Handles [`Cluster::read_history`] requests from peers. May block.
@@ -60,7 +59,22 @@ pub trait AgentQueryHandler: Send + Sync + 'static {
     fn handle_query(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, prost::DecodeError>>;
 }
 
-/// Why a request to another member's history or agents failed.
+/// Handles [`Cluster::relay_delivery`] requests from peers.
+pub trait DeliveryHandler: Send + Sync + 'static {
+    fn handle_delivery(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, String>>;
+}
+
+/// The handlers for the peer requests that this crate only transports.
+#[expect(missing_debug_implementations, reason = "contains only trait objects")]
+pub struct PeerHandlers {
+    pub forwarding: Arc<dyn ProposalForwarding>,
+    pub history: HistoryRequestHandler,
+    pub agents: Arc<dyn AgentQueryHandler>,
+    pub secrets: SecretRequestHandler,
+    pub deliveries: Arc<dyn DeliveryHandler>,
+}
+
+/// Why a request to another member failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerRequestError {
     #[error("not a cluster member")]
@@ -107,6 +121,22 @@ impl Cluster {
         response?.map_err(PeerRequestError::Remote)
     }
 
+    /// Asks another member to contact a receiver. Fails immediately if that member didn't respond
+    /// to the last probe.
+    pub async fn relay_delivery(
+        &self,
+        member_id: MemberId,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, PeerRequestError> {
+        let member = self.responding_member(member_id)?;
+        let peers = &self.inner.peers;
+        let response = peers
+            .relay_delivery(member_id, &member, request, timeout)
+            .await;
+        response?.map_err(PeerRequestError::Remote)
+    }
+
     /// Fetches a receiver secret from another member. Returns `None` if that member doesn't have it
     /// or doesn't respond.
     pub async fn read_secret(&self, member_id: MemberId, name: &str) -> Option<String> {
@@ -143,17 +173,11 @@ impl Cluster {
         &self,
         listener: TcpListener,
         credentials: &Credentials,
-        forwarding: Arc<dyn ProposalForwarding>,
-        history: HistoryRequestHandler,
-        agents: Arc<dyn AgentQueryHandler>,
-        secrets: SecretRequestHandler,
+        handlers: PeerHandlers,
     ) -> io::Result<()> {
         let service = RaftServer::new(Service {
             cluster: self.clone(),
-            forwarding,
-            history,
-            agents,
-            secrets,
+            handlers,
         })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -189,10 +213,7 @@ impl Cluster {
 /// Handles peer requests. The listener accepts only certificates with the `aggregator` role.
 struct Service {
     cluster: Cluster,
-    forwarding: Arc<dyn ProposalForwarding>,
-    history: HistoryRequestHandler,
-    agents: Arc<dyn AgentQueryHandler>,
-    secrets: SecretRequestHandler,
+    handlers: PeerHandlers,
 }
 
 impl Service {
@@ -227,10 +248,8 @@ impl v1::raft_server::Raft for Service {
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let message: AppendEntriesRequest<TypeConfig> =
-            self.decode_raft_message(&request.into_inner().body)?;
-        self.cluster.record_leader_contact(&message.vote);
-        respond(&self.raft().append_entries(message).await)
+        let (append, term_boundaries) = self.decode_raft_message(&request.into_inner().body)?;
+        respond(&self.cluster.append_entries(append, term_boundaries).await?)
     }
 
     async fn vote(
@@ -252,7 +271,14 @@ impl v1::raft_server::Raft for Service {
             .message()
             .await?
             .ok_or_else(|| Status::invalid_argument("snapshot is empty"))?;
-        let SnapshotHeader { vote, meta } = self.decode_raft_message(&first.header)?;
+        let SnapshotHeader {
+            vote,
+            meta,
+            term_boundaries,
+        } = self.decode_raft_message(&first.header)?;
+
+        let leader_log = [&term_boundaries[..], meta.last_log_id.as_slice()].concat();
+        self.cluster.check_leader(vote, &leader_log).await?;
         info!(snapshot = %meta.snapshot_id, "receiving snapshot");
 
         let result = self.raft().begin_receiving_snapshot().await;
@@ -283,7 +309,7 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let batches = self.open_stored(&request.into_inner().body)?;
-        respond(&self.forwarding.admit(batches).await)
+        respond(&self.handlers.forwarding.admit(batches).await)
     }
 
     async fn peer_info(
@@ -328,8 +354,10 @@ impl v1::raft_server::Raft for Service {
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let () = self.open(&request.into_inner().body)?;
-        respond(&self.cluster.read_index().await)
+        match self.open(&request.into_inner().body)? {
+            IndexRequest::Committed => respond(&self.cluster.read_index().await),
+            IndexRequest::LastEntry => respond(&self.cluster.last_index_as_leader()),
+        }
     }
 
     async fn timeout_now(
@@ -359,7 +387,7 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let heartbeats = self.open_stored(&request.into_inner().body)?;
-        respond(&self.forwarding.record_heartbeats(heartbeats))
+        respond(&self.handlers.forwarding.record_heartbeats(heartbeats))
     }
 
     async fn read_history(
@@ -367,7 +395,7 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let request: Bytes = self.open(&request.into_inner().body)?;
-        let history = self.history.clone();
+        let history = self.handlers.history.clone();
         let response = tokio::task::spawn_blocking(move || history(&request)).await;
         let response = response.map_err(|_| Status::unavailable("member is shutting down"))?;
         respond(&response.map_err(|error| error.to_string()))
@@ -378,8 +406,16 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let request: Bytes = self.open(&request.into_inner().body)?;
-        let response = self.agents.handle_query(request).await;
+        let response = self.handlers.agents.handle_query(request).await;
         respond(&response.map_err(|error| error.to_string()))
+    }
+
+    async fn relay_delivery(
+        &self,
+        request: Request<v1::RaftRequest>,
+    ) -> Result<Response<v1::RaftResponse>, Status> {
+        let request: Bytes = self.open(&request.into_inner().body)?;
+        respond(&self.handlers.deliveries.handle_delivery(request).await)
     }
 
     async fn read_secret(
@@ -387,7 +423,7 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let name: String = self.open(&request.into_inner().body)?;
-        let secrets = self.secrets.clone();
+        let secrets = self.handlers.secrets.clone();
         let secret = tokio::task::spawn_blocking(move || secrets(&name)).await;
         respond(&secret.map_err(|_| Status::unavailable("member is shutting down"))?)
     }

@@ -9,11 +9,12 @@ use tokio::sync::watch;
 use crate::cluster::Cluster;
 use crate::cluster::config::ClusterConfig;
 use crate::data_directory;
-use crate::failure::Failure;
+use crate::failure::{Failure, fail};
 use crate::health::peer_monitor::PeerMonitor;
 use crate::membership::bootstrap::Bootstrap;
 use crate::protocol::types::Raft;
 use crate::start_error::StartError;
+use crate::transport::guard::GuardedNetwork;
 use crate::transport::local_member::LocalMember;
 use crate::transport::network::Network;
 use crate::transport::peers::Peers;
@@ -41,12 +42,13 @@ impl Cluster {
             state: machine.shared(),
         };
         let peers = Peers::new(local_member, ClientTls::new(credentials));
-        let network = Network {
+        let (network, higher_votes) = GuardedNetwork::new(Network {
             peers: peers.clone(),
-        };
+        });
         let raft = Raft::new(config.member_id, settings, network, log.clone(), machine)
             .await
             .map_err(consensus_error)?;
+        tokio::spawn(higher_votes.deliver(raft.clone()));
 
         let is_new = !raft.is_initialized().await.map_err(consensus_error)?;
 
@@ -59,6 +61,8 @@ impl Cluster {
         if is_new && !config.members.is_empty() {
             tokio::spawn(cluster.bootstrap_task(config, failure.clone()).run());
         }
+        cluster.spawn_check(cluster.clone().wait_for_lost_commit(), failure.clone());
+        cluster.spawn_check(cluster.clone().probe_disk(), failure.clone());
         let monitor = PeerMonitor {
             cluster: cluster.clone(),
             membership_verified: verified_sender,
@@ -68,6 +72,7 @@ impl Cluster {
 
         let inner = &cluster.inner;
         let disk_trend = inner.disk_trend.clone();
+        disk_trend.sample(&inner.log, &inner.data_dir).await;
         tokio::spawn(disk_trend.run(
             inner.log.clone(),
             inner.data_dir.clone(),
@@ -75,7 +80,25 @@ impl Cluster {
         ));
         let elections = cluster.clone().schedule_elections();
         tokio::spawn(inner.stop.clone().run_until_cancelled_owned(elections));
+        let tracking = cluster.clone().track_leader();
+        tokio::spawn(inner.stop.clone().run_until_cancelled_owned(tracking));
         Ok(cluster)
+    }
+
+    /// Runs `check` until shutdown, and stops this member if it returns.
+    fn spawn_check(
+        &self,
+        check: impl Future<Output = Failure> + Send + 'static,
+        failure: Arc<watch::Sender<Option<Failure>>>,
+    ) {
+        let stop = self.inner.stop.clone();
+        tokio::spawn(async move {
+            if let Some(reason) = stop.run_until_cancelled(check).await
+                && !stop.is_cancelled()
+            {
+                fail(&failure, &reason);
+            }
+        });
     }
 
     fn bootstrap_task(

@@ -1,5 +1,7 @@
 //! The command-line interface.
 
+mod address;
+mod privileges;
 mod recovery;
 mod setup;
 
@@ -8,13 +10,11 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use tiercel_aggregator::app;
-use tiercel_aggregator::backups::history_dir;
-use tiercel_aggregator_config::{Config, DEFAULT_PATH, SharedCheck};
+use tiercel_aggregator_config::{Config, DEFAULT_PATH, sync};
 use tiercel_cli::Generate;
 use tiercel_cli::logging::{self, LogFormat};
-use tiercel_history::{CopySummary, History};
 use tiercel_proto::error::Chain;
-use tiercel_raft::{Failure, Losses, MemberId, wall_clock};
+use tiercel_raft::{Failure, Losses, MemberId};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -62,7 +62,8 @@ enum Command {
     Run(ConfigArguments),
     /// Join a cluster using a token from `tiercelctl cluster add`, read from standard input
     Join(JoinArguments),
-    /// Create a new single-member cluster from a backup. The data directory must be empty
+    /// Create a new single-member cluster from a backup. The data directory must be empty. A new
+    /// host is set up as with `init`, which requires an encrypted backup
     Restore(RestoreArguments),
     /// Create a new single-member cluster from this aggregator's data after a permanent loss of
     /// quorum
@@ -79,6 +80,23 @@ struct ConfigArguments {
     /// Configuration file
     #[arg(long, short, value_name = "FILE", default_value = DEFAULT_PATH)]
     config: PathBuf,
+}
+
+impl ConfigArguments {
+    /// Call this before loading the configuration, which reads files in `data_dir`.
+    fn become_data_dir_owner(&self) -> anyhow::Result<()> {
+        privileges::become_owner(&Config::load_data_dir(&self.config)?)
+    }
+
+    fn load_as_data_dir_owner(&self) -> anyhow::Result<Config> {
+        self.become_data_dir_owner()?;
+        let config = Config::load(&self.config)?;
+
+        if self.config == Path::new(DEFAULT_PATH) {
+            setup::ensure_not_root(&config.data_dir)?;
+        }
+        Ok(config)
+    }
 }
 
 #[derive(Debug, Args)]
@@ -100,6 +118,12 @@ struct JoinArguments {
 struct RestoreArguments {
     #[command(flatten)]
     config: ConfigArguments,
+    /// New DNS name or IP address for this member [default: its previous address]
+    #[arg(long, value_name = "HOST", value_parser = setup::check_address)]
+    address: Option<String>,
+    /// File containing the age secret key for an encrypted backup
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
     /// File written by `tiercelctl cluster backup` or a scheduled backup
     backup: PathBuf,
 }
@@ -108,6 +132,9 @@ struct RestoreArguments {
 struct RecoverArguments {
     #[command(flatten)]
     config: ConfigArguments,
+    /// New DNS name or IP address for this member [default: its previous address]
+    #[arg(long, value_name = "HOST", value_parser = setup::check_address)]
+    address: Option<String>,
     /// Confirm that data stored only on the lost members is gone, and that those members will never
     /// be restarted with their old data
     #[arg(long, required = true)]
@@ -127,6 +154,9 @@ struct RecoverArguments {
 
 /// Runs the command given by the arguments.
 pub(crate) fn main() -> ExitCode {
+    // Everything that a member writes is private, unless it is given another mode explicitly.
+    tiercel_disk::restrict_umask(0o077);
+
     let cli = Cli::parse();
     if let Err(error) = logging::start(cli.log_format, &cli.log_level) {
         eprintln!("error: {error:#}");
@@ -157,6 +187,7 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn run(arguments: &ConfigArguments) -> anyhow::Result<()> {
+    arguments.become_data_dir_owner()?;
     app::run(
         Config::load_for_startup(&arguments.config)?,
         &arguments.config,
@@ -168,60 +199,30 @@ fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
         return setup::join(server, &arguments.token_file);
     }
 
-    let config_file = &arguments.config.config;
-    let member_id = app::join_now(&Config::load(config_file)?, &arguments.token_file)?;
+    // Read the token first, because only root may be able to.
+    let token = app::read_join_token(&arguments.token_file)?;
+    let member_id = app::join_now(&arguments.config.load_as_data_dir_owner()?, &token)?;
     println!(
         "joined the cluster as member {member_id}; start the aggregator with `tiercel-aggregator run --config {}`",
-        config_file.display()
+        arguments.config.config.display()
     );
     Ok(())
 }
 
-/// Restores a backup and prints a summary of its pending notifications and alert history.
 fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
-    let config = Config::load(&arguments.config.config)?;
-    let (summary, history) = recovery::restore(&config, &arguments.backup)?;
+    // Read the files first, because only root may be able to.
+    let source = recovery::Source::read(&arguments.backup, arguments.identity.as_deref())?;
+    let address = arguments.address.as_deref();
+
+    let config_file = &arguments.config.config;
+    if config_file == Path::new(DEFAULT_PATH) && !config_file.exists() {
+        return setup::restore(source, address);
+    }
+
+    let config = arguments.config.load_as_data_dir_owner()?;
+    let summary = recovery::restore(&config, &source, address)?;
+    source.warn_about_missing_secrets();
     println!("{}", recovery::describe(&summary));
-
-    println!(
-        "notifications pending in the backup: {}",
-        summary.pending_notifications
-    );
-    if summary.pending_notifications > 0 {
-        println!(
-            "pending notifications were dead-lettered; once the cluster is running, resend them \
-             with `tiercelctl dead-letters resend --reason restored` or discard them with \
-             `tiercelctl dead-letters discard --reason restored`"
-        );
-    }
-
-    match history {
-        Some(CopySummary {
-            alerts,
-            missing: None,
-        }) => println!("alerts in the history: {alerts}"),
-        Some(CopySummary {
-            alerts,
-            missing: Some(missing),
-        }) => {
-            println!("alerts in the history: {alerts}; warning: the backup is missing {missing}");
-        }
-        None => {
-            let directory = history_dir(&arguments.backup);
-            println!(
-                "no alerts were restored: directory {} does not exist",
-                directory.display()
-            )
-        }
-    }
-
-    let expired = History::count_expired(&config.data_dir, config.retention, wall_clock())?;
-    if expired > 0 {
-        println!(
-            "warning: {expired} of these alerts are older than `history.retention_time` and will \
-             be deleted in 24 hours; to keep them, increase that setting before then"
-        );
-    }
     Ok(())
 }
 
@@ -234,8 +235,13 @@ fn recover(arguments: &RecoverArguments) -> anyhow::Result<()> {
         members: arguments.lost_members.iter().copied().collect(),
         log: arguments.lost_log,
     };
-    let config = Config::load(&arguments.config.config)?;
-    let summary = recovery::recover(&config, &losses, arguments.set_clock_back)?;
+    let config = arguments.config.load_as_data_dir_owner()?;
+    let summary = recovery::recover(
+        &config,
+        &losses,
+        arguments.set_clock_back,
+        arguments.address.as_deref(),
+    )?;
     println!("{}", recovery::describe(&summary));
     Ok(())
 }
@@ -246,25 +252,28 @@ fn check(arguments: &ConfigArguments) -> anyhow::Result<()> {
         eprintln!("checking as the tiercel user");
     }
 
-    let config = Config::load(&arguments.config)?;
+    let config = arguments.load_as_data_dir_owner()?;
     for warning in &config.warnings {
         eprintln!("{warning}\n");
     }
     app::check(&config)?;
 
-    match config.check_active_shared()? {
-        SharedCheck::InFile => {}
-        SharedCheck::NotCached => eprintln!(
-            "warning: routes and receivers were not checked, because this member has not received \
-             a copy from the cluster yet"
-        ),
-        SharedCheck::Valid(warnings) => {
-            for warning in warnings {
-                eprintln!("{warning}\n");
-            }
-            println!("cluster routes and receivers: ok");
-        }
+    let shared = config.check_shared()?;
+    for warning in &shared.warnings {
+        eprintln!("{warning}\n");
     }
+    if shared.is_file_ignored {
+        eprintln!("warning: {}", sync::IGNORED_FILE_WARNING);
+    }
+    if shared.is_checked {
+        println!("shared configuration: ok");
+    } else {
+        eprintln!(
+            "warning: the shared configuration was not checked, because this member has not \
+             received a copy from the cluster yet"
+        );
+    }
+
     println!("{}: ok", arguments.config.display());
     Ok(())
 }

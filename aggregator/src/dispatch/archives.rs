@@ -3,25 +3,33 @@
 //! Each archive has a cursor in the replicated state, which points at the last archived alert. The
 //! archive's worker reads the next batch from the history, sends it, and commits the new cursor. If
 //! the leader fails before committing, the next leader resends the batch.
+//!
+//! An archive that also stores incident activity has a second worker and cursor for it, so that
+//! neither feed can delay the other.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::Text;
-use tiercel_health::{Component, LOSS_WARNING_DURATION, State};
+use tiercel_health::{LOSS_WARNING_DURATION, State};
 use tiercel_history::{ArchivePage, Members, Replica};
-use tiercel_notify::{Archive, Batching, DeliveryError, RejectedAlert, store_or_skip};
+use tiercel_notify::{Batching, RejectedAlert};
 use tiercel_proto::AlertId;
 use tiercel_raft::Cluster;
-use tiercel_state::{ArchiveAlert, ArchiveCursor, ArchivedBatch, Command, UnixMillis};
+use tiercel_state::{
+    ArchiveAlert, ArchiveCursor, ArchiveProgress, ArchivedBatch, Command, UnixMillis,
+};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
+use super::attempt::{self, Declined, Outcome, ReceiverSettings};
 use super::circuit_breaker::CircuitBreaker;
+use super::feed::Feed;
+use super::relay::{Job, Relay, StoreTask, Task, UNUSABLE_ERROR};
+use super::relay_service::HISTORY_TIMEOUT;
 
 /// How often to check for new alerts.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -33,6 +41,10 @@ const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 /// outage, such as HTTP 500, are treated as possibly caused by an alert's content.
 const SUSPECT_CONTENT_PERIOD: Duration = Duration::from_mins(10);
 
+/// The most requests that one batch can take: the batch itself, a test alert, and five retries to
+/// confirm a rejection.
+const REQUESTS_PER_BATCH_MAX: u32 = 7;
+
 /// A handle to the archive workers.
 #[derive(Debug)]
 pub struct Archives {
@@ -42,10 +54,10 @@ pub struct Archives {
 
 /// Starts a worker for each archive, including archives that are configured later. Must be called
 /// inside a tokio runtime.
-pub fn start(
-    cluster: Cluster,
-    history: Replica<impl Members + Clone + 'static>,
-    config: CurrentConfig,
+pub fn start<M: Members + Clone + 'static>(
+    relay: Relay,
+    alerts: Replica<M>,
+    activity: Replica<M>,
 ) -> Archives {
     let archives = Archives {
         tasks: TaskTracker::new(),
@@ -55,38 +67,49 @@ pub fn start(
     let stop = archives.stop.clone();
 
     archives.tasks.spawn(async move {
-        let mut changes = config.subscribe();
+        let mut changes = relay.config.subscribe();
 
         // On each configuration change, stop the workers for removed archives and start workers for
         // new ones.
-        let mut running: BTreeMap<Text, CancellationToken> = BTreeMap::new();
+        let mut running: BTreeMap<(Text, Feed), CancellationToken> = BTreeMap::new();
         loop {
             let current = changes.borrow_and_update().clone();
-            let removed =
-                running.extract_if(.., |name, _| current.receivers.archive(name).is_none());
+
+            // A receiver that is unavailable here may be an archive that another member can use.
+            let receivers = &current.receivers;
+            let needs_worker = |name: &str, feed: Feed| {
+                feed.archive(receivers, name).is_some() || receivers.is_unavailable(name)
+            };
+
+            let removed = running.extract_if(.., |(name, feed), _| !needs_worker(name, *feed));
             for (_, stop_worker) in removed {
                 stop_worker.cancel();
             }
 
-            for (name, _) in current.receivers.archives() {
-                if running.contains_key(name) {
-                    continue;
+            for name in receivers.names() {
+                for (feed, history) in [(Feed::Alerts, &alerts), (Feed::Activity, &activity)] {
+                    let key = (Text::from(name), feed);
+                    if running.contains_key(&key) || !needs_worker(name, feed) {
+                        continue;
+                    }
+                    let worker = ArchiveWorker {
+                        name: name.into(),
+                        feed,
+                        cursor_name: feed.cursor_name(name),
+                        health_component: feed.component_name(name),
+                        added_at: relay.cluster.now(),
+                        relay: relay.clone(),
+                        cluster: relay.cluster.clone(),
+                        history: history.clone(),
+                        circuit_breaker: CircuitBreaker::default(),
+                        batch_alerts_max: usize::MAX,
+                        rejected_at: None,
+                        caught_up_term: None,
+                    };
+                    let stop_worker = stop.child_token();
+                    tasks.spawn(worker.run(stop_worker.clone()));
+                    running.insert(key, stop_worker);
                 }
-                let worker = ArchiveWorker {
-                    name: name.into(),
-                    health_component: Component::name_for_receiver(name),
-                    added_at: cluster.now(),
-                    config: config.clone(),
-                    cluster: cluster.clone(),
-                    history: history.clone(),
-                    circuit_breaker: CircuitBreaker::default(),
-                    batch_alerts_max: usize::MAX,
-                    rejected_at: None,
-                    caught_up_term: None,
-                };
-                let stop_worker = stop.child_token();
-                tasks.spawn(worker.run(stop_worker.clone()));
-                running.insert(name.into(), stop_worker);
             }
             drop(current);
 
@@ -111,10 +134,12 @@ impl Archives {
 
 struct ArchiveWorker<M> {
     name: Text,
+    feed: Feed,
+    cursor_name: Text,
     health_component: String,
     /// When this member first saw the archive in its configuration.
     added_at: UnixMillis,
-    config: CurrentConfig,
+    relay: Relay,
     cluster: Cluster,
     history: Replica<M>,
     circuit_breaker: CircuitBreaker,
@@ -137,11 +162,23 @@ impl<M: Members> ArchiveWorker<M> {
                 .await
                 .unwrap_or_else(|error| self.record_failure(None, &error));
         }
+        self.remove_activity_component();
+    }
+
+    /// The health monitor manages receiver components, but an activity component exists only while
+    /// its worker is sending.
+    fn remove_activity_component(&self) {
+        if self.feed == Feed::Activity {
+            self.cluster
+                .components()
+                .retain(|component| component.name != self.health_component);
+        }
     }
 
     /// Archives one batch and returns the delay before the next.
     async fn archive_next(&mut self) -> anyhow::Result<Duration> {
         let Ok(term) = self.cluster.ensure_leader() else {
+            self.remove_activity_component();
             return Ok(POLL_INTERVAL);
         };
         if self.caught_up_term != Some(term) {
@@ -153,27 +190,36 @@ impl<M: Members> ArchiveWorker<M> {
             self.caught_up_term = Some(term);
         }
 
-        let Some(archive) = self.config.get().receivers.archive(&self.name).cloned() else {
-            return Ok(POLL_INTERVAL);
-        };
-
         // The cursor is `None` for a new archive. Its `number` counts alerts the same way as
         // `accepted`, the cluster's total, so the difference is the backlog.
-        let (cursor, accepted) = self.cluster.read(|state| {
-            let progress = state.archives().get(&self.name);
-            (
-                progress.map(|progress| progress.cursor),
-                state.counters().accepted,
-            )
+        let (progress, accepted) = self.cluster.read(|state| {
+            let accepted = match self.feed {
+                Feed::Alerts => state.counters().accepted,
+                Feed::Activity => state.counters().activity,
+            };
+            (state.archives().get(&self.cursor_name).copied(), accepted)
         });
-        let Some(after) = cursor else {
-            return self.commit_first_cursor(&*archive, accepted).await;
-        };
 
-        let Batching {
+        let Some(settings) = self.relay.settings(&self.name, self.feed).await else {
+            // Only a delivery clears the failure, so there must be something to deliver.
+            if progress.is_some_and(|progress| progress.lag(accepted) > 0) {
+                let components = self.cluster.components();
+                components.set(&self.health_component, State::Failed, UNUSABLE_ERROR);
+            }
+            return Ok(RETRY_DELAY_MIN);
+        };
+        let Some(Batching {
             alerts_max,
             interval,
-        } = archive.batching();
+        }) = settings.batching
+        else {
+            return Ok(RETRY_DELAY_MIN);
+        };
+        let Some(progress) = progress else {
+            return self.commit_first_cursor(settings, accepted).await;
+        };
+        let after = progress.cursor;
+
         self.batch_alerts_max = self.batch_alerts_max.min(alerts_max);
 
         // Hold a partial batch until its oldest alert is `interval` old. Peek at just that alert,
@@ -196,42 +242,48 @@ impl<M: Members> ArchiveWorker<M> {
         if !page.is_full && self.must_wait(&page.alerts, interval) {
             return Ok(POLL_INTERVAL);
         }
-        self.send_batch(&*archive, &page.alerts, after, through)
+        self.send_batch(settings, &page.alerts, progress, through)
             .await
     }
 
-    /// Sends the alerts between `after` and `through`, and commits `through` as the new cursor.
+    /// Sends the alerts between the cursor and `through`, and commits `through` as the new cursor.
     /// Returns the delay before the next batch.
     async fn send_batch(
         &mut self,
-        archive: &dyn Archive,
+        settings: ReceiverSettings,
         alerts: &[ArchiveAlert],
-        after: ArchiveCursor,
+        progress: ArchiveProgress,
         through: ArchiveCursor,
     ) -> anyhow::Result<Duration> {
-        // Individually rejected alerts are dead-lettered. A permanent error from `store_or_skip`
-        // means that the archive rejected a multi-alert batch as a whole.
         let suspect_content = self.circuit_breaker.is_open()
             || self
                 .rejected_at
                 .is_some_and(|at| at.elapsed() < SUSPECT_CONTENT_PERIOD);
-        let dead_letters = match store_or_skip(archive, alerts, suspect_content).await {
+        let job = StoreJob {
+            relay: &self.relay,
+            receiver: &self.name,
+            timeout: settings.timeout,
+            feed: self.feed,
+            after: progress.cursor,
+            alerts,
+            suspect_content,
+        };
+        let outcome = self.relay.deliver(&self.name, job).await;
+
+        let dead_letters = match outcome.result {
             Ok(dead_letters) => dead_letters,
-            Err(DeliveryError::Permanent { .. }) => {
+            Err(failure) if failure.is_permanent => {
                 // Bisect the batch to isolate the rejected alert.
                 self.batch_alerts_max = alerts.len() / 2;
                 self.rejected_at = Some(Instant::now());
                 return Ok(Duration::ZERO);
             }
-            Err(DeliveryError::Retryable {
-                after: retry_after,
-                source,
-                ..
-            }) => {
+            Err(failure) => {
                 // Retry with exactly the same alerts. If the retry included more alerts, the failed
                 // request could arrive late and overwrite the stored object with a shorter one.
                 self.batch_alerts_max = alerts.len().max(1);
-                return Ok(self.record_failure(retry_after, &source));
+                let error = anyhow::Error::msg(failure.message);
+                return Ok(self.record_failure(failure.retry_after, &error));
             }
         };
 
@@ -240,15 +292,16 @@ impl<M: Members> ArchiveWorker<M> {
         self.record_success(&dead_letters);
 
         let components = self.cluster.components();
-        if let Some(warning) = archive.take_warning() {
+        if let Some(warning) = outcome.warning {
             components.warn(&self.health_component, &warning, LOSS_WARNING_DURATION);
         }
 
-        // If the cursor advanced by more than the number of alerts sent, some are missing from the
-        // history.
         let sent = alerts.len() as u64;
-        if through.number > after.number + sent {
-            let reason = "skipped alerts that are missing from every member's history";
+        if progress.missed_until(through, sent) > 0 {
+            let reason = match self.feed {
+                Feed::Alerts => "skipped alerts that are missing from every member's history",
+                Feed::Activity => "skipped activity that is missing from every member's history",
+            };
             components.warn(&self.health_component, reason, LOSS_WARNING_DURATION);
         }
 
@@ -257,11 +310,16 @@ impl<M: Members> ArchiveWorker<M> {
             .filter_map(|alert| alert.alert_id.parse().ok())
             .collect();
         self.commit(ArchivedBatch {
-            receiver: self.name.clone(),
-            after: Some(after),
+            receiver: self.cursor_name.clone(),
+            after: Some(progress.cursor),
             through,
             archived: sent.saturating_sub(rejected.len() as u64),
-            rejected,
+            rejected: match self.feed {
+                Feed::Alerts => rejected,
+                // Only alerts can be resent, so rejected activity counts as missed.
+                Feed::Activity => Vec::new(),
+            },
+            removed_through: progress.removed_through,
         })
         .await
     }
@@ -269,18 +327,19 @@ impl<M: Members> ArchiveWorker<M> {
     /// Commits a new archive's starting position, and returns the delay before its first batch.
     async fn commit_first_cursor(
         &self,
-        archive: &dyn Archive,
+        settings: ReceiverSettings,
         accepted: u64,
     ) -> anyhow::Result<Duration> {
-        let Some(through) = self.first_cursor(archive, accepted).await? else {
+        let Some(through) = self.first_cursor(settings, accepted).await? else {
             return Ok(POLL_INTERVAL);
         };
         self.commit(ArchivedBatch {
-            receiver: self.name.clone(),
+            receiver: self.cursor_name.clone(),
             after: None,
             through,
             archived: 0,
             rejected: Vec::new(),
+            removed_through: self.history.removed_through(),
         })
         .await
     }
@@ -290,10 +349,10 @@ impl<M: Members> ArchiveWorker<M> {
     /// history is empty.
     async fn first_cursor(
         &self,
-        archive: &dyn Archive,
+        settings: ReceiverSettings,
         accepted: u64,
     ) -> anyhow::Result<Option<ArchiveCursor>> {
-        if !archive.wants_backfill() {
+        if !settings.wants_backfill {
             return Ok(Some(ArchiveCursor {
                 received_at: self.added_at,
                 number: accepted,
@@ -344,7 +403,7 @@ impl<M: Members> ArchiveWorker<M> {
     fn record_failure(&mut self, retry_after: Option<Duration>, error: &anyhow::Error) -> Duration {
         let error = format!("{error:#}");
         warn!(
-            receiver = &*self.name,
+            receiver = &*self.cursor_name,
             error, "failed to archive alerts, retrying"
         );
         self.cluster
@@ -361,7 +420,7 @@ impl<M: Members> ArchiveWorker<M> {
 
     /// Marks the archive as available and reports any alerts that it rejected.
     fn record_success(&mut self, dead_letters: &[RejectedAlert]) {
-        let receiver = &*self.name;
+        let receiver = &*self.cursor_name;
         if self.circuit_breaker.is_open() {
             info!(receiver, "archive is available again");
         }
@@ -373,11 +432,60 @@ impl<M: Members> ArchiveWorker<M> {
         for RejectedAlert { alert_id, reason } in dead_letters {
             error!(receiver, alert = alert_id, reason, "archive rejected alert");
             self.rejected_at = Some(Instant::now());
-            let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
-            let reason = format!("dead-lettered an alert (resend it with `{command}`): {reason}");
+            let reason = match self.feed {
+                Feed::Alerts => {
+                    let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
+                    format!("dead-lettered an alert (resend it with `{command}`): {reason}")
+                }
+                Feed::Activity => format!("skipped activity that the archive rejected: {reason}"),
+            };
             self.cluster
                 .components()
                 .warn(&self.health_component, &reason, LOSS_WARNING_DURATION);
         }
+    }
+}
+
+struct StoreJob<'a> {
+    relay: &'a Relay,
+    receiver: &'a str,
+    feed: Feed,
+    /// The archive's timeout for one request.
+    timeout: Duration,
+    after: ArchiveCursor,
+    alerts: &'a [ArchiveAlert],
+    suspect_content: bool,
+}
+
+impl Job for StoreJob<'_> {
+    type Output = Vec<RejectedAlert>;
+
+    async fn run_locally(&self) -> Result<Outcome<Self::Output>, Declined> {
+        let config = self.relay.config.get();
+        let archive = self
+            .feed
+            .archive(&config.receivers, self.receiver)
+            .ok_or(Declined::Unusable)?;
+        Ok(attempt::store(&*archive, self.alerts, self.suspect_content).await)
+    }
+
+    fn feed(&self) -> Feed {
+        self.feed
+    }
+
+    fn to_task(&self) -> (Task, Duration) {
+        let task = StoreTask {
+            feed: self.feed,
+            after: self.after,
+            count: self.alerts.len(),
+            last_alert: self.alerts.last().map(|alert| alert.alert_id),
+            suspect_content: self.suspect_content,
+        };
+        let timeout = HISTORY_TIMEOUT + self.timeout * REQUESTS_PER_BATCH_MAX;
+        (Task::Store(task), timeout)
+    }
+
+    fn can_continue(&self) -> bool {
+        self.relay.cluster.ensure_leader().is_ok()
     }
 }

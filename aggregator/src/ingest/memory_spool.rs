@@ -23,9 +23,6 @@ use super::submit::AlertSubmitter;
 /// time, so this is also how many Falco instances can wait for a leader.
 const REQUESTS_MAX: usize = 1024;
 
-/// The maximum total size of pending alerts. Requests that would exceed it are rejected.
-const PENDING_KIB_MAX: usize = 64 << 10;
-
 /// A batch stops accepting requests at this size, and larger requests are split. A batch is
 /// therefore at most twice this size, which fits in one proposal.
 const BATCH_BYTES_MAX: usize = 256 << 10;
@@ -40,6 +37,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone)]
 pub struct MemorySpool {
     requests: mpsc::Sender<Request>,
+    /// The maximum total size of pending alerts. Requests that would exceed it are rejected.
+    capacity_kib: usize,
     /// One permit per KiB of free space.
     free_space: Arc<Semaphore>,
 }
@@ -51,7 +50,7 @@ struct Request {
     bytes: usize,
     expires_at: Instant,
     result_tx: oneshot::Sender<Result<(), ProposeError>>,
-    _permit: OwnedSemaphorePermit,
+    _permit: Arc<OwnedSemaphorePermit>,
 }
 
 impl MemorySpool {
@@ -59,6 +58,7 @@ impl MemorySpool {
     pub fn start(submitter: AlertSubmitter) -> Self {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
         let owner = format!("http_input/{}", submitter.cluster.member_id()).into();
+        let capacity_kib = submitter.budget.http_input_bytes >> 10;
         let forwarder = Forwarder {
             submitter,
             owner,
@@ -68,28 +68,33 @@ impl MemorySpool {
         tokio::spawn(forwarder.run(requests));
         Self {
             requests: sender,
-            free_space: Arc::new(Semaphore::new(PENDING_KIB_MAX)),
+            capacity_kib,
+            free_space: Arc::new(Semaphore::new(capacity_kib)),
         }
     }
 
     /// Size of the pending alerts.
     pub fn pending_bytes(&self) -> usize {
-        (PENDING_KIB_MAX - self.free_space.available_permits()) << 10
+        (self.capacity_kib - self.free_space.available_permits()) << 10
+    }
+
+    /// Reserves space for a whole HTTP request, so that a full spool doesn't store only part of it.
+    ///
+    /// Custom fields and replaced invalid UTF-8 can make the alerts larger than the spool. Capping
+    /// the charge lets one such request through at a time, and leaves room for others.
+    fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let kib = bytes.div_ceil(1024).min(self.capacity_kib / 4 * 3);
+        let free_space = self.free_space.clone();
+        free_space.try_acquire_many_owned(kib.try_into().ok()?).ok()
     }
 
     /// Enqueues alerts as one request and returns a channel for the result.
     fn add(
         &self,
         alerts: Vec<StoredAlert>,
+        permit: Arc<OwnedSemaphorePermit>,
     ) -> Result<oneshot::Receiver<Result<(), ProposeError>>, ProposeError> {
         let bytes = alerts.iter().map(|alert| alert.body.len()).sum::<usize>();
-        let kib = u32::try_from(bytes / 1024 + 1).unwrap_or(u32::MAX);
-        let permit = self
-            .free_space
-            .clone()
-            .try_acquire_many_owned(kib)
-            .map_err(|_| ProposeError::Busy)?;
-
         let (result_tx, result_rx) = oneshot::channel();
         let request = Request {
             alerts,
@@ -108,9 +113,14 @@ impl MemorySpool {
 
 impl StoreAlerts for MemorySpool {
     fn store(&self, alerts: Vec<StoredAlert>) -> BoxFuture<'_, Result<(), ProposeError>> {
+        let bytes = alerts.iter().map(|alert| alert.body.len()).sum();
+        let Some(permit) = self.reserve(bytes).map(Arc::new) else {
+            return Box::pin(std::future::ready(Err(ProposeError::Busy)));
+        };
+
         let requests: Vec<_> = split(alerts)
             .into_iter()
-            .map(|alerts| self.add(alerts))
+            .map(|alerts| self.add(alerts, permit.clone()))
             .collect();
         Box::pin(async move {
             for result_rx in requests {
@@ -252,5 +262,27 @@ fn finish(requests: impl Iterator<Item = Request>, result: &Result<(), ProposeEr
     for request in requests {
         // The sender may have disconnected.
         drop(request.result_tx.send(result.clone()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_request_at_a_time_can_exceed_the_capacity() {
+        let spool = MemorySpool {
+            requests: mpsc::channel(1).0,
+            capacity_kib: 16,
+            free_space: Arc::new(Semaphore::new(16)),
+        };
+        let _small = spool.reserve(1_000).unwrap();
+
+        let oversized = spool.reserve(24 << 10).unwrap();
+        assert!(spool.reserve(24 << 10).is_none());
+        assert!(spool.reserve(1_000).is_some());
+
+        drop(oversized);
+        assert!(spool.reserve(24 << 10).is_some());
     }
 }

@@ -6,7 +6,6 @@ mod actor;
 mod admission;
 mod batcher;
 mod bundles;
-mod custom;
 mod earlier_run;
 mod heartbeats;
 mod memory_spool;
@@ -19,9 +18,9 @@ mod session;
 mod shared_certificates;
 mod submit;
 mod suspension;
+mod windows;
 
 pub(crate) use admission::REVOCATION_COMPONENT;
-pub use custom::CustomData;
 pub use earlier_run::EarlierBatch;
 pub use heartbeats::HeartbeatBuffer;
 pub use memory_spool::MemorySpool;

@@ -8,6 +8,7 @@ mod events;
 mod exposition;
 mod names;
 mod recorder;
+mod server;
 #[cfg(test)]
 mod tests;
 
@@ -19,9 +20,9 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_api::InputStats;
 use tiercel_tls::Credentials;
 
-pub(crate) use exposition::CONTENT_TYPE;
 pub use recorder::build_recorder;
 pub(crate) use recorder::install_recorder;
+pub(crate) use server::{scrape, serve};
 
 use tiercel_aggregator_config::{ConfigStatus, CurrentConfig};
 use tiercel_api::{ClusterView, ReplicatedCounters};
@@ -349,9 +350,9 @@ fn write_config(exposition: &mut Exposition, status: &ConfigStatus) {
     exposition.single(names::CONFIG_VERSION, status.version);
     exposition.single(
         names::CONFIG_RELOAD_SUCCESSFUL,
-        u8::from(status.file_errors.is_empty()),
+        u8::from(status.file_errors.is_empty() && status.shared_file_errors.is_empty()),
     );
-    exposition.single(names::CONFIG_ERRORS, status.receiver_errors.len());
+    exposition.single(names::CONFIG_ERRORS, status.version_errors.len());
 }
 
 /// Writes this member's delivery attempts and latencies by receiver.

@@ -51,6 +51,7 @@ mod effect;
 mod error;
 mod fleet;
 mod format;
+mod handover;
 mod keys;
 mod notification;
 mod policy;
@@ -76,7 +77,7 @@ pub use apply::{
     NotificationInfo, NotificationState, OpenClaim, State, direct_id,
 };
 pub use audit::{AuditEntry, Author, AuthorKind, Change};
-pub use cluster::config::{ConfigVersion, ConfigVersions, NewConfig};
+pub use cluster::config::{ConfigOwner, ConfigSource, ConfigVersion, ConfigVersions, NewConfig};
 pub use cluster::expiry_clock::TimeJump;
 pub use cluster::membership::{JoiningMember, Membership, MembershipChange, MembershipError};
 pub use command::{Admission, ApplyResult, Batch, BatchReply, Command, Item, Numbering, Reply};
@@ -89,13 +90,14 @@ pub use fleet::agent_tokens::{AgentToken, AgentTokenChange};
 pub use fleet::agents::Presence;
 pub use fleet::agents::{
     Agent, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, Agents, EventRates,
-    HeartbeatReport,
+    HeartbeatReport, StopCause,
 };
 pub use fleet::revocations::{NewRevocation, Revocation, Revocations};
 pub use fleet::rule_bundles::{
     Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage,
 };
 pub use fleet::rule_sets::{RuleSet, RuleSets};
+pub use handover::{KeyGrant, KeyHandover};
 pub use keys::{GroupKey, InhibitionKey, MessageKey};
 pub use notification::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, LinkKey,
@@ -114,3 +116,9 @@ pub use triage::decision::{
 };
 pub use triage::incident::{Contributor, Incident, IncidentLocation, IncidentRule};
 pub use user_action::UserAction;
+
+/// The combined limits of the tables that grow with alerts: incidents, dead letters, and one
+/// receiver's backlog. They can't depend on a machine's memory, because replicas must be identical.
+pub const ALERT_TABLES_BYTES_MAX: usize = triage::incidents::LIMITS.total()
+    + delivery::conversations::LIMITS.total()
+    + delivery::dead_letters::BYTES_MAX;

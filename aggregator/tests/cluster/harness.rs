@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use tiercel_aggregator::agents;
 use tiercel_aggregator::dispatch::{self, Dispatch, archives};
 use tiercel_aggregator::ingest::{self, AlertSubmitter, Parser};
+use tiercel_aggregator::memory::Budget;
 use tiercel_aggregator_config::{Config, CurrentConfig, SharedConfig, sync};
 use tiercel_api::AgentCa;
 use tiercel_certs::{Ca, DEFAULT_TRUST_DOMAIN, KeyPairFiles, Names, Request, Validity};
@@ -20,8 +21,8 @@ use tiercel_history::{History, Retention};
 use tiercel_notify::Receivers;
 use tiercel_ports::free_address;
 use tiercel_raft::{
-    Cluster, ClusterConfig, Leadership, Losses, Member, MemberId, Operation, RestoreError,
-    RestoreOptions, RestoreSummary, SnapshotTriggers,
+    Cluster, ClusterConfig, Leadership, Losses, Member, MemberId, Operation, PeerHandlers,
+    RestoreError, RestoreOptions, RestoreSummary, SnapshotTriggers,
 };
 use tiercel_state::{AlertSink, Author, AuthorKind, Policy, Record, Route, State};
 use tiercel_tls::{ClientRole, Credentials, Role, TlsFiles};
@@ -176,8 +177,14 @@ impl Harness {
     pub(crate) async fn start_with_file(&mut self, id: MemberId) {
         let file = self.config_file(id);
         let config = Config::load(&file).unwrap();
-        self.start_member(id, CurrentConfig::new(config.shared.clone()))
-            .await;
+        self.start_member(
+            id,
+            CurrentConfig::new(
+                Arc::new(SharedConfig::built_in()),
+                config.directories.clone(),
+            ),
+        )
+        .await;
         let member = self.member(id);
         let _entered = member.runtime.as_ref().unwrap().enter();
         sync::start(
@@ -232,29 +239,46 @@ impl Harness {
 
         // Serve peers and agents. The ingest service isn't given the history, so it never defers
         // alerts when the history lags.
-        let submitter = ingest::start(cluster.clone(), Parser::new(current.clone()), None);
+        let submitter = ingest::start(
+            cluster.clone(),
+            Parser::new(current.clone()),
+            None,
+            Budget::default(),
+        );
+        let relay = dispatch::Relay::new(cluster.clone(), current);
         let stop = CancellationToken::new();
         {
             let _entered = runtime.enter();
             let member = &self.members[&id];
+
+            // Without a history, lookups of alerts from an agent's previous run find nothing.
+            let lookup_history = history.clone().unwrap_or_else(|| {
+                let empty = tempfile::tempdir_in(self.dir.path()).unwrap().keep();
+                Arc::new(History::open_idle(&empty, Default::default()).unwrap().0)
+            });
+            let replica =
+                lookup_history.replica(tiercel_aggregator::history::Peers(cluster.clone()));
+            let activity = lookup_history
+                .activity_replica(tiercel_aggregator::history::Peers(cluster.clone()));
+
+            let weak_history = history.as_ref().map(Arc::downgrade).unwrap_or_default();
+            let handlers = PeerHandlers {
+                forwarding: Arc::new(submitter.clone()),
+                history: Arc::new(move |request| {
+                    let history = weak_history.upgrade().ok_or("history is disabled")?;
+                    Ok(history.respond(request)?)
+                }),
+                agents: Arc::new(submitter.agent_requests().clone()),
+                secrets: Arc::new(|_| None),
+                deliveries: Arc::new(dispatch::RelayService::new(
+                    relay.clone(),
+                    replica.clone(),
+                    activity,
+                )),
+            };
+            let peers = slow_listener(&member.raft, self.round_trip).into_std();
             cluster
-                .serve_peers(
-                    slow_listener(&member.raft, self.round_trip)
-                        .into_std()
-                        .unwrap(),
-                    &credentials,
-                    Arc::new(submitter.clone()),
-                    // Handles history requests from peers.
-                    {
-                        let history = history.as_ref().map(Arc::downgrade).unwrap_or_default();
-                        Arc::new(move |request| {
-                            let history = history.upgrade().ok_or("history is disabled")?;
-                            Ok(history.respond(request)?)
-                        })
-                    },
-                    Arc::new(submitter.agent_requests().clone()),
-                    Arc::new(|_| None),
-                )
+                .serve_peers(peers.unwrap(), &credentials, handlers)
                 .unwrap();
 
             // The test CA also issues certificates to agents that enroll or renew.
@@ -274,14 +298,9 @@ impl Harness {
                 DEFAULT_TRUST_DOMAIN,
             )));
 
-            // Without a history, lookups of alerts from an agent's previous run find nothing.
-            let lookup_history = history.clone().unwrap_or_else(|| {
-                let empty = tempfile::tempdir_in(self.dir.path()).unwrap().keep();
-                Arc::new(History::open_idle(&empty, Default::default()).unwrap().0)
-            });
             ingest::serve(
                 submitter.clone(),
-                lookup_history.replica(tiercel_aggregator::history::Peers(cluster.clone())),
+                replica,
                 listener(&member.ingest).into_std().unwrap(),
                 &credentials,
                 ca.clone(),
@@ -295,6 +314,7 @@ impl Harness {
         if let Some(history) = &history {
             let _entered = runtime.enter();
             let replica = history.replica(tiercel_aggregator::history::Peers(cluster.clone()));
+            history.set_holds(tiercel_history::Holds::none());
             let check_interval = Duration::from_secs(1);
             tiercel_aggregator::history::start(
                 cluster.clone(),
@@ -307,10 +327,12 @@ impl Harness {
                 history,
                 stop.clone(),
             );
-            archives::start(cluster.clone(), replica, current.clone());
+            let activity =
+                history.activity_replica(tiercel_aggregator::history::Peers(cluster.clone()));
+            archives::start(relay.clone(), replica, activity);
         }
 
-        let dispatch = dispatch::start(cluster.clone(), current);
+        let dispatch = dispatch::start(relay);
         self.running.insert(
             id,
             RunningMember {
@@ -353,6 +375,7 @@ impl Harness {
             name: name.clone(),
             raft,
             ingest,
+            needs_keys: false,
         };
 
         // Create a join token and use it to initialize the new member's data directory.
@@ -439,8 +462,6 @@ impl Harness {
                 self.wipe(id).await;
             }
         }
-        let file = self.dir.path().join("backup");
-        std::fs::write(&file, backup).unwrap();
         let member = Member {
             name: format!("aggregator-{member_id}"),
             ..self.members[&member_id].clone()
@@ -452,7 +473,7 @@ impl Harness {
             author: ada(),
             set_clock_back: false,
         };
-        tiercel_raft::restore(&options, &file).unwrap();
+        tiercel_raft::restore(&options, "backup".as_ref(), backup).unwrap();
     }
 
     /// Creates a new cluster from one stopped member's data.

@@ -18,9 +18,11 @@ use tiercel_raft::testing::openraft::raft::{
 };
 use tokio_util::sync::CancellationToken;
 
+use super::hung_disks::Hang;
+use super::invariant_checker::InvariantChecker;
 use tiercel_aggregator::ingest::AlertSubmitter;
-use tiercel_raft::testing::{Raft, RaftError, Snapshot, Vote};
-use tiercel_raft::{Cluster, Member, MemberId, TypeConfig};
+use tiercel_raft::testing::{Raft, RaftError, SharedState, Snapshot, Vote};
+use tiercel_raft::{Cluster, DeliveryHandler, Member, MemberId, TypeConfig};
 
 /// The delay before retrying a peer that refused the connection.
 const DEAD_PEER_BACKOFF: Duration = Duration::from_millis(200);
@@ -38,8 +40,12 @@ pub(super) struct Host {
     pub(super) run: Run,
     pub(super) raft: Raft,
     pub(super) cluster: Cluster,
+    pub(super) state: SharedState,
+    pub(super) hang: Hang,
+    pub(super) checker: InvariantChecker,
     pub(super) submitter: AlertSubmitter,
     pub(super) history: Arc<tiercel_history::History>,
+    pub(super) deliveries: Arc<dyn DeliveryHandler>,
     /// Held while a batch is forwarded to the leader.
     pub(super) forward_lock: Arc<tokio::sync::Mutex<()>>,
     /// Canceled when the member loses power.
@@ -225,8 +231,18 @@ impl RaftNetwork<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<MemberId>, RpcError> {
+        let sender = self.network.lan.host(self.network.from.member_id);
+        let boundaries = sender.map_or_else(Vec::new, |host| host.state.term_boundaries());
+
         self.call(RPCTypes::AppendEntries, option, |host| async move {
-            host.raft.append_entries(request).await
+            match host.cluster.append_entries(request, boundaries).await {
+                Ok(response) => response,
+                Err(error) => {
+                    let violation = format!("member {} stopped: {error}", host.run.member_id);
+                    host.checker.report_violation(violation);
+                    Err(Fatal::Stopped.into())
+                }
+            }
         })
         .await
     }

@@ -1,5 +1,5 @@
 //! A single-threaded simulation of a cluster, its agents and its receivers. It injects power
-//! failures, network faults, clock skew, VM reverts and a hostile agent.
+//! failures, hung disks, network faults, clock skew, VM reverts and a hostile agent.
 //!
 //! The log store, state machine, openraft, alert submission, dispatch and agent logic are
 //! production code. Disks, the network, spools and receivers are simulated. `tiercel_interpose`
@@ -12,9 +12,11 @@ mod agent;
 mod clocks;
 #[path = "../../raft/src/tests/disk.rs"]
 mod disk;
+mod egress;
 mod faults;
 mod history;
 mod hostile;
+mod hung_disks;
 mod invariant_checker;
 mod lan;
 mod ledger;
@@ -91,10 +93,14 @@ const SNAPSHOT_KINDS: [Option<SnapshotKind>; 3] =
 
 /// The faults and code paths that must be exercised at least once in any `COVERAGE_SEEDS`
 /// consecutive seeds. If one is missing, the simulation no longer tests that case.
-const COVERAGE_POINTS: [&str; 18] = [
+const COVERAGE_POINTS: [&str; 22] = [
+    "lost egress",
     "clock skew",
     "leader clock skew",
     "skewed clock probed by a single member",
+    "hung leader disk",
+    "hung follower disk",
+    "disk hung for longer than the maximum lag",
     "reverted disk",
     "reverted memory",
     "cloned disk",
@@ -240,6 +246,7 @@ impl Simulation {
             credentials: credentials(),
             receivers: receivers.into(),
             archive: history::SimulatedArchive::default(),
+            firewall: egress::Firewall::default(),
         };
         let mut simulation = Self {
             setup,
@@ -281,6 +288,21 @@ impl Simulation {
             parser: self.setup.parser.clone(),
         };
         actix::spawn(hostile.run(busy_until));
+    }
+
+    fn start_egress_faults(&self, seed: u64, ends_at: Instant) {
+        let SharedSetup {
+            firewall,
+            receivers,
+            lan,
+            checker,
+            ..
+        } = &self.setup;
+        let names = receivers.keys().copied().chain([member::ARCHIVE]).collect();
+        let faults = firewall
+            .clone()
+            .inject(seed, names, lan.clone(), checker.clone(), ends_at);
+        actix::spawn(faults);
     }
 
     /// Returns the total number of unacked alerts across all honest agents.
@@ -329,6 +351,10 @@ impl Simulation {
                 "applied indexes differ: {:?}",
                 self.members.iter().map(applied).collect::<Vec<_>>()
             ));
+        }
+        let mut hosts = self.setup.lan.hosts().into_iter();
+        if let Some(host) = hosts.find(|host| !host.cluster.status().lag.is_up_to_date()) {
+            return Some(format!("member {} is not up to date", host.run.member_id));
         }
         let accepted = self.members[0].cluster().unwrap().counters().accepted;
         let stored = |member: &SimulatedMember| {
@@ -470,10 +496,16 @@ async fn run_simulation(seed: u64) -> Summary {
     let mut simulation = Simulation::new(seed).await;
     let ends_at = Instant::now() + FAULTS_DURATION;
     simulation.start_agents(ends_at);
+    simulation.start_egress_faults(seed, ends_at);
     actix::spawn(simulation.setup.clocks.clone().inject_skew(
         simulation.setup.lan.clone(),
         simulation.setup.checker.clone(),
         ends_at,
+    ));
+    let hang = actix::spawn(hung_disks::inject(simulation.setup.lan.clone()));
+    actix::spawn(hung_disks::check_lag(
+        simulation.setup.lan.clone(),
+        simulation.setup.checker.clone(),
     ));
 
     // Simulated users create silences and acknowledge and resolve incidents for as long as the
@@ -487,7 +519,8 @@ async fn run_simulation(seed: u64) -> Summary {
         simulation.inject_fault().await;
     }
 
-    // Repair the network, receivers, archive and members. One clock may remain skewed.
+    // Repair the network, receivers, archive and members. One clock may remain skewed, and the
+    // firewall stays in place.
     simulation.setup.checker.log("fault injection finished");
     let cut_links = [];
     let loss_percent = 0;
@@ -505,6 +538,7 @@ async fn run_simulation(seed: u64) -> Summary {
         .behavior
         .set(receiver::Behavior::Healthy);
     simulation.power_on().await;
+    hang.await.unwrap();
     simulation.wait_until_idle().await;
 
     simulation.flush_groups().await;

@@ -8,12 +8,13 @@ use actix::Arbiter;
 use futures::FutureExt as _;
 use rand::Rng as _;
 use tempfile::TempDir;
-use tiercel_aggregator::dispatch::archives;
+use tiercel_aggregator::dispatch::{Relay, RelayService, archives};
 use tiercel_aggregator::ingest::{self, AlertSubmitter, Parser};
+use tiercel_aggregator::memory::Budget;
 use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
 use tiercel_notify::{DeliveryGuarantee, Receivers};
 use tiercel_raft::testing::openraft::ServerState;
-use tiercel_raft::testing::{LocalMember, Peers, Raft, SnapshotDir, StateMachine};
+use tiercel_raft::testing::{GuardedNetwork, LocalMember, Peers, Raft, SnapshotDir, StateMachine};
 use tiercel_raft::{Cluster, ClusterConfig, Member, MemberId, SnapshotTriggers};
 use tiercel_state::Policy;
 use tiercel_tls::{ClientTls, Credentials};
@@ -22,12 +23,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::clocks::Clocks;
 use super::disk::Disk;
+use super::egress::{Firewall, SimulatedTransport};
 use super::history::{SimulatedArchive, SimulatedHistory, SimulatedPeers};
 use super::invariant_checker::InvariantChecker;
 use super::lan::{Host, Lan, NetworkFactory, Run};
 use super::receiver::{SharedBehavior, SimulatedReceiver};
 use super::stores::{CheckedStateMachine, SimulatedLog};
-use super::{route, up_to};
+use super::{hung_disks, route, up_to};
 
 /// Low thresholds, so that a short simulation takes many snapshots and a member has to catch up
 /// from a snapshot after even a brief outage.
@@ -52,6 +54,8 @@ const OPERATIONS_BEFORE_CUT_MAX: u64 = 40;
 /// The maximum interval between read index requests.
 const READ_INTERVAL_MS_MAX: u64 = 200;
 
+pub(super) const ARCHIVE: &str = "archive";
+
 /// The setup shared by all members.
 pub(super) struct SharedSetup {
     pub(super) lan: Lan,
@@ -63,6 +67,7 @@ pub(super) struct SharedSetup {
     /// The behavior and delivery guarantee of each receiver, by name.
     pub(super) receivers: BTreeMap<&'static str, (SharedBehavior, DeliveryGuarantee)>,
     pub(super) archive: SimulatedArchive,
+    pub(super) firewall: Firewall,
 }
 
 /// One member, which may be powered off.
@@ -137,18 +142,19 @@ impl SimulatedMember {
         self.history = Some(sink.clone());
         let history = sink.history.clone();
         let machine = StateMachine::open(snapshots, sink).unwrap();
+        let state = machine.shared();
         let local_member = LocalMember {
             member_id: self.id,
             disk: log.store.disk_id(),
-            state: machine.shared(),
+            state: state.clone(),
         };
         let peers = Peers::new(local_member, ClientTls::new(&setup.credentials));
         let store = log.store.clone();
 
-        let network = NetworkFactory {
+        let (network, higher_votes) = GuardedNetwork::new(NetworkFactory {
             lan: setup.lan.clone(),
             from: run,
-        };
+        });
         let machine = CheckedStateMachine {
             machine,
             checker: setup.checker.clone(),
@@ -158,11 +164,12 @@ impl SimulatedMember {
             self.id,
             Arc::new(config.build().unwrap()),
             network,
-            log,
+            log.clone(),
             machine,
         )
         .await
         .unwrap();
+        tokio::spawn(higher_votes.deliver(raft.clone()));
 
         // Skip verifying membership with the other members.
         let (_, is_membership_verified) = watch::channel(true);
@@ -175,7 +182,7 @@ impl SimulatedMember {
             is_membership_verified,
         );
 
-        // Start the services: ingest, clock probes, history replication, archives and delivery.
+        // Start the services: ingest, probes, history replication, archives and delivery.
         let receivers = self.receivers(setup, &power);
         let config = CurrentConfig::from(SharedConfig {
             policy: POLICY,
@@ -187,27 +194,50 @@ impl SimulatedMember {
             cluster.clone(),
             Parser::new(config.clone()),
             None,
+            Budget::default(),
         );
         self.submitters.push(submitter.clone());
+
+        let peers = SimulatedPeers {
+            lan: setup.lan.clone(),
+            run,
+            cluster: Some(cluster.clone()),
+        };
+        let replica = history.replica(peers.clone());
+        let activity = history.activity_replica(peers);
+        let transport = SimulatedTransport {
+            lan: setup.lan.clone(),
+            run,
+        };
+        let relay = Relay::with_transport(cluster.clone(), config, transport);
         let host = Host {
             run,
             raft: raft.clone(),
             cluster: cluster.clone(),
+            state,
+            hang: log.hang.clone(),
+            checker: setup.checker.clone(),
             submitter,
             history: history.clone(),
+            deliveries: Arc::new(RelayService::new(
+                relay.clone(),
+                replica.clone(),
+                activity.clone(),
+            )),
             forward_lock: Arc::default(),
             power: power.clone(),
         };
         setup.lan.attach(host.clone());
+
+        let tracking = hung_disks::track_leader(setup.lan.clone(), host.clone());
+        actix::spawn(power.clone().run_until_cancelled_owned(tracking));
+        let disk_probes = cluster.clone().probe_disk();
+        let disk_probes = async move { log.with_writer(disk_probes).await };
+        actix::spawn(power.clone().run_until_cancelled_owned(disk_probes));
         let clocks = setup.clocks.clone();
         let probes = clocks.probe(setup.lan.clone(), host, setup.checker.clone());
         actix::spawn(power.clone().run_until_cancelled_owned(probes));
 
-        let replica = history.replica(SimulatedPeers {
-            lan: setup.lan.clone(),
-            run,
-            cluster: Some(cluster.clone()),
-        });
         let check_interval = Duration::from_secs(5);
         tiercel_aggregator::history::start(
             cluster.clone(),
@@ -215,10 +245,10 @@ impl SimulatedMember {
             check_interval,
             power.clone(),
         );
-        let archives = archives::start(cluster.clone(), replica, config.clone());
+        let archives = archives::start(relay.clone(), replica, activity);
         let power_off = power.clone();
         actix::spawn(async move { power_off.cancelled().then(|()| archives.shutdown()).await });
-        tiercel_aggregator::dispatch::start(cluster.clone(), config);
+        tiercel_aggregator::dispatch::start(relay);
 
         // Start the tasks that report to the invariant checker.
         actix::spawn(watch_leadership(raft, setup.checker.clone(), run));
@@ -239,7 +269,10 @@ impl SimulatedMember {
 
     fn receivers(&self, setup: &SharedSetup, power: &CancellationToken) -> Receivers {
         let mut receivers = Receivers::default();
-        receivers.insert_archive("archive".to_owned(), Arc::new(setup.archive.clone()));
+        let archive = setup
+            .firewall
+            .guard(self.id, ARCHIVE, setup.archive.clone());
+        receivers.insert_archive(ARCHIVE.to_owned(), Arc::new(archive));
         for (name, (behavior, delivery)) in &setup.receivers {
             let receiver = SimulatedReceiver {
                 behavior: behavior.clone(),
@@ -247,6 +280,7 @@ impl SimulatedMember {
                 allows_duplicates: *delivery == DeliveryGuarantee::AtLeastOnce,
                 power: power.clone(),
             };
+            let receiver = setup.firewall.guard(self.id, name, receiver);
             receivers.insert_notifier_with((*name).to_owned(), Box::new(receiver), *delivery, true);
         }
         receivers
@@ -308,17 +342,10 @@ async fn watch_read_index(
     }
 }
 
-/// The error with which openraft 0.9 fails if a leader steps down just as it starts sending a
-/// snapshot. The simulation tolerates this failure, because in production the service manager
-/// restarts the member.
-const KNOWN_FAILURE: &str = "replication channel closed";
-
-/// Checks that a member fails only because its disk failed, or with [`KNOWN_FAILURE`].
+/// Checks that a member fails only because its disk failed.
 async fn watch_failure(cluster: Cluster, checker: InvariantChecker, run: Run, disk: Disk) {
-    let failure = cluster.failed().await.to_string();
-    if failure.contains(KNOWN_FAILURE) {
-        checker.log(format!("member {} failed: {failure}", run.member_id));
-    } else if !disk.has_lost_power() {
+    let failure = cluster.failed().await;
+    if !disk.has_lost_power() {
         checker.report_violation(format!("member {} failed: {failure}", run.member_id));
     }
 }

@@ -5,21 +5,22 @@ mod session;
 mod tests;
 
 use std::error::Error as _;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fs, io};
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use reqwest::header::SET_COOKIE;
-use reqwest::{RequestBuilder, Response, StatusCode, Url};
+use reqwest::redirect::Policy;
+use reqwest::{ClientBuilder, RequestBuilder, Response, StatusCode, Url};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 use tiercel_config::pluralize;
-use tiercel_http_client::Proxies;
-use tiercel_rest::{ErrorResponse, Login, Secret};
+use tiercel_http_client::{Proxies, TlsOptions};
+use tiercel_rest::{ErrorResponse, Login, Secret, Status};
 use tiercel_tls::{ClientTls, Credentials, HandshakeError, Role, TlsFiles};
 
 pub(crate) use session::session_file;
@@ -36,6 +37,8 @@ const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+const SESSION_COOKIE_PREFIX: &str = "__Host-tiercel-session=";
+
 const SERVER_DEFAULT: &str = "https://127.0.0.1:2802";
 
 /// Where `tiercel-aggregator init` and `join --server` store the admin credentials that the root
@@ -47,7 +50,7 @@ const MEMBER_CA: &str = "/etc/tiercel/certs/ca.pem";
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
-    /// API address of any cluster member.
+    /// API address of any cluster member, or the URL of a reverse proxy.
     #[arg(
         long,
         global = true,
@@ -57,7 +60,7 @@ pub(crate) struct Connection {
     )]
     pub(crate) server: String,
 
-    /// Cluster CA certificate (PEM).
+    /// CA certificate of the cluster or the reverse proxy (PEM) [default: the system trust store].
     #[arg(long, global = true, env = "TIERCEL_CA", value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
 
@@ -75,25 +78,20 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// On a cluster member, fills in the CA, admin certificate and default server from local files,
-    /// so that the root user needs no configuration. Does nothing if the user specified a CA or any
+    /// On a cluster member, fills in the CA and admin certificate from local files, so that the
+    /// root user needs no configuration. Does nothing if the user specified a CA or any
     /// credentials, to avoid acting as admin by accident.
     pub(crate) fn with_member_defaults(self) -> Self {
         let directory = Path::new(MEMBER_ADMIN_DIRECTORY);
         let has_explicit_files = [&self.ca, &self.cert, &self.key, &self.token_file]
             .iter()
             .any(|file| file.is_some());
-        let member_url = fs::read_to_string(directory.join("server")).ok();
-        let Some(member_url) = member_url.filter(|_| !has_explicit_files) else {
+        if has_explicit_files || !directory.join("client.key").exists() {
             return self;
-        };
+        }
 
         Self {
-            server: if self.server == SERVER_DEFAULT {
-                member_url.trim().to_owned()
-            } else {
-                self.server
-            },
+            server: self.server,
             ca: Some(MEMBER_CA.into()),
             cert: Some(directory.join("client.pem")),
             key: Some(directory.join("client.key")),
@@ -107,6 +105,8 @@ impl Connection {
 pub(crate) struct Client {
     http: reqwest::Client,
     server: Url,
+    /// Whether the server is the member on this host, and was set up by `init` or `join`.
+    is_local_member: bool,
     proxies: Proxies,
     token: Option<String>,
     credentials: Option<Credentials>,
@@ -132,10 +132,11 @@ impl Client {
         let has_credentials = connection.cert.is_some()
             || connection.key.is_some()
             || connection.token_file.is_some();
-        if !has_credentials && let Some(ca) = &connection.ca {
-            let session = session_file(ca).filter(|path| path.exists());
+        if !has_credentials {
+            let session = session_file(&connection).filter(|path| path.exists());
             connection.token_file = Some(session.context(
-                "no credentials: run `tiercelctl login`, or set --cert and --key (TIERCEL_CERT, TIERCEL_KEY), or --token-file",
+                "no credentials: run `tiercelctl login`, or set --cert and --key (TIERCEL_CERT, \
+                 TIERCEL_KEY), or --token-file, or run as root on a member",
             )?);
         }
         Self::anonymous(&connection)
@@ -160,9 +161,10 @@ impl Client {
         // A reverse proxy may serve the API under a path prefix.
         server.set_path(&format!("{}/", server.path().trim_end_matches('/')));
 
-        let (tls, credentials) = load_tls(connection)?;
-        let builder = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls.web_config())
+        let credentials = load_credentials(connection)?;
+        let builder = builder_with_tls(connection, credentials.as_ref())?
+            // Following a redirect could send a password to another site, or over plain HTTP.
+            .redirect(Policy::none())
             .timeout(TIMEOUT)
             .connect_timeout(CONNECT_TIMEOUT)
             .user_agent(concat!("tiercelctl/", env!("CARGO_PKG_VERSION")));
@@ -179,6 +181,8 @@ impl Client {
         Ok(Self {
             http,
             server,
+            is_local_member: connection.server == SERVER_DEFAULT
+                && connection.ca.as_deref() == Some(Path::new(MEMBER_CA)),
             proxies,
             token,
             credentials,
@@ -231,20 +235,37 @@ impl Client {
         self.token.as_deref()
     }
 
-    /// Returns the server URL, with a trailing slash.
-    pub(crate) fn server(&self) -> &Url {
-        &self.server
+    /// Returns the server URL for use on other hosts, with a trailing slash.
+    pub(crate) async fn public_url(&self) -> anyhow::Result<Url> {
+        let mut url = self.server.clone();
+        if self.is_local_member {
+            let status: Status = self.get("/api/v1/status", &[]).await?;
+            let local = status
+                .members
+                .iter()
+                .find(|member| member.id == status.member.id);
+            if let Some((host, _)) = local.and_then(|member| member.ingest.rsplit_once(':')) {
+                url.set_host(Some(host))?;
+            }
+        }
+        Ok(url)
     }
 
     /// Returns the server's `host:port` for a command that the user will run on another host.
-    /// Prints a reminder to replace the host if it is `localhost` or a loopback address.
-    pub(crate) fn join_address(&self) -> String {
-        let host = self.server.host_str().unwrap_or_default();
+    /// Prints a reminder to replace the host if it is a loopback address or may be a proxy.
+    pub(crate) async fn join_address(&self) -> anyhow::Result<String> {
+        let url = self.public_url().await?;
+        let host = url.host_str().unwrap_or_default();
         if matches!(host, "localhost" | "[::1]") || host.starts_with("127.") {
             crate::output::message(&format!("replace {host} with this aggregator's hostname"));
+        } else if self.credentials.is_none() {
+            crate::output::message(&format!(
+                "if {host} is a proxy that terminates TLS, set --server to a member's API address \
+                 instead"
+            ));
         }
-        let port = self.server.port_or_known_default().unwrap_or_default();
-        format!("{host}:{port}")
+        let port = url.port_or_known_default().unwrap_or_default();
+        Ok(format!("{host}:{port}"))
     }
 
     /// Sends a DELETE request and returns the JSON response.
@@ -322,9 +343,9 @@ impl Client {
         ))
     }
 
-    /// Converts a TLS handshake error into an actionable message. An unknown CA, a hostname
-    /// mismatch and a rejection by the server are `Rejected`, because retrying wouldn't help. All
-    /// other errors are `Transient`.
+    /// Converts a TLS handshake error into an actionable message. An unknown CA, a wrong hostname
+    /// or identity, and a rejection by the server are `Rejected`, because retrying wouldn't help.
+    /// All other errors are `Transient`.
     fn explain_handshake(&self, error: &HandshakeError) -> RequestError {
         let prefix = format!(
             "failed to connect to {}",
@@ -349,7 +370,10 @@ impl Client {
         }
 
         let hint = if *error == HandshakeError::UnknownAuthority {
-            "set --ca to this cluster's ca.pem"
+            "set --ca to this cluster's ca.pem (in /etc/tiercel/certs on any member), or to the \
+             reverse proxy's CA"
+        } else if matches!(error, HandshakeError::NoIdentity(_)) {
+            "if this is a reverse proxy, use a token or password instead of --cert"
         } else if matches!(error, HandshakeError::WrongName(_)) {
             "use a hostname listed in the server's certificate"
         } else if is_rejected_by_server {
@@ -375,28 +399,46 @@ pub(crate) fn encode_segment(name: &str) -> PercentEncode<'_> {
     utf8_percent_encode(name, NON_ALPHANUMERIC)
 }
 
-/// Loads the CA certificate and, if configured, the client certificate and key.
-fn load_tls(connection: &Connection) -> anyhow::Result<(ClientTls, Option<Credentials>)> {
-    let ca = connection.ca.clone().context(
-        "no CA certificate: set --ca or TIERCEL_CA to the cluster's ca.pem (in \
-             /etc/tiercel/certs on any member), or run as root on a member without specifying \
-             credentials",
-    )?;
-    match (&connection.cert, &connection.key) {
-        (Some(certificate), Some(key)) => {
-            let files = TlsFiles {
-                ca,
-                certificate: certificate.clone(),
-                key: key.clone(),
-            };
-            let credentials = Credentials::load(files, Role::Client)?;
-            warn_if_expiring(&credentials);
-            Ok((ClientTls::new(&credentials), Some(credentials)))
-        }
-        (None, None) => Ok((ClientTls::anonymous(&ca)?, None)),
+/// Loads the client certificate and key, if they are configured.
+fn load_credentials(connection: &Connection) -> anyhow::Result<Option<Credentials>> {
+    let (certificate, key) = match (&connection.cert, &connection.key) {
+        (Some(certificate), Some(key)) => (certificate.clone(), key.clone()),
+        (None, None) => return Ok(None),
         (Some(_), None) => bail!("--cert requires --key"),
         (None, Some(_)) => bail!("--key requires --cert"),
-    }
+    };
+    let ca = connection.ca.clone().context(
+        "--cert requires a CA certificate: set --ca or TIERCEL_CA to the cluster's ca.pem (in \
+         /etc/tiercel/certs on any member)",
+    )?;
+
+    let files = TlsFiles {
+        ca,
+        certificate,
+        key,
+    };
+    let credentials = Credentials::load(files, Role::Client)?;
+    warn_if_expiring(&credentials);
+    Ok(Some(credentials))
+}
+
+/// A client certificate works only with a member. Tokens and passwords also work through a proxy
+/// that terminates TLS, so in that case the server is verified like any other HTTPS server.
+fn builder_with_tls(
+    connection: &Connection,
+    credentials: Option<&Credentials>,
+) -> anyhow::Result<ClientBuilder> {
+    let config = if let Some(credentials) = credentials {
+        ClientTls::new(credentials).web_config()
+    } else {
+        let options = TlsOptions {
+            ca_file: connection.ca.clone(),
+            ..TlsOptions::default()
+        };
+        let config = options.client_config();
+        config.map_err(|error| anyhow!("{}; check --ca", error.reason))?
+    };
+    Ok(reqwest::Client::builder().tls_backend_preconfigured(config))
 }
 
 /// Prints a warning if the client certificate expires within 30 days.
@@ -417,7 +459,7 @@ fn warn_if_expiring(credentials: &Credentials) {
 }
 
 fn read_token(path: &Path) -> anyhow::Result<String> {
-    let text = fs::read_to_string(path)
+    let text = tiercel_disk::read_to_string(path)
         .with_context(|| format!("failed to read token file {}", path.display()))?;
     let token = text.trim();
     if token.is_empty() || token.contains(char::is_whitespace) {
@@ -429,11 +471,12 @@ fn read_token(path: &Path) -> anyhow::Result<String> {
     Ok(token.to_owned())
 }
 
-/// Returns the session cookie's value from a login response.
+/// Returns the session cookie's value from a login response. A proxy may add its own cookies.
 fn session_cookie(response: &Response) -> Option<Secret> {
-    let header = response.headers().get(SET_COOKIE)?.to_str().ok()?;
-    let (_, secret) = header.split(';').next()?.split_once('=')?;
-    Some(Secret(secret.to_owned()))
+    let mut headers = response.headers().get_all(SET_COOKIE).iter();
+    let cookie =
+        headers.find_map(|header| header.to_str().ok()?.strip_prefix(SESSION_COOKIE_PREFIX))?;
+    Some(Secret(cookie.split(';').next()?.to_owned()))
 }
 
 /// Converts an error response. Server errors other than 501 are `Transient`, because a retry may

@@ -24,7 +24,7 @@ pub(crate) enum AgentsCommand {
     /// fleet.
     List {
         /// Filter by state.
-        #[arg(long, value_parser = ["offline", "rejected", "stopped", "connected"])]
+        #[arg(long, value_parser = ["offline", "rejected", "pending", "stopped", "connected"])]
         state: Option<String>,
     },
     /// Show one agent.
@@ -116,7 +116,7 @@ async fn run_token(
             if output.is_structured() {
                 return Ok(output.data(&added)?);
             }
-            print_join_command(client, &added, *uses, output)
+            print_join_command(client, &added, *uses, output).await
         }
         AgentTokenCommand::List => {
             let AgentTokens { tokens } = client.get(TOKENS, &[]).await?;
@@ -133,18 +133,19 @@ async fn run_token(
 }
 
 /// Prints the join command to stdout and the instructions to stderr.
-fn print_join_command(
+async fn print_join_command(
     client: &Client,
     added: &TokenAdded,
     uses: NonZeroU32,
     output: &mut Output,
 ) -> anyhow::Result<()> {
     message(&format!(
-        "run this as root on the new host (max uses: {uses}, expires: {}):",
+        "run this in a root shell on the new host, or pipe it to `ssh HOST sudo sh` (max uses: \
+         {uses}, expires: {}):",
         added.expires_at
     ));
 
-    let server = client.join_address();
+    let server = client.join_address().await?;
     Ok(output.line(&tiercel_rest::agent_join_command(&server, &added.token))?)
 }
 

@@ -90,8 +90,8 @@ aggregator:
   # Number of members: 1, 3 or 5. A three-member cluster survives the loss of one member. Remove members from the cluster before
   # scaling down.
   replicas: 3
-  # Settings for aggregator.yaml, such as `route` and `receivers`. By default, the leader prints notifications to stdout unless
-  # `falcoName` is set.
+  # Settings for aggregator.yaml and the shared configuration, such as `route` and `receivers`. The chart puts each key in the
+  # right file. By default, the leader prints notifications to stdout unless `falcoName` is set.
   config: {}
   # Secret to mount at /etc/tiercel/secrets, for use with settings such as `url_file`. Defaults to NAME-receivers, which you can
   # create at any time.
@@ -99,7 +99,8 @@ aggregator:
   # Storage class and size of each member's volume. With `enabled: false`, a deleted pod can't rejoin the cluster, so disable
   # persistence only for single-replica evaluations.
   persistence: {enabled: true, storageClassName: "", size: 10Gi}
-  # Resource requests and limits.
+  # Resource requests and limits. Each member reads the memory limit from its cgroup, and derives its queue sizes and the
+  # number of agents that it accepts from it.
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 1Gi}
@@ -175,7 +176,7 @@ networkPolicy:
   # Peers allowed to reach the web UI over plain HTTP.
   proxies: []
   # Peers allowed to scrape /metrics on agents and aggregators. Metrics can reveal to an attacker whether a rule matched. The HTTP
-  # input shares the aggregators' metrics port, so also list any Falco `http_output` senders.
+  # input serves the metrics too, so also list any Falco `http_output` senders.
   scrapers: []
 
 # Resources for the Prometheus Operator and the Grafana sidecar. Set `labels` to match their selectors.

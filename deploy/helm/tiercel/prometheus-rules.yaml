@@ -39,6 +39,16 @@ groups:
           action: Check the agent logs for the cause. If the spool is full, restore the connection to the cluster or increase uplink.spool.max_size.
           runbook_url: docs/reference/alerts.md#tiercelagentdroppingalerts
 
+      # Job names vary, so an agent is any target that recently exported an agent metric.
+      - alert: TiercelAgentDown
+        expr: up == 0 and on (job, instance) max_over_time(tiercel_agent_rules_enabled[1d])
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Agent {{ $labels.instance }} is not responding; its node may not be monitored.
+          action: Check the agent service or pod. If the node was decommissioned, remove it from the scrape targets.
+          runbook_url: docs/reference/alerts.md#tiercelagentdown
+
       - alert: TiercelAgentDisconnected
         expr: tiercel_agent_uplink_connected == 0
         for: 10m
@@ -86,7 +96,7 @@ groups:
 
       - alert: TiercelAgentsOffline
         expr: max(tiercel_aggregator_agents{state="offline"}) > 0
-        for: 10m
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} agents are offline; their nodes are not monitored."
@@ -155,6 +165,15 @@ groups:
           action: Free up disk space or reduce history.retention_size.
           runbook_url: docs/reference/alerts.md#tierceldiskfillingup
 
+      - alert: TiercelMemoryAlmostFull
+        expr: tiercel_aggregator_memory_used_bytes / tiercel_aggregator_memory_limit_bytes > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The aggregator on {{ $labels.instance }} is using more than 90% of its memory limit.
+          action: Raise memory_limit or the container's memory limit.
+          runbook_url: docs/reference/alerts.md#tiercelmemoryalmostfull
+
       - alert: TiercelRaftLogTooLarge
         expr: tiercel_aggregator_raft_log_size_bytes > 2 * 1024 * 1024 * 1024
         for: 15m
@@ -171,6 +190,15 @@ groups:
           summary: The history on {{ $labels.instance }} is missing alerts. They will be backfilled if another member has them.
           action: Check the member's logs for failed writes. This is expected after the member has been down for a long time.
           runbook_url: docs/reference/alerts.md#tiercelhistoryincomplete
+
+      - alert: TiercelHistoryFull
+        expr: tiercel_aggregator_component_state{component="retention",state="degraded"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The history on {{ $labels.instance }} is full and has evicted recent alerts or incident evidence.
+          action: Increase history.retention_size, lower history.retention_time, or tune noisy rules.
+          runbook_url: docs/reference/alerts.md#tiercelhistoryfull
 
       - alert: TiercelConfigInvalid
         expr: tiercel_aggregator_config_last_reload_successful == 0 or tiercel_aggregator_config_errors > 0

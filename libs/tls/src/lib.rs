@@ -10,7 +10,7 @@
 //! never by what it claims in a message. It is accepted if the certificate was issued by our CA, is
 //! currently valid, and has our trust domain and an allowed role.
 //!
-//! This crate must not depend on other workspace crates.
+//! The only workspace crate that this crate may depend on is `tiercel-disk`.
 
 mod client;
 mod credentials;
@@ -36,7 +36,10 @@ pub use files::{
 pub use handshake_error::HandshakeError;
 pub use handshakes::Handshaker;
 pub use https::HttpsFiles;
-pub use identity::{ClientRole, Identity, IdentityError, Role, check_trust_domain, is_same_host};
+pub use identity::{
+    ClientRole, Identity, IdentityError, Role, check_trust_domain, is_client_only, is_cluster_ca,
+    is_same_host,
+};
 pub use peer::{Peer, peer};
 pub use pending::{PENDING_MAX, PendingPeer, PendingPeers, source_network};
 pub use rejections::Rejections;

@@ -34,7 +34,7 @@ const EXAMPLES: &str = "\
 Examples:
   tiercel-agent doctor                               check whether the agent can run on this machine
   tiercel-agent run --config /etc/tiercel/agent.yaml start the agent
-  tiercel-agent join --server HOST:2802 --token ...  add this machine to a cluster
+  tiercel-agent join --server HOST:2802 <TOKEN_FILE  add this machine to a cluster
   tiercel-agent rules check rules.d/*.yaml           validate rule files
   tiercel-agent rules list --rules                   list the built-in rules
   tiercel-agent record suspicious.tcap --seconds 30  record all events for 30 seconds
@@ -110,6 +110,9 @@ pub(crate) fn main() -> ExitCode {
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
         eprintln!("warning: failed to disable core dumps: {error}");
     }
+
+    // Our own files get explicit modes. This covers sockets and the `outputs.program` command.
+    tiercel_disk::restrict_umask(0o007);
 
     // `Ok(false)` means that the command failed and already printed the reason.
     let result = match cli.command {

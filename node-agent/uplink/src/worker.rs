@@ -7,9 +7,12 @@ use std::time::{Duration, Instant, SystemTime};
 use parking_lot::Mutex;
 use tiercel_alert::Timestamp;
 use tiercel_proto::v1::{self, forward_request, forward_response};
-use tiercel_proto::{Generation, Lane, RULES_BYTES_MAX, Sequence, SpoolId, description_sha256};
+use tiercel_proto::{
+    Generation, Lane, RULES_BYTES_MAX, SendWindow, Sequence, SpoolId, description_sha256,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::addresses::Addresses;
 use super::config::UplinkConfig;
 use super::fallback::Fallback;
 use super::members::KnownMembers;
@@ -30,12 +33,8 @@ pub(super) const COMMANDS_MAX: usize = 256;
 /// this many takes a few milliseconds.
 const BULK_ALERTS_PER_ITERATION_MAX: usize = 1_024;
 
-/// Large enough to amortize the cluster's fsync over many alerts, but well below the gRPC message
-/// size limit.
-const BATCH_LIMITS: BatchLimits = BatchLimits {
-    items_max: 256,
-    bytes_max: 512 * 1024,
-};
+/// Limits retransmissions after a failure to about 1,000 alerts per lane.
+const BATCH_ITEMS_MAX: usize = 256;
 
 /// How long non-critical alerts may remain unsynced in the page cache. This bounds the loss from a
 /// power failure.
@@ -78,6 +77,7 @@ pub(super) struct Worker {
     spool: Spool,
     fallback: Option<Fallback>,
     state_machine: StateMachine,
+    send_windows: [SendWindow; 3],
     members: KnownMembers,
     inbox: mpsc::Receiver<WorkerCommand>,
     /// Non-critical alerts have their own queue so that a flood can't delay critical alerts or
@@ -136,15 +136,15 @@ impl Worker {
         let bundles = BundleExchange::default();
 
         let members = KnownMembers::in_directory(&config.spool.directory);
-        let mut state_machine = StateMachine::new(config.aggregators.clone(), now);
-        let addresses = members.read();
-        state_machine.handle(Input::Members { addresses }, now);
+        let addresses = Addresses::new(config.aggregators.clone(), members.read(), rand::random());
+        let state_machine = StateMachine::new(addresses, Jitter::from_bits(rand::random()), now);
 
         Self {
-            status: Arc::new(Mutex::new(stats.status(&spool, now))),
+            status: Arc::new(Mutex::new(stats.status(&spool, &state_machine, now))),
             spool,
             fallback,
             state_machine,
+            send_windows: [SendWindow::INITIAL; 3],
             members,
             inbox,
             bulk,
@@ -271,10 +271,11 @@ impl Worker {
                 self.sync_all();
                 self.flushes.push((deadline, done));
             }
-            WorkerCommand::Goodbye(done) => {
+            WorkerCommand::Goodbye { cause, done } => {
                 self.has_sent_goodbye = true;
                 self.send_to_connection(ConnectionCommand::Goodbye {
                     attempt: self.attempt,
+                    cause,
                     done,
                 });
             }
@@ -305,6 +306,12 @@ impl Worker {
                 };
                 let jitter = Jitter::from_bits(rand::random());
                 self.apply(Input::Disconnected { jitter }, now);
+            }
+            // A flush means that the agent is stopping, and needs its connection for the goodbye.
+            ConnectionEvent::ProbeSucceeded { .. }
+                if self.has_sent_goodbye || !self.flushes.is_empty() => {}
+            ConnectionEvent::ProbeSucceeded { address } => {
+                self.apply(Input::ProbeSucceeded { address }, now);
             }
             ConnectionEvent::Response(response) => {
                 if let Some(input) = self.handle_response(response) {
@@ -341,6 +348,7 @@ impl Worker {
                 }
 
                 self.logged_rejection = None;
+                self.send_windows[stream.lane.index()] = SendWindow::new(ack.window_bytes as usize);
                 Some(Input::Acked { stream, through })
             }
             forward_response::Kind::Retry(retry) if retry.is_conflict => {
@@ -468,11 +476,24 @@ impl Worker {
     fn send_all(&mut self, now: Instant) {
         // A heartbeat after the goodbye would mark the agent as connected again.
         while !self.has_sent_goodbye {
-            let unsent = Lane::ALL.map(|lane| self.spool.has_unsent(lane, now));
+            let unsent =
+                Lane::ALL.map(|lane| self.has_room(lane) && self.spool.has_unsent(lane, now));
             if !self.apply(Input::Tick { unsent }, now) {
-                return;
+                break;
             }
         }
+
+        // A lane that is idle, paused or disconnected gives up its window. Otherwise, an event that
+        // affects the whole fleet would make all agents send full windows at once.
+        for lane in Lane::ALL {
+            if self.state_machine.unacked_batches(lane) == 0 {
+                self.send_windows[lane.index()] = SendWindow::INITIAL;
+            }
+        }
+    }
+
+    fn has_room(&self, lane: Lane) -> bool {
+        self.state_machine.unacked_batches(lane) < self.send_windows[lane.index()].batches()
     }
 
     /// Queues journal activity behind the alerts received so far, so that the alert that opens an
@@ -524,6 +545,13 @@ impl Worker {
     fn execute(&mut self, command: Command, now: Instant) {
         match command {
             Command::Connect { address } => {
+                if matches!(self.stats.connection, ConnectionState::Connected { .. }) {
+                    tracing::info!(%address, "moving to another member to balance the load");
+                    self.send_to_connection(ConnectionCommand::Disconnect {
+                        attempt: self.attempt,
+                    });
+                }
+
                 // Number each attempt so that stale messages about an earlier connection can be
                 // ignored.
                 self.attempt = Attempt(self.attempt.0 + 1);
@@ -537,6 +565,10 @@ impl Worker {
                     hello,
                 });
             }
+            Command::Probe { address } => self.send_to_connection(ConnectionCommand::Probe {
+                attempt: self.attempt,
+                address,
+            }),
             Command::Disconnect { reason } => {
                 tracing::warn!(%reason, "disconnecting from aggregator");
                 self.send_to_connection(ConnectionCommand::Disconnect {
@@ -544,7 +576,11 @@ impl Worker {
                 });
             }
             Command::Send(lane) => {
-                if let Some(batch) = self.spool.next_batch(lane, BATCH_LIMITS, now) {
+                let limits = BatchLimits {
+                    items_max: BATCH_ITEMS_MAX,
+                    bytes_max: self.send_windows[lane.index()].batch_bytes(),
+                };
+                if let Some(batch) = self.spool.next_batch(lane, limits, now) {
                     self.send_batch(batch, now);
                 }
             }
@@ -687,13 +723,13 @@ impl Worker {
     }
 
     fn publish_status(&self, now: Instant) {
-        let status = self.stats.status(&self.spool, now);
+        let status = self.stats.status(&self.spool, &self.state_machine, now);
         *self.status.lock() = status;
     }
 }
 
 impl Stats {
-    fn status(&self, spool: &Spool, now: Instant) -> UplinkStatus {
+    fn status(&self, spool: &Spool, state_machine: &StateMachine, now: Instant) -> UplinkStatus {
         UplinkStatus {
             spool: spool.counts(),
             sent: self.sent,
@@ -701,6 +737,7 @@ impl Stats {
             reconnects: self.connections.saturating_sub(1),
             rejected_batches: self.rejected_batches,
             connection: self.connection.clone(),
+            last_contact_at: state_machine.last_contact_at(),
             last_progress_at: now,
         }
     }

@@ -76,11 +76,13 @@ pub struct Agent {
 }
 
 string_enum! {
-    /// The state of an agent. A `stopped` agent shut down cleanly; an `offline` agent did not. A
-    /// `rejected` agent has a revoked or expired certificate.
+    /// The state of an agent. A `pending` agent has enrolled but hasn't connected yet, and a
+    /// `stopped` agent shut down cleanly. An `offline` agent should be sending heartbeats but
+    /// isn't. A `rejected` agent has a revoked or expired certificate.
     pub enum AgentState {
         Connected = "connected",
         Offline = "offline",
+        Pending = "pending",
         Rejected = "rejected",
         Stopped = "stopped",
     }
@@ -120,7 +122,8 @@ pub struct NewAgentToken {
 /// Returns the command that enrolls a host as an agent. `server` is a member's API address, as
 /// `host:port`.
 pub fn agent_join_command(server: &str, token: &Secret) -> String {
-    format!("tiercel-agent join --server {server} --token {}", token.0)
+    // `echo` is a shell builtin, which keeps the token out of process arguments.
+    format!("echo {} | tiercel-agent join --server {server}", token.0)
 }
 
 /// A host that could not be queried.

@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::string_enum::string_enum;
 
+/// A response header that explains why a downloaded backup can't restore the cluster on its own.
+pub const BACKUP_WARNING_HEADER: &str = "tiercel-backup-warning";
+
 /// Adds a member.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -16,7 +19,7 @@ pub struct NewMember {
     /// The address that agents connect to, as `host:port`.
     pub ingest: String,
     /// Whether the new member still needs the cluster's keys to issue its certificate. If true, the
-    /// returned join token also identifies the CA, for use with `tiercel-aggregator join --server`.
+    /// returned join token can be exchanged for the keys once, by `tiercel-aggregator join --server`.
     #[serde(default)]
     pub needs_keys: bool,
 }
@@ -167,6 +170,11 @@ pub struct MemberHealth {
     pub certificate_expires_at: Option<String>,
     /// Index of the last log entry that the member has applied.
     pub applied_index: Option<u64>,
+    /// Whether the member's storage works and it has applied all but the last few seconds of the
+    /// log. False if that is unknown.
+    pub up_to_date: bool,
+    /// Milliseconds since the member was last known to have working storage and the entire log.
+    pub lag_ms: Option<u64>,
     /// Median log write latency in microseconds.
     pub log_write_p50_us: Option<u64>,
     /// 99th percentile log write latency in microseconds.

@@ -53,14 +53,14 @@ pub use bundles::{
     NewRuleBundle, Rollback, RolloutState, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
 };
 pub use cluster::{
-    AuditEntry, AuditLog, Author, AuthorKind, ClusterChange, ConfirmedTime, HealthReport,
-    MemberAddresses, MemberHealth, MemberKeys, MemberKeysRequest, MembershipOptions, NewMember,
-    Replacement, Snapshot, TimeConfirmation, TransferTarget,
+    AuditEntry, AuditLog, Author, AuthorKind, BACKUP_WARNING_HEADER, ClusterChange, ConfirmedTime,
+    HealthReport, MemberAddresses, MemberHealth, MemberKeys, MemberKeysRequest, MembershipOptions,
+    NewMember, Replacement, Snapshot, TimeConfirmation, TransferTarget,
 };
 pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse, Secret};
 pub use config::{
-    Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig, NewSecret,
-    StoredSecret,
+    Config, ConfigChange, ConfigOwner, ConfigQuery, ConfigVersion, ConfigVersions, FILE_OWNER_HINT,
+    NewConfig, NewConfigOwner, NewSecret, SHARED_CONFIG_KEYS, StoredSecret,
 };
 pub use findings::{Duplicates, Finding, FindingIncident, Findings, StreamEvent, StreamStatus};
 pub use incidents::decisions::{
@@ -76,8 +76,9 @@ pub use incidents::{
 };
 pub use notifications::{
     AlertNotification, AlertNotifications, Attempt, DeadLetter, DeadLetterSelection, DeadLetters,
-    DiscardResult, FailureReason, LocalAttempts, Notification, NotificationState, Notifications,
-    Receiver, ReceiverMode, ReceiverTest, Receivers, ResendResult, Route, Routes, Step, StepKind,
+    DiscardResult, FailureReason, LocalAttempts, MemberTest, Notification, NotificationState,
+    Notifications, Receiver, ReceiverMode, ReceiverTest, Receivers, ResendResult, Route, Routes,
+    Step, StepKind,
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
 pub use response::{

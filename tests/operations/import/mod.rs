@@ -22,18 +22,19 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 #[track_caller]
 fn check_import(tool: &str, text: &str) {
     let scratch = Scratch::new("import").unwrap();
-    let files = Pki::create(&scratch.join("pki"))
-        .unwrap()
-        .issue(Role::Aggregator, "aggregator-1")
-        .unwrap();
+    let pki = Pki::create(&scratch.join("pki")).unwrap();
+    let files = pki.issue(Role::Aggregator, "aggregator-1").unwrap();
     let [ca, certificate, key] =
         [&files.ca, &files.certificate, &files.key].map(|file| file.display().to_string());
 
     // Fill in the placeholders.
     let text = text.replace("SECRET", SECRET).replace("CA_FILE", &ca);
+    let client = pki.issue(Role::Client, "receiver").unwrap();
     let text = text
         .replace("CERT_FILE", &certificate)
-        .replace("KEY_FILE", &key);
+        .replace("KEY_FILE", &key)
+        .replace("CLIENT_CERT", client.certificate.to_str().unwrap())
+        .replace("CLIENT_KEY", client.key.to_str().unwrap());
     let file = scratch.write("source", &text).unwrap();
     let secrets = scratch.join("secrets");
     let mut import = Command::new(binary("tiercelctl").unwrap());
@@ -76,7 +77,8 @@ fn check_import(tool: &str, text: &str) {
 
     // Add the settings that can't be imported.
     let base = format!(
-        "member: {{id: 1}}\ntls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}\n"
+        "member: {{id: 1}}\ndirectories: {{secrets: [/]}}\n\
+         tls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}\n"
     );
 
     // The test doesn't run in a pod, so set the Kubernetes API URL explicitly.
@@ -84,7 +86,18 @@ fn check_import(tool: &str, text: &str) {
         "policy_report:\n",
         "policy_report:\n      url: https://kubernetes\n",
     );
-    let file = scratch.write("aggregator.yaml", &(base + &config)).unwrap();
+    let shared = scratch.write("shared.yaml", &config).unwrap();
+
+    // Per-machine settings are in the report's first paragraph.
+    let local = report.strip_prefix("Merge into aggregator.yaml on each member:\n");
+    let local = local
+        .and_then(|rest| rest.split("\n\n").next())
+        .unwrap_or_default();
+    let text = format!(
+        "{base}cluster: {{config_file: {}}}\n{local}",
+        shared.display()
+    );
+    let file = scratch.write("aggregator.yaml", &text).unwrap();
 
     let mut check = Command::new(binary("tiercel-aggregator").unwrap());
     expect_success(run_with_timeout(check.args(["check", "--config"]).arg(file), TIMEOUT).unwrap());
@@ -115,6 +128,7 @@ fn invalid_falco_values_are_skipped_with_notes() {
         .unwrap();
     let base = serde_json::json!({
         "member": {"id": 1}, "tls": {"ca_file": tls.ca, "cert_file": tls.certificate, "key_file": tls.key},
+        "directories": {"secrets": [scratch.path()]},
         "route": {"receiver": "log"}, "receivers": [{"name": "log", "stdout": {}}],
     });
 
@@ -156,7 +170,9 @@ fn invalid_falco_values_are_skipped_with_notes() {
 
     // Invalid values become notes in the generated file, and valid falcosidekick outputs become
     // receivers.
-    let config = fs::read_to_string(file).unwrap();
+    let config = [file, scratch.join("shared.yaml")]
+        .map(|file| fs::read_to_string(file).unwrap())
+        .concat();
     for text in [
         "slack: this output will not receive alerts: expected http",
         "elasticsearch: this",

@@ -15,7 +15,7 @@ mod token;
 mod users;
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use anyhow::Context as _;
 use axum::extract::{FromRequestParts, Request, State};
@@ -23,6 +23,7 @@ use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_detection::search::{SearchCondition, SearchError};
 use tiercel_http_server::{mark_authenticated, remote_address};
@@ -49,7 +50,7 @@ pub use token::{Token, TokenError};
 use users::enabled_access;
 pub(crate) use users::read_user;
 
-use tiercel_aggregator_config::{ApiProxy, ApiSettings};
+use tiercel_aggregator_config::{ApiProxy, ApiSettings, SharedConfig};
 use tiercel_history::Filter;
 
 use self::login::verify_login;
@@ -71,15 +72,16 @@ pub struct Authenticator {
     proxies: TrustedProxies,
     pub(crate) passwords: Passwords,
     pub(crate) failed_logins: FailedLogins,
-    pub(crate) oidc: Option<Oidc>,
+    /// The single sign-on client, and the configuration that it was created from.
+    oidc: Mutex<Option<(Weak<SharedConfig>, Arc<Oidc>)>>,
     pub(crate) lookups: Semaphore,
     /// Allows only one in-flight update of a secret's last-used time.
     last_used_updates: Arc<Semaphore>,
 }
 
 impl Authenticator {
-    /// Loads the token and certificate files. If a token or the OpenID Connect provider fails to
-    /// load, it is disabled and the error is appended to `errors`.
+    /// Loads the token files. If a token fails to load, it is disabled and the error is appended to
+    /// `errors`.
     pub fn load(settings: &ApiSettings, errors: &mut Vec<anyhow::Error>) -> Self {
         let tokens = settings.tokens.iter().filter_map(|token| {
             let result = Token::read(token).context("failed to load `api.tokens`");
@@ -93,13 +95,8 @@ impl Authenticator {
             Some(sha256(&result.map_err(|error| errors.push(error)).ok()?))
         });
 
-        let oidc = settings.oidc.clone().and_then(|oidc| {
-            let result = Oidc::new(oidc).context("failed to load `api.oidc`");
-            result.map_err(|error| errors.push(error)).ok()
-        });
         Self {
             agent_token_hash,
-            oidc,
             ..Self::new(tokens, settings.proxy.clone())
         }
     }
@@ -112,13 +109,29 @@ impl Authenticator {
             proxies: TrustedProxies(proxy),
             passwords: Passwords::default(),
             failed_logins: FailedLogins::default(),
-            oidc: None,
+            oidc: Mutex::default(),
             lookups: Semaphore::new(LOOKUPS_MAX),
             last_used_updates: Arc::new(Semaphore::new(1)),
         }
     }
 
-    /// Returns the client address used to rate-limit logins.
+    /// Returns the single sign-on client. It's cached because creating one loads the trust store,
+    /// and anyone can start a login. A rotated `ca_file` activates a new `config`, which replaces
+    /// the client.
+    pub(crate) fn oidc(&self, config: &Arc<SharedConfig>) -> anyhow::Result<Arc<Oidc>> {
+        let source = Arc::downgrade(config);
+        let mut cached = self.oidc.lock();
+        if let Some((_, oidc)) = cached.as_ref().filter(|(used, _)| used.ptr_eq(&source)) {
+            return Ok(oidc.clone());
+        }
+
+        let settings = config.oidc.clone().context("`oidc` is not set")?;
+        let oidc = Arc::new(Oidc::new(settings)?);
+        *cached = Some((source, oidc.clone()));
+        Ok(oidc)
+    }
+
+    /// Returns the client address, as reported by a trusted proxy if there is one.
     pub(crate) fn client_address(&self, request: &Parts) -> IpAddr {
         self.proxies
             .client_address(remote_address(request).ip(), &request.headers)
@@ -158,12 +171,12 @@ impl Principal {
         }
     }
 
-    /// Returns whether the caller has `permission`. Tokens can never manage accounts. Otherwise, a
-    /// stolen token could be used to create credentials that survive its revocation.
+    /// Returns whether the caller has `permission`. Tokens can never create other credentials,
+    /// which would survive the revocation of a stolen token.
     pub(crate) fn has_permission(&self, permission: Permission) -> bool {
         let is_allowed_for_tokens = !matches!(
             permission,
-            Permission::ManageOwnAccount | Permission::ManageUsers
+            Permission::ManageOwnAccount | Permission::ManageUsers | Permission::CreateJoinTokens
         );
         (is_allowed_for_tokens || self.author.kind != AuthorKind::Token)
             && permission.role() <= self.access.role

@@ -7,18 +7,19 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::future::BoxFuture;
 use openidconnect::core::{
-    CoreAuthenticationFlow, CoreClient, CoreGenderClaim, CoreJweContentEncryptionAlgorithm,
-    CoreJwsSigningAlgorithm, CoreProviderMetadata, CoreTokenResponse,
+    CoreAuthenticationFlow, CoreClient, CoreClientAuthMethod, CoreGenderClaim,
+    CoreJweContentEncryptionAlgorithm, CoreJwsSigningAlgorithm, CoreProviderMetadata,
+    CoreTokenResponse,
 };
 use openidconnect::{
-    AdditionalClaims, AsyncHttpClient, AuthorizationCode, ClientId, ClientSecret, CsrfToken,
-    EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest, HttpResponse, IssuerUrl, Nonce,
-    OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
+    AdditionalClaims, AsyncHttpClient, AuthType, AuthorizationCode, ClientId, ClientSecret,
+    CsrfToken, EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest, HttpResponse, IssuerUrl,
+    Nonce, OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
     TokenResponse as _, UserInfoClaims,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use tiercel_aggregator_config::OidcSettings;
+use tiercel_aggregator_config::{OidcAuthMethod, OidcSettings};
 use tiercel_http_client::header::CONNECTION;
 use tiercel_http_client::{HttpClient, HttpOptions, Url, is_confidential, read_secret, read_text};
 use tiercel_state::{Access, OidcIdentity};
@@ -99,11 +100,6 @@ impl Oidc {
         }
         .client(&[])?;
         Ok(Self { settings, http })
-    }
-
-    /// The provider name shown on the login page.
-    pub(crate) fn name(&self) -> &str {
-        &self.settings.name
     }
 
     /// Returns the provider's authorization URL and the state that the browser needs to complete
@@ -193,11 +189,18 @@ impl Oidc {
             .map(read_secret)
             .transpose();
         let secret = secret?.map(ClientSecret::new);
+
+        let auth_type = match self.settings.auth_method {
+            Some(OidcAuthMethod::ClientSecretBasic) => AuthType::BasicAuth,
+            Some(OidcAuthMethod::ClientSecretPost) => AuthType::RequestBody,
+            None => default_auth_type(&provider),
+        };
         let client = CoreClient::from_provider_metadata(
             provider,
             ClientId::new(self.settings.client_id.clone()),
             secret,
-        );
+        )
+        .set_auth_type(auth_type);
         Ok(client.set_redirect_uri(RedirectUrl::from_url(ui_url.join(CALLBACK_PATH)?)))
     }
 
@@ -257,9 +260,7 @@ impl Oidc {
 
         let name = match &self.settings.user_claim {
             Some(claim) => claims.get_str(claim).with_context(|| {
-                format!(
-                    "the `{claim}` claim is missing or unverified; change `api.oidc.user_claim`"
-                )
+                format!("the `{claim}` claim is missing or unverified; change `oidc.user_claim`")
             })?,
             None => NAME_CLAIMS
                 .iter()
@@ -275,7 +276,7 @@ impl Oidc {
         })
     }
 
-    /// Returns the permissions from the first `api.oidc.roles` entry that matches one of the user's
+    /// Returns the permissions from the first `oidc.roles` entry that matches one of the user's
     /// groups. An entry without a group matches every user.
     fn access(&self, Claims(claims): &Claims) -> anyhow::Result<Access> {
         let claim = &self.settings.groups_claim;
@@ -300,7 +301,7 @@ impl Oidc {
             .roles
             .iter()
             .find(|role| role.group.as_deref().is_none_or(is_in_group))
-            .with_context(|| format!("no role in `api.oidc.roles` matches the `{claim}` claim"))?;
+            .with_context(|| format!("no role in `oidc.roles` matches the `{claim}` claim"))?;
         Ok(role.access.clone())
     }
 
@@ -347,6 +348,21 @@ impl Claims {
 
     fn get_str(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.as_str().filter(|text| !text.is_empty())
+    }
+}
+
+/// Chooses how to send the client secret. `client_secret_basic` is preferred because it is the
+/// default for registered clients (OpenID Connect Core, section 9).
+fn default_auth_type(provider: &CoreProviderMetadata) -> AuthType {
+    let methods = provider.token_endpoint_auth_methods_supported();
+    let supports = |method| methods.is_some_and(|methods| methods.contains(&method));
+
+    if supports(CoreClientAuthMethod::ClientSecretPost)
+        && !supports(CoreClientAuthMethod::ClientSecretBasic)
+    {
+        AuthType::RequestBody
+    } else {
+        AuthType::BasicAuth
     }
 }
 

@@ -2,8 +2,10 @@
 
 pub(crate) mod agent_ca;
 pub(crate) mod agents;
+pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod cluster_keys;
 pub(crate) mod inputs;
 pub(crate) mod kubernetes;
 pub(crate) mod operations;
+pub(crate) mod receivers;

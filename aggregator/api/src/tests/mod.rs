@@ -134,19 +134,20 @@ impl TestServer {
         let tokens = viewer_token
             .map(|token| Token::new("ci", ClientRole::Viewer, token))
             .into_iter();
+        let config = CurrentConfig::from(SharedConfig {
+            receivers,
+            external_url: Some("http://proxy.example/tiercel/".to_owned()),
+            ..Route::root("audit".into(), Vec::new()).into()
+        });
         let api = Api {
             notes: Arc::default(),
             member_name: "aggregator-1".into(),
             view: cluster.clone(),
             operations: cluster.clone(),
             agents: cluster.clone(),
-            backend: history.backend(),
             history: history.clone(),
-            config: CurrentConfig::from(SharedConfig {
-                receivers,
-                external_url: Some("http://proxy.example/tiercel/".to_owned()),
-                ..Route::root("audit".into(), Vec::new()).into()
-            }),
+            receivers: Arc::new(config.clone()),
+            config,
             alert_store: cluster.clone(),
             inputs: Arc::default(),
             auth: Arc::new(Authenticator::new(tokens.collect(), ApiProxy::default())),
@@ -1223,6 +1224,7 @@ async fn tests_receiver_and_retries_its_notifications() {
 
     // The `audit` receiver writes the test notification to its file.
     let (status, test) = post("audit/test").await;
+    let test = &test["members"][0];
     assert_eq!(
         (status, &test["delivered"], &test["member"]),
         (StatusCode::OK, &json!(true), &json!("aggregator-1"))
@@ -1240,7 +1242,10 @@ async fn tests_receiver_and_retries_its_notifications() {
     std::fs::create_dir(&path).unwrap();
     let (_, test) = post("audit/test").await;
     assert!(
-        test["error"].as_str().unwrap().contains("alerts.jsonl"),
+        test["members"][0]["error"]
+            .as_str()
+            .unwrap()
+            .contains("alerts.jsonl"),
         "{test}"
     );
     assert_eq!(post("pager/test").await.0, StatusCode::NOT_FOUND);
@@ -1422,7 +1427,7 @@ async fn lists_agents_needing_attention_first() {
     assert_eq!((names, &list["total"]), (vec!["d", "c", "a"], &json!(4)));
     assert_eq!(
         list["counts"],
-        json!({"offline": 1, "rejected": 0, "stopped": 0, "connected": 3})
+        json!({"offline": 1, "rejected": 0, "pending": 0, "stopped": 0, "connected": 3})
     );
     assert_eq!(
         (
@@ -1676,10 +1681,12 @@ async fn leaderless_member_is_live_but_not_ready() {
         server.get("/healthz").await,
         (StatusCode::OK, json!({"status": "ok"}))
     );
-    let (status, body) = server.get("/readyz").await;
     assert_eq!(
-        (status, &body["status"]),
-        (StatusCode::SERVICE_UNAVAILABLE, &json!("not ready"))
+        server.get("/readyz").await,
+        (
+            StatusCode::SERVICE_UNAVAILABLE,
+            json!({"status": "not ready"})
+        )
     );
 
     // The member is ready only if the failed component is excluded.
@@ -1817,6 +1824,21 @@ async fn stale_reads_are_opt_in() {
 }
 
 #[tokio::test]
+async fn searches_are_partial_while_the_member_is_behind() {
+    let server = TestServer::with_alerts(1);
+    assert!(server.get("/api/v1/alerts").await.1["missing"].is_null());
+
+    server.cluster.status.lock().unwrap().lag = tiercel_raft::Lag::Behind(tiercel_raft::LAG_MAX);
+    let (_, page) = server.get("/api/v1/alerts").await;
+    assert_eq!(page["alerts"].as_array().unwrap().len(), 1);
+    let missing = page["missing"].as_str().unwrap();
+    assert!(
+        missing.starts_with("this member is not up to date"),
+        "{missing}"
+    );
+}
+
+#[tokio::test]
 async fn quarantined_member_serves_only_health_endpoints() {
     let server = TestServer::with_alerts(1);
     server.cluster.health.lock().unwrap().quarantine = Some("state diverged".to_owned());
@@ -1875,7 +1897,8 @@ async fn every_route_requires_its_permission() {
             "{url}"
         );
 
-        // The lowest role that has the permission. Tokens can never manage accounts or users.
+        // The lowest role that has the permission. Tokens can never create credentials or download
+        // an unencrypted backup.
         let required_role = match permission {
             Permission::Public | Permission::Read | Permission::ManageOwnAccount => {
                 ClientRole::Viewer
@@ -1888,6 +1911,7 @@ async fn every_route_requires_its_permission() {
             Permission::Respond => ClientRole::Responder,
             Permission::ManageUsers
             | Permission::ManageAgents
+            | Permission::CreateJoinTokens
             | Permission::ManageMembers
             | Permission::RevokeCertificates
             | Permission::ManageConfig
@@ -1897,8 +1921,8 @@ async fn every_route_requires_its_permission() {
         };
         let excludes_tokens = matches!(
             permission,
-            Permission::ManageOwnAccount | Permission::ManageUsers
-        );
+            Permission::ManageOwnAccount | Permission::ManageUsers | Permission::CreateJoinTokens
+        ) || url.ends_with("/cluster/backup");
         for role in ClientRole::ALL {
             let is_forbidden = status(server.client(role)).await == StatusCode::FORBIDDEN;
             assert_eq!(

@@ -4,19 +4,24 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::State;
-use tiercel_raft::{JoinToken, MemberId, Operation, OperationError};
+use axum::http::Uri;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue};
+use tiercel_raft::{Backup, JoinToken, MemberId, Operation, OperationError};
 use tiercel_rest::{
-    ClusterChange, ConfirmedTime, MemberAddresses, MemberHealth, MemberKeys, MemberKeysRequest,
-    MembershipOptions, NewMember, Replacement, Snapshot, TimeConfirmation, TransferTarget,
+    BACKUP_WARNING_HEADER, ClusterChange, ConfirmedTime, MemberAddresses, MemberHealth, MemberKeys,
+    MemberKeysRequest, MembershipOptions, NewMember, Replacement, Snapshot, TimeConfirmation,
+    TransferTarget,
 };
-use tiercel_state::{Author, AuthorKind, Change, UserAction, rfc3339};
+use tiercel_state::{Author, AuthorKind, Change, KeyGrant, KeyHandover, UserAction, rfc3339};
 use tiercel_tls::Identity;
 
 use crate::auth::Principal;
 use crate::resources::audit;
+use crate::resources::search::SHUTTING_DOWN;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
-use crate::{Api, ApiError, ClusterKeys};
+use crate::{Api, ApiError, BackupFile, ClusterKeys};
 
 pub(crate) async fn add(
     principal: Principal,
@@ -39,8 +44,13 @@ pub(crate) async fn add(
     check_addresses(&raft, &ingest)?;
     let keys = needs_keys.then(|| cluster_keys(&api)).transpose()?;
 
-    let Json(mut response) =
-        run_operation(&principal, &api, Operation::Add { name, raft, ingest }).await?;
+    let operation = Operation::Add {
+        name,
+        raft,
+        ingest,
+        needs_keys,
+    };
+    let Json(mut response) = run_operation(&principal, &api, operation).await?;
     if let (Some(keys), Some(token)) = (keys, &mut response.token) {
         *token = keys
             .append_ca_to_token(token)
@@ -49,16 +59,19 @@ pub(crate) async fn add(
     Ok(Json(response))
 }
 
-/// Returns both CA keys to a host that presents an unused join token.
+/// Returns both CA keys to a host that presents a join token created with `needs_keys`. This works
+/// once per token and raises an alert.
 pub(crate) async fn keys(
     State(api): State<Arc<Api>>,
-    Json(request): Json<MemberKeysRequest>,
+    request: Parts,
+    Json(body): Json<MemberKeysRequest>,
 ) -> Result<Json<MemberKeys>, ApiError> {
     let rejected = || ApiError::Forbidden {
         message: "unknown, used or expired join token".to_owned(),
-        hint: "create a token with `tiercelctl cluster add`".to_owned(),
+        hint: "each token works once; run `tiercelctl cluster add HOST` to get a new one"
+            .to_owned(),
     };
-    let token: JoinToken = request.token.0.parse().map_err(|_| rejected())?;
+    let token: JoinToken = body.token.0.parse().map_err(|_| rejected())?;
 
     // Anyone can send a bogus token, so limit how many of these requests wait on the leader.
     let _permit = api.auth.lookups.acquire().await.ok();
@@ -77,12 +90,19 @@ pub(crate) async fn keys(
         .read_for(&member)
         .map_err(|error| key_read_error(&error))?;
 
-    // Don't send the keys unless the request is recorded in the audit log.
+    // The token is checked again when the handover is applied, so only one request can succeed.
     let author = Author::new(AuthorKind::Member, &*member.name);
-    let change = Change::new("fetch cluster keys", token.member_id, "", "");
+    let grant = KeyGrant::Member {
+        member_id: token.member_id,
+        token_hash: token.secret_hash(),
+    };
+    let client = Some(api.auth.client_address(&request));
+    let config = api.config.get();
+    let handover = KeyHandover::new(grant, &author, client, &config.router, config.policy, now);
     api.view
-        .apply_user_action(author, UserAction::Audit(change))
-        .await??;
+        .apply_user_action(author, UserAction::HandOverKeys(handover.into()))
+        .await?
+        .map_err(|_| rejected())?;
     Ok(Json(keys))
 }
 
@@ -272,25 +292,55 @@ pub(crate) async fn backup(
     principal: Principal,
     State(api): State<Arc<Api>>,
     UrlQuery(consistency): UrlQuery<Consistency>,
-) -> Result<Bytes, ApiError> {
+) -> Result<(HeaderMap, Bytes), ApiError> {
     consistency.wait(&api).await?;
-    let file = api.operations.backup().await?;
+    let file = create_backup(api.clone()).await?;
+
+    // Password hashes and the key that signs action links would outlive the token.
+    if principal.author.kind == AuthorKind::Token && !Backup::is_encrypted(&file.bytes) {
+        return Err(ApiError::Forbidden {
+            message: "API tokens can download only encrypted backups".to_owned(),
+            hint: "set `backup.recipients`, log in, or use a client certificate".to_owned(),
+        });
+    }
 
     let change = Change::new(
         "download backup",
         &api.member_name,
         "",
-        format_args!("{} bytes", file.len()),
+        format_args!("{} bytes", file.bytes.len()),
     );
     audit::record_unless_recent(&api, &principal.author, change).await;
-    Ok(file.into())
+
+    let mut headers = HeaderMap::new();
+    for warning in file.warnings() {
+        let warning = warning.replace(char::is_control, " ");
+        let value = HeaderValue::try_from(warning).expect("only control characters are invalid");
+        headers.append(BACKUP_WARNING_HEADER, value);
+    }
+    Ok((headers, file.bytes.into()))
+}
+
+async fn create_backup(api: Arc<Api>) -> Result<BackupFile, ApiError> {
+    let state = api.operations.backup().await?;
+    let task = tokio::task::spawn_blocking(move || {
+        let keys = api.cluster_keys.as_deref();
+        BackupFile::create(state, &*api.view, &api.config.directories(), keys)
+    });
+
+    let result = task.await.map_err(|_| SHUTTING_DOWN)?;
+    result.map_err(|error| ApiError::Rejected {
+        message: format!("failed to create the backup: {error:#}"),
+        hint: "try another member, and run `tiercelctl cluster doctor`".to_owned(),
+    })
 }
 
 /// Runs a health check on every member.
 pub(crate) async fn doctor(
     State(api): State<Arc<Api>>,
 ) -> Result<Json<tiercel_rest::HealthReport>, ApiError> {
-    let report = api.operations.check_health().await;
+    let (report, external_url_warning) =
+        tokio::join!(api.operations.check_health(), check_external_url(&api));
     let members = report.members.iter().map(|(member_id, peer_status)| {
         // These values are known even if the member did not respond.
         let health = MemberHealth {
@@ -307,6 +357,8 @@ pub(crate) async fn doctor(
                 version: Some(peer_info.version.clone()),
                 certificate_expires_at: Some(rfc3339(peer_info.certificate_expires_at)),
                 applied_index: peer_info.applied_index,
+                up_to_date: peer_info.lag.is_up_to_date(),
+                lag_ms: peer_info.lag.as_millis(),
                 log_write_p50_us: Some(peer_info.fsync.p50_us),
                 log_write_p99_us: Some(peer_info.fsync.p99_us),
                 log_write_trend_us: peer_info
@@ -332,6 +384,7 @@ pub(crate) async fn doctor(
 
     // Include this member's configuration notes in the warnings.
     let mut warnings = [&report.warnings[..], &api.notes].concat();
+    warnings.extend(external_url_warning);
     for receiver in &api.config.get().unused_receivers {
         warnings.push(format!(
             "receiver `{receiver}` gets no alerts because no route uses it"
@@ -345,6 +398,32 @@ pub(crate) async fn doctor(
         quorum: report.quorum,
         warnings,
     }))
+}
+
+/// Returns a warning if `external_url` leads to a member that was removed or has moved. Tests only
+/// URLs with the API's default port, because members often can't reach a proxy or Ingress.
+async fn check_external_url(api: &Api) -> Option<String> {
+    const API_PORT: u16 = 2802;
+
+    let url: Uri = api.config.get().external_url.as_ref()?.parse().ok()?;
+    let host = url.host().filter(|_| url.port_u16() == Some(API_PORT))?;
+
+    // A current member that is down has its own warning.
+    let members = api.view.status().members;
+    let bare_host = host.trim_matches(['[', ']']);
+    if members
+        .iter()
+        .any(|member| member.member.hosts().contains(&bare_host))
+    {
+        return None;
+    }
+
+    let address = format!("{host}:{API_PORT}");
+    let error = tiercel_raft::check_reachable(&address).await.err()?;
+    Some(format!(
+        "`external_url` points to {address}, which is not a member and is unreachable: {error}; \
+         update the shared configuration so that links in notifications work"
+    ))
 }
 
 async fn run_operation(

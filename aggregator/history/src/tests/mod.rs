@@ -1,6 +1,7 @@
 //! History tests that use the real filesystem.
 
 mod conditions;
+mod evidence;
 mod files;
 mod replicas;
 
@@ -22,7 +23,9 @@ use super::queue::{QUEUED_BYTES_MAX, Queue, STALL_TIMEOUT};
 use super::record::Row;
 use super::store::Store;
 use super::trim::TrimStats;
-use super::{Backend, Cursor, FacetQuery, Filter, History, HistoryAlert, Page, Query, Retention};
+use super::{
+    Backend, Cursor, FacetQuery, Filter, History, HistoryAlert, Holds, Page, Query, Retention,
+};
 
 const KEEP_ALL: Retention = Retention {
     age_max: Duration::MAX,
@@ -128,11 +131,16 @@ fn ten_alerts() -> Vec<Row> {
 fn store_with(rows: &[Row], per_segment: usize) -> (tempfile::TempDir, Store) {
     let directory = tempfile::tempdir().unwrap();
     let store = Store::open(directory.path(), KEEP_ALL).unwrap();
+    set_holds(&store, Holds::none());
     for chunk in rows.chunks(per_segment) {
         flush(&store);
         assert_eq!(store.append(chunk), 0);
     }
     (directory, store)
+}
+
+fn set_holds(store: &Store, holds: Holds) {
+    *store.holds.lock() = Some(Arc::new(holds));
 }
 
 fn flush(store: &Store) {
@@ -141,7 +149,7 @@ fn flush(store: &Store) {
 
 /// Applies `retention` as the writer would at time `now`.
 fn trim(store: &mut Store, retention: Retention, now: u64) -> TrimStats {
-    store.segments.retention = retention;
+    *store.segments.retention.get_mut() = retention;
     store.write(false, UnixMillis(now)).unwrap();
     let removed = store.trim(UnixMillis(now)).unwrap();
     store.update_totals();
@@ -561,6 +569,18 @@ fn after_returns_only_newer_alerts() {
 }
 
 #[test]
+fn new_limits_apply_without_reopening() {
+    let (_directory, store) = store_with(&ten_alerts(), 4);
+    flush(&store);
+
+    for (retention, remaining) in [(KEEP_ALL, 10), (KEEP_NONE, 0)] {
+        store.set_retention(retention);
+        store.trim(UnixMillis(100)).unwrap();
+        assert_eq!(all_alerts(&store).len(), remaining);
+    }
+}
+
+#[test]
 fn expired_alerts_are_removed() {
     for per_segment in [1, 4, 10] {
         let (_directory, mut store) = store_with(&ten_alerts(), per_segment);
@@ -600,7 +620,7 @@ fn expired_alerts_are_removed() {
         );
 
         // Expired alerts don't become a gap, even if retention is later extended.
-        store.segments.retention = KEEP_ALL;
+        *store.segments.retention.get_mut() = KEEP_ALL;
         assert_eq!(
             (store.stats.lock().totals.alerts, store.gaps()),
             (0, vec![])
@@ -617,17 +637,31 @@ fn flood(
     bytes_max: u64,
     sender_for: impl Fn(u64) -> (Sender, Priority),
 ) -> (Store, u64) {
+    flood_with_holds(directory, bytes_max, Holds::none(), |number| {
+        let (sender, priority) = sender_for(number);
+        (sender, priority, None)
+    })
+}
+
+/// Like [`flood`], but `source` also returns each alert's incident.
+fn flood_with_holds(
+    directory: &Path,
+    bytes_max: u64,
+    holds: Holds,
+    source: impl Fn(u64) -> (Sender, Priority, Option<AlertId>),
+) -> (Store, u64) {
     let retention = Retention {
         age_max: Duration::MAX,
         bytes_max,
     };
     let mut store = Store::open(directory, retention).unwrap();
+    set_holds(&store, holds);
     let mut rng = StdRng::seed_from_u64(1);
     let (mut log_index, mut written) = (0, 0);
     while written < 3 * bytes_max {
         let mut next = || {
             log_index += 1;
-            let (sender, priority) = sender_for(log_index);
+            let (sender, priority, incident) = source(log_index);
             let row = new_row(
                 log_index,
                 0,
@@ -650,6 +684,7 @@ fn flood(
             .encode_to_vec();
             Row {
                 sender,
+                incident,
                 body: [&*row.body, &replacement].concat().into(),
                 ..row
             }
@@ -987,6 +1022,7 @@ fn series_persist_after_restart_and_retention() {
         },
     )
     .unwrap();
+    history.set_holds(Holds::none());
     append(&history, ten_alerts());
     drop(history);
     let history = History::open(directory.path(), KEEP_ALL).unwrap();
@@ -1299,7 +1335,7 @@ fn accepts_new_log_even_if_old_clock_was_ahead() {
     let directory = tempfile::tempdir().unwrap();
     let now = UnixMillis::from(std::time::SystemTime::now()).0;
     let append_with_new_log = |log_index: u64, at: u64| {
-        History::prepare_for_new_log(directory.path(), KEEP_ALL, UnixMillis(now)).unwrap();
+        History::prepare_for_new_log(directory.path(), UnixMillis(now)).unwrap();
         let history = History::open(directory.path(), KEEP_ALL).unwrap();
         append(
             &history,

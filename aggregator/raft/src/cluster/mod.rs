@@ -2,7 +2,9 @@
 
 pub(crate) mod config;
 mod elections;
+pub(crate) mod follower;
 pub(crate) mod leadership;
+mod progress;
 pub(crate) mod read_index;
 pub(crate) mod status;
 mod time;
@@ -22,7 +24,7 @@ use tiercel_state::{
     Author, Batch, Command, Counters, HeartbeatReport, Reply, State, UserAction, UserActionError,
 };
 use tiercel_tls::Credentials;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 use uuid::Uuid;
@@ -33,6 +35,7 @@ use crate::cluster::leadership::LeadershipWatcher;
 use crate::cluster::status::{ClusterStatus, Leadership};
 use crate::disk::DiskTrend;
 use crate::failure::Failure;
+use crate::lag::LagTracker;
 use crate::log::LogStore;
 use crate::protocol::peer_info::{
     BackupRecord, ExporterClaim, FsyncTimes, MembershipStatus, PeerInfo, PeerInfoRequest,
@@ -87,8 +90,16 @@ pub(crate) struct Inner {
     /// The applied index and the time when it last changed. `None` if no entries are waiting to be
     /// applied.
     pub(crate) apply_progress: Mutex<Option<(Option<u64>, Instant)>>,
+    lag_tracker: Mutex<LagTracker>,
+    /// When openraft last published its metrics.
+    metrics_updated_at: Arc<Mutex<Instant>>,
     /// The highest applied index that this process has observed for each peer.
     pub(crate) applied_by_peers: Mutex<BTreeMap<MemberId, u64>>,
+    /// The index of an entry that this member has applied but a leader lacks, once one is found.
+    lost_commit: watch::Sender<Option<u64>>,
+    /// The `lost_commit` of each peer that stopped because of one.
+    pub(crate) lost_commits_by_peer: Mutex<BTreeMap<MemberId, u64>>,
+    append_permits: Arc<Semaphore>,
     /// When the last message from a leader arrived.
     last_leader_contact: Mutex<Option<Instant>>,
     /// The results of this member's scheduled backups. `None` if no schedule is configured.
@@ -118,6 +129,7 @@ impl Cluster {
         let failure = Arc::new(failure);
         let (membership_index, membership_rx) = watch::channel(None);
         let state = peers.local_member.state.clone();
+        let metrics_updated_at = Arc::new(Mutex::new(Instant::now()));
 
         let watcher = LeadershipWatcher {
             raft: raft.clone(),
@@ -128,6 +140,7 @@ impl Cluster {
                 "tiercel_aggregator_raft_leader_changes_total",
             ),
             membership_index,
+            metrics_updated_at: metrics_updated_at.clone(),
             stop: stop.clone(),
         };
         let leadership = watcher.start(log.clone(), config.snapshot);
@@ -158,7 +171,12 @@ impl Cluster {
             lease: config.lease(),
             heartbeat: config.heartbeat,
             apply_progress: Mutex::default(),
+            lag_tracker: Mutex::new(LagTracker::new(Instant::now())),
+            metrics_updated_at,
             applied_by_peers: Mutex::default(),
+            lost_commit: watch::Sender::default(),
+            lost_commits_by_peer: Mutex::default(),
+            append_permits: Arc::new(Semaphore::new(follower::QUEUED_APPENDS_MAX)),
             last_leader_contact: Mutex::default(),
             backup_record: Mutex::default(),
             components: Components::default(),
@@ -185,7 +203,11 @@ impl Cluster {
     /// Returns this member's current view of the cluster.
     pub fn status(&self) -> ClusterStatus {
         let metrics = self.inner.raft.metrics().borrow().clone();
-        let mut status = self.read(|state| ClusterStatus::new(&metrics, state));
+        let lag = self.lag();
+        let mut status = self.read(|state| ClusterStatus::new(&metrics, state, lag));
+        if self.is_raft_stuck() {
+            status.last_quorum_contact_ms = None;
+        }
 
         // openraft keeps reporting a leader after losing contact, even across restarts. After the
         // maximum election timeout, another member may have been elected, so report the leader as
@@ -221,6 +243,11 @@ impl Cluster {
         let divergence = &self.inner.state.divergence;
         self.update_raft_components();
 
+        if let (Some(index), MembershipStatus::Member) = (request.lost_commit, membership_status) {
+            let mut lost_commits = self.inner.lost_commits_by_peer.lock();
+            lost_commits.insert(request.member_id, index);
+        }
+
         PeerInfo {
             member_id: self.inner.member_id,
             name: self.inner.name.clone(),
@@ -229,6 +256,7 @@ impl Cluster {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             format: FORMAT,
             membership_status,
+            requester: members.get_node(&request.member_id).cloned(),
             has_members: members.nodes().next().is_some(),
             initial_members: self
                 .inner
@@ -240,6 +268,7 @@ impl Cluster {
             certificate_expires_at: self.inner.credentials.not_after().into(),
             applied_index: metrics.last_applied.map(|id| id.index),
             last_log_index: metrics.last_log_index,
+            lag: self.lag(),
             requester_stored_index: self.index_stored_by(request.member_id, &metrics),
             since_leader_contact: self.since_leader_contact(),
             fsync: FsyncTimes::from(&self.inner.log.write_stats()),
@@ -369,7 +398,8 @@ impl Cluster {
 
         match Leadership::new(&metrics) {
             Leadership::Local { .. }
-                if self.inner.transferring_leadership.load(Ordering::Relaxed) =>
+                if self.inner.transferring_leadership.load(Ordering::Relaxed)
+                    || self.is_raft_stuck() =>
             {
                 Err(ProposeError::NotLeader { leader: None })
             }
@@ -530,8 +560,8 @@ impl Cluster {
     }
 
     /// Updates the record of this member's scheduled backups, which is included in probe responses.
-    pub fn set_backup_record(&self, record: BackupRecord) {
-        *self.inner.backup_record.lock() = Some(record);
+    pub fn set_backup_record(&self, record: Option<BackupRecord>) {
+        *self.inner.backup_record.lock() = record;
     }
 
     /// Returns the record of this member's scheduled backups, or `None` if no schedule is

@@ -1,10 +1,12 @@
 //! Checks the health of every member and produces warnings for operators.
 
 use crate::cluster::Cluster;
+use crate::cluster::follower::describe_lost_commit;
 use crate::cluster::status::{ClusterStatus, MemberStatus};
-use crate::disk::disk_space;
+use crate::health::addresses::ingest_warnings;
 use crate::health::state_difference::find_difference;
 use crate::health::{MEMBERS_COMPONENT, describe_component, merge_components};
+use crate::lag::Lag;
 use crate::membership::bootstrap::{Decision, decide};
 use crate::protocol::peer_info::PeerInfo;
 use crate::protocol::types::MemberId;
@@ -44,7 +46,7 @@ impl Cluster {
         let reported_by = self.member_id();
         let status = self.status();
 
-        let mut others = other_members(&self.inner.raft, reported_by).await;
+        let mut others = other_members(&self.inner.raft, reported_by);
         if status.members.is_empty() {
             // The cluster hasn't formed yet, so probe the initial members instead.
             others.clone_from(&self.inner.initial_members);
@@ -57,7 +59,7 @@ impl Cluster {
             .then(|| self.why_not_formed(&members));
 
         self.compare_clocks(&members);
-        self.update_components(disk_space(&self.inner.data_dir));
+        self.update_components();
         members.insert(reported_by, self.probe_self());
 
         if let Some(warning) = why_not_formed {
@@ -73,6 +75,7 @@ impl Cluster {
         let voters = voter_ids(&status);
         let mut warnings = self.cluster_warnings(members.clone(), &status);
         warnings.extend(component_warnings(&members, &status));
+        warnings.extend(ingest_warnings(&status.members, &members).await);
 
         HealthReport {
             reported_by,
@@ -109,6 +112,12 @@ impl Cluster {
             lease: self.inner.lease,
         };
         let mut warnings = probe_warnings(&probes, status, timeouts);
+
+        let lost_commits = self.inner.lost_commits_by_peer.lock().clone();
+        for MemberStatus { member_id, .. } in &status.members {
+            let index = lost_commits.get(member_id);
+            warnings.extend(index.map(|index| describe_lost_commit(*member_id, *index)));
+        }
 
         // A diverged member quarantines itself if a quorum agrees on a different state. If no state
         // has a quorum, an operator has to decide which member diverged.
@@ -161,6 +170,17 @@ fn probe_warnings(
     for member in &status.members {
         if let Some(peer_status) = probes.get(&member.member_id) {
             warnings.extend(member_warnings(member, peer_status, timeouts));
+
+            // Without a leader, every member falls behind.
+            if let (Lag::Behind(lag), Some(_)) = (peer_status.lag(), status.leader) {
+                warnings.push(format!(
+                    "member {} ({}) is {}s behind: check its disk, CPU and connection to the \
+                     leader",
+                    member.member_id,
+                    member.member.raft,
+                    lag.as_secs()
+                ));
+            }
         }
     }
     for (member_id, member) in &status.joining {
@@ -204,8 +224,10 @@ fn member_warnings(
 /// Warns about a missing quorum, a missing leader or low fault tolerance.
 fn quorum_warnings(probes: &BTreeMap<MemberId, PeerStatus>, status: &ClusterStatus) -> Vec<String> {
     let voters = voter_ids(status);
-    let is_available = |id: &MemberId| probes.get(id).is_some_and(PeerStatus::is_available);
-    let available = voters.iter().filter(|id| is_available(id)).count();
+    let responses = voters.iter().filter_map(|id| probes.get(id));
+    let responses = responses.filter(|peer| peer.is_available());
+    let available = responses.clone().count();
+    let behind = responses.filter(|peer| peer.lag().is_behind()).count();
     let needed = majority(voters.len());
 
     let mut warnings = Vec::new();
@@ -221,7 +243,7 @@ fn quorum_warnings(probes: &BTreeMap<MemberId, PeerStatus>, status: &ClusterStat
              connectivity and latency between the voters' Raft addresses"
                 .to_owned(),
         );
-    } else if available == needed && voters.len() > 2 {
+    } else if available - behind <= needed && voters.len() > 2 {
         // A single voter never has fault tolerance, and two voters get the warning below.
         warnings.push(
             "no fault tolerance: if one more voter fails, the cluster loses quorum".to_owned(),
@@ -369,6 +391,7 @@ mod tests {
             snapshot_index: None,
             purged_index: None,
             last_quorum_contact_ms: None,
+            lag: Lag::Unknown,
             members: [1, 2, 3].map(member).into(),
             joining: Vec::new(),
         };
@@ -452,6 +475,20 @@ mod tests {
             &[
                 "member 3 (3:5051) is unreachable: connection refused",
                 "no quorum (1 of 3 voters available, 2 required): start the other voters",
+            ],
+        );
+    }
+
+    #[test]
+    fn member_that_is_behind_adds_no_fault_tolerance() {
+        let mut probes: BTreeMap<_, _> = [1, 2, 3].map(healthy).into();
+        let response = probes.get_mut(&2).unwrap().response.as_mut().unwrap();
+        response.lag = Lag::Behind(Duration::from_secs(12));
+        assert_warnings(
+            &probes,
+            &[
+                "member 2 (2:5051) is 12s behind: check its disk, CPU and connection to the leader",
+                "no fault tolerance: if one more voter fails, the cluster loses quorum",
             ],
         );
     }

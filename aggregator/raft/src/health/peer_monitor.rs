@@ -36,7 +36,7 @@ impl PeerMonitor {
     pub(crate) async fn run(self) {
         let inner = &self.cluster.inner;
         loop {
-            let members = other_members(&inner.raft, inner.member_id).await;
+            let members = other_members(&inner.raft, inner.member_id);
             let probes = probe_peers(&inner.peers, members).await;
             self.cluster.compare_clocks(&probes);
             self.compare_states(&probes);
@@ -88,6 +88,9 @@ impl PeerMonitor {
             .confirmed_peers(probes)
             .filter_map(|peer| peer.requester_stored_index)
             .max()?;
+        if self.cluster.inner.log.last_index() >= Some(expected_index) {
+            return None;
+        }
 
         // The metrics can lag a few writes behind the log.
         let raft = &self.cluster.inner.raft;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::protocol::types::MemberId;
+use crate::lag::Lag;
+use crate::protocol::types::{Member, MemberId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tiercel_health::Component;
@@ -23,6 +24,9 @@ pub(crate) struct PeerInfoRequest {
     /// a history query.
     #[serde(default)]
     pub(crate) with_history: bool,
+    /// Set if the requester is stopping because the leader lacks the committed entry at this index.
+    #[serde(default)]
+    pub(crate) lost_commit: Option<u64>,
 }
 
 /// The responding member's status.
@@ -44,6 +48,9 @@ pub struct PeerInfo {
     /// The requester's status in the responding member's cluster.
     #[serde(default)]
     pub membership_status: MembershipStatus,
+    /// The requester's entry in the responding member's membership list.
+    #[serde(default)]
+    pub requester: Option<Member>,
     /// Whether the log lists any members.
     #[serde(default)]
     pub has_members: bool,
@@ -62,6 +69,9 @@ pub struct PeerInfo {
     /// Log index of the last entry.
     #[serde(default)]
     pub last_log_index: Option<u64>,
+    /// How far the member is behind the cluster.
+    #[serde(default)]
+    pub lag: Lag,
     /// The highest log index that the requester is known to have stored. If the requester's log
     /// ends before this index, its disk was reverted to an earlier state.
     #[serde(default)]

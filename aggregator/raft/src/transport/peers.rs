@@ -23,7 +23,7 @@ use crate::protocol::operation::{OperationError, OperationRequest, Outcome};
 use crate::protocol::peer_info::{PeerInfo, PeerInfoRequest};
 use crate::protocol::proposal::{AdmitResult, ProposeError};
 use crate::protocol::types::{Member, MemberId};
-use crate::protocol::wire::{MESSAGE_BYTES_MAX, decode};
+use crate::protocol::wire::{IndexRequest, MESSAGE_BYTES_MAX, decode};
 use crate::transport::local_member::LocalMember;
 
 /// Timeout for reading a peer's history. Long enough to transfer a few megabytes across regions.
@@ -34,6 +34,8 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) enum Traffic {
     Entries,
     History,
+    /// Relayed deliveries, which last as long as a receiver takes to respond.
+    Deliveries,
     /// Votes, heartbeats and forwarded requests. Periodic status probes keep this connection open.
     Other,
 }
@@ -169,17 +171,18 @@ impl Peers {
         }
     }
 
-    /// Requests the read index from the leader. Reads are up to date once this member has applied
+    /// Requests a log index from the leader. Reads are up to date once this member has applied
     /// the log up to that index.
     pub(crate) async fn read_index(
         &self,
         leader: (MemberId, Member),
+        request: IndexRequest,
         timeout: Duration,
     ) -> Result<u64, OperationError> {
         let (id, member) = leader;
         let body = self
             .local_member
-            .seal(id, &member, &())
+            .seal(id, &member, &request)
             .map_err(OperationError::unreachable)?;
         let mut client = self
             .shared_client(&member.raft, Traffic::Other)
@@ -236,6 +239,20 @@ impl Peers {
         call(timeout, body, |request| client.query_agents(request)).await
     }
 
+    pub(crate) async fn relay_delivery(
+        &self,
+        member_id: MemberId,
+        member: &Member,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Result<Bytes, String>, WireError> {
+        let body = self.local_member.seal(member_id, member, &request)?;
+        let mut client = self
+            .shared_client(&member.raft, Traffic::Deliveries)
+            .map_err(unavailable)?;
+        call(timeout, body, |request| client.relay_delivery(request)).await
+    }
+
     pub(crate) async fn read_secret(
         &self,
         member_id: MemberId,
@@ -259,9 +276,31 @@ impl Peers {
         request: &PeerInfoRequest,
         timeout: Duration,
     ) -> Result<(PeerInfo, Duration), WireError> {
-        let mut client = self
+        let client = self
             .shared_client(address, Traffic::Other)
             .map_err(unavailable)?;
+        Self::probe_with(client, request, timeout).await
+    }
+
+    /// Probes a member that has moved to `address`, but whose certificate still names `old_host`.
+    pub(crate) async fn probe_moved(
+        &self,
+        address: &str,
+        old_host: &str,
+        timeout: Duration,
+    ) -> Result<(PeerInfo, Duration), WireError> {
+        let channel = self
+            .tls
+            .connect_lazy(address, Some(old_host))
+            .map_err(unavailable)?;
+        Self::probe_with(RaftClient::new(channel), &self.peer_info_request(), timeout).await
+    }
+
+    async fn probe_with(
+        mut client: RaftClient<Channel>,
+        request: &PeerInfoRequest,
+        timeout: Duration,
+    ) -> Result<(PeerInfo, Duration), WireError> {
         let sent_at = Instant::now();
         let mut request = Request::new(v1::RaftRequest {
             body: request.encode(),

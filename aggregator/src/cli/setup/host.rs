@@ -1,15 +1,15 @@
 //! Creates a member's files and directories.
 
-use std::fs::{self, OpenOptions, Permissions};
+use std::fs::{self, Permissions};
 use std::io::Write as _;
 use std::net::IpAddr;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, chown, lchown};
+use std::os::unix::fs::{PermissionsExt as _, chown, lchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context as _, bail, ensure};
-use nix::fcntl::OFlag;
 use nix::unistd::User;
+use tiercel_aggregator::app::FIRST_MEMBER_ID;
 use tiercel_aggregator_config::{DEFAULT_DATA_DIR, DEFAULT_PATH};
 use tiercel_certs::{CERTIFICATE_DAYS, Ca, KeyPairFiles, Request, Validity};
 use tiercel_raft::MemberId;
@@ -23,11 +23,14 @@ use super::{API_PORT, INGEST_PORT, RAFT_PORT, with_port};
 /// Owned by the service user, because the member renews its own certificate.
 pub(super) const CERTS_DIR: &str = "/etc/tiercel/certs";
 
-/// Owned by root. `tiercelctl` reads its default server and certificate from here.
+/// Owned by root. `tiercelctl` reads its default certificate from here.
 const ADMIN_DIR: &str = "/etc/tiercel/admin";
 
 /// Holds secrets that operators manage themselves. Read-only for the service.
-const SECRETS_DIR: &str = "/etc/tiercel/secrets";
+pub(super) const SECRETS_DIR: &str = "/etc/tiercel/secrets";
+
+/// Created on every member, because any of them can become the leader and write scheduled backups.
+const BACKUPS_DIR: &str = "/var/backups/tiercel";
 
 pub(super) const PUBLIC_MODE: u32 = 0o644;
 pub(super) const PRIVATE_MODE: u32 = 0o600;
@@ -59,38 +62,29 @@ impl NewHost {
              tiercel-aggregator.conf`",
         )?;
 
-        for path in [DEFAULT_PATH, CERTS_DIR, ADMIN_DIR, DEFAULT_DATA_DIR] {
-            if Path::new(path).is_file() || dir_entries(path).next().is_some() {
-                bail!(
-                    "this host has already been set up: {path} exists; to discard its data and \
-                     start over, stop the service and remove {DEFAULT_PATH}, {CERTS_DIR}, \
-                     {ADMIN_DIR} and {DEFAULT_DATA_DIR}"
-                );
-            }
+        ensure_not_set_up()?;
+        for (directory, group, mode) in [
+            (ADMIN_DIR, 0, 0o700),
+            (CERTS_DIR, 0, 0o700),
+            (SECRETS_DIR, user.gid.as_raw(), 0o2750),
+            (DEFAULT_DATA_DIR, 0, 0o700),
+        ] {
+            claim_directory(Path::new(directory), group, mode)
+                .with_context(|| format!("failed to create {directory}"))?;
         }
 
-        let host = Self {
+        if !Path::new(BACKUPS_DIR).exists() {
+            claim_directory(Path::new(BACKUPS_DIR), 0, 0o700)
+                .and_then(|()| lchown(BACKUPS_DIR, Some(user.uid.as_raw()), None))
+                .with_context(|| format!("failed to create {BACKUPS_DIR}"))?;
+        }
+
+        // A directory's previous owner could have planted something since the first check.
+        ensure_not_set_up()?;
+        Ok(Self {
             user,
             is_committed: false,
-        };
-        for (directory, mode) in [
-            ("/etc/tiercel", 0o755),
-            ("/var/lib/tiercel", 0o755),
-            (ADMIN_DIR, 0o700),
-            (CERTS_DIR, 0o700),
-            (SECRETS_DIR, 0o2750),
-            (DEFAULT_DATA_DIR, 0o750),
-        ] {
-            create_directory(directory, mode)?;
-        }
-        chown(SECRETS_DIR, None, Some(host.user.gid.as_raw()))?;
-
-        // Keep the service user from planting symlinks in these directories while root writes to
-        // them.
-        for directory in [CERTS_DIR, DEFAULT_DATA_DIR] {
-            chown(directory, Some(0), None)?;
-        }
-        Ok(host)
+        })
     }
 
     /// Issues the member's certificate and an admin client certificate for the root user, using the
@@ -126,10 +120,7 @@ impl NewHost {
         let admin_cert = ca.issue_with_role(&admin_request, ClientRole::Admin)?;
         let files = admin_files();
         write(&files.certificate, &admin_cert.certificate_pem, PUBLIC_MODE)?;
-        write(&files.key, &admin_cert.key_pem, PRIVATE_MODE)?;
-
-        let server = format!("{}\n", member.url());
-        write(&Path::new(ADMIN_DIR).join("server"), &server, PUBLIC_MODE)
+        write(&files.key, &admin_cert.key_pem, PRIVATE_MODE)
     }
 
     /// Makes the service user the owner of the certificates and data.
@@ -168,22 +159,38 @@ impl Drop for NewHost {
 }
 
 impl Member {
+    /// Returns the first member of a new cluster.
+    pub(super) fn first(host: String) -> Self {
+        Self {
+            id: FIRST_MEMBER_ID,
+            name: host.replace(':', "-"),
+            host,
+        }
+    }
+
     /// Returns the URL of the web UI and the API.
     pub(super) fn url(&self) -> String {
         format!("https://{}", with_port(&self.host, API_PORT))
     }
 
-    /// Returns the contents of `aggregator.yaml`. The `cluster` section is last, so callers can
-    /// append to it.
-    pub(super) fn config(&self) -> String {
+    /// Returns the `cluster` section that bootstraps a cluster with only this member.
+    pub(super) fn bootstrap_section(&self) -> String {
         let id = self.id;
         let raft = with_port(&self.host, RAFT_PORT);
         let ingest = with_port(&self.host, INGEST_PORT);
         format!(
+            "cluster:\n  bootstrap: true\n  members: [{{id: {id}, raft: {raft:?}, ingest: {ingest:?}}}]\n"
+        )
+    }
+
+    /// Returns the contents of `aggregator.yaml`. Only the cluster stores the member's address.
+    pub(super) fn config(&self) -> String {
+        let id = self.id;
+        format!(
             r#"# Settings for this member. For more options, see /usr/share/doc/tiercel-aggregator/examples/aggregator.yaml
-# The cluster stores the routes and receivers: see `tiercelctl config show`.
+# The cluster stores all other settings, such as receivers, retention and backups: see `tiercelctl config show`.
 member: {{id: {id}}}
-listen: {{ingest: "[::]:{INGEST_PORT}", raft: "[::]:{RAFT_PORT}", api: "[::]:{API_PORT}"}}
+listen: {{ingest: "[::]:{INGEST_PORT}", raft: "[::]:{RAFT_PORT}", api: "[::]:{API_PORT}", metrics: "127.0.0.1:2804"}}
 tls:
   ca_file: {CERTS_DIR}/ca.pem
   ca_key_file: {CERTS_DIR}/ca.key
@@ -192,9 +199,6 @@ tls:
 agent_ca:
   cert_file: {CERTS_DIR}/agent-ca.pem
   key_file: {CERTS_DIR}/agent-ca.key
-cluster:
-  # The cluster stores the full member list. `restore` and `recover` read this member's addresses from here.
-  members: [{{id: {id}, raft: "{raft}", ingest: "{ingest}"}}]
 "#
         )
     }
@@ -220,26 +224,31 @@ fn admin_files() -> KeyPairFiles {
 
 /// Writes a file with exactly this mode, regardless of the umask.
 pub(super) fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(mode);
-    options.custom_flags(OFlag::O_NOFOLLOW.bits());
-
-    let result = options.open(path).and_then(|mut file| {
-        file.set_permissions(Permissions::from_mode(mode))?;
+    let result = tiercel_disk::create(path, mode).and_then(|mut file| {
         file.write_all(text.as_bytes())?;
         file.sync_all()
     });
     result.with_context(|| format!("failed to write {}", path.display()))
 }
 
-/// Creates a directory with this mode. An existing directory keeps its mode.
-fn create_directory(path: &str, mode: u32) -> anyhow::Result<()> {
-    if Path::new(path).is_dir() {
-        return Ok(());
+fn ensure_not_set_up() -> anyhow::Result<()> {
+    for path in [DEFAULT_PATH, CERTS_DIR, ADMIN_DIR, DEFAULT_DATA_DIR] {
+        if Path::new(path).is_file() || dir_entries(path).next().is_some() {
+            bail!(
+                "this host has already been set up: {path} exists; to discard its data and \
+                 start over, stop the service and remove {DEFAULT_PATH}, {CERTS_DIR}, \
+                 {ADMIN_DIR} and {DEFAULT_DATA_DIR}"
+            );
+        }
     }
-    fs::create_dir(path)
-        .and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode)))
-        .with_context(|| format!("failed to create {path}"))
+    Ok(())
+}
+
+/// Creates a directory or takes over an existing one, so that only root can write to it.
+fn claim_directory(path: &Path, group: u32, mode: u32) -> std::io::Result<()> {
+    tiercel_disk::create_public_directory(path)?;
+    chown(path, Some(0), Some(group))?;
+    fs::set_permissions(path, Permissions::from_mode(mode))
 }
 
 /// Lists a directory, skipping `lost+found`, which exists even on a new volume.
@@ -250,6 +259,7 @@ fn dir_entries<P: AsRef<Path>>(directory: P) -> impl Iterator<Item = PathBuf> + 
         .map(|entry| entry.path())
 }
 
+/// A directory changes hands after its contents, so its new owner can't redirect the walk.
 fn chown_recursively(path: &Path, user: &User) -> std::io::Result<()> {
     if fs::symlink_metadata(path)?.is_dir() {
         for entry in dir_entries(path) {

@@ -24,7 +24,7 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_mins(10);
 /// promotes the new member to a voter. `server` is the API address of any existing member. The
 /// token in `token_file` includes the CA certificate.
 pub(in crate::cli) fn join(server: &str, token_file: &Path) -> anyhow::Result<()> {
-    let text = std::fs::read_to_string(token_file)
+    let text = tiercel_disk::read_to_string(token_file)
         .with_context(|| format!("failed to read token file {}", token_file.display()))?;
     let (secret, ca) = split_token(text.trim());
     let token: JoinToken = secret.parse()?;
@@ -40,7 +40,13 @@ pub(in crate::cli) fn join(server: &str, token_file: &Path) -> anyhow::Result<()
     let member = fetch_keys(&waiter, server, &token)?;
     new_host.issue_certificates(&member)?;
 
-    become_learner(&waiter, &token)?;
+    become_learner(&waiter, &token).inspect_err(|_| {
+        eprintln!(
+            "This join token has been used. To try again, get a new command from `tiercelctl \
+             cluster add {}`.",
+            member.host
+        );
+    })?;
     new_host.chown_to_service_user()?;
     new_host.commit(&member)?;
 
@@ -60,10 +66,6 @@ pub(in crate::cli) fn join(server: &str, token_file: &Path) -> anyhow::Result<()
         )
     })?;
     println!("{} joined the cluster: {message}", member.name);
-    println!(
-        "If you added settings to aggregator.yaml on the other members, such as backups or single \
-         sign-on, add them here too."
-    );
     Ok(())
 }
 

@@ -4,7 +4,12 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use nix::unistd::{User, geteuid, initgroups, setgid, setuid};
+use nix::unistd::{User, geteuid};
+
+use super::START_TIMEOUT;
+use super::api::ApiClient;
+use super::waiter::Waiter;
+use crate::cli::privileges::switch_user;
 
 /// This directory exists if the machine was booted with systemd (`sd_booted(3)`).
 const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
@@ -21,11 +26,19 @@ pub(in crate::cli) fn become_service_user() -> anyhow::Result<bool> {
         return Ok(false);
     };
 
-    initgroups(c"tiercel", user.gid)
-        .and_then(|()| setgid(user.gid))
-        .and_then(|()| setuid(user.uid))
-        .context("failed to switch to the tiercel user")?;
+    switch_user(user.uid, user.gid).context("failed to switch to the tiercel user")?;
     Ok(true)
+}
+
+/// Fails if this process would fill `data_dir` with files that the service can't read.
+pub(in crate::cli) fn ensure_not_root(data_dir: &Path) -> anyhow::Result<()> {
+    ensure!(
+        !geteuid().is_root() || service_user()?.is_none(),
+        "{0} is missing or owned by root, so the service could not use it; first run `install -d \
+         -o tiercel -g tiercel {0}`",
+        data_dir.display()
+    );
+    Ok(())
 }
 
 /// Enables and starts the service. Returns false if systemd isn't running.
@@ -44,4 +57,19 @@ pub(super) fn start() -> anyhow::Result<bool> {
         "this host is set up, but its service failed to start; see `journalctl --unit tiercel-aggregator`"
     );
     Ok(true)
+}
+
+/// Like [`start`], but also waits until the member's API is ready.
+pub(super) fn start_and_wait(waiter: &Waiter, api: &ApiClient<'_>) -> anyhow::Result<()> {
+    if start()? {
+        waiter
+            .until("the service is ready", START_TIMEOUT, || {
+                Ok(api.get::<tiercel_rest::Config>("config"))
+            })
+            .context(
+                "this host is set up, but the service is not ready; see `journalctl --unit \
+                 tiercel-aggregator`",
+            )?;
+    }
+    Ok(())
 }

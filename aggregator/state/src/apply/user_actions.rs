@@ -4,8 +4,8 @@ use tiercel_config::pluralize;
 use tiercel_tls::Role;
 
 use crate::{
-    Author, Change, Effect, NewRevocation, Revocation, Silence, State, UserAction, UserActionError,
-    rfc3339,
+    Author, Change, Effect, Item, KeyGrant, KeyHandover, NewRevocation, Revocation, Silence, State,
+    UserAction, UserActionError, rfc3339,
 };
 
 /// How long `UserAction::AuditOnce` deduplicates identical changes by the same author. Agents
@@ -75,10 +75,7 @@ impl State {
                 self.remove_agent(&agent, &author, "the agent was removed", effects)?;
                 Change::new("remove agent", agent, "", "")
             }
-            UserAction::ApplyConfig(config) if self.config.conflicts_with(&config) => {
-                return Err(UserActionError::ConfigChanged);
-            }
-            UserAction::ApplyConfig(config) => match self.config.apply(config, &author, now) {
+            UserAction::ApplyConfig(config) => match self.config.apply(config, &author, now)? {
                 Some(change) => change,
                 None => return Ok(()),
             },
@@ -90,6 +87,14 @@ impl State {
                 None => return Ok(()),
             },
             UserAction::ChangeAgentToken(change) => self.agent_tokens.apply(change, now)?,
+            UserAction::EnrollAgent { agent, token_hash } => {
+                if let Some(hash) = token_hash {
+                    self.agent_tokens.redeem(hash, now)?;
+                }
+                let is_kubernetes_node = token_hash.is_none();
+                self.agents.enroll(agent.clone(), is_kubernetes_node, now);
+                Change::new(Change::JOIN_AGENT, agent, "", "")
+            }
             UserAction::Revoke(revocation) => self.revoke_certificates(revocation, &author)?,
             UserAction::ConfirmTime { time } => {
                 self.expiry_clock.confirm(time);
@@ -114,6 +119,12 @@ impl State {
                 };
                 Change::new(action, "all nodes", "", "")
             }
+            UserAction::HandOverKeys(handover) => {
+                match self.hand_over_keys(*handover, &author, effects)? {
+                    Some(change) => change,
+                    None => return Ok(()),
+                }
+            }
             UserAction::ChangeBundles(change) => {
                 match self
                     .rule_bundles
@@ -127,6 +138,38 @@ impl State {
 
         self.record_change(author, change);
         Ok(())
+    }
+
+    /// Returns the audit log entry, or `None` if nothing changed.
+    fn hand_over_keys(
+        &mut self,
+        handover: KeyHandover,
+        author: &Author,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Option<Change>, UserActionError> {
+        let source = format!("from {}", handover.source);
+        let change = match handover.grant {
+            KeyGrant::Member {
+                member_id,
+                token_hash,
+            } => {
+                self.membership
+                    .redeem_for_keys(member_id, token_hash, self.now)?;
+                Change::new("fetch cluster keys", member_id, "", source)
+            }
+            KeyGrant::Backups { config, recipients } => {
+                let version = |state: &Self| state.config.current().map(|version| version.number);
+                let previous_version = version(self);
+                self.apply_user_action(author.clone(), UserAction::ApplyConfig(config), effects)?;
+                if version(self) == previous_version {
+                    return Ok(None);
+                }
+                Change::new("change backup recipients", recipients, "", source)
+            }
+        };
+
+        self.accept_direct(Item::Alert(handover.alert), &handover.policy, effects);
+        Ok(Some(change))
     }
 
     fn was_recently_recorded(&self, author: &Author, change: &Change) -> bool {
@@ -191,6 +234,12 @@ impl State {
             reason: new.reason,
             token_hashes,
         };
-        self.revocations.add(new.role, new.name, revocation)
+        let change = self
+            .revocations
+            .add(new.role, new.name.clone(), revocation)?;
+        if new.role == Role::Agent {
+            self.agents.mark_revoked(&new.name);
+        }
+        Ok(change)
     }
 }

@@ -111,6 +111,7 @@ fn commands() -> Vec<Command> {
         number: 3,
     };
     let batch = ArchivedBatch {
+        removed_through: 0,
         receiver: "audit".into(),
         after: None,
         through,
@@ -158,8 +159,10 @@ fn commands() -> Vec<Command> {
         text: "route: {}".into(),
         digest: 1,
         changed_keys: "route".into(),
-        source_member: Some(1),
-        base_version: None,
+        source: crate::ConfigSource::File {
+            member_id: 1,
+            path: "shared.yaml".into(),
+        },
     };
     let apply_config = Command::UserAction {
         at,
@@ -431,7 +434,10 @@ fn type_layouts() -> String {
         Audience,
         Stage,
         BundleResult,
+        crate::ConfigOwner,
+        crate::ConfigSource,
         BundleChange,
+        crate::KeyGrant,
         UserAction
     );
     trace!(tiercel_health::State, std::net::SocketAddr);
@@ -442,6 +448,7 @@ fn type_layouts() -> String {
     );
     trace!(
         AgentState,
+        crate::StopCause,
         crate::Presence,
         AgentChange,
         LoggedSubject,

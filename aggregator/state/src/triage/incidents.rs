@@ -19,7 +19,7 @@ use tiercel_proto::response::Record;
 use super::finding::Finding;
 use super::incident::Novelty;
 use crate::collections::persistent_map::PersistentMap;
-use crate::collections::quotas::{QuotaLimits, Quotas};
+use crate::collections::quotas::{QuotaLimits, Quotas, TableLimits};
 use crate::keys::hash_strings;
 use crate::policy::OTHER_RULES;
 use crate::{DIRECT_SPOOL, Incident, IncidentStatus, Sender, StoredAlert, UnixMillis};
@@ -27,15 +27,17 @@ use crate::{DIRECT_SPOOL, Incident, IncidentStatus, Sender, StoredAlert, UnixMil
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// Memory limits for incidents and their findings, in bytes. One sender can have about 34,000
-/// incidents or 150,000 findings, which is enough for a proxy that forwards alerts from a thousand
-/// hosts to the HTTP input.
-const LIMITS: QuotaLimits = QuotaLimits {
-    pool: 256 << 20,
-    sender: 48 << 20,
+/// Memory limits for incidents and their findings. One agent can have about 34,000 incidents or
+/// 150,000 findings. An HTTP input client can have half as many, which is enough for a proxy that
+/// forwards alerts from a thousand hosts.
+pub(crate) const LIMITS: TableLimits = TableLimits {
+    agent: QuotaLimits::from_mib(192, 48),
+    http_input: QuotaLimits::from_mib(72, 24),
+    cluster: QuotaLimits::from_mib(24, 8),
 };
 
-/// A closed incident is kept this long after its last alert or log entry.
+/// A closed incident is kept this long after its last alert or log entry. After that, a confirmed
+/// incident is kept until its sender needs the space.
 const CLOSED_RETENTION_MS: u64 = 90 * DAY_MS;
 /// An incident can be evicted only after this long without alerts or decisions, so that a flood
 /// can't push out the attack that preceded it.
@@ -125,7 +127,9 @@ impl Incidents {
         let accepts_record = |incident: &Arc<Incident>| {
             incident.has_contributor(agent) && incident.status != IncidentStatus::Expired
         };
-        if !self.get(id).is_some_and(accepts_record) || !self.quotas.has_room(agent, LIMITS) {
+        if !self.get(id).is_some_and(accepts_record)
+            || !self.quotas.has_room(agent, LIMITS.for_sender(agent))
+        {
             return;
         }
 
@@ -148,6 +152,12 @@ impl Incidents {
         Arc::make_mut(self.by_id.get_mut(incident)?).finding_mut(fingerprint)
     }
 
+    pub(crate) fn count_activity(&mut self, id: AlertId) {
+        if let Some(incident) = self.by_id.get_mut(id) {
+            Arc::make_mut(incident).activity_messages += 1;
+        }
+    }
+
     /// Records that one of the incident's findings wasn't reported to a receiver.
     pub(crate) fn mark_unreported(&mut self, id: AlertId) {
         if let Some(incident) = self.by_id.get_mut(id) {
@@ -167,7 +177,8 @@ impl Incidents {
         let ongoing = self.ongoing(alert.origin.key, now);
         let is_within_rule_limit =
             ongoing.is_none_or(|incident| !incident.is_flooded_by(&sender, &alert.rule));
-        let has_room = is_within_rule_limit && self.quotas.has_room(&sender, LIMITS);
+        let has_room =
+            is_within_rule_limit && self.quotas.has_room(&sender, LIMITS.for_sender(&sender));
         if has_room || ongoing.is_some_and(|incident| incident.has_occurrence(alert)) {
             return None;
         }
@@ -175,7 +186,10 @@ impl Incidents {
         // Overflow incidents use memory too. Once the combined limit for this kind of sender is
         // exhausted, all senders of that kind share one overflow incident.
         let mut sender = sender;
-        if self.quotas.is_exhausted(sender.kind, LIMITS) {
+        if self
+            .quotas
+            .is_exhausted(sender.kind, LIMITS.for_sender(&sender))
+        {
             sender.name = Text::default();
         }
         let origin = Origin::overflow(sender.kind.name(), &sender.name);
@@ -318,6 +332,7 @@ impl Incidents {
         let mut with_findings = Vec::new();
         for incident in self.iter().filter(|incident| incident.ends_at <= now) {
             let is_too_old = incident.status.is_closed()
+                && !incident.is_confirmed()
                 && now.since_ms(last_active_at(incident)) >= CLOSED_RETENTION_MS;
             if is_too_old || !incident.is_listed() {
                 obsolete.push(incident.id);
@@ -338,9 +353,9 @@ impl Incidents {
     /// Reclaims memory from senders that are close to their quota, and returns the incidents that
     /// expired.
     ///
-    /// Old resolved incidents are removed first, and then old open incidents expire. Both steps
-    /// start with the least severe incidents, oldest first. Incidents with multiple senders are
-    /// never touched.
+    /// Old resolved incidents are removed first, ending with the confirmed ones, and then old open
+    /// incidents expire. Each step starts with the least severe incidents, oldest first. Incidents
+    /// with multiple senders are never touched.
     fn make_room(&mut self, now: UnixMillis) -> Vec<AlertId> {
         let mut candidates: Vec<Arc<Incident>> = self
             .iter()
@@ -348,9 +363,11 @@ impl Incidents {
                 matches!(
                     incident.status,
                     IncidentStatus::Open | IncidentStatus::Resolved
-                ) && now.since_ms(last_active_at(incident)) >= EVICTABLE_AFTER_MS
+                ) && now.since_ms(last_active_at(incident)) >= evictable_after_ms(incident)
                     && !incident.has_several_senders()
-                    && self.quotas.is_near_quota(&incident.sender, LIMITS)
+                    && self
+                        .quotas
+                        .is_near_quota(&incident.sender, LIMITS.for_sender(&incident.sender))
             })
             .cloned()
             .collect();
@@ -358,6 +375,7 @@ impl Incidents {
         candidates.sort_by_key(|incident| {
             (
                 incident.status == IncidentStatus::Open,
+                incident.is_confirmed(),
                 Reverse(incident.priority),
                 incident.last_at,
             )
@@ -365,7 +383,10 @@ impl Incidents {
 
         let mut expired = Vec::new();
         for incident in candidates {
-            if !self.quotas.is_near_quota(&incident.sender, LIMITS) {
+            if !self
+                .quotas
+                .is_near_quota(&incident.sender, LIMITS.for_sender(&incident.sender))
+            {
                 continue;
             }
             if incident.status == IncidentStatus::Resolved {
@@ -494,6 +515,14 @@ fn fallback_id(number: u64) -> AlertId {
         generation: Generation(1),
         lane: Lane::Critical,
         sequence: Sequence(number),
+    }
+}
+
+fn evictable_after_ms(incident: &Incident) -> u64 {
+    if incident.is_confirmed() {
+        CLOSED_RETENTION_MS
+    } else {
+        EVICTABLE_AFTER_MS
     }
 }
 

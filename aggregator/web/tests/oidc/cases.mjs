@@ -42,11 +42,7 @@ async function groups() {
     (await logIn({ sub: "2", claims: { preferred_username: "bob", groups: "leads" } })).role,
     "admin",
   );
-  assertRejected(
-    await logIn(account("3", "eve", "sales")),
-    "no role in `api.oidc.roles`",
-    "no_role",
-  );
+  assertRejected(await logIn(account("3", "eve", "sales")), "no role in `oidc.roles`", "no_role");
   const changeState = (url) => (url.startsWith(CALLBACK) ? url.replace("state=", "state=x") : url);
   assertRejected(await logIn(ada, page, changeState), "another login", "expired");
 
@@ -313,7 +309,28 @@ async function groupsClaim() {
     claims: { email: "kim@example.org", email_verified },
   });
   assert.equal((await logIn(withEmail(true))).role, "admin");
-  assertRejected(await logIn(withEmail(false)), "no role in `api.oidc.roles`", "no_role");
+  assertRejected(await logIn(withEmail(false)), "no role in `oidc.roles`", "no_role");
+}
+
+async function assertClientAuth(expected, clientAuthMethods) {
+  rotateKey({ clientAuthMethods, clientDefaults: { token_endpoint_auth_method: expected } });
+
+  // This provider accepts either method from any client, so inspect the request.
+  let method;
+  const recordMethod = intercept("/token", ({ headers }) => {
+    method = headers.authorization ? "client_secret_basic" : "client_secret_post";
+  });
+  const { status } = await logIn({ ...ada, ...recordMethod });
+  assert.deepEqual([status, method], [200, expected]);
+}
+
+async function clientAuth() {
+  await assertClientAuth("client_secret_post", ["client_secret_post"]);
+  await assertClientAuth("client_secret_basic", ["client_secret_basic", "client_secret_post"]);
+}
+
+async function pinnedClientAuth() {
+  await assertClientAuth("client_secret_post", ["client_secret_basic", "client_secret_post"]);
 }
 
 async function faults() {
@@ -367,7 +384,16 @@ async function faults() {
 
 setTimeout(() => assert.fail("timeout"), 120_000);
 await start();
-await { groups, sameName, otherUsers, email, audience, providers, groupsClaim, faults }[
-  process.argv[2]
-]();
+await {
+  groups,
+  sameName,
+  otherUsers,
+  email,
+  audience,
+  providers,
+  groupsClaim,
+  clientAuth,
+  pinnedClientAuth,
+  faults,
+}[process.argv[2]]();
 process.exit();

@@ -6,12 +6,16 @@
 {{- $selector := include "tiercel.selector" $aggregator }}
 {{- $config := mergeOverwrite (include "tiercel.aggregatorConfig" . | fromYaml) .Values.aggregator.config }}
 {{- $imported := include "tiercel.importedValues" $aggregator }}
+{{- $_ := set $config "directories" (include "tiercel.directories" . | fromYaml) }}
 {{- $sidekick := .Values.sidekickValues }}
 {{- $outputsSecret := ($sidekick.config).existingSecret }}
 {{- $writesReports := eq (toString (($sidekick.config).policyreport).enabled) "true" }}
 {{- range $config.receivers }}{{ if hasKey . "policy_report" }}{{ $writesReports = true }}{{ end }}{{ end }}
+{{- $local := omit $config "agents" "backup" "dedup" "external_url" "history" "http_input" "inhibit_rules" "lists" "oidc" "rate_limit" "receivers" "route" "time_intervals" "watchdog" }}
+{{- $shared := deepCopy $config }}
+{{- range keys $local }}{{ $_ := unset $shared . }}{{ end }}
 {{- /* Shared settings are hot-reloaded, so they only trigger a restart when the configuration is imported. */}}
-{{- $restartConfig := empty $imported | ternary (omit $config "agents" "dedup" "external_url" "inhibit_rules" "lists" "rate_limit" "receivers" "route" "time_intervals" "watchdog") $config }}
+{{- $restartConfig := empty $imported | ternary $local $config }}
 {{- $persistence := .Values.aggregator.persistence }}
 {{- /*
 Mount the Secret even if it doesn't exist yet. Adding the mount later would take a rolling restart, during which some members couldn't
@@ -34,7 +38,8 @@ apiVersion: v1
 kind: ConfigMap
 {{ $metadata }}
 data:
-  aggregator.yaml: | {{- toYaml $config | nindent 4 }}
+  aggregator.yaml: | {{- toYaml $local | nindent 4 }}
+  shared.yaml: | {{- toYaml $shared | nindent 4 }}
 {{- with $imported }}
 ---
 apiVersion: v1
@@ -97,16 +102,17 @@ spec:
             # is promoted to voter.
             - |
               trap exit TERM
+              umask 077
               {{- if $imported }}
-              {{ include "tiercel.import" "aggregator" }} --check-with=tiercel-aggregator
+              {{ include "tiercel.import" "aggregator" }} --base=/etc/tiercel/config/shared.yaml --check-with=tiercel-aggregator
               {{- end }}
               pod=$TIERCEL_AGGREGATOR__MEMBER__NAME
               cd /var/lib/tiercel/aggregator
               {{- with $outputsSecret }}
               # Importing without this Secret would remove receivers from the whole cluster. Append an unknown key so that the member
-              # falls back to its last valid configuration and reports the missing Secret.
+              # ignores its copy of the file and reports the missing Secret.
               if [ -e last-valid.yaml ] && [ -z "$(ls /etc/tiercel/falco/outputs)" ]; then
-                echo 'the Secret {{ . }} is missing or empty: true' >>$CONFIG
+                echo 'the Secret {{ . }} is missing or empty: true' >>/run/tiercel/shared.yaml
               fi
               {{- end }}
               cluster() { tiercelctl --server https://{{ $service }}.{{ include "tiercel.namespace" . }}.svc:2802 cluster "$@"; }
@@ -143,6 +149,7 @@ spec:
             - {name: http-input, containerPort: 2801}
             - {name: api, containerPort: 2802}
             - {name: api-http, containerPort: 2803}
+            - {name: metrics, containerPort: 2804}
           # After an unclean shutdown, the member reads its entire log at startup.
           startupProbe: {httpGet: {path: /healthz, port: api, scheme: HTTPS}, periodSeconds: 2, failureThreshold: 300}
           livenessProbe: {httpGet: {path: /healthz, port: api, scheme: HTTPS}, periodSeconds: 15, timeoutSeconds: 5}
@@ -219,11 +226,11 @@ spec:
 apiVersion: v1
 kind: Service
 {{ include "tiercel.metadata" (prepend $aggregator $service) }}
-  annotations: {{ merge dict .Values.aggregator.service.annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "2801") | toJson }}
+  annotations: {{ merge dict .Values.aggregator.service.annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "2804") | toJson }}
 spec:
   type: {{ .Values.aggregator.service.type }}
   selector: {{ $selector }}
-  ports: [{name: api, port: 2802, appProtocol: https}, {name: http-input, port: 2801}, {name: ingest, port: 5050}]
+  ports: [{name: api, port: 2802, appProtocol: https}, {name: http-input, port: 2801}, {name: ingest, port: 5050}, {name: metrics, port: 2804}]
 
 {{- /* Lets the aggregators verify agent tokens and check that nodes still exist. Pass true to also allow writing policy reports. */}}
 {{- define "tiercel.aggregatorRules" -}}
@@ -238,9 +245,22 @@ spec:
 {{- end }}
 {{- end }}
 
+{{- /* Lets the shared configuration use the chart's secrets for it, and the volumes that the user mounts. */}}
+{{- define "tiercel.directories" -}}
+{{- $readable := list "/etc/tiercel/certs/http-input-token" "/etc/tiercel/falco/outputs" "/run/tiercel" }}
+{{- $writable := list }}
+{{- range .Values.aggregator.volumeMounts }}
+  {{- $readable = append $readable .mountPath }}
+  {{- if not .readOnly }}{{ $writable = append $writable .mountPath }}{{ end }}
+{{- end }}
+{{- range $key, $paths := dict "secrets" $readable "outputs" $writable "backups" $writable }}
+{{ $key }}: {{ dig "directories" $key list ($.Values.aggregator.config | default dict) | concat $paths | default list | toJson }}
+{{- end }}
+{{- end }}
+
 {{- define "tiercel.aggregatorConfig" -}}
 {{- $name := include "tiercel.name" . -}}
-listen: {ingest: "[::]:5050", raft: "[::]:5051", http_input: "[::]:2801", api: "[::]:2802"{{ if include "tiercel.hasProxy" . }}, api_http: "[::]:2803"{{ end }}}
+listen: {ingest: "[::]:5050", raft: "[::]:5051", http_input: "[::]:2801", api: "[::]:2802", metrics: "[::]:2804"{{ if include "tiercel.hasProxy" . }}, api_http: "[::]:2803"{{ end }}}
 {{- if not (include "tiercel.hasOpenInput" .) }}
 http_input: {token_file: /etc/tiercel/certs/http-input-token}
 {{- end }}
@@ -251,6 +271,7 @@ agent_ca:
   kubernetes: {service_account: {{ include "tiercel.namespace" . }}/{{ $name }}-agent}
 cluster:
   bootstrap: true
+  config_file: /etc/tiercel/config/shared.yaml
   members:
     {{- range $number := untilStep 1 (int .Values.aggregator.replicas | add1 | int) 1 }}
     {{- $host := printf "%s-aggregator-%d.%s-aggregator" $name $number $name }}

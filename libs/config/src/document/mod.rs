@@ -27,7 +27,7 @@ pub type Section = Located<IgnoredAny>;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Part {
     /// The source text, including comments. Falls back to `values` if the source text alone doesn't
-    /// produce the same values, for example because of an environment override.
+    /// produce the same values. Always an unindented block mapping, so keys can be added as lines.
     pub text: String,
     /// The keys and values as `key: JSON` lines, without the original formatting and comments.
     pub values: String,
@@ -47,6 +47,7 @@ pub struct Document {
     /// values are treated as empty, and additional errors for these keys and their descendants are
     /// suppressed.
     hidden_keys: BTreeSet<String>,
+    forbidden_keys: Vec<String>,
     errors: Vec<ConfigError>,
     warnings: Vec<ConfigError>,
 }
@@ -67,6 +68,7 @@ impl Document {
             root: Node::synthetic(NodeValue::Null),
             variables: Vec::new(),
             hidden_keys: BTreeSet::new(),
+            forbidden_keys: Vec::new(),
             errors: Vec::new(),
             warnings: Vec::new(),
         };
@@ -128,6 +130,11 @@ impl Document {
                 help: None,
             }),
         }
+    }
+
+    /// Returns the name of the file.
+    pub fn file(&self) -> &str {
+        &self.file
     }
 
     /// Returns the section for the entire document.
@@ -269,16 +276,32 @@ impl Document {
         }
     }
 
-    /// Reads `A` from a section that may also contain `B`'s keys.
-    pub fn read_part<A, B>(&mut self, section: &Section) -> Option<A>
-    where
-        A: DeserializeOwned + JsonSchema,
-        B: JsonSchema,
-    {
-        let a_keys = cached_keys::<A>();
-        let b_keys = cached_keys::<B>();
-        self.report_unknown_keys(section, a_keys.iter().chain(&b_keys));
-        self.read_without(section, &b_keys)
+    /// Reports each top-level key that is a field of `T`, which describes a different file.
+    pub fn reject_keys_of<T: JsonSchema>(&mut self, place: &str, help: &str) {
+        for key in cached_keys::<T>() {
+            self.reject_key(&key, place, help);
+        }
+    }
+
+    /// If `key` is set, reports that it belongs in `place`. Later reads skip the key.
+    pub fn reject_key(&mut self, key: &str, place: &str, help: &str) {
+        if self.find(key).key != key {
+            return;
+        }
+
+        let mut variables = self.variables.iter();
+        let is_key_error = true;
+        let location = match variables.find(|(nested, _)| is_same_or_ancestor(key, nested)) {
+            Some((_, variable)) => Location::Variable(variable.clone()),
+            None => self.locate(key, is_key_error),
+        };
+
+        self.errors.push(ConfigError {
+            location,
+            message: format!("`{key}` belongs in {place}"),
+            help: Some(help.to_owned()),
+        });
+        self.hidden_keys.insert(key.to_owned());
     }
 
     /// Reads a section, ignoring the keys in `names`.
@@ -404,19 +427,22 @@ impl Document {
 
     /// Returns all scalar values in a section, at any depth.
     pub fn scalars(&self, section: &Section) -> Vec<Located<String>> {
-        let node = self.find(&section.key).value;
-        let text = node.scalar().map(|text| Located {
-            value: text.to_owned(),
-            key: section.key.clone(),
-        });
-        let nested = children(node, &section.key).into_iter();
-        let nested = nested.flat_map(|child| {
-            self.scalars(&Section {
-                value: IgnoredAny,
-                key: child.key,
-            })
-        });
-        text.into_iter().chain(nested).collect()
+        let mut scalars = Vec::new();
+        collect_scalars(&self.root, "", &section.key, &mut scalars);
+        scalars
+    }
+
+    /// Reports an error for a value that must not be used, even to look for more errors.
+    pub fn forbid<T>(&mut self, at: &Located<T>, message: impl Into<String>) {
+        self.error(at, message);
+        self.forbidden_keys.push(at.key.clone());
+    }
+
+    /// Returns whether a section is or contains a [forbidden](Self::forbid) value.
+    pub fn is_forbidden<T>(&self, section: &Located<T>) -> bool {
+        self.forbidden_keys
+            .iter()
+            .any(|key| is_same_or_ancestor(&section.key, key))
     }
 
     /// Returns a hash of each key's value.
@@ -448,9 +474,13 @@ impl Document {
         // elsewhere in the file.
         let is_self_contained = yaml::parse(&source)
             .is_ok_and(|documents| documents.iter().map(json_lines).eq([values.clone()]));
+        let is_block_mapping = root.entries().iter().all(|(name, _)| {
+            let before = self.text.get(..name.offset).unwrap_or_default();
+            before.is_empty() || before.ends_with('\n')
+        });
 
         Part {
-            text: if is_self_contained {
+            text: if is_self_contained && is_block_mapping {
                 source
             } else {
                 values.clone()
@@ -620,6 +650,24 @@ impl Document {
             nearest = child;
         }
         nearest
+    }
+}
+
+/// Collects the scalars under `node` that belong to `section`. This walks the tree instead of
+/// looking up keys, because `a.b: 1` and `a: {b: 2}` have the same key and both must be found.
+fn collect_scalars(node: &Node, key: &str, section: &str, scalars: &mut Vec<Located<String>>) {
+    let is_inside = is_same_or_ancestor(section, key);
+    if is_inside && let Some(text) = node.scalar() {
+        scalars.push(Located {
+            value: text.to_owned(),
+            key: key.to_owned(),
+        });
+    }
+
+    if is_inside || is_same_or_ancestor(key, section) {
+        for child in children(node, key) {
+            collect_scalars(child.value, &child.key, section, scalars);
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use tempfile::TempDir;
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_certs::inspect;
+use tiercel_proto::v1::goodbye::Cause;
 use tiercel_tls::Role;
 
 use super::fake_aggregator::{Cluster, FakeAggregator, Pki, ResponseMode};
@@ -236,7 +237,7 @@ async fn agent_sends_nothing_after_the_goodbye() {
     let agent = setup.start_agent(&[&aggregator.address]);
     send(&agent, 0..10).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
-    agent.send_goodbye().await;
+    agent.send_goodbye(Cause::Unspecified).await;
 
     // Every connection starts with a hello, so a reconnect would show up here.
     let received = || {
@@ -265,7 +266,7 @@ async fn agent_sends_nothing_after_the_goodbye() {
     let disconnected = Setup::new();
     disconnected
         .start_agent(&["127.0.0.1:1"])
-        .send_goodbye()
+        .send_goodbye(Cause::Unspecified)
         .await;
 }
 
@@ -344,7 +345,14 @@ async fn agent_fails_over_to_the_next_address() {
     let agent = setup.start_agent(&[&first.address, &second.address]);
     send(&agent, 0..500).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
-    drop(first);
+
+    let address = first.address.clone();
+    let (used, spare) = if agent.status().connection == (ConnectionState::Connected { address }) {
+        (first, second)
+    } else {
+        (second, first)
+    };
+    drop(used);
     let killed_at = Instant::now();
     send(&agent, 500..1000).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
@@ -357,7 +365,7 @@ async fn agent_fails_over_to_the_next_address() {
     assert_eq!(
         agent.status().connection,
         ConnectionState::Connected {
-            address: second.address.clone()
+            address: spare.address.clone()
         }
     );
 }
@@ -368,8 +376,8 @@ async fn killed_agent_sends_pending_alerts_after_the_restart() {
     let silent = setup.start_aggregator("a1", ResponseMode::NeverAcks);
     let agent = setup.start_agent(&[&silent.address]);
     send(&agent, 0..2000).await;
-    wait_until("some batches to arrive", || {
-        setup.cluster.read(|state| state.batches >= 4)
+    wait_until("each lane's first batch to arrive", || {
+        setup.cluster.read(|state| state.batches >= 3)
     })
     .await;
     wait_until("all alerts to be spooled", || {
@@ -387,6 +395,23 @@ async fn killed_agent_sends_pending_alerts_after_the_restart() {
         .cluster
         .read(|state| state.hellos.iter().map(|hello| hello.generation).collect());
     assert_eq!(generations, BTreeSet::from([1, 2]));
+}
+
+#[actix::test]
+async fn backlog_stays_in_the_spool_until_an_ack_opens_the_window() {
+    let setup = Setup::new();
+    let silent = setup.start_aggregator("a1", ResponseMode::NeverAcks);
+    let agent = setup.start_agent(&[&silent.address]);
+
+    send(&agent, 0..4000).await;
+    wait_until("the agent to send", || {
+        let status = agent.status();
+        status.spool.spooled == 4000 && status.sent > 0
+    })
+    .await;
+
+    // Each alert is larger than 20 bytes, so fewer than 100 fit in a lane's initial window.
+    assert!(agent.status().sent < 300);
 }
 
 #[actix::test]

@@ -100,7 +100,7 @@ pub(super) enum ResponseMode {
     AlwaysAcks,
     /// Counts every batch, but sends no acks.
     NeverAcks,
-    /// Closes the stream on every third batch instead of acking it.
+    /// Closes the stream on every sixth batch instead of acking it.
     ClosesStreams,
     /// Rejects a pseudorandom half of the batches.
     Busy,
@@ -257,6 +257,13 @@ struct Service {
 impl Ingest for Service {
     type ForwardStream = ReceiverStream<Result<v1::ForwardResponse, Status>>;
 
+    async fn probe(
+        &self,
+        _: tonic::Request<v1::ProbeRequest>,
+    ) -> Result<Response<v1::ProbeResponse>, Status> {
+        Ok(Response::new(v1::ProbeResponse {}))
+    }
+
     async fn forward(
         &self,
         request: tonic::Request<Streaming<v1::ForwardRequest>>,
@@ -315,7 +322,7 @@ async fn serve(
                 cluster.update(|state| state.heartbeats.push(heartbeat));
                 continue;
             }
-            forward_request::Kind::Goodbye(v1::Goodbye {}) => {
+            forward_request::Kind::Goodbye(_) => {
                 cluster.update(|state| state.goodbyes += 1);
                 continue;
             }
@@ -340,7 +347,7 @@ async fn serve(
 
         match mode {
             ResponseMode::NeverAcks => continue,
-            ResponseMode::ClosesStreams if batch_number.is_multiple_of(3) => return,
+            ResponseMode::ClosesStreams if batch_number.is_multiple_of(6) => return,
             ResponseMode::AlwaysAcks | ResponseMode::Busy | ResponseMode::ClosesStreams => {}
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -372,6 +379,7 @@ fn response(batch: &v1::Batch, result: Result<u64, u64>) -> v1::ForwardResponse 
             sequence,
             log_index: 1,
             unverified_time_unix_nanos: None,
+            window_bytes: tiercel_proto::SendWindow::MAX.bytes(),
         }),
         Err(expected_sequence) => forward_response::Kind::Retry(v1::Retry {
             spool_id,

@@ -5,11 +5,12 @@
 //! batch of journal entries from one host.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tiercel_alert::{Alert, Text};
 use tiercel_detection::search::{SearchCondition, quote};
-use tiercel_history::{Backend, HistoryError, Query};
+use tiercel_history::{Backend, Filter, HistoryError, Query};
 use tiercel_proto::journal::{self, ENTRIES_FIELD};
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
@@ -42,6 +43,10 @@ struct StoredActivity {
     truncated_at: BTreeMap<Text, UnixMillis>,
     /// Whether this member's history has a gap in the incident's time range.
     has_history_gap: bool,
+    /// How many of the messages that the cluster accepted for the incident weren't found.
+    missing_messages: u64,
+    /// Whether the attempt to find the missing messages in the database failed.
+    is_database_unavailable: bool,
 }
 
 /// Returns the incident activity that the user is allowed to see.
@@ -86,28 +91,63 @@ async fn read_stored(
     incident: &Incident,
     alerts: &[IncidentAlert],
 ) -> Result<(StoredActivity, Vec<String>), ApiError> {
-    let query = Query {
-        filter: incidents::with_ids(principal.filter()?, [incident.id]),
+    let filter = principal.filter()?;
+    let mut stored = read_from(api, api.history.activity(), incident, &filter).await?;
+
+    // A database keeps activity longer than the local history does.
+    if stored.missing_messages > 0
+        && let Some(database) = api.backend().activity()
+    {
+        match read_from(api, database, incident, &filter).await {
+            Ok(archived) if archived.missing_messages < stored.missing_messages => {
+                stored = archived
+            }
+            Ok(_) => {}
+            // The error has already been logged.
+            Err(_) => stored.is_database_unavailable = true,
+        }
+    }
+
+    let gaps = describe_gaps(api, incident, alerts, &stored);
+    Ok((stored, gaps))
+}
+
+async fn read_from(
+    api: &Api,
+    backend: Arc<dyn Backend>,
+    incident: &Incident,
+    filter: &Filter,
+) -> Result<StoredActivity, ApiError> {
+    // Count the messages without the user's scope, which may have narrowed the incident.
+    let original = incidents::get(api, incident.id);
+    let unscoped = activity_query(original.as_deref().unwrap_or(incident), Filter::default());
+    let accepted = incident.activity_messages;
+
+    let query = activity_query(incident, filter.clone());
+    let partitions = host_conditions(incident);
+    search::run_with_backend(api, backend, query, move |history, query| {
+        let (counts, _) = history.incidents(&unscoped)?;
+        let stored = counts
+            .values()
+            .map(|counts| counts.occurrences.alerts)
+            .sum();
+        Ok(StoredActivity {
+            missing_messages: accepted.saturating_sub(stored),
+            ..StoredActivity::read(history, query, &partitions)?
+        })
+    })
+    .await
+}
+
+fn activity_query(incident: &Incident, filter: Filter) -> Query {
+    Query {
+        filter: incidents::with_ids(filter, [incident.id]),
         since: Some(incident.first_at),
         until: Some(incident.ends_at.plus_ms(1)),
         is_oldest_first: true,
         limit: PAGE_SIZE,
         ..Query::default()
-    };
-    let has_deleted_activity = api.history.has_removed_activity(&query);
-
-    let partitions = host_conditions(incident);
-    let stored =
-        search::run_with_backend(api, api.history.activity(), query, move |history, query| {
-            StoredActivity::read(history, query, &partitions)
-        })
-        .await?;
-
-    let mut gaps = describe_gaps(api, incident, alerts, &stored);
-    if has_deleted_activity {
-        gaps.push("Some activity from this period was deleted by the retention policy.".to_owned());
     }
-    Ok((stored, gaps))
 }
 
 /// Returns conditions that partition an incident's activity by host. `None` matches all activity.
@@ -257,6 +297,13 @@ fn describe_gaps(
     gaps.extend(describe_reported_gaps(&stored.entries));
     if stored.has_history_gap {
         gaps.push("This member is missing some activity from this period.".to_owned());
+    }
+    if stored.is_database_unavailable {
+        let gap = "Some activity couldn't be read from ClickHouse. See this member's log.";
+        gaps.push(gap.to_owned());
+    } else if stored.missing_messages > 0 {
+        let gap = "Some of this incident's activity was lost or deleted by the retention policy.";
+        gaps.push(gap.to_owned());
     }
     for (host, time) in &stored.truncated_at {
         let time = rfc3339(*time);

@@ -1,7 +1,7 @@
 /** The Cluster page: member health, alert accounting and the audit log. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { change } from "../../api/client";
+import { change, changeError, download, errorMessage, toSentence } from "../../api/client";
 import { useData } from "../../api/data";
 import { can } from "../../api/session";
 import type { AuditLog, Counters, HealthReport, MemberHealth, Status } from "../../api/types";
@@ -53,6 +53,16 @@ function headline({ members, voters, quorum }: HealthReport, status: Status | nu
     : `${unavailable}; the cluster can tolerate ${plural(tolerated, "more failure")}`;
 }
 
+/** Downloads a backup, and shows a banner if it can't restore the cluster on its own. */
+async function backUp() {
+  try {
+    const headers = await download("/v1/cluster/backup", "tiercel-backup");
+    changeError.value = toSentence(headers.get("tiercel-backup-warning") ?? "");
+  } catch (error) {
+    changeError.value = `Failed to back up: ${errorMessage(error)}`;
+  }
+}
+
 /** The member table and cluster warnings. Members that haven't joined yet are listed last. */
 function Members({ report, status }: { report: HealthReport; status: Status | null }) {
   const [isAdding, setAdding] = useState(false);
@@ -66,15 +76,15 @@ function Members({ report, status }: { report: HealthReport; status: Status | nu
           {reachableCount} of {plural(report.members.length, "member")} reachable
         </span>
         <span class="end">
-          {can("manage_members") && (
+          {can("create_join_tokens") && (
             <button type="button" onClick={() => setAdding(true)}>
               Add member
             </button>
           )}
           {can("backup") && (
-            <a class="button" href={href("/api/v1/cluster/backup")} download="tiercel-backup">
+            <button type="button" onClick={backUp}>
               Back up now
-            </a>
+            </button>
           )}
         </span>
       </div>
@@ -134,7 +144,7 @@ function formatMicroseconds(us: number | null | undefined): string {
   return us ? `${(us / 1000).toFixed(1)} ms` : "–";
 }
 
-/** A member's health metrics. Lag is measured in log entries. */
+/** A member's health metrics. */
 function MemberRow({
   member,
   report,
@@ -144,7 +154,6 @@ function MemberRow({
   report: HealthReport;
   status: Status | null;
 }) {
-  const highestIndex = Math.max(...report.members.map(({ applied_index }) => applied_index ?? 0));
   const isLeader = status?.leader === member.id;
   const name =
     member.name ??
@@ -181,7 +190,9 @@ function MemberRow({
       </td>
       <td class={isLeader ? "" : "quiet"}>{role}</td>
       <Value isNormal={!leaderVersion || member.version === leaderVersion}>{member.version}</Value>
-      <td class="num quiet">{count(Math.max(0, highestIndex - (member.applied_index ?? 0)))}</td>
+      <td class={`num ${member.up_to_date ? "quiet" : "bad"}`}>
+        {member.lag_ms === null ? "–" : duration(member.lag_ms)}
+      </td>
       <Value isNumber>{isReporter ? "–" : formatMicroseconds(member.round_trip_us)}</Value>
       <Trend values={member.log_write_trend_us} unit="µs" />
       <Value isNumber isNormal={(member.log_write_p99_us ?? 0) < FSYNC_US_MAX}>
