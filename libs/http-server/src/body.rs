@@ -11,7 +11,8 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
-use tokio::time::{Sleep, sleep};
+use parking_lot::Mutex;
+use tokio::time::{Sleep, sleep, timeout};
 
 use crate::ledger::{Account, Charge};
 use crate::limits::{Limits, Protocol};
@@ -49,6 +50,17 @@ pub async fn read_body(mut body: Body, bytes_max: usize) -> Result<Vec<u8>, Body
         blocks.extend(data);
     }
     Ok(blocks.into_vec())
+}
+
+/// How long a response waits for the rest of a request body that the handler didn't read.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Reads and discards the rest of an HTTP/2 request body. Otherwise, hyper would reset the stream
+/// after the response. RFC 9113 allows that, but some clients, including curl 7.88, report the reset
+/// instead of the response.
+pub(crate) async fn discard(mut body: Incoming) {
+    let read_to_end = async { while let Some(Ok(_)) = body.frame().await {} };
+    timeout(DISCARD_TIMEOUT, read_to_end).await.ok();
 }
 
 /// The block size for buffering large bodies.
@@ -98,7 +110,8 @@ const READ_OVERHEAD_FACTOR: usize = 4;
 
 /// The request body passed to the router.
 pub(crate) struct RequestBody {
-    inner: Incoming,
+    /// Shared with the connection, which may [`discard`] what the handler leaves unread.
+    inner: Arc<Mutex<Incoming>>,
     progress: Progress,
     /// The charge for the bytes received so far. The server holds it until the handler responds.
     charge: Arc<Charge>,
@@ -124,7 +137,7 @@ enum Progress {
 
 impl RequestBody {
     pub(crate) fn new(
-        inner: Incoming,
+        inner: Arc<Mutex<Incoming>>,
         limits: &Limits,
         charge: Arc<Charge>,
         unread: Option<UnreadData>,
@@ -194,7 +207,8 @@ impl HttpBody for RequestBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) else {
+        let polled = Pin::new(&mut *self.inner.lock()).poll_frame(context);
+        let Poll::Ready(frame) = polled else {
             ready!(self.poll_deadline(context));
             (self.on_timeout)();
             return Poll::Ready(Some(Err(BodyError::Timeout(self.timeout).into())));
@@ -209,11 +223,11 @@ impl HttpBody for RequestBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.inner.is_end_stream()
+        self.inner.lock().is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.inner.size_hint()
+        self.inner.lock().size_hint()
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::request::Parts;
-use axum::http::{Request, Response};
+use axum::http::{Request, Response, Version};
 use axum::{BoxError, Router};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 use tracing::{Instrument as _, Span, debug};
 
-use crate::body::{RequestBody, ResponseBody};
+use crate::body::{RequestBody, ResponseBody, discard};
 use crate::ledger::{Account, Charge, Client, Ledger};
 use crate::limits::{HEADERS_TIMEOUT, Limits, Protocol, Violation};
 use crate::listener::Socket;
@@ -474,17 +474,30 @@ impl Connection {
             let body_charge = Arc::new(Charge::new(self.account.clone(), 0));
             let connection = self.clone();
             let unread = self.unread.clone();
-            let body = RequestBody::new(body, limits, body_charge.clone(), unread, move || {
+            let on_timeout = move || {
                 connection
                     .shared
                     .report(connection.address, Violation::SlowBody);
-            });
+            };
+            let incoming = Arc::new(Mutex::new(body));
+            let body = RequestBody::new(
+                incoming.clone(),
+                limits,
+                body_charge.clone(),
+                unread,
+                on_timeout,
+            );
+            let discards_rest =
+                head.version == Version::HTTP_2 && matches!(limits.protocol, Protocol::Http { .. });
 
             let response = router
                 .clone()
                 .oneshot(Request::from_parts(head, Body::new(body)))
                 .await?;
             drop(body_charge);
+            if discards_rest && let Some(rest) = Arc::into_inner(incoming) {
+                discard(rest.into_inner()).await;
+            }
 
             Ok(response.map(|inner| ResponseBody {
                 inner,

@@ -5,12 +5,15 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use axum::Router;
 use axum::body::Body;
+use axum::http::StatusCode;
 use axum::routing::{get, post};
 use rustls::ServerConfig;
 use tiercel_certs::{Ca, DEFAULT_TRUST_DOMAIN, Request, Validity};
@@ -145,16 +148,7 @@ fn send(server: SocketAddr, bytes: &[u8]) -> (SocketAddr, Vec<u8>) {
     (socket.local_addr().unwrap(), response)
 }
 
-#[tokio::test]
-async fn logs_wrong_protocol_with_client_address() {
-    let log = Log::default();
-    let writer = log.clone();
-    tracing_subscriber::fmt()
-        .with_writer(move || writer.clone())
-        .with_ansi(false)
-        .init();
-
-    let directory = tempfile::tempdir().unwrap();
+fn create_tls_config(directory: &Path) -> ServerConfig {
     let validity = Validity::days(SystemTime::now(), 1);
     let request = Request {
         role: Role::Aggregator,
@@ -167,10 +161,21 @@ async fn logs_wrong_protocol_with_client_address() {
         .unwrap()
         .issue(&request)
         .unwrap();
-    let files = issued
-        .save(directory.path(), Role::Aggregator, "a")
-        .unwrap();
-    let tls = HttpsFiles::new(&files.certificate, &files.key, None).into_config();
+    let files = issued.save(directory, Role::Aggregator, "a").unwrap();
+    HttpsFiles::new(&files.certificate, &files.key, None).into_config()
+}
+
+#[tokio::test]
+async fn logs_wrong_protocol_with_client_address() {
+    let log = Log::default();
+    let writer = log.clone();
+    tracing_subscriber::fmt()
+        .with_writer(move || writer.clone())
+        .with_ansi(false)
+        .init();
+
+    let directory = tempfile::tempdir().unwrap();
+    let tls = create_tls_config(directory.path());
 
     // The first three cases send the start of a TLS handshake (first byte 22) to a plaintext
     // listener. The last sends plain HTTP to a TLS listener.
@@ -258,6 +263,29 @@ fn enforces_body_timeout_and_size_limit() {
         let response = server.response_to(&upload_request(length, length));
         assert!(response.contains(expected), "{response}");
     }
+}
+
+#[test]
+fn http2_client_finishes_its_upload_before_a_refusal() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut tls = create_tls_config(directory.path());
+    tls.alpn_protocols = vec![b"h2".to_vec()];
+    let router = Router::new().route("/", post(async || (StatusCode::FORBIDDEN, "refused")));
+    let server = TestServer::with_router(LIMITS, Some(tls), router);
+
+    // The body exceeds the flow control window, so it can't arrive before the handler returns.
+    std::fs::write(directory.path().join("body"), "x".repeat(100_000)).unwrap();
+    let output = Command::new("curl")
+        .args(["--silent", "--show-error", "--insecure", "--noproxy", "*"])
+        .args(["--data-binary", "@body"])
+        .args(["--write-out", " HTTP/%{http_version} %{size_upload}"])
+        .arg(format!("https://{}/", server.address))
+        .current_dir(directory.path())
+        .output()
+        .unwrap();
+
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(output.stdout, b"refused HTTP/2 100000");
 }
 
 #[test]
