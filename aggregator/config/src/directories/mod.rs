@@ -134,6 +134,8 @@ pub struct Directories {
     /// `aggregator.yaml` and the files that it names, except for `ca_files`.
     private_files: Vec<PathBuf>,
     ca_files: Vec<PathBuf>,
+    /// `api.proxy.user_header`, which is as good as a password when it comes from a trusted address.
+    user_header: Option<String>,
 }
 
 impl Directories {
@@ -149,17 +151,22 @@ impl Directories {
             }
         }
 
+        let mut scalars = document.scalars(&document.root()).into_iter();
+        let user_header = scalars.find(|text| text.key() == "api.proxy.user_header");
+
         Self {
             additional,
             data_dir: Some(data_dir.to_owned()),
             private_files,
             ca_files,
+            user_header: user_header.map(|header| header.value),
         }
     }
 
     /// [Forbids](Document::forbid) each path in a shared configuration that isn't allowed, and
     /// returns the files that the rest of it reads.
     pub(crate) fn confine(&self, document: &mut Document) -> WatchedFiles {
+        self.forbid_user_header(document);
         let references = Reference::all(document);
 
         let mut files = WatchedFiles::default();
@@ -181,6 +188,22 @@ impl Directories {
             }
         }
         files
+    }
+
+    /// A member often shares an address or network with its proxy. A receiver that sent the
+    /// proxy's header could then call our own API as any user.
+    fn forbid_user_header(&self, document: &mut Document) {
+        let Some(header) = &self.user_header else {
+            return;
+        };
+
+        let suffix = format!(".headers.{}", header.to_ascii_lowercase());
+        let message = format!("the `{header}` header is reserved for `api.proxy.user_header`");
+        for text in document.scalars(&document.root()) {
+            if text.key().to_ascii_lowercase().ends_with(&suffix) {
+                document.forbid(&text, &message);
+            }
+        }
     }
 
     /// The error reveals nothing about a file outside the allowed directories, not even whether it

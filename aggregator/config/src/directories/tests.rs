@@ -174,6 +174,24 @@ receivers:
 }
 
 #[test]
+fn receiver_cannot_pose_as_the_authenticating_proxy() {
+    let local = "api: {proxy: {addresses: [127.0.0.1], user_header: X-User}}";
+    let document = Document::parse("aggregator.yaml", local, "", []);
+    let directories = Directories::new(RawDirectories::default(), Path::new("/data"), &document);
+    let text = "route: {receiver: good}
+receivers:
+  - {name: good, webhook: {url: 'http://127.0.0.1/', headers: {X-User-Team: ops}}}
+  - {name: bad, webhook: {url: 'http://127.0.0.1/api/v1/users', headers: {x-USER: admin}}}";
+
+    let (config, errors) = read_shared("shared.yaml", text, &directories);
+
+    let config = config.unwrap();
+    assert!(config.notifier("good").is_some());
+    assert!(config.receivers.is_unavailable("bad"));
+    assert!(errors.lines()[0].contains("`api.proxy.user_header`"));
+}
+
+#[test]
 fn rotated_secret_is_a_change_but_new_output_is_not() {
     let member = Member::new();
     let files = member.check("{url_file: @/etc/url, file: {path: @/log/alerts}}", None);
