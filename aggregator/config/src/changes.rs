@@ -7,9 +7,17 @@ use tiercel_config::TimeSpan;
 
 use crate::SharedConfig;
 
-/// The sections that API tokens can't change. They control who can log in or post alerts, where
-/// login links and backups go, and how long evidence is kept, so a change would outlast the token.
-const PROTECTED_SECTIONS: [&str; 5] = ["backup", "external_url", "history", "http_input", "oidc"];
+/// The sections that API tokens can't change. They control who can log in, post alerts or speak for
+/// other nodes, where login links and backups go, and how long evidence is kept, so a change would
+/// outlast the token.
+const PROTECTED_SECTIONS: [&str; 6] = [
+    "agents",
+    "backup",
+    "external_url",
+    "history",
+    "http_input",
+    "oidc",
+];
 
 /// Keys that turn off a feature when they are omitted, and that feature's description.
 const FEATURES: [(&str, &str); 8] = [
@@ -105,6 +113,7 @@ mod tests {
     use crate::{DEFAULT_SHARED_CONFIG, Directories, read_shared};
 
     const FULL: &str = "
+agents: {honor_hostnames: [shared]}
 lists: {groups: [&admins leads]}
 route: {receiver: log, routes: [{receiver: chat}]}
 receivers: [{name: log, stdout: {}}, {name: chat, stdout: {}}, {name: pager, webhook: {url_file: /missing}}]
@@ -164,6 +173,7 @@ http_input: {token_file: /missing-token}
 
         let protected = |from, to| changes(FULL, &FULL.replace(from, to)).protected_sections;
         assert_eq!(protected("&admins leads", "&admins everyone"), ["oidc"]);
+        assert_eq!(protected("[shared]", "[shared, stolen]"), ["agents"]);
         assert!(protected("*admins", "leads").is_empty());
         assert!(protected("chat", "backup").is_empty());
     }
