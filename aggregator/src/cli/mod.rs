@@ -221,6 +221,7 @@ fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
 
     let config = arguments.config.load_as_data_dir_owner()?;
     let summary = recovery::restore(&config, &source, address)?;
+    source.warn_about_different_ca(&config.tls.ca);
     source.warn_about_missing_secrets();
     println!("{}", recovery::describe(&summary));
     Ok(())

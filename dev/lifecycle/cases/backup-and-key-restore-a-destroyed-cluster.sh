@@ -92,6 +92,13 @@ expect has_received uploaded-secret after-the-restore
 expect on 6 tiercelctl receiver test chat
 on 6 tiercelctl cluster status --output json | jq -e '[.members[] | select(.voter)] | length == 3'
 
+step 'a host that was set up by init is told that it has the wrong CA'
+new_host 8
+on 8 tiercel-aggregator init --address 10.0.0.8 >/dev/null
+on 8 find /var/lib/tiercel/aggregator -mindepth 1 -delete
+prints "differs from the backup's CA" on 8 tiercel-aggregator restore "$tmp_dir/manual.backup" \
+  --identity "$tmp_dir/backup.key" --address 10.0.0.8
+
 step 'a forged backup cannot write outside the directories for secrets'
 mkdir -p forged/secrets/etc/cron.d
 echo planted >forged/secrets/etc/cron.d/planted
