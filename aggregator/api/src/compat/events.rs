@@ -89,6 +89,9 @@ pub(crate) async fn add(
         ApiError::invalid_parameter("event", error, "expected an alert in Falco's JSON format")
     };
     let mut alert = Alert::from_falco_value(&body.event).map_err(|error| invalid(&error))?;
+    if let Some(redactor) = &api.config.get().http_input.redactor {
+        redactor.redact(&mut alert);
+    }
     if alert.time == Timestamp(0) {
         alert.time = Timestamp(wall_clock().0.saturating_mul(1_000_000));
     }
