@@ -205,7 +205,7 @@ impl Year {
     /// spool.
     fn sizes(&self) -> [u64; 3] {
         let member = &self.site.members[0];
-        let state = "rm -f state; tiercelctl cluster backup state > /dev/null; wc -c < state";
+        let state = "rm -f state; tiercelctl cluster backup state &> /dev/null; wc -c < state";
         let disk = |path: &str| format!("du -sb {path} | cut -f1");
         [state, &disk(&format!("{member}/data")), &disk("web/spool")]
             .map(|command| self.site.run(command).trim().parse().unwrap())
