@@ -262,6 +262,11 @@ impl LivenessTracker {
                 Some(known) if known.state == AgentState::Rejected => {
                     now.cluster.since_ms(known.last_heartbeat_at) >= REFRESH_INTERVAL_MS
                 }
+                // Rejections from before the enrollment were about the previous certificate.
+                Some(known) if known.state == AgentState::Pending => {
+                    let age = now.local.saturating_duration_since(rejections.last_at);
+                    now.cluster >= known.last_heartbeat_at.plus(REJECTED_AFTER + age)
+                }
                 Some(known) => known.state != AgentState::Connected,
             };
             if !is_due || rejections.last_at < rejections.first_at + REJECTED_AFTER {
@@ -420,6 +425,19 @@ mod tests {
                     agent: agent.into(),
                     token_hash: None,
                 },
+            });
+        }
+
+        fn revoke(&mut self, second: u64, agent: &str) {
+            let at = self.now(second).cluster;
+            self.state.apply(Command::UserAction {
+                at,
+                author: Author::new(AuthorKind::Token, "test"),
+                action: UserAction::Revoke(tiercel_state::NewRevocation {
+                    role: tiercel_tls::Role::Agent,
+                    name: agent.into(),
+                    reason: Text::default(),
+                }),
             });
         }
 
@@ -640,23 +658,46 @@ mod tests {
         fixture.check(1);
         fixture.enroll(1, "web-2");
 
-        let at = fixture.now(2).cluster;
-        for name in ["web-1", "web-2"] {
-            fixture.state.apply(Command::UserAction {
-                at,
-                author: Author::new(AuthorKind::Token, "test"),
-                action: UserAction::Revoke(tiercel_state::NewRevocation {
-                    role: tiercel_tls::Role::Agent,
-                    name: name.into(),
-                    reason: Text::default(),
-                }),
-            });
-        }
+        fixture.revoke(2, "web-1");
+        fixture.revoke(2, "web-2");
 
         assert_eq!(
             fixture.check_until(2..=400),
             ["web-1 missed: agent stopped"]
         );
+    }
+
+    #[test]
+    fn revoked_agent_that_enrolls_again_is_expected_to_connect() {
+        let mut fixture = Fixture::new();
+        let agents = ["web-1", "web-2"];
+        let reason = Component {
+            name: "revocation".to_owned(),
+            state: tiercel_health::State::Failed,
+            reason: "certificate was revoked".to_owned(),
+            since_ms: 0,
+        };
+        for agent in agents {
+            fixture.revoke(0, agent);
+            fixture.record(0, agent, Presence::Rejected(reason.clone()));
+            fixture.record(10, agent, Presence::Rejected(reason.clone()));
+        }
+        fixture.check(10);
+        for agent in agents {
+            assert_eq!(fixture.agent_state(agent), AgentState::Rejected);
+            fixture.enroll(11, agent);
+        }
+        assert_eq!(fixture.check_until(11..=309), [""; 0]);
+
+        fixture.record(310, "web-1", Presence::Running);
+        assert_eq!(
+            fixture.check_until(310..=320),
+            [
+                "web-1 heartbeat: agent online",
+                "web-2 missed: agent never connected"
+            ]
+        );
+        assert_eq!(fixture.agent_state("web-2"), AgentState::Offline);
     }
 
     #[test]

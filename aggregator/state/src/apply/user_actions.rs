@@ -93,6 +93,9 @@ impl State {
                 }
                 let is_kubernetes_node = token_hash.is_none();
                 self.agents.enroll(agent.clone(), is_kubernetes_node, now);
+                if self.revocations.get(Role::Agent, &agent).is_some() {
+                    self.agents.reinstate(&agent, now);
+                }
                 Change::new(Change::JOIN_AGENT, agent, "", "")
             }
             UserAction::Revoke(revocation) => self.revoke_certificates(revocation, &author)?,

@@ -307,6 +307,18 @@ impl Agents {
         }
     }
 
+    /// Starts waiting for a revoked agent that has enrolled again, since health checks ignore it
+    /// while it is rejected. It stays reported as down, so that connecting resolves its incident.
+    pub(crate) fn reinstate(&mut self, name: &str, now: UnixMillis) {
+        if let Some(agent) = self.by_name.get_mut(name)
+            && agent.state == AgentState::Rejected
+        {
+            agent.state = AgentState::Pending;
+            agent.last_heartbeat_at = now;
+            agent.report.components.clear();
+        }
+    }
+
     /// Stops waiting for a pending or stopped agent, which can no longer connect.
     pub(crate) fn mark_revoked(&mut self, name: &str) {
         if let Some(agent) = self.by_name.get_mut(name)
@@ -414,7 +426,8 @@ impl Agents {
             }
 
             (AgentChange::Missed { previous_state }, Some(agent))
-                if agent.state == previous_state && !agent.is_reported_down =>
+                if agent.state == previous_state
+                    && (!agent.is_reported_down || agent.state == AgentState::Pending) =>
             {
                 if agent.should_be_running() {
                     agent.state = AgentState::Offline;
