@@ -501,7 +501,8 @@ fn copy(
             .map(|block| block.span())
             .chain(is_behind.then_some(Span::at(latest))),
         now,
-        holds.map(Arc::as_ref),
+        // Holds can last forever, so lost evidence would mark every future backup as incomplete.
+        None,
     );
     Ok(CopySummary {
         alerts: blocks.iter().map(|block| block.summary.rows).sum(),

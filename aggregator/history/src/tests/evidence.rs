@@ -183,6 +183,21 @@ fn backup_and_restore_keep_evidence() {
 }
 
 #[test]
+fn backups_stop_reporting_lost_evidence_after_the_retention_period() {
+    let [original, backup] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let history = History::open(original.path(), SHORT).unwrap();
+    history.set_holds(holds([(1, HoldReason::Triaged)]));
+    append(&history, [1, 2, 9, 10].map(shell_alert));
+
+    for (now, is_reported) in [(10, true), (1_000, false)] {
+        history.set_time(UnixMillis(now));
+        let summary = history.back_up(backup.path(), || {}).unwrap();
+        assert_eq!(summary.missing.is_some(), is_reported);
+        assert_eq!(history.store.gaps().len(), 1);
+    }
+}
+
+#[test]
 fn filter_names_an_incident_only_if_it_excludes_all_others() {
     let id = alert_id(1, 0);
     let incident = |text: &str| {
