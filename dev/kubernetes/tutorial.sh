@@ -1,7 +1,7 @@
 # Runs the Kubernetes tutorial. Fails on any warning, or any alert that the tutorial doesn't
 # mention, both before and after restarting all pods. Sourced by test.sh.
 
-readonly expected_rules='Shell in the shop|Tiercel internal: rules changed'
+readonly expected_rules='Shell in the shop|Tiercel internal: (rules changed|receiver removed)'
 
 is_chat_healthy() { kubectl -n "$namespace" exec "$1" -- tiercelctl receiver list | grep '^chat .* ok '; }
 is_in_chat() { grep -F '"receiver": "slack"' received.jsonl | grep -F "$1"; }
@@ -21,6 +21,7 @@ check_quiet() {
   expect ctl cluster doctor
   ctl alerts list --output json --limit 1000 | jq --raw-output '"\(.rule): \(.output)"' >alerts
   grep -q 'Shell in the shop' alerts
+  [ "$(grep -c '^Tiercel internal: receiver removed' alerts)" = 1 ]
   ! grep -vE "^($expected_rules):|Agent node-1, $ignored_component: " alerts || {
     echo 'found unexpected alerts (listed above)' >&2
     exit 1
