@@ -187,3 +187,6 @@
 - {values: {}, StatefulSet/falco-aggregator: ["optional: true, secretName: falco-receivers"]}
 - values: {aggregator: {volumes: [{name: custom, emptyDir: {}}], volumeMounts: [{name: custom, mountPath: /etc/tiercel/secrets}]}}
   StatefulSet/falco-aggregator: [not tiercel-secrets]
+# Allowing another directory doesn't disallow the imported secrets or the HTTP input token.
+- values: {tty: true, aggregator: {config: {directories: {secrets: [/vault/secrets]}}}}
+  aggregator: ["secrets: [/etc/tiercel/certs/http-input-token, /etc/tiercel/falco/outputs, /run/tiercel, /vault/secrets]"]

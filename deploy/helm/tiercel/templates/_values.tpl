@@ -101,7 +101,9 @@ containers that set `allowPrivilegeEscalation: false`.
 {{- with $root.Values.falcoValues }}
   {{- $values := merge (dict "release" $root.Release.Name "rules" $root.Values.rules "customRules" dict) . }}
   {{- range keys $root.Values.customRules }}{{ $_ := set $values.customRules . "omitted" }}{{ end }}
-  {{- $_ := set $values (first $) (pick (get $root.Values (first $)) "config") }}
+  {{- /* The ConfigMap has the complete `directories` lists, which the import would replace with the user's additions. */}}
+  {{- $config := get (get $root.Values (first $)) "config" | default dict }}
+  {{- $_ := set $values (first $) (dict "config" (omit $config "directories")) }}
   {{- if eq (first $) "agent" }}{{ $_ := set $values "falcosidekick" (pick (.falcosidekick | default dict) "enabled") }}{{ end }}
   {{- toYaml $values }}
 {{- end }}
