@@ -80,13 +80,16 @@ pub(crate) struct Connection {
 impl Connection {
     /// On a cluster member, fills in the CA and admin certificate from local files, so that the
     /// root user needs no configuration. Does nothing if the user specified a CA or any
-    /// credentials, to avoid acting as admin by accident.
+    /// credentials, or has logged in through a proxy, to avoid acting as admin by accident.
     pub(crate) fn with_member_defaults(self) -> Self {
         let directory = Path::new(MEMBER_ADMIN_DIRECTORY);
         let has_explicit_files = [&self.ca, &self.cert, &self.key, &self.token_file]
             .iter()
             .any(|file| file.is_some());
         if has_explicit_files || !directory.join("client.key").exists() {
+            return self;
+        }
+        if self.server != SERVER_DEFAULT && session_file(&self).is_some_and(|file| file.exists()) {
             return self;
         }
 

@@ -58,6 +58,13 @@ expect_failure 'set --ca' ctl $url "${token[@]}" cluster status
 on 2 tee -a /etc/ssl/certs/ca-certificates.crt <company-ca.pem >/dev/null
 ctl $url "${token[@]}" cluster status
 
+step "on a member, a login through the proxy takes precedence over root's certificate"
+on 1 sh -c 'echo 10.0.0.1 tiercel.example.org >>/etc/hosts'
+on 1 tee -a /etc/ssl/certs/ca-certificates.crt <company-ca.pem >/dev/null
+on 1 "HOME=$tmp_dir/root" tiercelctl --server $url login "${token[@]}"
+on 1 "HOME=$tmp_dir/root" tiercelctl --server $url cluster status
+on 1 "HOME=$tmp_dir/root" tiercelctl cluster status
+
 step 'neither the agent CA nor an agent certificate can vouch for the server'
 for port in 444 445; do
   expect_failure 'not a server' ctl $url:$port --ca "$tmp_dir/ca.pem" "${token[@]}" cluster status
