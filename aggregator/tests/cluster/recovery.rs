@@ -424,3 +424,50 @@ fn member_keeps_committed_entries_that_the_others_lost() {
         assert!(leader.check_health().await.warnings.contains(&reason));
     });
 }
+
+#[test]
+fn reverted_leader_stops_after_all_members_restart() {
+    run(async {
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        for id in harness.ids() {
+            harness.stop(id).await;
+        }
+        for id in harness.ids() {
+            let data = harness.data_dir(id);
+            let mut cp = std::process::Command::new("cp");
+            cp.arg("-a").arg(&data).arg(data.with_extension("copy"));
+            assert!(cp.status().unwrap().success());
+        }
+
+        harness.start_all().await;
+        let leader = harness.settle().await;
+        for _ in 0..20 {
+            let cluster = &harness.member(leader).cluster;
+            let tick = tiercel_state::Command::Tick { at: cluster.now() };
+            cluster.propose(tick).await.unwrap();
+        }
+        let applied = |id| harness.member(id).cluster.status().applied_index;
+        let follower = leader % 3 + 1;
+        wait_until("the follower to apply the entries", || {
+            (applied(follower) >= applied(leader)).then_some(())
+        })
+        .await;
+        for id in [follower, follower % 3 + 1, leader] {
+            harness.stop(id).await;
+        }
+
+        let data = harness.data_dir(leader);
+        harness.wipe(leader).await;
+        std::fs::rename(data.with_extension("copy"), &data).unwrap();
+        harness.start(follower).await;
+        harness.start(leader).await;
+
+        let failed = harness.member(leader).cluster.failed();
+        let failure = tokio::time::timeout(Duration::from_secs(30), failed).await;
+        assert!(
+            matches!(&failure, Ok(Failure::Removed(reason)) if reason.contains("its log ends at")),
+            "{failure:?}"
+        );
+    });
+}

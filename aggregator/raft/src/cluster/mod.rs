@@ -294,7 +294,14 @@ impl Cluster {
         let replication = metrics.replication.as_ref();
         let replicated = replication.and_then(|members| *members.get(&peer_id)?);
         let committed = replicated.min(metrics.last_applied).map(|id| id.index);
-        applied.get(&peer_id).copied().max(committed)
+
+        // A leader stores an entry before replicating it. This evidence survives a restart, after
+        // which a reverted leader would resume its term and reuse the IDs of committed entries.
+        let created = metrics
+            .last_applied
+            .filter(|id| id.leader_id.node_id == peer_id)
+            .map(|id| id.index);
+        applied.get(&peer_id).copied().max(committed).max(created)
     }
 
     /// Returns the cluster ID and the requester's membership status.
