@@ -488,4 +488,8 @@ impl Job for StoreJob<'_> {
     fn can_continue(&self) -> bool {
         self.relay.cluster.ensure_leader().is_ok()
     }
+
+    fn is_retryable(&self) -> bool {
+        true
+    }
 }

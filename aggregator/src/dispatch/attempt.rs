@@ -231,7 +231,7 @@ mod tests {
 
             let mut failover = Failover::new(leader);
             failover.record(leader, outcome.contact, now);
-            assert_eq!(failover.order(vec![leader, follower], now)[0], next);
+            assert_eq!(failover.order(vec![leader, follower], true, now)[0], next);
         }
     }
 }

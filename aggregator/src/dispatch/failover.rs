@@ -50,6 +50,8 @@ pub(super) struct Failover {
     failed_at: BTreeMap<MemberId, Instant>,
     /// Whether another member has succeeded since the leader last tried.
     is_relaying: bool,
+    /// Whether the leader's last failure was [`Contact::Unreachable`], which is always retried.
+    was_unreachable: bool,
     diagnosis: Diagnosis,
 }
 
@@ -71,17 +73,25 @@ impl Failover {
             leader,
             failed_at: BTreeMap::new(),
             is_relaying: false,
+            was_unreachable: false,
             diagnosis: Diagnosis::Healthy,
         }
     }
 
-    /// Sorts the members into the order in which they should try the next delivery.
-    pub(super) fn order(&mut self, mut members: Vec<MemberId>, now: Instant) -> Vec<MemberId> {
+    /// Sorts the members into the order in which they should try the next delivery. One that
+    /// isn't retryable doesn't serve as a recheck if the leader's last failure could have lost it.
+    pub(super) fn order(
+        &mut self,
+        mut members: Vec<MemberId>,
+        is_retryable: bool,
+        now: Instant,
+    ) -> Vec<MemberId> {
         self.failed_at.retain(|member, _| members.contains(member));
         members.sort_by_key(|member| (self.failed_at.get(member), *member != self.leader));
 
         if let Some(failed_at) = self.failed_at.get_mut(&self.leader)
             && self.is_relaying
+            && (is_retryable || self.was_unreachable)
             && now >= *failed_at + RECHECK_INTERVAL
         {
             // Restart the interval now, so that the recheck delays only one delivery.
@@ -98,6 +108,9 @@ impl Failover {
             Contact::Succeeded => self.record_peer_success(member),
             Contact::Unreachable | Contact::Failed => {
                 self.failed_at.insert(member, now);
+                if member == self.leader {
+                    self.was_unreachable = contact == Contact::Unreachable;
+                }
 
                 let is_suspicious =
                     contact == Contact::Unreachable || self.diagnosis == Diagnosis::Bypassed;
@@ -152,7 +165,7 @@ mod tests {
         let contacts = [(LEADER, Failed), (1, Failed), (3, Succeeded), (3, Failed)];
         let orders = [0, 1, 2, 3, 4].map(|count| {
             let (mut failover, now) = after(&contacts[..count]);
-            failover.order(vec![1, 2, 3], now + Duration::from_secs(1))
+            failover.order(vec![1, 2, 3], true, now + Duration::from_secs(1))
         });
         assert_eq!(
             orders,
@@ -164,13 +177,26 @@ mod tests {
     fn leader_rechecks_with_a_single_delivery() {
         let (mut failover, now) = after(&[(LEADER, Unreachable), (1, Succeeded)]);
         let later = now + RECHECK_INTERVAL;
-        assert_eq!(failover.order(vec![1, 2, 3], later), [2, 1, 3]);
-        assert_eq!(failover.order(vec![1, 2, 3], later), [1, 3, 2]);
+        assert_eq!(failover.order(vec![1, 2, 3], true, later), [2, 1, 3]);
+        assert_eq!(failover.order(vec![1, 2, 3], true, later), [1, 3, 2]);
         assert!(failover.is_leader_blocked());
 
         failover.record(LEADER, Succeeded, later);
-        assert_eq!(failover.order(vec![1, 2, 3], later), [2, 1, 3]);
+        assert_eq!(failover.order(vec![1, 2, 3], true, later), [2, 1, 3]);
         assert!(!failover.is_leader_blocked());
+    }
+
+    #[test]
+    fn recheck_does_not_risk_a_delivery_that_cannot_be_retried() {
+        for (contact, is_retryable, first) in [
+            (Failed, false, 1),
+            (Failed, true, LEADER),
+            (Unreachable, false, LEADER),
+        ] {
+            let (mut failover, now) = after(&[(LEADER, contact), (1, Succeeded)]);
+            let order = failover.order(vec![1, 2, 3], is_retryable, now + RECHECK_INTERVAL);
+            assert_eq!(order[0], first, "{contact:?}, {is_retryable}");
+        }
     }
 
     #[test]

@@ -584,20 +584,24 @@ async fn attempt(
         }
     };
 
+    let is_alert =
+        notification.event == NotificationEvent::Alert && !is_last_message(&notification);
+    let is_at_most_once = relay.config.get().is_at_most_once(&notification.receiver);
     let job = NotifyJob {
         relay: &relay,
         claim_store: &claim_store,
         claim,
         notification: &notification,
         suspect_content,
+        is_retryable: is_alert && !is_at_most_once,
     };
     if job.time_left().is_zero() {
         return None;
     }
 
     Some(AttemptOutcome {
-        is_alert: notification.event == NotificationEvent::Alert && !is_last_message(&notification),
-        is_at_most_once: relay.config.get().is_at_most_once(&notification.receiver),
+        is_alert,
+        is_at_most_once,
         renewed_at: notification.renewed_at(),
         delivery: relay.deliver(&notification.receiver, job).await,
     })
@@ -609,6 +613,7 @@ struct NotifyJob<'a> {
     claim: Claim,
     notification: &'a Notification,
     suspect_content: bool,
+    is_retryable: bool,
 }
 
 impl NotifyJob<'_> {
@@ -653,6 +658,10 @@ impl Job for NotifyJob<'_> {
     /// A request that is cut short has an unknown result, so most of the timeout must be left.
     fn can_continue(&self) -> bool {
         self.time_left() > self.claim.timeout * 3 / 4
+    }
+
+    fn is_retryable(&self) -> bool {
+        self.is_retryable
     }
 }
 

@@ -109,6 +109,9 @@ pub(super) trait Job {
 
     /// Whether one more member may try.
     fn can_continue(&self) -> bool;
+
+    /// Whether the delivery is retried even after a rejection or an unknown result.
+    fn is_retryable(&self) -> bool;
 }
 
 /// This member's access to the receivers, directly or through its peers. Clones share their state.
@@ -167,7 +170,7 @@ impl Relay {
     pub(super) async fn deliver<J: Job>(&self, receiver: &Text, job: J) -> Outcome<J::Output> {
         let members = self.members();
         let members = self.with_failover(receiver, job.feed(), |failover| {
-            failover.order(members, Instant::now())
+            failover.order(members, job.is_retryable(), Instant::now())
         });
 
         let mut first_failure = None;
