@@ -17,6 +17,7 @@ use tiercel_certs::{
     CA_DAYS, CERTIFICATE_DAYS, Ca, DEFAULT_TRUST_DOMAIN, EXPIRY_WARNING_DAYS, KeyPairFiles,
     Request, Validity, inspect,
 };
+use tiercel_disk::{Durability, create_private_directory, write_atomically};
 use tiercel_http_client::{HttpClient, HttpOptions, Method, StatusCode, header, read_text};
 use tiercel_tls::{ClientRole, Role};
 
@@ -241,7 +242,8 @@ fn write_file(directory: &Path, name: &str, data: &SecretData) -> anyhow::Result
         .get(name)
         .with_context(|| format!("the Secret is missing {name}"))?;
     let path = directory.join(name);
-    let result = fs::create_dir_all(directory).and_then(|()| fs::write(&path, text));
+    let result = create_private_directory(directory)
+        .and_then(|()| write_atomically(&path, text.as_bytes(), Durability::Cached));
     result.with_context(|| format!("failed to write {}", path.display()))?;
     Ok(path)
 }
@@ -320,9 +322,19 @@ impl SecretsClient {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt as _;
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn copy_of_ca_key_is_private() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = SecretData::from([("tls.key".to_owned(), "key".to_owned())]);
+
+        let path = write_file(directory.path(), "tls.key", &data).unwrap();
+        assert_eq!(fs::metadata(path).unwrap().mode() & 0o777, 0o600);
+    }
 
     #[test]
     fn renews_on_expiry_or_name_change() {
