@@ -58,3 +58,24 @@ expect_failure() {
     exit 1
   fi
 }
+
+# Asserts that an unprivileged user can change nothing under PATHS, a list of globs, and can read
+# only per-machine settings and certificates. RUNNER runs a command as root on the host. Root lists
+# the files, so that this also finds those in directories that can't be listed.
+expect_private_files() { # expect_private_files PATHS RUNNER...
+  local paths exposed
+  paths=$("${@:2}" sh -c "find $1")
+  exposed=$("${@:2}" setpriv --reuid 65534 --regid 65534 --clear-groups sh -c 'while read -r path; do
+    [ ! -w "$path" ] || echo "writable: $path"
+    [ -f "$path" ] && [ -r "$path" ] || continue
+    case $path in
+      /etc/tiercel/agent.yaml | /etc/tiercel/aggregator.yaml) ;;
+      *.pem) grep -l "PRIVATE KEY" "$path" ;;
+      *) echo "readable: $path" ;;
+    esac
+  done; true' <<<"$paths")
+  if [ -n "$exposed" ]; then
+    echo "${*:2}: files are exposed: $exposed" >&2
+    exit 1
+  fi
+}

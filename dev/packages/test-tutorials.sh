@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Runs the host tutorials verbatim on five fresh systemd hosts, using the packages in
 # target/packages. Each command runs as root over SSH. Fails on any warning, or any alert that the
-# tutorials don't mention, both before and after rebooting all hosts.
+# tutorials don't mention, both before and after rebooting all hosts. Then checks that secrets and
+# alerts are private, including after a recovery and a restore.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export TIERCEL_LAB_DIR=$PWD/target/tutorials
@@ -56,6 +57,8 @@ are_agents_healthy() { # are_agents_healthy COUNT
   ctl agents list --output json | jq --exit-status --slurp --argjson count "$1" \
     'length == $count and all(.state == "connected" and all(.components[]; .state == "ok"))'
 }
+
+check_private() { expect_private_files '/etc/tiercel /var/*/tiercel' on "$1"; } # check_private MACHINE
 
 check_quiet() {
   local machine handover='^Critical Tiercel internal: cluster keys handed over'
@@ -151,4 +154,20 @@ on aggregator-1 systemctl stop tiercel-aggregator
 # thread could be delayed by five minutes.
 as_root web-1 'tac /etc/shadow >/dev/null'
 eventually is_in_chat 'tac /etc/shadow'
+
+step 'an unprivileged user cannot read secrets or stored alerts on any host'
+for machine in "${machines[@]}"; do check_private "$machine"; done
+
+step 'the files stay private after a recovery'
+for machine in aggregator-{2,3}; do on "$machine" systemctl stop tiercel-aggregator; done
+as_root aggregator-1 'tiercel-aggregator recover --force-new-cluster --lost-members 2,3'
+on aggregator-1 systemctl start tiercel-aggregator
+ctl cluster wait
+check_private aggregator-1
+
+step 'the files stay private after a backup and a restore'
+commands=$(extract_doc_blocks docs/tasks/backup.md test-packages)
+as_root aggregator-1 "$commands"
+eventually ctl receiver test chat
+check_private aggregator-1
 step passed

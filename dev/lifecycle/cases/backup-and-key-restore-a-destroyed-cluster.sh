@@ -81,6 +81,7 @@ prints before-the-disaster on 4 tiercelctl alerts list --output json
 for file in $secret_file /etc/tiercel/certs/ca.key /var/lib/tiercel/aggregator/log.redb; do
   expect_failure 'Permission denied' on 4 setpriv --reuid 65534 --regid 65534 --clear-groups cat $file
 done
+expect_private_files '/etc/tiercel /var/lib /var/backups' on 4
 
 step 'two more members join'
 for number in 5 6; do

@@ -5,25 +5,11 @@ source "$(dirname "$0")/../hosts.sh"
 
 readonly data=/var/lib/tiercel/aggregator logs=/var/log/tiercel/aggregator shipper_group=4711
 
-as_nobody() { on "$1" setpriv --reuid 65534 --regid 65534 --clear-groups "${@:2}"; } # as_nobody NUMBER COMMAND...
 as_shipper() { on "$1" setpriv --reuid 65534 --regid $shipper_group --clear-groups "${@:2}"; }
 
-# Root lists the files, so that this also finds those in directories that can't be listed.
 assert_private() { # assert_private NUMBER...
-  local number exposed
-  for number; do
-    on "$number" find /etc/tiercel /var/lib /var/log >paths
-    exposed=$(as_nobody "$number" sh -c 'while read -r path; do
-      [ ! -w "$path" ] || echo "writable: $path"
-      [ -f "$path" ] && [ -r "$path" ] || continue
-      case $path in
-        /etc/tiercel/agent.yaml | /etc/tiercel/aggregator.yaml) ;;
-        *.pem) grep -l "PRIVATE KEY" "$path" ;;
-        *) echo "readable: $path" ;;
-      esac
-    done; true' <paths)
-    [ -z "$exposed" ] || fail "host $number exposes files: $exposed"
-  done
+  local number
+  for number; do expect_private_files '/etc/tiercel /var/lib /var/log /var/backups' on "$number"; done
 }
 
 test_umask() { # test_umask MASK FIRST_MEMBER SECOND_MEMBER AGENT
