@@ -36,4 +36,8 @@ inside systemctl start tiercel-agent
 expect inside curl --fail --silent --show-error http://127.0.0.1:8765/readyz
 inside systemd-run --quiet --wait -p StandardOutput=null cat /etc/shadow
 expect has_alert 'cat /etc/shadow'
+
+say 'tell the agent why it is stopping'
+inside systemctl stop tiercel-agent
+inside grep 'tiercel-agent.service *stop' /run/tiercel-agent/jobs
 say 'passed'

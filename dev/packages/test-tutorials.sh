@@ -51,6 +51,7 @@ run_docs() {
 
 printed_token() { grep -oP '^ *echo \K\S+' "$lab/output"; }
 ctl() { on aggregator-1 tiercelctl "$@"; }
+has_stopped() { ctl alerts list --output json | grep -F "Agent $1 stopped at"; }
 is_in_chat() { grep -F '"receiver": "slack"' "$lab/received.jsonl" | grep -F "$1"; }
 
 are_agents_healthy() { # are_agents_healthy COUNT
@@ -147,6 +148,12 @@ done
 # The cluster takes a minute to report a missing agent or a degraded component.
 sleep 75
 check_quiet
+
+step 'an agent reports that its host is powering off'
+test_hosts shutdown web-2
+# A stop without that explanation raises a different alert, and only after five minutes.
+eventually has_stopped web-2
+test_hosts boot web-2
 
 step 'notifications continue while the first member is down'
 on aggregator-1 systemctl stop tiercel-aggregator
