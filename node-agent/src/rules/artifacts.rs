@@ -297,7 +297,7 @@ impl Artifacts {
     /// attempt.
     fn registry(&self, host: &str) -> anyhow::Result<Registry> {
         let text = match &self.config.credentials_file {
-            Some(file) => fs::read_to_string(file)
+            Some(file) => tiercel_disk::read_to_string(file)
                 .with_context(|| format!("failed to read {}", file.display()))?,
             None => std::env::var("FALCOCTL_REGISTRY_AUTH_BASIC").unwrap_or_default(),
         };
@@ -398,6 +398,22 @@ mod tests {
             );
             assert_eq!(credentials(text, "ghcr.io"), None, "{text}");
         }
+    }
+
+    #[test]
+    fn rejects_planted_credentials_symlink() {
+        let dir = tempfile::tempdir().unwrap();
+        let link = dir.path().join("credentials");
+        std::os::unix::fs::symlink("/etc/passwd", &link).unwrap();
+        if std::os::unix::fs::lchown(&link, Some(4_711), None).is_err() {
+            return tiercel_skip::skip("needs root");
+        }
+
+        let text = "rules: {pull: {artifacts: ['falco-rules:5']}}";
+        let config = Config::parse("agent.yaml", text, [], "a").unwrap();
+        let mut pull = config.rules.pull.unwrap();
+        pull.credentials_file = Some(link);
+        assert!(Artifacts::open(pull, None).registry("ghcr.io").is_err());
     }
 
     #[test]

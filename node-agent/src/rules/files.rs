@@ -156,7 +156,7 @@ pub fn load_for(
     captured_kinds: Option<KindSet>,
 ) -> Result<LoadedRules, ReadError> {
     let mut files = base_files(config, pulled);
-    for file in read_each(&config.sigma_files, Depth::Recursive, open) {
+    for file in read_each(&config.sigma_files, Depth::Recursive, tiercel_disk::open) {
         files.push(file?);
     }
     files.extend(read(&configured_paths(config))?);
@@ -312,7 +312,7 @@ pub(super) fn digests(files: &[RuleFile]) -> Vec<FileDigest> {
 /// # Errors
 /// If a file or directory cannot be read.
 pub fn read(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
-    read_each(paths, Depth::TopLevel, open)
+    read_each(paths, Depth::TopLevel, tiercel_disk::open)
         .into_iter()
         .collect()
 }
@@ -331,10 +331,6 @@ pub fn read_with_sigma(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
     files.retain(|file| sigma::is_file(&file.text));
     files.extend(read(&top_level)?);
     Ok(files)
-}
-
-fn open(path: &Path) -> io::Result<fs::File> {
-    fs::File::open(path)
 }
 
 /// Like [`read`], but continues after an error.
@@ -490,6 +486,18 @@ mod tests {
     use tiercel_detection::{Engine, OutputContext};
 
     use super::*;
+
+    #[test]
+    fn rejects_planted_symlink() {
+        let dir = tempfile::tempdir().unwrap();
+        let link = dir.path().join("rules.yaml");
+        std::os::unix::fs::symlink("/etc/passwd", &link).unwrap();
+        if std::os::unix::fs::lchown(&link, Some(4_711), None).is_err() {
+            return tiercel_skip::skip("needs root");
+        }
+
+        assert!(read(&[link]).is_err());
+    }
 
     #[test]
     fn expands_directory_to_sorted_yaml_files() {
