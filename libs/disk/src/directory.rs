@@ -26,8 +26,8 @@ pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     sync_directory(parent(to))
 }
 
-/// Durably creates a directory and any missing parents, with mode 0700. Existing directories keep
-/// their mode.
+/// Durably creates a directory with mode 0700. As with `mkdir -p -m 700`, missing parents are
+/// [public](create_public_directory), and existing directories keep their mode.
 pub fn create_private_directory(path: &Path) -> io::Result<()> {
     create_directory(path, 0o700)
 }
@@ -57,7 +57,7 @@ fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
         return Ok(());
     };
     match open_directory(path, OFlag::O_PATH) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => create_directory(parent, mode)?,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => create_public_directory(parent)?,
         result => return result.map(drop),
     }
 
@@ -96,14 +96,14 @@ mod tests {
     }
 
     #[test]
-    fn missing_parents_are_private_too() {
+    fn missing_parents_can_be_shared() {
         let root = tempfile::tempdir().unwrap();
         create_private_directory(&root.path().join("a/b")).unwrap();
         create_private_directory(&root.path().join("a/b")).unwrap();
 
-        for name in ["a", "a/b"] {
+        for (name, expected) in [("a", 0o755), ("a/b", 0o700)] {
             let mode = fs::metadata(root.path().join(name)).unwrap().mode();
-            assert_eq!(mode & 0o777, 0o700);
+            assert_eq!(mode & 0o777, expected);
         }
     }
 }
