@@ -1,11 +1,12 @@
 //! Compares two versions of the shared configuration.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde_json::Value;
 use tiercel_config::TimeSpan;
 
-use crate::SharedConfig;
+use crate::{BackupRetention, BackupSchedule, SharedConfig};
 
 /// The sections that API tokens can't change. They control who can log in, post alerts or speak for
 /// other nodes, where login links and backups go, and how long evidence is kept, so a change would
@@ -85,6 +86,14 @@ fn removals(old: &SharedConfig, new: &SharedConfig) -> Vec<String> {
     if !old.backup_recipients.is_empty() && new.backup_recipients.is_empty() {
         removals.push("backup encryption".to_owned());
     }
+    if let (Some(old), Some(new)) = (&old.backups, &new.backups)
+        && backup_age_max(new) < backup_age_max(old)
+    {
+        removals.push(format!(
+            "backups older than {}",
+            TimeSpan(backup_age_max(new))
+        ));
+    }
     if new.retention.age_max < old.retention.age_max {
         removals.push(format!(
             "alerts older than {}",
@@ -95,6 +104,15 @@ fn removals(old: &SharedConfig, new: &SharedConfig) -> Vec<String> {
         removals.push("alerts that exceed the lower `history.retention_size`".to_owned());
     }
     removals
+}
+
+fn backup_age_max(schedule: &BackupSchedule) -> Duration {
+    match schedule.keep {
+        BackupRetention::Newest(count) => schedule
+            .interval
+            .saturating_mul(u32::try_from(count).unwrap_or(u32::MAX)),
+        BackupRetention::MaxAge(age) => age,
+    }
 }
 
 fn receiver_names(config: &SharedConfig) -> BTreeSet<&str> {
@@ -157,6 +175,14 @@ http_input: {token_file: /missing-token}
         assert_eq!(
             removals("/missing-token", "null"),
             ["HTTP input authentication"]
+        );
+        assert_eq!(
+            removals("backup: {", "backup: {keep: 2h, "),
+            ["backups older than 2h"]
+        );
+        assert_eq!(
+            removals("backup: {", "backup: {interval: 1m, "),
+            ["backups older than 14m"]
         );
     }
 
