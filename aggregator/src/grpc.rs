@@ -30,13 +30,6 @@ pub(crate) struct MessageReader {
     partial: Vec<u8>,
 }
 
-/// A message and its encoded size.
-#[derive(Debug)]
-pub(crate) struct Received<M> {
-    pub(crate) message: M,
-    pub(crate) bytes: usize,
-}
-
 impl MessageReader {
     pub(crate) fn new(body: Body, message_bytes_max: usize) -> Self {
         Self {
@@ -47,21 +40,17 @@ impl MessageReader {
         }
     }
 
-    /// Returns the next message, or `None` at the end of the body. This method is cancel safe.
-    pub(crate) async fn next<M: Message + Default>(
-        &mut self,
-    ) -> Result<Option<Received<M>>, Status> {
+    /// Returns the next encoded message, or `None` at the end of the body. This method is cancel
+    /// safe.
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         if !self.fill(PREFIX_BYTES).await? {
             return Ok(None);
         }
         let bytes = self.announced_bytes()?;
         self.fill(PREFIX_BYTES + bytes).await?;
 
-        // Decoding from a slice copies `bytes` fields, so they can't keep the buffer alive.
-        let buffer = std::mem::take(&mut self.partial);
-        let message = M::decode(&buffer[PREFIX_BYTES..])
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(Some(Received { message, bytes }))
+        let buffer = Bytes::from(std::mem::take(&mut self.partial));
+        Ok(Some(buffer.slice(PREFIX_BYTES..)))
     }
 
     /// Reads until `partial` has `bytes` bytes. Returns false if the body ends between messages.
@@ -100,6 +89,11 @@ impl MessageReader {
         }
         Ok(bytes)
     }
+}
+
+/// Decodes a message. Its `bytes` fields are copies, so they can't keep the buffer alive.
+pub(crate) fn decode<M: Message + Default>(encoded: &[u8]) -> Result<M, Status> {
+    M::decode(encoded).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 /// Returns a response that streams `messages` up to the first error.
@@ -156,7 +150,7 @@ mod tests {
 
     /// Returns the next message if it is complete, and cancels the read otherwise.
     fn try_next(reader: &mut MessageReader) -> Option<Bytes> {
-        Some(reader.next().now_or_never()?.unwrap()?.message)
+        Some(decode(&reader.next().now_or_never()?.unwrap()?).unwrap())
     }
 
     #[test]
@@ -198,7 +192,7 @@ mod tests {
             (vec![0, 0], Code::InvalidArgument),
         ] {
             let mut reader = MessageReader::new(body.into(), LIMIT);
-            let result = reader.next::<Bytes>().now_or_never().unwrap();
+            let result = reader.next().now_or_never().unwrap();
             assert_eq!(result.unwrap_err().code(), code);
         }
     }

@@ -11,6 +11,7 @@ mod heartbeats;
 mod memory_spool;
 mod metrics;
 mod parse;
+mod parse_queue;
 mod proposer;
 mod rules;
 mod service;

@@ -30,7 +30,7 @@ const SKIP_REASONS: [&str; 5] = [
 const OTHER_REASON: &str = "other";
 
 /// The maximum number of items per batch.
-const ITEMS_MAX: usize = 20_000;
+pub(super) const ITEMS_MAX: usize = 20_000;
 
 /// The maximum number of alerts in a valid skipped range.
 const SKIPPED_ALERTS_MAX: u64 = 1 << 40;

@@ -24,6 +24,7 @@ use tonic::{Request, Response, Status};
 use tracing::info;
 
 use super::admission::Rejection;
+use super::parse_queue::ParseQueue;
 use super::session::Session;
 use super::submit::AlertSubmitter;
 use crate::grpc::{self, MessageReader};
@@ -64,7 +65,8 @@ fn limits(budget: &Budget) -> Limits {
 /// received its final responses.
 ///
 /// # Errors
-/// Returns an error if the socket can't be registered with the current tokio runtime.
+/// Returns an error if the socket can't be registered with the current tokio runtime, or a thread
+/// can't be started.
 pub fn serve(
     submitter: AlertSubmitter,
     history: Replica<Peers>,
@@ -76,6 +78,7 @@ pub fn serve(
     let budget = submitter.budget;
     let service = Arc::new(Service {
         submitter,
+        parse_queue: ParseQueue::start()?,
         history,
         agent_ca,
         stop: stop.clone(),
@@ -104,6 +107,7 @@ pub fn serve(
 
 struct Service {
     submitter: AlertSubmitter,
+    parse_queue: ParseQueue,
     history: Replica<Peers>,
     agent_ca: Option<Arc<AgentCa>>,
     stop: CancellationToken,
@@ -135,7 +139,7 @@ where
         let received = received.ok_or_else(|| Status::invalid_argument("request is empty"))?;
         handle(Request::from_http(HttpRequest::from_parts(
             head,
-            received.message,
+            grpc::decode(&received)?,
         )))
         .await
     };
@@ -157,7 +161,13 @@ impl Service {
 
         let close_watcher = request.extensions().get::<CloseWatcher>().cloned();
         let (sender, responses) = mpsc::channel(QUEUED_RESPONSES_MAX);
-        let session = Session::new(self.submitter.clone(), self.history.clone(), agent, sender);
+        let session = Session::new(
+            self.submitter.clone(),
+            self.parse_queue.clone(),
+            self.history.clone(),
+            agent,
+            sender,
+        );
         let requests = MessageReader::new(request.into_inner(), MESSAGE_BYTES_MAX);
         tokio::spawn(session.run(requests, close_watcher, self.stop.clone()));
         Ok(grpc::respond(ReceiverStream::new(responses)))

@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesOrdered, StreamExt as _};
@@ -26,9 +27,10 @@ use tracing::{debug, info, trace, warn};
 
 use super::admission::{Rejection, is_revoked};
 use super::bundles::{BundleSync, PendingStatus, limit_status};
+use super::parse_queue::{BatchOutline, ParseQueue, decode_batch};
 use super::submit::AlertSubmitter;
 use super::{EarlierBatch, activity, heartbeats, rules, suspension};
-use crate::grpc::{MessageReader, Received};
+use crate::grpc::{self, MessageReader};
 use crate::history::Peers;
 use crate::requests::Registration;
 
@@ -71,11 +73,12 @@ type Response = Result<v1::ForwardResponse, Status>;
 /// One connected agent.
 pub(super) struct Session {
     submitter: AlertSubmitter,
+    parse_queue: ParseQueue,
     history: Replica<Peers>,
     peer: Peer,
     agent: Text,
     responses: mpsc::Sender<Response>,
-    in_flight: FuturesOrdered<BoxFuture<'static, v1::ForwardResponse>>,
+    in_flight: FuturesOrdered<BoxFuture<'static, Response>>,
     /// The pending activity ack. Kept separate so that it doesn't block alert acks.
     pending_activity: Option<BoxFuture<'static, v1::ForwardResponse>>,
     /// Lets the API send requests to this agent. `None` once the stream has closed.
@@ -97,7 +100,7 @@ pub(super) struct Session {
 /// The lane that a response refers to.
 #[derive(Debug, Clone)]
 struct LaneAddress {
-    spool_id: bytes::Bytes,
+    spool_id: Bytes,
     generation: u32,
     lane: u32,
 }
@@ -105,6 +108,7 @@ struct LaneAddress {
 impl Session {
     pub(super) fn new(
         submitter: AlertSubmitter,
+        parse_queue: ParseQueue,
         history: Replica<Peers>,
         peer: Peer,
         responses: mpsc::Sender<Response>,
@@ -114,6 +118,7 @@ impl Session {
             registration: Some(submitter.agent_requests().register(&agent, &responses)),
             pending_activity: None,
             submitter,
+            parse_queue,
             history,
             agent,
             peer,
@@ -229,7 +234,7 @@ impl Session {
                     return Err(Rejection::Revoked.into());
                 },
                 Some(response) = self.in_flight.next(), if !self.in_flight.is_empty() => {
-                    let sent = self.responses.send_timeout(Ok(response), SEND_TIMEOUT);
+                    let sent = self.responses.send_timeout(Ok(response?), SEND_TIMEOUT);
                     if sent.await.is_err() {
                         return Ok(());
                     }
@@ -260,25 +265,36 @@ impl Session {
         Ok(())
     }
 
-    fn handle(&mut self, request: Received<v1::ForwardRequest>) -> Result<(), Status> {
-        // A stuck member misses new routes and revocations. A revoked agent could omit its
-        // heartbeats, so check every request.
-        let is_goodbye = matches!(
-            request.message.kind,
-            Some(v1::forward_request::Kind::Goodbye(_))
-        );
-        if !is_goodbye && self.submitter.cluster.is_stuck() {
+    /// Fails if this member is stuck, and therefore misses new routes and revocations. A revoked
+    /// agent could omit its heartbeats, so other requests need this check too.
+    fn ensure_not_stuck(&self) -> Result<(), Status> {
+        if self.submitter.cluster.is_stuck() {
             return Err(Status::unavailable(
                 "this member has stopped applying the log; connect to another member",
             ));
         }
+        Ok(())
+    }
 
-        match request.message.kind {
-            Some(v1::forward_request::Kind::Hello(_)) if request.bytes > HELLO_BYTES_MAX => {
+    fn handle(&mut self, encoded: Bytes) -> Result<(), Status> {
+        if let Some(outline) = BatchOutline::from_request(encoded.clone()) {
+            self.ensure_not_stuck()?;
+            return self.submit(outline, encoded);
+        }
+
+        let request: v1::ForwardRequest = grpc::decode(&encoded)?;
+        if !matches!(request.kind, Some(v1::forward_request::Kind::Goodbye(_))) {
+            self.ensure_not_stuck()?;
+        }
+
+        match request.kind {
+            Some(v1::forward_request::Kind::Hello(_)) if encoded.len() > HELLO_BYTES_MAX => {
                 Err(Status::invalid_argument("hello message is too large"))
             }
             Some(v1::forward_request::Kind::Hello(hello)) => self.handle_hello(hello),
-            Some(v1::forward_request::Kind::Batch(batch)) => self.submit(batch, request.bytes),
+            Some(v1::forward_request::Kind::Batch(_)) => {
+                Err(Status::invalid_argument("batch is malformed"))
+            }
             Some(v1::forward_request::Kind::Heartbeat(heartbeat)) => {
                 self.handle_heartbeat(heartbeat)
             }
@@ -447,38 +463,50 @@ impl Session {
         Ok(())
     }
 
-    fn submit(&mut self, batch: v1::Batch, bytes: usize) -> Result<(), Status> {
-        let address = LaneAddress {
-            spool_id: batch.spool_id.clone(),
-            generation: batch.generation,
-            lane: batch.lane,
-        };
-        let Some(reservation) = self.submitter.windows.reserve(&self.agent, &batch, bytes) else {
-            // The response repeats the spool ID, so an oversized one would stay in memory.
-            SpoolId::from_slice(&batch.spool_id)
-                .map_err(|error| Status::invalid_argument(error.to_string()))?;
+    fn submit(&mut self, outline: BatchOutline, encoded: Bytes) -> Result<(), Status> {
+        // The response repeats the spool ID, so an oversized one would stay in memory.
+        SpoolId::from_slice(&outline.spool_id)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
 
+        let windows = &self.submitter.windows;
+        let reservation = windows.reserve(&self.agent, &outline, encoded.len());
+        let lane = outline.lane;
+        let address = LaneAddress {
+            spool_id: outline.spool_id.into(),
+            generation: outline.generation,
+            lane,
+        };
+        let Some(reservation) = reservation else {
             let outcome = address.batch_outcome(&self.agent, Err(ProposeError::Busy), None);
             let response = finish_batch(&self.submitter, outcome, 0);
             self.in_flight
-                .push_back(std::future::ready(response).boxed());
+                .push_back(std::future::ready(Ok(response)).boxed());
             return Ok(());
         };
         let lane_bytes = reservation.lane_bytes;
 
-        let final_sequence = batch.final_sequence;
-        let batch = self.submitter.parser.parse_batch(&self.agent, batch)?;
-        let earlier = EarlierBatch::new(&batch, final_sequence)
-            .map(|earlier| (earlier, self.history.clone()));
-        let admitted = self.submitter.submit_reserved(batch, reservation);
+        let submitter = self.submitter.clone();
+        let agent = self.agent.clone();
+        let submitted = self.parse_queue.run(lane, move || {
+            let batch = decode_batch(&encoded, lane)?;
+            let final_sequence = batch.final_sequence;
+            let batch = submitter.parser.parse_batch(&agent, batch)?;
+            let earlier = EarlierBatch::new(&batch, final_sequence);
+            Ok::<_, Status>((submitter.submit_reserved(batch, reservation), earlier))
+        });
 
         let submitter = self.submitter.clone();
         let agent = self.agent.clone();
+        let history = self.history.clone();
         self.in_flight.push_back(
             async move {
+                let submitted = submitted.await;
+                let (admitted, earlier) =
+                    submitted.map_err(|_| Status::internal("the parser has stopped"))??;
+
                 let mut result = admitted.await;
                 let mut lookup = None;
-                if let Some((batch, history)) = earlier {
+                if let Some(batch) = earlier {
                     let cluster = &submitter.cluster;
                     let acquire_lock = submitter.verification_locks.acquire(&agent);
                     // Boxed so that the other batches don't pay for this large future.
@@ -487,7 +515,7 @@ impl Session {
                 }
 
                 let outcome = address.batch_outcome(&agent, result, lookup);
-                finish_batch(&submitter, outcome, lane_bytes)
+                Ok(finish_batch(&submitter, outcome, lane_bytes))
             }
             .boxed(),
         );

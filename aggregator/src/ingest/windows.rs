@@ -7,12 +7,14 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
-use prost::Message as _;
 use tiercel_alert::Text;
-use tiercel_proto::{Lane, SendWindow, v1};
+use tiercel_proto::{Lane, SendWindow};
 
 use super::batcher::{ITEM_OVERHEAD_BYTES, Urgency};
+use super::parse::ITEMS_MAX;
+use super::parse_queue::BatchOutline;
 
 /// A window is at most this multiple of what the lane had in flight, so that the first agents in a
 /// rush don't get large windows before the rest have arrived.
@@ -65,24 +67,27 @@ impl Windows {
         }
     }
 
-    /// Accounts for a batch. Returns `None` if the queue is busy and the agent is over its share.
+    /// Accounts for a batch. Returns `None` if the queue is full, or if it is busy and the agent
+    /// is over its share.
     pub(super) fn reserve(
         &self,
         agent: &Text,
-        batch: &v1::Batch,
+        batch: &BatchOutline,
         encoded_bytes: usize,
     ) -> Option<Reservation> {
         // Tiny items take more space in the queue than on the wire.
-        let bytes = encoded_bytes.max(batch.items.len() * ITEM_OVERHEAD_BYTES);
+        let items = batch.items.len().clamp(1, ITEMS_MAX);
+        let bytes = encoded_bytes.max(items * ITEM_OVERHEAD_BYTES);
         // The last item is allowed to exceed the window.
-        let last_item_bytes = batch.items.last().map_or(0, v1::Item::encoded_len);
+        let last_item_bytes = batch.items.last().map_or(0, Bytes::len);
         let key = (agent.clone(), batch.lane);
 
         let queue = self.queue(batch.lane);
         let mut usage = queue.lock();
         let lane_bytes = usage.by_lane.get(&key).unwrap_or(&0) + bytes;
         let is_over_share = lane_bytes > usage.share() * OVERRUN_FACTOR + last_item_bytes;
-        if is_over_share && usage.bytes >= usage.target_bytes {
+        let is_full = usage.bytes >= 2 * usage.target_bytes;
+        if is_full || (is_over_share && usage.bytes >= usage.target_bytes) {
             return None;
         }
 
@@ -141,9 +146,9 @@ mod tests {
     const FULL_BATCH_BYTES: usize = 512 << 10;
 
     fn reserve(windows: &Windows, agent: usize, lane: Lane, bytes: usize) -> Option<Reservation> {
-        let batch = v1::Batch {
+        let batch = BatchOutline {
             lane: lane.number(),
-            ..v1::Batch::default()
+            ..BatchOutline::default()
         };
         windows.reserve(&agent.to_string().into(), &batch, bytes)
     }
@@ -177,6 +182,26 @@ mod tests {
     #[test]
     fn backlogs_of_a_whole_fleet_fit_in_the_queue_without_deferrals() {
         assert_eq!(drain_backlogs(5_000).batches(), 1);
+    }
+
+    #[test]
+    fn large_alerts_from_many_agents_do_not_exceed_the_queue() {
+        let windows = Windows::new(QUEUE_BYTES);
+        let batch = BatchOutline {
+            lane: Lane::Rest.number(),
+            items: vec![vec![0; FULL_BATCH_BYTES].into()],
+            ..BatchOutline::default()
+        };
+        let reserved: Vec<_> = (0..1_000)
+            .filter_map(|agent| {
+                windows.reserve(&agent.to_string().into(), &batch, FULL_BATCH_BYTES)
+            })
+            .collect();
+
+        assert_eq!(
+            reserved.len() * FULL_BATCH_BYTES,
+            Urgency::Normal.part_of(QUEUE_BYTES)
+        );
     }
 
     #[test]
