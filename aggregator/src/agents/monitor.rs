@@ -88,23 +88,26 @@ impl AgentMonitor {
     /// Forwards heartbeats to the leader, requeuing any that can't be sent.
     async fn forward(&self, leader: &(MemberId, Member)) -> Result<(), ProposeError> {
         let buffer = self.submitter.heartbeats();
-        loop {
-            let taken_at = Instant::now();
-            let heartbeats = buffer.take(HEARTBEATS_PER_REQUEST_MAX, taken_at);
-            if heartbeats.is_empty() {
-                buffer.record_leader_contact(taken_at);
-                return Ok(());
-            }
+        let taken_at = Instant::now();
+        // Leave later heartbeats for the next tick. With a large fleet, they never stop arriving.
+        let mut heartbeats = buffer.take(usize::MAX, taken_at);
 
+        while !heartbeats.is_empty() {
+            let start = heartbeats.len().saturating_sub(HEARTBEATS_PER_REQUEST_MAX);
+            let request = &heartbeats[start..];
             if let Err(error) = self
                 .cluster
-                .forward_heartbeats(leader.clone(), &heartbeats)
+                .forward_heartbeats(leader.clone(), request)
                 .await
             {
                 buffer.record(heartbeats, taken_at);
                 return Err(error);
             }
+            heartbeats.truncate(start);
         }
+
+        buffer.record_leader_contact(Instant::now());
+        Ok(())
     }
 
     /// Evaluates the collected heartbeats and commits agent updates. Runs on the leader.
