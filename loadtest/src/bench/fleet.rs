@@ -7,13 +7,13 @@ use std::time::{Duration, Instant, SystemTime};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tiercel_certs::{Ca, Request, Validity};
 use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 use super::uplink::{Totals, Uplink, Workload};
 
-/// The maximum number of connections that a fleet opens at a time. Unlike real agents, a fleet has
-/// only one thread, so with more, its handshakes would time out while they wait for each other.
-const HANDSHAKES_MAX: usize = 256;
+/// Real agents have their own CPUs. With one thread, a fleet would get too little CPU time next to
+/// the members, and would cause timeouts itself.
+const THREADS_MAX: usize = 4;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -24,7 +24,7 @@ pub(super) struct Fleet {
     raised: Vec<watch::Sender<usize>>,
     totals: Arc<Totals>,
     started_at: Instant,
-    _stop_on_drop: oneshot::Sender<()>,
+    _stop_on_drop: Vec<oneshot::Sender<()>>,
 }
 
 impl Fleet {
@@ -45,16 +45,10 @@ impl Fleet {
             .map(|number| create_tls_client(&ca, directory, &format!("{name}-{number}")))
             .collect::<anyhow::Result<Vec<_>>>()?;
 
-        // This scheduler runs tasks in order. Under overload, the multi-threaded one neglects the
-        // tasks that overflow a worker's queue.
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
         let workload = Arc::new(workload);
         let totals = Arc::<Totals>::default();
         let started_at = Instant::now();
 
-        let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
         let mut uplinks = Vec::new();
         let mut raised = Vec::new();
         for tls in tls_clients {
@@ -63,16 +57,15 @@ impl Fleet {
             uplinks.push(Uplink::new(tls, workload.clone(), receiver, totals.clone()));
         }
 
-        let (stop, stopped) = oneshot::channel();
-        runtime.spawn(print_progress(name.to_owned(), totals.clone()));
-        std::thread::spawn(move || {
-            runtime.block_on(async {
-                for uplink in uplinks {
-                    tokio::spawn(uplink.run(handshakes.clone()));
-                }
-                stopped.await.ok();
-            });
-        });
+        let mut stop = vec![start_thread(vec![print_progress(
+            name.to_owned(),
+            totals.clone(),
+        )])?];
+        let per_thread = uplinks.len().div_ceil(THREADS_MAX);
+        while !uplinks.is_empty() {
+            let part = uplinks.drain(..per_thread.min(uplinks.len()));
+            stop.push(start_thread(part.map(Uplink::run).collect())?);
+        }
 
         Ok(Self {
             raised,
@@ -94,6 +87,28 @@ impl Fleet {
     pub(super) fn elapsed(&self) -> Duration {
         self.started_at.elapsed()
     }
+}
+
+/// Runs `tasks` on a new thread until the returned sender is dropped.
+fn start_thread(
+    tasks: Vec<impl Future<Output = ()> + Send + 'static>,
+) -> anyhow::Result<oneshot::Sender<()>> {
+    // This scheduler runs tasks in order. Under overload, the multi-threaded one neglects the tasks
+    // that overflow a worker's queue.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+
+    let (stop, stopped) = oneshot::channel();
+    std::thread::spawn(move || {
+        runtime.block_on(async {
+            for task in tasks {
+                tokio::spawn(task);
+            }
+            stopped.await.ok();
+        });
+    });
+    Ok(stop)
 }
 
 #[expect(clippy::print_stderr, reason = "progress output")]

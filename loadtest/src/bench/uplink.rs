@@ -14,7 +14,7 @@ use rand::seq::SliceRandom as _;
 use tiercel_proto::v1::forward_response::Kind as Response;
 use tiercel_proto::{Lane, SendWindow, SpoolId, v1};
 use tiercel_tls::ClientTls;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, interval, sleep, sleep_until, timeout};
 
 use crate::storm::{EncodedBatch, EncodedRequest, forward};
@@ -112,12 +112,12 @@ impl Uplink {
     }
 
     /// Tries the members in turn, forever.
-    pub(super) async fn run(mut self, handshakes: Arc<Semaphore>) {
+    pub(super) async fn run(mut self) {
         let mut members = self.workload.members.clone();
         members.shuffle(&mut rand::rng());
 
         for member in members.iter().cycle() {
-            let Err(_) = self.run_connection(member, &handshakes).await;
+            let Err(_) = self.run_connection(member).await;
             self.totals
                 .failed_connections
                 .fetch_add(1, Ordering::Relaxed);
@@ -130,18 +130,12 @@ impl Uplink {
         }
     }
 
-    async fn run_connection(
-        &mut self,
-        member: &SocketAddr,
-        handshakes: &Semaphore,
-    ) -> anyhow::Result<Infallible> {
-        let permit = handshakes.acquire().await?;
+    async fn run_connection(&mut self, member: &SocketAddr) -> anyhow::Result<Infallible> {
         let address = member.to_string();
         let channel = self.tls.connect(&address, Some("localhost")).await?;
         let (requests, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
         requests.try_send(self.hello())?;
         let mut responses = timeout(OPEN_TIMEOUT, forward(channel, receiver)).await??;
-        drop(permit);
         self.totals.opened_streams.fetch_add(1, Ordering::Relaxed);
 
         let mut heartbeats = interval(HEARTBEAT_INTERVAL);
