@@ -90,7 +90,7 @@ impl AgentMonitor {
         let buffer = self.submitter.heartbeats();
         let taken_at = Instant::now();
         // Leave later heartbeats for the next tick. With a large fleet, they never stop arriving.
-        let mut heartbeats = buffer.take(usize::MAX, taken_at);
+        let mut heartbeats = buffer.take(taken_at);
 
         while !heartbeats.is_empty() {
             let start = heartbeats.len().saturating_sub(HEARTBEATS_PER_REQUEST_MAX);
@@ -121,7 +121,7 @@ impl AgentMonitor {
         // The buffer tracks how long this member has been without a leader. Being the leader counts
         // as contact.
         buffer.record_leader_contact(now.local);
-        let heartbeats = buffer.take(usize::MAX, now.local);
+        let heartbeats = buffer.take(now.local);
         self.liveness.record(heartbeats, now.local);
 
         let config = self.submitter.parser().config().get();

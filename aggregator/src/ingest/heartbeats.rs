@@ -100,11 +100,11 @@ impl HeartbeatBuffer {
         }
     }
 
-    /// Removes and returns up to `count_max` heartbeats.
-    pub fn take(&self, count_max: usize, now: Instant) -> Vec<HeartbeatReport> {
-        let mut pending = self.0.lock();
-        std::iter::from_fn(|| pending.heartbeats.pop_first())
-            .take(count_max)
+    /// Removes and returns all heartbeats.
+    pub fn take(&self, now: Instant) -> Vec<HeartbeatReport> {
+        let heartbeats = std::mem::take(&mut self.0.lock().heartbeats);
+        heartbeats
+            .into_iter()
             .map(|(agent, last)| {
                 let age_ms = now.saturating_duration_since(last.at).as_millis();
                 HeartbeatReport {
@@ -260,9 +260,14 @@ mod tests {
         );
         buffer.record(vec![heartbeat("web-1", 3_000, true)], now);
         let later = now + Duration::from_secs(1);
-        assert_eq!(buffer.take(1, later), [heartbeat("web-1", 2_000, false)]);
-        assert_eq!(buffer.take(9, later), [heartbeat("web-2", 1_000, false)]);
-        assert_eq!(buffer.take(9, later), []);
+        assert_eq!(
+            buffer.take(later),
+            [
+                heartbeat("web-1", 2_000, false),
+                heartbeat("web-2", 1_000, false)
+            ]
+        );
+        assert_eq!(buffer.take(later), []);
     }
 
     #[test]

@@ -130,6 +130,26 @@ fn only_agents_without_heartbeats_are_reported() {
 }
 
 #[test]
+fn follower_keeps_its_agents_while_heartbeats_never_pause() {
+    run(async {
+        let mut harness = Harness::new(3);
+        harness.round_trip = Duration::from_millis(40);
+        harness.start_all().await;
+        let follower = harness.settle().await % 3 + 1;
+        let mut agent = Agent::connect(&harness, follower, "web-1").await.unwrap();
+
+        // Outlast the 20 seconds that a member may go without contacting the leader.
+        for _ in 0..2_300 {
+            agent.send_heartbeat().await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+
+        agent.submit(1, &["Shell"]).await;
+        assert_eq!(agent.try_batch_response().await.err(), None);
+    });
+}
+
+#[test]
 fn rule_drift_after_restart_is_reported() {
     run(async {
         let (mut harness, receiver) = (Harness::new(1), Receiver::default());
