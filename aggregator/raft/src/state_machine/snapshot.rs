@@ -3,11 +3,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use tiercel_disk::{AtomicFile, DiskError, Durability, TEMPORARY_EXTENSION};
 use tiercel_state::State;
-use tiercel_state::codec::{CodecError, Encoded, RELEASE, Stored as _, UnknownFormat};
+use tiercel_state::codec::{CodecError, RELEASE, Stored as _, UnknownFormat, encode_in_chunks};
 
 use crate::protocol::snapshot_file::SnapshotFile;
 use crate::protocol::types::{LogId, SnapshotMeta};
@@ -134,7 +135,6 @@ impl SnapshotDir {
 
     /// Writes a snapshot and removes older ones.
     pub(crate) fn store(&self, contents: &Contents) -> Result<SnapshotFile, SnapshotError> {
-        let (head, state) = encode_parts(contents)?;
         // Derive the filename from the log ID. The snapshot ID can come from a peer, which must not
         // control the path.
         let name = snapshot_name(contents.meta.last_log_id);
@@ -142,8 +142,14 @@ impl SnapshotDir {
 
         let mut file =
             AtomicFile::create(&target, Durability::Synced).map_err(io_error("create", &target))?;
-        file.write_all(&head)
-            .and_then(|()| file.write_all(state.bytes()))
+        let mut written = file.write_all(&[0; HEADER_BYTES]);
+        let header = encode_payload(contents, |chunk| {
+            if written.is_ok() {
+                written = file.write_all(chunk);
+            }
+        })?;
+        written
+            .and_then(|()| file.as_file().write_all_at(&header, 0))
             .and_then(|()| file.commit())
             .map_err(io_error("write", &target))?;
 
@@ -232,23 +238,31 @@ fn open(path: &Path) -> Result<SnapshotFile, SnapshotError> {
 
 /// Encodes the contents of a snapshot file.
 pub(crate) fn encode(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
-    encode_parts(contents).map(|(head, state)| [&head, state.bytes()].concat())
+    let mut bytes = vec![0; HEADER_BYTES];
+    let header = encode_payload(contents, |chunk| bytes.extend_from_slice(chunk))?;
+    bytes[..HEADER_BYTES].copy_from_slice(&header);
+    Ok(bytes)
 }
 
-/// Encodes the header and metadata separately from the state, to avoid copying a large state.
-fn encode_parts(contents: &Contents) -> Result<(Vec<u8>, Encoded), SnapshotError> {
+/// Passes everything after the header to `consume` in chunks, and returns the header.
+fn encode_payload(
+    contents: &Contents,
+    mut consume: impl FnMut(&[u8]),
+) -> Result<Vec<u8>, SnapshotError> {
     let encode_error = |source| SnapshotError::Encode { source };
-    let state = Encoded::new(contents.state.format(), &contents.state).map_err(encode_error)?;
-    // The four zero bytes are a placeholder for the checksum.
-    let mut bytes = [&MAGIC[..], &[0; 4], &state.format().to_be_bytes()].concat();
-    bytes = postcard::to_extend(&(RELEASE, &contents.meta, &contents.term_boundaries), bytes)
+    let metadata = postcard::to_stdvec(&(RELEASE, &contents.meta, &contents.term_boundaries))
         .map_err(|error| encode_error(error.into()))?;
 
     let mut checksum = crc32fast::Hasher::new();
-    checksum.update(&bytes[HEADER_BYTES..]);
-    checksum.update(state.bytes());
-    bytes[HEADER_BYTES - 4..HEADER_BYTES].copy_from_slice(&checksum.finalize().to_be_bytes());
-    Ok((bytes, state))
+    let mut append = |chunk: &[u8]| {
+        checksum.update(chunk);
+        consume(chunk);
+    };
+    append(&contents.state.format().to_be_bytes());
+    append(&metadata);
+    encode_in_chunks(&contents.state, &mut append).map_err(encode_error)?;
+
+    Ok([&MAGIC[..], &checksum.finalize().to_be_bytes()].concat())
 }
 
 fn read(snapshot: &SnapshotFile) -> Result<Contents, SnapshotError> {

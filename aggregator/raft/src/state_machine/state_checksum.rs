@@ -17,9 +17,9 @@ use parking_lot::Mutex;
 
 use crate::blocking::blocking;
 use crate::protocol::peer_info::StateChecksum;
-use ring::digest::{SHA256, digest};
+use ring::digest::{Context, SHA256};
 use tiercel_disk::{Durability, write_atomically};
-use tiercel_state::codec::{CodecError, Encoded};
+use tiercel_state::codec::{CodecError, encode_in_chunks};
 use tiercel_state::{State, UnixMillis};
 use tracing::{error, warn};
 
@@ -129,8 +129,9 @@ pub(crate) fn is_checksum_due(before: UnixMillis, now: UnixMillis, interval: Dur
 /// Checksums the state in the cluster's data format, so that different releases agree during an
 /// upgrade.
 fn checksum(state: &State) -> Result<String, CodecError> {
-    let encoded = Encoded::new(state.format(), state)?;
-    Ok(hex::encode(digest(&SHA256, encoded.bytes())))
+    let mut digest = Context::new(&SHA256);
+    encode_in_chunks(state, &mut |chunk| digest.update(chunk))?;
+    Ok(hex::encode(digest.finish()))
 }
 
 #[cfg(test)]

@@ -14,9 +14,9 @@
 //! complete example):
 //!
 //! 1. Bump [`FORMAT`].
-//! 2. Implement both [`Stored`] methods for every type that contains the changed type. Keep the old
-//!    type in `codec/v6.rs`, and convert with `From`. Encoding a new command in format 6 must
-//!    return [`CodecError::NotFinalized`].
+//! 2. Implement [`Stored::write_format`] and [`Stored::from_format`] for every type that contains
+//!    the changed type. Keep the old type in `codec/v6.rs`, and convert with `From`. Encoding a new
+//!    command in format 6 must return [`CodecError::NotFinalized`].
 //! 3. Until [`State::format`] is 7, apply commands exactly as the previous release does.
 //! 4. Generate the new format's fixtures: `TIERCEL_WRITE_FORMAT=1 cargo nextest run -p
 //!    tiercel-state codec`.
@@ -25,6 +25,7 @@
 mod tests;
 
 use std::fmt;
+use std::io::{self, BufWriter, Write};
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -45,6 +46,8 @@ const COMPRESSION_LEVEL: i32 = -1;
 /// Caps the allocation that corrupt data can trigger. No valid command comes close.
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
+const CHUNK_BYTES: usize = 64 << 10;
+
 /// A type that's persisted or sent to members that may run a different release.
 pub trait Stored: Serialize + DeserializeOwned {
     /// Whether [`Encoded`] compresses large values. If so, equal values may have different
@@ -52,8 +55,13 @@ pub trait Stored: Serialize + DeserializeOwned {
     const IS_COMPRESSED: bool = false;
 
     /// Encodes the value in the given format, which must be one that this release can write.
-    fn to_format(&self, _format: u32) -> Result<Vec<u8>, CodecError> {
-        Ok(postcard::to_stdvec(self)?)
+    fn write_format<W: Write>(&self, _format: u32, writer: W) -> Result<W, CodecError> {
+        Ok(postcard::to_io(self, writer)?)
+    }
+
+    /// Like [`Self::write_format`], but returns the bytes.
+    fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
+        self.write_format(format, Vec::new())
     }
 
     /// Decodes a value from the given format, which must be one that this release can read.
@@ -95,7 +103,7 @@ pub enum CodecError {
     #[error(transparent)]
     Postcard(#[from] postcard::Error),
     #[error("failed to compress or decompress: {0}")]
-    Compression(#[from] std::io::Error),
+    Compression(#[from] io::Error),
 }
 
 /// The data is in a format that this release can't read.
@@ -141,10 +149,7 @@ pub struct Encoded {
 impl Encoded {
     /// Encodes a value in the given format.
     pub fn new<T: Stored>(format: u32, value: &T) -> Result<Self, CodecError> {
-        check_format(format)?;
-        if format + 1 < FORMAT {
-            return Err(CodecError::SkippedRelease(format));
-        }
+        check_writable(format)?;
 
         let raw = value.to_format(format)?;
         let (bytes, raw_length) = if T::IS_COMPRESSED && raw.len() >= COMPRESSION_THRESHOLD_BYTES {
@@ -191,6 +196,36 @@ impl Encoded {
     pub fn raw_length(&self) -> usize {
         self.raw_length.unwrap_or(self.bytes.len())
     }
+}
+
+/// Encodes the state in the cluster's format and passes it to `consume` in chunks. The memory budget
+/// has no room for an encoded copy of the whole state.
+pub fn encode_in_chunks(state: &State, consume: &mut dyn FnMut(&[u8])) -> Result<(), CodecError> {
+    check_writable(state.format())?;
+    let writer = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(consume));
+    // Dropping the writer passes on the last chunk.
+    state.write_format(state.format(), writer).map(drop)
+}
+
+struct ChunkWriter<'a>(&'a mut dyn FnMut(&[u8]));
+
+impl Write for ChunkWriter<'_> {
+    fn write(&mut self, chunk: &[u8]) -> io::Result<usize> {
+        (self.0)(chunk);
+        Ok(chunk.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn check_writable(format: u32) -> Result<(), CodecError> {
+    check_format(format)?;
+    if format + 1 < FORMAT {
+        return Err(CodecError::SkippedRelease(format));
+    }
+    Ok(())
 }
 
 fn check_format(format: u32) -> Result<(), UnknownFormat> {
