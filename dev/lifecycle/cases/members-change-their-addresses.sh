@@ -13,6 +13,13 @@ for number in 1 2; do
 done
 prints https://10.0.0.21:2802 on 3 tiercelctl config show
 
+step 'a member that has moved finds a leader that was elected in the meantime'
+expect on 1 tiercelctl cluster transfer-leadership 1
+move_host 2 10.0.0.32
+expect on 1 tiercelctl cluster transfer-leadership 3
+on 2 tiercelctl cluster update 2 --address 10.0.0.32
+expect on 3 tiercelctl cluster wait
+
 step 'removing the member behind external_url is reported'
 prints 'points to the removed member' on 3 tiercelctl cluster remove 1
 expect doctor_reports '`external_url` points to 10.0.0.21:2802' 3

@@ -11,8 +11,10 @@ use crate::protocol::operation::{Operation, OperationError, OperationRequest, Ou
 use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::proposal::ProposeError;
 use crate::protocol::types::{Member, MemberId};
+use crate::protocol::wire::IndexRequest;
 use crate::quorum;
 use crate::transport::probe::{PROBE_TIMEOUT, other_members, probe_peers, probe_peers_with};
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use openraft::ChangeMembers;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use tiercel_state::{
@@ -46,19 +48,23 @@ impl Cluster {
         loop {
             let result = match self.ensure_leader() {
                 Ok(_) => self.operate_as_leader(author, operation.clone()).await,
-                Err(ProposeError::NotLeader {
-                    leader: Some(leader),
-                }) => {
-                    let request = OperationRequest {
-                        author: author.clone(),
-                        operation: operation.clone(),
-                    };
-                    self.inner
-                        .peers
-                        .forward_operation(leader, &request, OPERATION_TIMEOUT)
-                        .await
-                }
-                Err(error) => Err(error.into()),
+                Err(error @ ProposeError::Stopping) => Err(error.into()),
+                Err(error) => match self.find_leader().await {
+                    Some(leader) => {
+                        let request = OperationRequest {
+                            author: author.clone(),
+                            operation: operation.clone(),
+                        };
+                        let peers = &self.inner.peers;
+                        peers
+                            .forward_operation(leader, &request, OPERATION_TIMEOUT)
+                            .await
+                    }
+                    None if matches!(error, ProposeError::NotLeader { .. }) => Err(
+                        OperationError::unreachable("no member responded as the leader"),
+                    ),
+                    None => Err(error.into()),
+                },
             };
 
             match result {
@@ -70,6 +76,21 @@ impl Cluster {
                 result => return result,
             }
         }
+    }
+
+    /// Asks the peers which of them is the leader. A member whose address has changed can still
+    /// make requests, but no leader can contact it, so its own view may be out of date.
+    async fn find_leader(&self) -> Option<(MemberId, Member)> {
+        let peers = &self.inner.peers;
+        let timeout = PROBE_TIMEOUT.max(self.inner.lease);
+        let requests: FuturesUnordered<_> = other_members(&self.inner.raft, self.member_id())
+            .into_iter()
+            .map(|peer| async move {
+                let response = peers.read_index(peer.clone(), IndexRequest::LastEntry, timeout);
+                response.await.ok().map(|_| peer)
+            })
+            .collect();
+        requests.filter_map(std::future::ready).next().await
     }
 
     /// Applies the operation. This member must be the leader.
