@@ -58,14 +58,20 @@ impl Source {
 
     /// Warns if this host was set up for another cluster, for example by `init`.
     pub(super) fn warn_about_different_ca(&self, ca_file: &Path) {
-        let installed = tiercel_disk::read(ca_file).unwrap_or_default();
-        let saved = self.backup.ca_files.get("ca.pem");
-        if saved.is_some_and(|saved| *saved != installed) {
-            println!(
+        let Some(saved) = self.backup.ca_files.get("ca.pem") else {
+            return;
+        };
+        match tiercel_disk::read(ca_file) {
+            Ok(installed) if *saved == installed => {}
+            Ok(_) => println!(
                 "warning: {} differs from the backup's CA, so agents may be unable to connect; to \
                  restore the CA too, run this command on a host that has not been set up",
                 ca_file.display()
-            );
+            ),
+            Err(error) => println!(
+                "warning: failed to compare {} with the backup's CA: {error}",
+                ca_file.display()
+            ),
         }
     }
 
