@@ -5,10 +5,10 @@ use std::time::Duration;
 use actix::{Actor, AsyncContext as _, Context};
 use tiercel_health::Components;
 
-const INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 
-/// An actor is stuck if its thread is blocked for this long. A message normally takes milliseconds.
-const ACTOR_TIMEOUT: Duration = Duration::from_secs(15);
+/// A thread is stuck if it is blocked for this long. A message normally takes milliseconds.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Reports progress as long as the actor is alive and its thread isn't blocked.
 pub(crate) fn report<A: Actor<Context = Context<A>>>(
@@ -21,7 +21,7 @@ pub(crate) fn report<A: Actor<Context = Context<A>>>(
     let actor = ctx.address().downgrade();
     actix::spawn(async move {
         while actor.upgrade().is_some() {
-            components.record_progress(name, ACTOR_TIMEOUT);
+            components.record_progress(name, TIMEOUT);
             tokio::time::sleep(INTERVAL).await;
         }
     });

@@ -413,13 +413,14 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
         ("actix-rt|system", "batcher"),
         ("tiercel-aggrega", "dispatcher"),
         ("history-writer", "history"),
+        ("parser", "parser"),
     ] {
         let stuck = cluster.wait_for_leader(TIMEOUT).unwrap();
         let pause_guard = cluster.member(stuck).daemon().pause_thread(thread).unwrap();
 
         // Every stuck thread is reported and fails the readiness check. A stuck batcher or
         // dispatcher also makes the leader step down.
-        let is_fatal = name != "history";
+        let is_fatal = matches!(name, "batcher" | "dispatcher");
         // Another member reports the fault, and the webhook is notified.
         let check_reported = || {
             let other = (stuck + 1) % 3;

@@ -5,15 +5,16 @@
 //! agents timed out. Here, waiting batches count toward the [send windows](super::windows), which
 //! bound the queue and slow the agents down.
 
-use std::sync::mpsc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::{io, thread};
 
 use bytes::Bytes;
+use tiercel_health::Components;
 use tiercel_proto::{Lane, v1};
 use tokio::sync::oneshot;
 use tonic::Status;
 
-use crate::grpc;
+use crate::{grpc, progress};
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -25,20 +26,20 @@ pub(super) struct ParseQueue {
 }
 
 impl ParseQueue {
-    pub(super) fn start() -> io::Result<Self> {
+    pub(super) fn start(components: &Components) -> io::Result<Self> {
         Ok(Self {
-            critical: start_thread("parse-critical")?,
-            normal: start_thread("parse")?,
+            critical: start_thread("critical_parser", components.clone())?,
+            normal: start_thread("parser", components.clone())?,
         })
     }
 
     /// Runs `job` after the earlier jobs for `lane`, even if the returned channel is dropped.
     pub(super) fn run<T: Send + 'static>(
         &self,
-        lane: u32,
+        lane: Lane,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
-        let jobs = if lane == Lane::Critical.number() {
+        let jobs = if lane == Lane::Critical {
             &self.critical
         } else {
             &self.normal
@@ -51,11 +52,20 @@ impl ParseQueue {
     }
 }
 
-fn start_thread(name: &str) -> io::Result<mpsc::Sender<Job>> {
+/// Starts a thread with a health component of the same name.
+fn start_thread(name: &'static str, components: Components) -> io::Result<mpsc::Sender<Job>> {
     let (sender, jobs) = mpsc::channel::<Job>();
-    thread::Builder::new()
-        .name(name.to_owned())
-        .spawn(move || jobs.into_iter().for_each(|job| job()))?;
+    let run = move || {
+        loop {
+            components.record_progress(name, progress::TIMEOUT);
+            match jobs.recv_timeout(progress::INTERVAL) {
+                Ok(job) => job(),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
+    };
+    thread::Builder::new().name(name.to_owned()).spawn(run)?;
     Ok(sender)
 }
 
@@ -154,11 +164,11 @@ mod tests {
 
     #[test]
     fn only_critical_batches_overtake_a_backlog() {
-        let queue = ParseQueue::start().unwrap();
+        let queue = ParseQueue::start(&Components::default()).unwrap();
         let (unblock, blocked) = mpsc::channel();
-        drop(queue.run(Lane::Rest.number(), move || blocked.recv()));
-        let mut normal = queue.run(Lane::Rest.number(), || "normal");
-        let critical = queue.run(Lane::Critical.number(), || "critical");
+        drop(queue.run(Lane::Rest, move || blocked.recv()));
+        let mut normal = queue.run(Lane::Rest, || "normal");
+        let critical = queue.run(Lane::Critical, || "critical");
 
         assert_eq!(critical.blocking_recv(), Ok("critical"));
         assert!(normal.try_recv().is_err());

@@ -77,8 +77,8 @@ pub fn serve(
 ) -> io::Result<JoinHandle<()>> {
     let budget = submitter.budget;
     let service = Arc::new(Service {
+        parse_queue: ParseQueue::start(submitter.cluster.components())?,
         submitter,
-        parse_queue: ParseQueue::start()?,
         history,
         agent_ca,
         stop: stop.clone(),

@@ -464,21 +464,21 @@ impl Session {
     }
 
     fn submit(&mut self, outline: BatchOutline, encoded: Bytes) -> Result<(), Status> {
-        // The response repeats the spool ID, so an oversized one would stay in memory.
-        SpoolId::from_slice(&outline.spool_id)
+        let spool = SpoolId::from_slice(&outline.spool_id)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let lane = Lane::from_number(outline.lane)
+            .ok_or_else(|| Status::invalid_argument(format!("invalid lane {}", outline.lane)))?;
 
         let windows = &self.submitter.windows;
-        let reservation = windows.reserve(&self.agent, &outline, encoded.len());
-        let lane = outline.lane;
+        let reservation = windows.reserve(&self.agent, lane, &outline.items, encoded.len());
         let address = LaneAddress {
-            spool_id: outline.spool_id.into(),
+            spool_id: Bytes::copy_from_slice(&spool.0),
             generation: outline.generation,
-            lane,
+            lane: lane.number(),
         };
         let Some(reservation) = reservation else {
             let outcome = address.batch_outcome(&self.agent, Err(ProposeError::Busy), None);
-            let response = finish_batch(&self.submitter, outcome, 0);
+            let response = finish_batch(&self.submitter, outcome, lane, 0);
             self.in_flight
                 .push_back(std::future::ready(Ok(response)).boxed());
             return Ok(());
@@ -488,7 +488,7 @@ impl Session {
         let submitter = self.submitter.clone();
         let agent = self.agent.clone();
         let submitted = self.parse_queue.run(lane, move || {
-            let batch = decode_batch(&encoded, lane)?;
+            let batch = decode_batch(&encoded, lane.number())?;
             let final_sequence = batch.final_sequence;
             let batch = submitter.parser.parse_batch(&agent, batch)?;
             let earlier = EarlierBatch::new(&batch, final_sequence);
@@ -515,7 +515,7 @@ impl Session {
                 }
 
                 let outcome = address.batch_outcome(&agent, result, lookup);
-                Ok(finish_batch(&submitter, outcome, lane_bytes))
+                Ok(finish_batch(&submitter, outcome, lane, lane_bytes))
             }
             .boxed(),
         );
@@ -536,15 +536,16 @@ struct BatchOutcome {
 fn finish_batch(
     submitter: &AlertSubmitter,
     outcome: BatchOutcome,
+    lane: Lane,
     lane_bytes: usize,
 ) -> v1::ForwardResponse {
     record_metrics(submitter, &outcome);
 
     let mut response = outcome.response;
     if let Some(v1::forward_response::Kind::Ack(ack)) = &mut response.kind {
-        ack.window_bytes = submitter.windows.grant(ack.lane, lane_bytes).bytes();
+        ack.window_bytes = submitter.windows.grant(lane, lane_bytes).bytes();
     } else if let Some(v1::forward_response::Kind::Retry(retry)) = &mut response.kind
-        && retry.lane != Lane::Critical.number()
+        && lane != Lane::Critical
     {
         let agents = submitter.cluster.connected_agents().load(Ordering::Relaxed);
         retry.delay_millis += agents * 1_000 / RETRIES_PER_SECOND_MAX;

@@ -14,7 +14,6 @@ use tiercel_proto::{Lane, SendWindow};
 
 use super::batcher::{ITEM_OVERHEAD_BYTES, Urgency};
 use super::parse::ITEMS_MAX;
-use super::parse_queue::BatchOutline;
 
 /// A window is at most this multiple of what the lane had in flight, so that the first agents in a
 /// rush don't get large windows before the rest have arrived.
@@ -24,8 +23,8 @@ const GROWTH_FACTOR: usize = 4;
 /// that has shrunk since the last ack.
 const OVERRUN_FACTOR: usize = 2;
 
-/// An agent's name and lane number. An agent gains nothing by opening more streams.
-type LaneKey = (Text, u32);
+/// An agent's name and lane. An agent gains nothing by opening more streams.
+type LaneKey = (Text, Lane);
 
 /// A shared handle to each agent's usage of the queues.
 #[derive(Debug, Clone)]
@@ -72,17 +71,18 @@ impl Windows {
     pub(super) fn reserve(
         &self,
         agent: &Text,
-        batch: &BatchOutline,
+        lane: Lane,
+        items: &[Bytes],
         encoded_bytes: usize,
     ) -> Option<Reservation> {
         // Tiny items take more space in the queue than on the wire.
-        let items = batch.items.len().clamp(1, ITEMS_MAX);
-        let bytes = encoded_bytes.max(items * ITEM_OVERHEAD_BYTES);
+        let item_count = items.len().clamp(1, ITEMS_MAX);
+        let bytes = encoded_bytes.max(item_count * ITEM_OVERHEAD_BYTES);
         // The last item is allowed to exceed the window.
-        let last_item_bytes = batch.items.last().map_or(0, Bytes::len);
-        let key = (agent.clone(), batch.lane);
+        let last_item_bytes = items.last().map_or(0, Bytes::len);
+        let key = (agent.clone(), lane);
 
-        let queue = self.queue(batch.lane);
+        let queue = self.queue(lane);
         let mut usage = queue.lock();
         let lane_bytes = usage.by_lane.get(&key).unwrap_or(&0) + bytes;
         let is_over_share = lane_bytes > usage.share() * OVERRUN_FACTOR + last_item_bytes;
@@ -102,13 +102,13 @@ impl Windows {
     }
 
     /// Returns the next window for a lane that had `lane_bytes` in flight.
-    pub(super) fn grant(&self, lane: u32, lane_bytes: usize) -> SendWindow {
+    pub(super) fn grant(&self, lane: Lane, lane_bytes: usize) -> SendWindow {
         let share = self.queue(lane).lock().share();
         SendWindow::new(share.min(lane_bytes * GROWTH_FACTOR))
     }
 
-    fn queue(&self, lane: u32) -> &Arc<Mutex<QueueUsage>> {
-        if lane == Lane::Critical.number() {
+    fn queue(&self, lane: Lane) -> &Arc<Mutex<QueueUsage>> {
+        if lane == Lane::Critical {
             &self.critical
         } else {
             &self.normal
@@ -146,11 +146,7 @@ mod tests {
     const FULL_BATCH_BYTES: usize = 512 << 10;
 
     fn reserve(windows: &Windows, agent: usize, lane: Lane, bytes: usize) -> Option<Reservation> {
-        let batch = BatchOutline {
-            lane: lane.number(),
-            ..BatchOutline::default()
-        };
-        windows.reserve(&agent.to_string().into(), &batch, bytes)
+        windows.reserve(&agent.to_string().into(), lane, &[], bytes)
     }
 
     /// Lets agents with endless backlogs fill their windows in turn. Returns the last window.
@@ -164,7 +160,7 @@ mod tests {
 
         for agent in (0..agents).cycle().take(5 * agents) {
             let lane_bytes = queue.pop_front().unwrap().lane_bytes;
-            window = windows.grant(Lane::Rest.number(), lane_bytes);
+            window = windows.grant(Lane::Rest, lane_bytes);
             queue.push_back(send(agent, window));
             assert!(windows.normal.lock().bytes < QUEUE_BYTES / 2);
         }
@@ -187,14 +183,15 @@ mod tests {
     #[test]
     fn large_alerts_from_many_agents_do_not_exceed_the_queue() {
         let windows = Windows::new(QUEUE_BYTES);
-        let batch = BatchOutline {
-            lane: Lane::Rest.number(),
-            items: vec![vec![0; FULL_BATCH_BYTES].into()],
-            ..BatchOutline::default()
-        };
+        let items = [Bytes::from(vec![0; FULL_BATCH_BYTES])];
         let reserved: Vec<_> = (0..1_000)
             .filter_map(|agent| {
-                windows.reserve(&agent.to_string().into(), &batch, FULL_BATCH_BYTES)
+                windows.reserve(
+                    &agent.to_string().into(),
+                    Lane::Rest,
+                    &items,
+                    FULL_BATCH_BYTES,
+                )
             })
             .collect();
 

@@ -71,7 +71,15 @@ impl Component {
     /// Returns whether this component takes the member out of service. A failed receiver never
     /// does.
     pub fn blocks_readiness(&self) -> bool {
-        let essential = ["state", "member", "commits", "disk", "certificate"];
+        let essential = [
+            "state",
+            "member",
+            "commits",
+            "disk",
+            "certificate",
+            "parser",
+            "critical_parser",
+        ];
         self.is_fatal() || (self.state == State::Failed && essential.contains(&&*self.name))
     }
 
