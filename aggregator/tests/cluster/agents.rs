@@ -1,11 +1,11 @@
 //! Tests for agent tracking across members: agents that go offline, stop or reconnect, and the
 //! rules that agents report.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tiercel_aggregator::agents::report_rule_drift;
 use tiercel_aggregator::ingest::MemorySpool;
-use tiercel_state::{AgentState, Content};
+use tiercel_state::{AgentReport, AgentState, Content, HeartbeatReport, Presence};
 
 use crate::agent::Agent;
 use crate::harness::{Harness, run, wait_until};
@@ -146,6 +146,32 @@ fn follower_keeps_its_agents_while_heartbeats_never_pause() {
 
         agent.submit(1, &["Shell"]).await;
         assert_eq!(agent.try_batch_response().await.err(), None);
+    });
+}
+
+#[test]
+fn follower_forwards_more_heartbeats_than_fit_in_one_request() {
+    const AGENTS: usize = 1_300;
+
+    run(async {
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let follower = harness.member(harness.settle().await % 3 + 1);
+        let heartbeats = (0..AGENTS).map(|number| HeartbeatReport {
+            agent: format!("web-{number}").into(),
+            age_ms: 0,
+            report: AgentReport::default(),
+            presence: Presence::Running,
+            address: None,
+        });
+        let buffer = follower.submitter.heartbeats();
+        buffer.record(heartbeats.collect(), Instant::now());
+
+        wait_until("every agent is listed", || {
+            let listed = follower.cluster.read(|state| state.agents().iter().count());
+            (listed == AGENTS).then_some(())
+        })
+        .await;
     });
 }
 
