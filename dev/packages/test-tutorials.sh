@@ -69,7 +69,7 @@ check_quiet() {
     jq --raw-output '"\(.priority) \(.rule) on \(.hostname): \(.output)"' >"$lab/alerts"
   grep -q 'Payment key read' "$lab/alerts"
   [ "$(grep -c "$handover" "$lab/alerts")" = 2 ] || fail 'expected one alert for each new member'
-  ! grep -vE -e "$handover" -e "^\w+ ($expected_rules) on (test-2|web-[12]):" "$lab/alerts" ||
+  ! grep -vE -e "$handover" -e "^\w+ ($expected_rules) on (test-3|web-[12]):" "$lab/alerts" ||
     fail 'found unexpected alerts'
 }
 
