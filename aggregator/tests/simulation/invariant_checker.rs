@@ -401,9 +401,9 @@ impl Inner {
 }
 
 fn checksum(state: &State) -> u32 {
-    crc32fast::hash(
-        &tiercel_state::codec::Stored::to_format(state, tiercel_state::codec::FORMAT).unwrap(),
-    )
+    let mut hasher = crc32fast::Hasher::new();
+    tiercel_state::codec::encode_in_chunks(state, &mut |chunk| hasher.update(chunk)).unwrap();
+    hasher.finalize()
 }
 
 impl AlertSink for InvariantChecker {
