@@ -259,6 +259,13 @@ impl Client {
     pub(crate) async fn join_address(&self) -> anyhow::Result<String> {
         let url = self.public_url().await?;
         let host = url.host_str().unwrap_or_default();
+        // URLs allow shell metacharacters in a host, and the command will be run as root.
+        if host.contains(|character: char| {
+            !character.is_ascii_alphanumeric() && !"-._:[]".contains(character)
+        }) {
+            bail!("{host:?} is not a valid hostname; see `tiercelctl cluster status`");
+        }
+
         if matches!(host, "localhost" | "[::1]") || host.starts_with("127.") {
             crate::output::message(&format!("replace {host} with this aggregator's hostname"));
         } else if self.credentials.is_none() {

@@ -38,6 +38,10 @@ expect_failure 'not available to tokens' api_as admin cluster/members --data "$m
 expect_failure 'not available to tokens' api_as admin agent-tokens --data '{}'
 expect_failure 'only encrypted backups' api_as admin cluster/backup
 
+step 'nobody can plant a command in an address'
+expect_failure 'expected host:port' on 1 tiercelctl cluster update 1 --ingest 'x;id;y:5050'
+expect_failure 'wildcard address' on 1 tiercelctl cluster update 1 --address 0.0.0.0
+
 step 'a token for a preconfigured member yields no keys'
 token=$(on 1 tiercelctl cluster add x --raft x.test:5051 --ingest x.test:5050)
 expect_failure 'unknown, used or expired' fetch_keys "$token"

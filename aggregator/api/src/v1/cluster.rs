@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::Uri;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
-use tiercel_raft::{Backup, JoinToken, MemberId, Operation, OperationError};
+use tiercel_raft::{Backup, JoinToken, Member, MemberId, Operation, OperationError};
 use tiercel_rest::{
     BACKUP_WARNING_HEADER, ClusterChange, ConfirmedTime, MemberAddresses, MemberHealth, MemberKeys,
     MemberKeysRequest, MembershipOptions, NewMember, Replacement, Snapshot, TimeConfirmation,
@@ -130,14 +130,14 @@ fn key_read_error(error: &anyhow::Error) -> ApiError {
 }
 
 fn check_addresses(raft: &str, ingest: &str) -> Result<(), ApiError> {
+    let hint = "use an address that other hosts can reach";
     for (key, address) in [("raft", raft), ("ingest", ingest)] {
-        tiercel_raft::check_address(address).map_err(|error| {
-            ApiError::invalid_parameter(
-                key,
-                error.to_string(),
-                "use an address that other hosts can reach",
-            )
-        })?;
+        tiercel_raft::check_address(address)
+            .map_err(|error| ApiError::invalid_parameter(key, error.to_string(), hint))?;
+        if Member::at(address, address).has_wildcard_address() {
+            let message = format!("`{address}` is a wildcard address");
+            return Err(ApiError::invalid_parameter(key, message, hint));
+        }
     }
     Ok(())
 }

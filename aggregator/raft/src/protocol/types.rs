@@ -1,6 +1,7 @@
 //! The openraft type configuration and type aliases.
 
 use std::fmt;
+use std::net::SocketAddr;
 
 use crate::protocol::snapshot_file::SnapshotFile;
 use serde::{Deserialize, Serialize};
@@ -73,11 +74,20 @@ pub struct InvalidAddress {
     address: String,
 }
 
-/// Checks that an address has the form `host:port`.
+/// Checks that an address has the form `host:port`, where the host is a DNS name or an IP address.
+/// Hosts end up in certificates and in commands that are run as root.
 pub fn check_address(text: &str) -> Result<(), InvalidAddress> {
-    let is_address = text.rsplit_once(':').is_some_and(|(host, port)| {
-        !host.is_empty() && !host.contains(char::is_whitespace) && port.parse::<u16>().is_ok()
-    });
+    let is_name = |host: &str| {
+        !host.is_empty()
+            && !host.starts_with('-')
+            && host
+                .chars()
+                .all(|character| character.is_ascii_alphanumeric() || "-._".contains(character))
+    };
+    let is_address = text.parse::<SocketAddr>().is_ok()
+        || text
+            .rsplit_once(':')
+            .is_some_and(|(host, port)| is_name(host) && port.parse::<u16>().is_ok());
     if is_address {
         Ok(())
     } else {
@@ -117,3 +127,20 @@ pub type RaftError<E = openraft::error::Infallible> = openraft::error::RaftError
 pub type Raft = openraft::Raft<TypeConfig>;
 /// Metrics from a running openraft instance.
 pub(crate) type RaftMetrics = openraft::RaftMetrics<MemberId, Member>;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_must_be_a_dns_name_or_an_ip_address() {
+        for host in ["a-1.example.org.", "compose_a_1", "10.0.0.1", "[fd00::1]"] {
+            assert!(check_address(&format!("{host}:5050")).is_ok(), "{host}");
+        }
+        for host in [
+            "", "-a", "a;id", "a$(id)", "[`id`]", "*.a", "a/b", "a@b", "ü",
+        ] {
+            assert!(check_address(&format!("{host}:5050")).is_err(), "{host}");
+        }
+    }
+}
