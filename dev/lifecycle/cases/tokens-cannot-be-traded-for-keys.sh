@@ -38,6 +38,11 @@ expect_failure 'not available to tokens' api_as admin cluster/members --data "$m
 expect_failure 'not available to tokens' api_as admin agent-tokens --data '{}'
 expect_failure 'only encrypted backups' api_as admin cluster/backup
 
+step 'an API token cannot redirect password links or lock root out'
+expect_failure 'API tokens cannot' api_as admin cluster/members/1/addresses \
+  --data '{"raft": "10.0.0.1:5051", "ingest": "x.test:5050"}'
+expect_failure 'API tokens cannot' api_as admin revocations --data '{"role": "client", "name": "root.10.0.0.1"}'
+
 step 'nobody can plant a command in an address'
 expect_failure 'expected host:port' on 1 tiercelctl cluster update 1 --ingest 'x;id;y:5050'
 expect_failure 'wildcard address' on 1 tiercelctl cluster update 1 --address 0.0.0.0

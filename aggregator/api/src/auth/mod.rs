@@ -182,6 +182,17 @@ impl Principal {
             && permission.role() <= self.access.role
     }
 
+    /// Fails if the caller used an API token. `action` completes "API tokens cannot ...".
+    pub(crate) fn reject_token(&self, action: &str) -> Result<(), ApiError> {
+        if self.author.kind != AuthorKind::Token {
+            return Ok(());
+        }
+        Err(ApiError::Forbidden {
+            message: format!("API tokens cannot {action}"),
+            hint: "log in, or use a client certificate".to_owned(),
+        })
+    }
+
     /// Returns whether the caller can manage other users and their tokens. Scoped callers can't,
     /// because another user's token might grant access to alerts outside the caller's scope.
     pub(crate) fn can_manage_users(&self) -> bool {

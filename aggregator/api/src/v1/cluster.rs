@@ -181,6 +181,8 @@ pub(crate) async fn change_address(
     Path(member_id): Path<MemberId>,
     Json(body): Json<MemberAddresses>,
 ) -> Result<Json<ClusterChange>, ApiError> {
+    // Password links and join commands carry secrets to this address.
+    principal.reject_token("change a member's address")?;
     check_addresses(&body.raft, &body.ingest)?;
     let operation = Operation::ChangeAddresses {
         member_id,

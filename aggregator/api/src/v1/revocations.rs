@@ -72,8 +72,11 @@ pub(crate) async fn revoke(
             return Err(ApiError::invalid_parameter("role", "unknown value", hint));
         }
     };
-    if role == Role::Aggregator {
-        check_not_current_member(&api, name).await?;
+    match role {
+        Role::Aggregator => check_not_current_member(&api, name).await?,
+        // A stolen token must not lock out the admins who could revoke it.
+        Role::Client => principal.reject_token("revoke client certificates")?,
+        Role::Agent => {}
     }
 
     // The identity is only constructed to validate the name.
