@@ -185,7 +185,8 @@ fn probe_warnings(
     }
     for (member_id, member) in &status.joining {
         warnings.push(format!(
-            "member {member_id} ({}) was added but has not joined: start it with its join token",
+            "member {member_id} ({}) was added but has not joined: start it with its join token, \
+             or cancel the token with `tiercelctl cluster remove {member_id}`",
             member.name
         ));
     }
@@ -460,7 +461,10 @@ mod tests {
                     },
                 )]
             },
-            &["member 4 (four) was added but has not joined: start it with its join token"],
+            &[
+                "member 4 (four) was added but has not joined: start it with its join token, or cancel \
+                 the token with `tiercelctl cluster remove 4`",
+            ],
         );
 
         // Member 2 is quarantined while member 3 is unreachable, so quorum is lost.
