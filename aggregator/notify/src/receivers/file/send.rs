@@ -9,10 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_disk::{Access, OUTPUT_FILE_MODE, open_or_create};
 use tiercel_state::{ArchiveAlert, Notification};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout_at};
 
 use crate::message::document;
 use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
@@ -40,14 +41,23 @@ impl LineFile {
 
     async fn append(&self, lines: String) -> Result<(), DeliveryError> {
         let path = Arc::clone(&self.path);
-        let write_lock = Arc::clone(&self.write_lock);
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+
+        // Wait here, because a blocking task can't be canceled. With a hung disk, every retry would
+        // occupy another thread and eventually append a duplicate.
+        let Ok(guard) = timeout_at(deadline, Arc::clone(&self.write_lock).lock_owned()).await
+        else {
+            let may_have_arrived = false;
+            let error = anyhow::anyhow!("an earlier write to {} has not finished", path.display());
+            return Err(DeliveryError::retryable(may_have_arrived, error));
+        };
         let write = tokio::task::spawn_blocking(move || {
-            let _guard = write_lock.lock();
+            let _guard = guard;
             append(&path, &lines)
         });
 
         // The nested results come from the timeout, the blocking task and the write.
-        let (may_have_arrived, error) = match tokio::time::timeout(WRITE_TIMEOUT, write).await {
+        let (may_have_arrived, error) = match timeout_at(deadline, write).await {
             Ok(Ok(Ok(()))) => return Ok(()),
             Ok(Ok(Err(WriteError::NotStarted(error)))) => (false, error.into()),
             Ok(Ok(Err(WriteError::Started(error)))) => (true, error.into()),
@@ -151,4 +161,23 @@ fn ends_mid_line(file: &File, length: u64) -> io::Result<bool> {
     let mut byte = [0];
     file.read_exact_at(&mut byte, last)?;
     Ok(byte != *b"\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn retries_do_not_queue_up_behind_a_hung_write() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = LineFile::new(directory.path().join("alerts.jsonl"));
+
+        let hung_write = file.write_lock.lock().await;
+        let error = file.append("retry\n".to_owned()).await.unwrap_err();
+        assert!(!error.may_have_arrived());
+
+        drop(hung_write);
+        file.append("next\n".to_owned()).await.unwrap();
+        assert_eq!(std::fs::read_to_string(&file.path).unwrap(), "next\n");
+    }
 }
