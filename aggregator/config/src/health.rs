@@ -47,9 +47,10 @@ fn first_problem(
         .or(status.shared_file_errors.first())
     {
         Some(format!("ignoring invalid configuration file: {error}"))
-    } else if let Some(error) = status.version_errors.first() {
+    } else if !status.version_errors.is_empty() {
         Some(format!(
-            "some settings are unusable on this member: {error}"
+            "some settings are unusable on this member: {}",
+            status.version_errors.join("; ")
         ))
     } else if let Some(error) = status.startup_errors.first() {
         Some(format!("{error}; fix the problem and restart this member"))
