@@ -174,7 +174,12 @@ impl Components {
             since_ms: now_ms(),
         };
         self.update(name, |tracked| {
-            tracked.stall = Some((Instant::now() + timeout, stalled))
+            let now = Instant::now();
+            let state = tracked.effective_at(now).state;
+            if state == State::Failed && tracked.component.state != State::Failed {
+                tracked.component.since_ms = stalled.since_ms;
+            }
+            tracked.stall = Some((now + timeout, stalled))
         });
     }
 
@@ -243,6 +248,17 @@ mod tests {
         );
         components.record_progress("dispatcher", Duration::from_secs(1000));
         assert_eq!(state_after(&components, 101), State::Ok);
+    }
+
+    #[test]
+    fn recovery_from_a_stall_resets_the_timestamp() {
+        let components = Components::default();
+        components.record_progress("disk", Duration::ZERO);
+        let stalled_at = components.all()[0].since_ms;
+        std::thread::sleep(Duration::from_millis(2));
+
+        components.record_progress("disk", Duration::from_secs(100));
+        assert!(components.all()[0].since_ms > stalled_at);
     }
 
     #[test]
