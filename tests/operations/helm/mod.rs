@@ -12,6 +12,11 @@ fn chart_renders_valid_manifests() {
 }
 
 #[test]
+fn chart_values_have_their_intended_effects() {
+    run_check("effects");
+}
+
+#[test]
 fn chart_renders_the_same_manifests_with_reused_values() {
     run_check("reuse-values");
 }

@@ -1,6 +1,6 @@
 """Renders the Helm chart with a variety of values and validates all manifests and configurations.
 
-Usage: test.py TIERCELCTL install|reuse-values
+Usage: test.py TIERCELCTL install|effects|reuse-values
 """
 
 import base64
@@ -112,6 +112,8 @@ def check_installations(cases):
     validate("with optional APIs", cases["defaults"], KUBERNETES_VERSIONS, *[f"--api-versions={api}" for api in OPTIONAL_APIS])
     subprocess.run(["helm", "lint", "--strict", "--quiet", CHART], check=True)
 
+
+def check_effects(cases):
     for case in read_yaml("effects.yaml"):
         values = case.pop("values")
         objects = render(values, *case.pop("arguments", []), variables=case.pop("variables", {}), release=case.pop("release", "falco"))
@@ -154,7 +156,7 @@ def check_reused_values(cases):
                 failures.append(f"{values}: --reuse-values renders a different security context")
 
 
-check = {"install": check_installations, "reuse-values": check_reused_values}[sys.argv[2]]
+check = {"install": check_installations, "effects": check_effects, "reuse-values": check_reused_values}[sys.argv[2]]
 check(read_yaml("values.yaml"))
 print(f"{len(checked)} manifests", *failures, sep="\n")
 sys.exit(bool(failures))
