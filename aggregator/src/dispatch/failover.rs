@@ -61,7 +61,7 @@ enum Diagnosis {
     Healthy,
     /// Another member succeeded after the leader failed, but the receiver may just have recovered.
     Bypassed,
-    /// Only the leader couldn't connect, or it failed again after it was bypassed.
+    /// The leader couldn't connect, or failed again after it was bypassed.
     Suspected,
     /// While the leader was suspected, another member succeeded without failing first.
     Blocked,
@@ -109,21 +109,23 @@ impl Failover {
             Contact::Unreachable | Contact::Failed => {
                 self.failed_at.insert(member, now);
                 if member == self.leader {
-                    self.record_leader_failure(contact);
-                } else if self.diagnosis == Diagnosis::Suspected {
-                    // The receiver itself may be down.
-                    self.diagnosis = Diagnosis::Healthy;
+                    self.was_unreachable = contact == Contact::Unreachable;
+                }
+
+                let is_suspicious =
+                    contact == Contact::Unreachable || self.diagnosis == Diagnosis::Bypassed;
+                if member == self.leader && is_suspicious {
+                    self.diagnosis = self.diagnosis.max(Diagnosis::Suspected);
                 }
             }
             Contact::Inconclusive => {}
         }
     }
 
-    fn record_leader_failure(&mut self, contact: Contact) {
-        self.was_unreachable = contact == Contact::Unreachable;
-        let is_only_failure = self.failed_at.len() == 1;
-        if (self.was_unreachable && is_only_failure) || self.diagnosis == Diagnosis::Bypassed {
-            self.diagnosis = self.diagnosis.max(Diagnosis::Suspected);
+    /// Records that no member could reach the receiver, which explains the leader's failure.
+    pub(super) fn record_outage(&mut self) {
+        if self.diagnosis == Diagnosis::Suspected {
+            self.diagnosis = Diagnosis::Healthy;
         }
     }
 
@@ -216,16 +218,11 @@ mod tests {
     }
 
     #[test]
-    fn leader_is_not_blamed_if_a_member_missed_the_outage() {
-        for outage in [[LEADER, 1], [1, LEADER]] {
-            let mut contacts = outage.map(|member| (member, Unreachable)).to_vec();
-            contacts.push((3, Succeeded));
-            assert!(!after(&contacts).0.is_leader_blocked(), "{outage:?}");
-
-            // A failed recheck shows that there was no outage: two members are blocked.
-            contacts.extend([(LEADER, Unreachable), (3, Succeeded)]);
-            assert!(after(&contacts).0.is_leader_blocked(), "{outage:?}");
-        }
+    fn leader_is_not_blamed_if_a_new_member_missed_the_outage() {
+        let (mut failover, now) = after(&[(LEADER, Unreachable), (1, Unreachable)]);
+        failover.record_outage();
+        failover.record(3, Succeeded, now);
+        assert!(!failover.is_leader_blocked());
     }
 
     #[test]

@@ -186,6 +186,7 @@ impl Relay {
             }
         }
 
+        self.with_failover(receiver, job.feed(), Failover::record_outage);
         first_failure.unwrap_or_else(|| {
             Outcome::unsent(Err(Failure {
                 message: reasons.join("; "),
