@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::http::request::Parts;
 use tiercel_aggregator_config::{Changes, Directories, SharedConfig, read_shared};
 use tiercel_rest as rest;
-use tiercel_state::{AuthorKind, Change, ConfigOwner, ConfigSource, ConfigVersion, rfc3339};
+use tiercel_state::{Change, ConfigOwner, ConfigSource, ConfigVersion, rfc3339};
 use tokio::task::spawn_blocking;
 
 use crate::auth::Principal;
@@ -101,7 +101,7 @@ pub(crate) async fn set_owner(
     request: Parts,
     Json(body): Json<rest::NewConfigOwner>,
 ) -> Result<Json<rest::ConfigChange>, ApiError> {
-    reject_tokens(&principal, "the configuration's owner")?;
+    principal.reject_token("change the configuration's owner")?;
     let current = current_version(&api).await?;
 
     let (owner, new) = match body.owner {
@@ -161,7 +161,7 @@ impl Edit {
 
         self.check_base_version(&changes)?;
         if let Some(section) = changes.protected_sections.first() {
-            reject_tokens(principal, &format!("`{section}`"))?;
+            principal.reject_token(&format!("change `{section}`"))?;
         }
 
         let mut version = self.current.number;
@@ -225,16 +225,6 @@ impl Edit {
             Some(_) | None => Ok(()),
         }
     }
-}
-
-fn reject_tokens(principal: &Principal, setting: &str) -> Result<(), ApiError> {
-    if principal.author.kind == AuthorKind::Token {
-        return Err(ApiError::Forbidden {
-            message: format!("API tokens cannot change {setting}"),
-            hint: "log in, or use a client certificate".to_owned(),
-        });
-    }
-    Ok(())
 }
 
 /// Returns the cluster's current version, which this member may not have activated yet.
