@@ -6,6 +6,7 @@
 //! bound the queue and slow the agents down.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Instant;
 use std::{io, thread};
 
 use bytes::Bytes;
@@ -56,8 +57,12 @@ impl ParseQueue {
 fn start_thread(name: &'static str, components: Components) -> io::Result<mpsc::Sender<Job>> {
     let (sender, jobs) = mpsc::channel::<Job>();
     let run = move || {
+        let mut report_at = Instant::now();
         loop {
-            components.record_progress(name, progress::TIMEOUT);
+            if Instant::now() >= report_at {
+                components.record_progress(name, progress::TIMEOUT);
+                report_at = Instant::now() + progress::INTERVAL;
+            }
             match jobs.recv_timeout(progress::INTERVAL) {
                 Ok(job) => job(),
                 Err(RecvTimeoutError::Timeout) => {}
