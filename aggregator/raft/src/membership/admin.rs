@@ -46,28 +46,7 @@ impl Cluster {
     ) -> Result<Outcome, OperationError> {
         let started_at = Instant::now();
         loop {
-            let result = match self.ensure_leader() {
-                Ok(_) => self.operate_as_leader(author, operation.clone()).await,
-                Err(error @ ProposeError::Stopping) => Err(error.into()),
-                Err(error) => match self.find_leader().await {
-                    Some(leader) => {
-                        let request = OperationRequest {
-                            author: author.clone(),
-                            operation: operation.clone(),
-                        };
-                        let peers = &self.inner.peers;
-                        peers
-                            .forward_operation(leader, &request, OPERATION_TIMEOUT)
-                            .await
-                    }
-                    None if matches!(error, ProposeError::NotLeader { .. }) => Err(
-                        OperationError::unreachable("no member responded as the leader"),
-                    ),
-                    None => Err(error.into()),
-                },
-            };
-
-            match result {
+            match self.try_operate(author, operation.clone()).await {
                 Err(OperationError::Unavailable { .. })
                     if started_at.elapsed() < OPERATION_TIMEOUT =>
                 {
@@ -76,6 +55,31 @@ impl Cluster {
                 result => return result,
             }
         }
+    }
+
+    async fn try_operate(
+        &self,
+        author: &Author,
+        operation: Operation,
+    ) -> Result<Outcome, OperationError> {
+        let no_leader = match self.ensure_leader() {
+            Ok(_) => return self.operate_as_leader(author, operation).await,
+            Err(error @ ProposeError::Stopping) => return Err(error.into()),
+            Err(ProposeError::NotLeader { .. }) => {
+                OperationError::unreachable("no member responded as the leader")
+            }
+            Err(error) => error.into(),
+        };
+
+        let leader = self.find_leader().await.ok_or(no_leader)?;
+        let request = OperationRequest {
+            author: author.clone(),
+            operation,
+        };
+        let peers = &self.inner.peers;
+        peers
+            .forward_operation(leader, &request, OPERATION_TIMEOUT)
+            .await
     }
 
     /// Asks the peers which of them is the leader. A member whose address has changed can still
