@@ -15,6 +15,7 @@ use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use reqwest::header::SET_COOKIE;
 use reqwest::redirect::Policy;
 use reqwest::{ClientBuilder, RequestBuilder, Response, StatusCode, Url};
+use rustls_pki_types::DnsName;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
@@ -260,9 +261,7 @@ impl Client {
         let url = self.public_url().await?;
         let host = url.host_str().unwrap_or_default();
         // URLs allow shell metacharacters in a host, and the command will be run as root.
-        if host.contains(|character: char| {
-            !character.is_ascii_alphanumeric() && !"-._:[]".contains(character)
-        }) {
+        if url.domain().is_some() && DnsName::try_from(host).is_err() {
             bail!("{host:?} is not a valid hostname; see `tiercelctl cluster status`");
         }
 

@@ -116,6 +116,24 @@ fn assert_error_contains(error: &RequestError, expected: &str) {
 }
 
 #[tokio::test]
+async fn join_command_only_contains_a_valid_host() {
+    let ca = TestCa::new();
+    let client =
+        |address: &str| Client::new(&ca.connection(&format!("https://{address}"))).unwrap();
+
+    for address in ["a.example.org:2802", "192.0.2.1:2802", "[fd00::1]:2802"] {
+        assert_eq!(client(address).join_address().await.unwrap(), address);
+    }
+    for address in ["a;id:2802", "a$(id):2802", "a..b:2802"] {
+        let error = client(address).join_address().await.unwrap_err();
+        assert!(
+            error.to_string().contains("not a valid hostname"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn client_reads_json_response() {
     let ca = TestCa::new();
     let server = ca.serve(OK).await;

@@ -44,7 +44,7 @@ expect_failure 'API tokens cannot' api_as admin cluster/members/1/addresses \
 expect_failure 'API tokens cannot' api_as admin revocations --data '{"role": "client", "name": "root.10.0.0.1"}'
 
 step 'nobody can plant a command in an address'
-expect_failure 'expected host:port' on 1 tiercelctl cluster update 1 --ingest 'x;id;y:5050'
+expect_failure 'not a valid hostname' on 1 tiercelctl cluster update 1 --ingest 'x;id;y:5050'
 expect_failure 'wildcard address' on 1 tiercelctl cluster update 1 --address 0.0.0.0
 
 step 'a token for a preconfigured member yields no keys'

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use crate::protocol::snapshot_file::SnapshotFile;
+use rustls_pki_types::DnsName;
 use serde::{Deserialize, Serialize};
 use tiercel_state::Reply;
 use tiercel_state::codec::Encoded;
@@ -69,32 +70,24 @@ impl Member {
 
 /// An address that is not `host:port`.
 #[derive(Debug, thiserror::Error)]
-#[error("expected host:port, found `{address}`")]
-pub struct InvalidAddress {
-    address: String,
+pub enum InvalidAddress {
+    #[error("expected host:port, found `{0}`")]
+    Format(String),
+    #[error("`{0}` is not a valid hostname or IP address")]
+    Host(String),
 }
 
 /// Checks that an address has the form `host:port`, where the host is a DNS name or an IP address.
 /// Hosts end up in certificates and in commands that are run as root.
 pub fn check_address(text: &str) -> Result<(), InvalidAddress> {
-    let is_name = |host: &str| {
-        !host.is_empty()
-            && !host.starts_with('-')
-            && host
-                .chars()
-                .all(|character| character.is_ascii_alphanumeric() || "-._".contains(character))
-    };
-    let is_address = text.parse::<SocketAddr>().is_ok()
-        || text
-            .rsplit_once(':')
-            .is_some_and(|(host, port)| is_name(host) && port.parse::<u16>().is_ok());
-    if is_address {
-        Ok(())
-    } else {
-        Err(InvalidAddress {
-            address: text.to_owned(),
-        })
+    let (host, _) = text
+        .rsplit_once(':')
+        .filter(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+        .ok_or_else(|| InvalidAddress::Format(text.to_owned()))?;
+    if text.parse::<SocketAddr>().is_err() && DnsName::try_from(host).is_err() {
+        return Err(InvalidAddress::Host(host.to_owned()));
     }
+    Ok(())
 }
 
 impl fmt::Display for Member {
@@ -138,7 +131,7 @@ mod tests {
             assert!(check_address(&format!("{host}:5050")).is_ok(), "{host}");
         }
         for host in [
-            "", "-a", "a;id", "a$(id)", "[`id`]", "*.a", "a/b", "a@b", "ü",
+            "", "-a", "a..b", "a;id", "a$(id)", "[`id`]", "*.a", "a/b", "a@b", "ü",
         ] {
             assert!(check_address(&format!("{host}:5050")).is_err(), "{host}");
         }
