@@ -175,7 +175,8 @@ impl Relay {
 
         let mut first_failure = None;
         let mut reasons = Vec::new();
-        for member in members {
+        let mut remaining = members.into_iter();
+        for member in remaining.by_ref() {
             match self.run_on(member, receiver, &job).await {
                 Ok(outcome) if outcome.contact != Contact::Unreachable => return outcome,
                 Ok(outcome) => first_failure = first_failure.or(Some(outcome)),
@@ -186,7 +187,9 @@ impl Relay {
             }
         }
 
-        self.with_failover(receiver, job.feed(), Failover::record_outage);
+        if remaining.next().is_none() {
+            self.with_failover(receiver, job.feed(), Failover::record_outage);
+        }
         first_failure.unwrap_or_else(|| {
             Outcome::unsent(Err(Failure {
                 message: reasons.join("; "),

@@ -292,6 +292,21 @@ async fn send_with_scripts(
     (leader, receivers)
 }
 
+async fn wait_for_egress_report(harness: &Harness, leader: u64) {
+    let egress = wait_until("the leader to report its egress", || {
+        let mut components = harness
+            .member(leader)
+            .cluster
+            .components()
+            .all()
+            .into_iter();
+        components.find(|component| component.name == "egress" && !component.reason.is_empty())
+    })
+    .await;
+    let expected = format!("aggregator-{leader} cannot reach `hook`");
+    assert!(egress.reason.starts_with(&expected), "{egress:?}");
+}
+
 #[test]
 fn follower_delivers_what_the_leader_cannot() {
     run(async {
@@ -307,18 +322,23 @@ fn follower_delivers_what_the_leader_cannot() {
         assert_eq!(received.len(), 1);
         assert!(!received[0].possible_duplicate);
 
-        let egress = wait_until("the leader to report its egress", || {
-            let mut components = harness
-                .member(leader)
-                .cluster
-                .components()
-                .all()
-                .into_iter();
-            components.find(|component| component.name == "egress" && !component.reason.is_empty())
+        wait_for_egress_report(&harness, leader).await;
+    });
+}
+
+#[test]
+fn leader_reports_a_firewall_that_drops_its_packets() {
+    run(async {
+        let mut harness = Harness::new(3);
+        let blocked = [Behavior::FailSlowly; 100];
+        let (leader, _receivers) = send_with_scripts(&mut harness, [&blocked, &[], &[]]).await;
+        let counters = wait_for_counters(&harness, leader, "the delivery", |counts| {
+            counts.delivered == 1
         })
         .await;
-        let expected = format!("aggregator-{leader} cannot reach `hook`");
-        assert!(egress.reason.starts_with(&expected), "{egress:?}");
+
+        assert_eq!(counters.attempts, 2);
+        wait_for_egress_report(&harness, leader).await;
     });
 }
 

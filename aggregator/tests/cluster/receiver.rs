@@ -17,6 +17,8 @@ pub(crate) enum Behavior {
     Accept,
     /// Refuses the connection, so the next member tries immediately.
     Fail,
+    /// Fails to connect after so long that no other member can try within the same claim.
+    FailSlowly,
     /// Asks for a later retry, which applies to all members.
     Defer,
     /// Fails with an unknown result: the notification may have arrived.
@@ -98,9 +100,12 @@ impl Notifier for Receiver {
         };
         let source = anyhow::anyhow!("injected failure");
         async move {
+            if matches!(behavior, Behavior::FailSlowly) {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
             match behavior {
                 Behavior::Accept => Ok(None),
-                Behavior::Fail => Err(DeliveryError::Retryable {
+                Behavior::Fail | Behavior::FailSlowly => Err(DeliveryError::Retryable {
                     after: None,
                     may_have_arrived: false,
                     source,
