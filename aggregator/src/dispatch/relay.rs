@@ -351,8 +351,8 @@ impl Relay {
             return components.set(EGRESS_COMPONENT, State::Ok, "");
         }
         let reason = format!(
-            "{} cannot reach {}, so other members deliver for it; check its log, firewall, DNS and \
-             proxy, then run `tiercelctl receiver test NAME`",
+            "{} cannot reach {}, so other members deliver for it; run `tiercelctl receiver test \
+             NAME` to see the error, and again after fixing it",
             self.cluster.name(),
             Vec::from_iter(blocked).join(", ")
         );
