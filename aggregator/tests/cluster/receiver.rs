@@ -101,7 +101,7 @@ impl Notifier for Receiver {
         let source = anyhow::anyhow!("injected failure");
         async move {
             if matches!(behavior, Behavior::FailSlowly) {
-                tokio::time::sleep(Duration::from_secs(1)).await;
+                tokio::time::sleep(Duration::from_secs(3)).await;
             }
             match behavior {
                 Behavior::Accept => Ok(None),
