@@ -84,6 +84,7 @@ mod cases {
         backup_and_key_restore_a_destroyed_cluster,
         component_incidents_resolve_after_restarts,
         edits_keep_receivers,
+        file_receiver_survives_a_hung_disk,
         followers_deliver_for_a_leader_without_egress,
         healthy_member_keeps_its_log_after_a_revert,
         member_with_hung_disk_is_not_ready,
