@@ -19,7 +19,7 @@ int fdatasync(int file) {
 }
 C
 
-has_failed_twice() { (($(grep -c 'failed to store' 1.log) >= 2)); }
+has_failed_twice() { (($(grep -c 'failed to archive' 1.log) >= 2)); }
 
 create_cluster 1
 stop 1
