@@ -4,9 +4,11 @@ source "$(dirname "$0")/../hosts.sh"
 
 create_cluster 3
 blocked=$(leader 1)
+
+# With this timeout, one failed connection leaves a follower too little time under the same claim.
 cat >shared.yaml <<'YAML'
 route: {receiver: chat}
-receivers: [{name: chat, webhook: {url: "http://10.0.0.254/chat"}}]
+receivers: [{name: chat, webhook: {url: "http://10.0.0.254/chat", timeout: 30s}}]
 YAML
 on 1 tiercelctl config apply --yes "$tmp_dir/shared.yaml"
 
