@@ -331,7 +331,7 @@ fn leader_reports_a_firewall_that_drops_its_packets() {
     run(async {
         let mut harness = Harness::new(3);
         let blocked = [Behavior::FailSlowly; 100];
-        let (leader, _receivers) = send_with_scripts(&mut harness, [&blocked, &[], &[]]).await;
+        let (leader, _receivers) = send_with_scripts(&mut harness, [&blocked, &blocked, &[]]).await;
         let counters = wait_for_counters(&harness, leader, "the delivery", |counts| {
             counts.delivered == 1
         })

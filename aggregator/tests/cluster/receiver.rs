@@ -17,7 +17,7 @@ pub(crate) enum Behavior {
     Accept,
     /// Refuses the connection, so the next member tries immediately.
     Fail,
-    /// Fails to connect after so long that no other member can try within the same claim.
+    /// Fails to connect so slowly that only two members can try under one claim.
     FailSlowly,
     /// Asks for a later retry, which applies to all members.
     Defer,
@@ -101,7 +101,7 @@ impl Notifier for Receiver {
         let source = anyhow::anyhow!("injected failure");
         async move {
             if matches!(behavior, Behavior::FailSlowly) {
-                tokio::time::sleep(Duration::from_secs(3)).await;
+                tokio::time::sleep(Duration::from_millis(1300)).await;
             }
             match behavior {
                 Behavior::Accept => Ok(None),
