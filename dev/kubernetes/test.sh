@@ -305,7 +305,7 @@ test_privileges() {
   # The excluded test needs to substitute its own mounts for the host's.
   TIERCEL_TEST_AGENT=$root/dev/kubernetes/confined-agent.sh cargo nextest run \
     --manifest-path "$root/Cargo.toml" --locked \
-    --no-fail-fast --retries 0 -p tiercel-agent --test daemon \
+    --no-fail-fast --retries 0 --workspace --test daemon \
     -E 'not test(nss_users_are_resolved)'
 }
 
