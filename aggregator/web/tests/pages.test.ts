@@ -1,8 +1,9 @@
 import { expect, test } from "vitest";
 import { shortRuleName, silenceMatchers } from "../src/api/alerts";
-import type { Agent, Alert, Process } from "../src/api/types";
+import type { Agent, Alert, HealthReport, Process } from "../src/api/types";
 import { collapsedVisibility, indentGuides } from "../src/components/process-tree";
 import { agentState, eventRate } from "../src/pages/agents/state";
+import { headline } from "../src/pages/cluster/headline";
 import { hiddenRuns } from "../src/pages/incident/timeline";
 import { type QueueRow, updateInPlace } from "../src/pages/overview/queue";
 import { redirectTarget, withParams } from "../src/url";
@@ -136,4 +137,16 @@ test("collapses only the middle of a long run of commands without alerts", () =>
 
   expect(hidden.slice(0, 39)).toEqual(Array(39).fill(0));
   expect(hidden.slice(39)).toEqual([...Array(15).fill(15), ...Array(8).fill(0)]);
+});
+
+test.each([
+  [{}, [], "The cluster is healthy and can tolerate 1 member failure"],
+  [{}, ["member 3 is quarantined"], "The cluster has 1 warning"],
+  [{ up_to_date: false }, [], "1 member not up to date"],
+  [{ reachable: false, up_to_date: false }, [], "1 member unavailable"],
+])("cluster headline for member %j and warnings %j", (problem, warnings, expected) => {
+  const healthy = { reachable: true, up_to_date: true };
+  const members = [healthy, healthy, { ...healthy, ...problem }];
+  const report = { members, warnings, voters: 3, quorum: 2 } as HealthReport;
+  expect(headline(report, null)).toBe(expected);
 });

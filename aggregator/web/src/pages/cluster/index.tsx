@@ -10,6 +10,7 @@ import { Loader } from "../../components/states";
 import { count, duration, plural, sanitize, shortTime } from "../../format";
 import { href } from "../../url";
 import { AddMember } from "./add-member";
+import { headline } from "./headline";
 import "./cluster.css";
 
 const REFRESH_MS = 10_000;
@@ -33,24 +34,6 @@ export function ClusterPage() {
       </div>
     </main>
   );
-}
-
-function headline({ members, voters, quorum }: HealthReport, status: Status | null): string {
-  if (status && status.leader === null) return "The cluster has no leader";
-
-  const reachable = members.filter((member) => member.voter && member.reachable).length;
-  const tolerated = Math.max(0, reachable - quorum);
-
-  if (reachable === voters) {
-    return tolerated === 0
-      ? "The cluster is healthy but can't tolerate a member failure"
-      : `The cluster is healthy and can tolerate ${plural(tolerated, "member failure")}`;
-  }
-
-  const unavailable = `${plural(voters - reachable, "member")} unavailable`;
-  return tolerated === 0
-    ? `${unavailable}; the cluster can't tolerate another failure`
-    : `${unavailable}; the cluster can tolerate ${plural(tolerated, "more failure")}`;
 }
 
 /** Downloads a backup, and shows a banner if it can't restore the cluster on its own. */

@@ -10,9 +10,7 @@ export function ConfigVersions() {
   const versions = useData<Versions>("/v1/config/versions");
   return (
     <section class="config-versions">
-      <h2>
-        Configuration <span class="dim">managed with tiercelctl config</span>
-      </h2>
+      <h2>Configuration</h2>
       <Loader data={versions} rows={2}>
         {({ versions: list }) => (
           <ul>
