@@ -28,7 +28,8 @@
 //!   or counts it as dropped. `reserve.h` prevents a flood of opens from masking other opens.
 //! - `io_uring.bpf.c` records io_uring requests as their equivalent syscalls, and `dns.bpf.c`
 //!   captures DNS packets on the root cgroup.
-//! - `preemption.h` prevents corrupt and lost records on kernels that preempt BPF programs.
+//! - `lossless.bpf.c` and `preemption.h` prevent lost and corrupt records on kernels that preempt
+//!   BPF programs.
 //! - `pids.h` translates PIDs when the node is itself a container.
 //! - `kernel.h` reads kernel memory, using direct loads instead of helper calls in the faster
 //!   variant.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use jiff::tz::TimeZone;
 use tiercel_agent_capture::{
-    CapabilityMatrix, HookState, KernelOptions, KernelSource, NoEvents, RequiredSyscalls,
-    SelfProtectionError, SelfProtectionPrograms, Source,
+    CapabilityMatrix, HookState, KernelOptions, KernelSource, NoEvents, PerfEvents,
+    RequiredSyscalls, SelfProtectionError, SelfProtectionPrograms, Source,
 };
 use tiercel_agent_enrich::containers::Lookups;
 use tiercel_agent_enrich::{
@@ -47,14 +47,15 @@ impl std::fmt::Debug for Input {
 }
 
 impl Input {
-    /// Captures live events from this host, including DNS traffic if `dns_thread` is given.
+    /// Captures live events from this host. DNS traffic is captured only if `privileged_thread` is
+    /// given.
     ///
     /// # Errors
     /// Returns an error if the BPF programs can't be loaded or `/proc` can't be read.
     pub fn live(
         options: &KernelOptions,
         config: &Config,
-        dns_thread: Option<PrivilegedThread>,
+        privileged_thread: Option<PrivilegedThread>,
     ) -> anyhow::Result<Self> {
         // The kernel filter depends on container state, so start without the filter and enable it
         // once the existing containers are known.
@@ -64,13 +65,10 @@ impl Input {
         };
         // The hooks are attached before /proc is read, so that no new process is missed.
         let load_start_ns = boot_ns();
-        let mut source = KernelSource::open(&unfiltered)?;
-        if let Some(thread) = dns_thread {
-            source = thread.run(move || {
-                source.capture_dns();
-                source
-            });
-        }
+        let mut source = match privileged_thread {
+            Some(thread) => open_with_privileges(&unfiltered, config, thread)?,
+            None => KernelSource::open(&unfiltered)?,
+        };
         info!(
             direct_reads = source.has_direct_reads(),
             "loaded BPF programs"
@@ -212,4 +210,22 @@ fn log_hooks(capabilities: &CapabilityMatrix) {
     if let Some(hint) = &capabilities.failure_hint {
         error!("{hint}");
     }
+}
+
+/// Opens the kernel source, using `thread` for the steps that need dropped capabilities.
+fn open_with_privileges(
+    options: &KernelOptions,
+    config: &Config,
+    thread: PrivilegedThread,
+) -> anyhow::Result<KernelSource> {
+    let mut source =
+        KernelSource::open_with_perf_events(options, &|| thread.run(PerfEvents::open))?;
+    if config.dns.capture {
+        source = thread.run(move || {
+            source.capture_dns();
+            source
+        });
+    }
+    thread.stop();
+    Ok(source)
 }

@@ -210,17 +210,14 @@ static __always_inline struct call_row *opcode_to_row(u32 opcode)
 }
 
 /*
- * Stores a submitted request before it's issued. The request is the tracepoint's first argument. If
- * the request won't post a CQE on success or can't be stored, it's recorded immediately.
+ * Stores a submitted request before it's issued. If the request won't post a CQE on success or
+ * can't be stored, it's recorded immediately.
  */
-static __always_inline int record_submission(u64 *ctx)
+static __always_inline int submit_request(struct io_kiocb *request)
 {
-	struct io_kiocb *request = NULL;
 	struct scratch *scratch;
 	struct call_row *row;
 	u64 address;
-
-	bpf_probe_read_kernel(&request, sizeof(request), &ctx[0]);
 
 	/* Record the previous request first, because this one might close its file. */
 	record_previous_in_batch(BPF_CORE_READ(request, ctx));
@@ -254,6 +251,15 @@ static __always_inline int record_submission(u64 *ctx)
 	    !store_request(scratch, request, address))
 		record_request(scratch);
 	return 0;
+}
+
+/* The tracepoint's first argument is the request. */
+static __always_inline int record_submission(u64 *ctx)
+{
+	struct io_kiocb *request = NULL;
+
+	bpf_probe_read_kernel(&request, sizeof(request), &ctx[0]);
+	return submit_request(request);
 }
 
 DEFINE_STANDBYS(on_ring_submit, io_uring_submit_req)

@@ -352,9 +352,27 @@ struct bpf_subprog_info {
 	bool might_sleep : 1;
 };
 
-/* The program context for the `raw_syscalls:sys_exit` perf event. */
+struct trace_event {
+	int type;
+};
+
+struct trace_event_call {
+	struct trace_event event;
+};
+
 struct trace_event_raw_sys_exit {
 	long ret;
+};
+
+struct trace_event_raw_io_uring_submit_req {
+	void *req;
+};
+
+struct trace_event_raw_io_uring_complete {
+	void *ctx;
+	void *req;
+	u64 user_data;
+	int res;
 };
 
 struct seq_file;

@@ -15,8 +15,8 @@
  * event is only lost if the kernel skips every program on the hook. The agent counts these losses
  * (standby.rs).
  *
- * Enough busy tasks on one CPU can still tie up every `sys_exit` program. If perf events are
- * available, that hook uses a more robust main program: `perf_sys_exit` in syscall.bpf.c.
+ * Enough busy tasks on one CPU can still tie up every program on a frequent tracepoint, so syscalls
+ * and io_uring use the lossless hook (lossless.bpf.c) instead if the host allows it.
  */
 #pragma once
 
@@ -62,7 +62,10 @@ static __always_inline void preempt_enable_no_resched(void)
 #define TRACEPOINT_ORDINARY 1
 #define TRACEPOINT_SYSCALL 2
 
-/* The tracepoint kinds that are preemptible on this kernel and therefore need standbys. */
+/*
+ * The tracepoint kinds that this kernel can preempt in at least one preemption mode. Standbys can
+ * be attached to them at any time.
+ */
 const volatile u32 config_preemptible = 0;
 
 #ifdef DIRECT_READS

@@ -16,9 +16,6 @@ static __always_inline struct pt_regs *current_pt_regs(void)
 	return (struct pt_regs *)bpf_task_pt_regs(bpf_get_current_task_btf());
 }
 
-/* Return value for perf event programs. 0 would hide the event from tools like `perf trace`. */
-#define PASS_TO_PERF 1
-
 #if defined(__TARGET_ARCH_x86)
 
 static __always_inline u32 syscall_nr(struct pt_regs *regs)

@@ -10,6 +10,7 @@
 #include "program_slot.h"
 #include "rate.h"
 #include "registers.h"
+#include "watched_syscalls.h"
 
 const volatile u32 config_own_pid = 0;
 
@@ -252,113 +253,6 @@ int BPF_PROG(on_process_exec)
 	return 0;
 }
 
-enum watched_syscall {
-	SYSCALL_OTHER,
-	SYSCALL_OPEN,
-	SYSCALL_PTRACE,
-	SYSCALL_PROCESS_VM_READV,
-	SYSCALL_PROCESS_VM_WRITEV,
-	SYSCALL_PIDFD_GETFD,
-	SYSCALL_BPF,
-	SYSCALL_PRLIMIT,
-};
-
-/* These syscalls have the same number in every ABI. */
-#define NR_OPENAT2 437
-#define NR_PIDFD_GETFD 438
-
-static __always_inline enum watched_syscall classify_native(u32 nr)
-{
-	switch (nr) {
-#if defined(__TARGET_ARCH_x86)
-	case 2: /* open */
-	case 85: /* creat */
-	case 257: /* openat */
-		return SYSCALL_OPEN;
-	case 101: /* ptrace */
-	case 521: /* ptrace in the x32 ABI */
-		return SYSCALL_PTRACE;
-	case 310: /* process_vm_readv */
-	case 539: /* process_vm_readv in the x32 ABI */
-		return SYSCALL_PROCESS_VM_READV;
-	case 311: /* process_vm_writev */
-	case 540: /* process_vm_writev in the x32 ABI */
-		return SYSCALL_PROCESS_VM_WRITEV;
-	case 321: /* bpf */
-		return SYSCALL_BPF;
-	case 302: /* prlimit64 */
-		return SYSCALL_PRLIMIT;
-#elif defined(__TARGET_ARCH_arm64)
-	case 56: /* openat */
-		return SYSCALL_OPEN;
-	case 117: /* ptrace */
-		return SYSCALL_PTRACE;
-	case 270: /* process_vm_readv */
-		return SYSCALL_PROCESS_VM_READV;
-	case 271: /* process_vm_writev */
-		return SYSCALL_PROCESS_VM_WRITEV;
-	case 280: /* bpf */
-		return SYSCALL_BPF;
-	case 261: /* prlimit64 */
-		return SYSCALL_PRLIMIT;
-#endif
-	case NR_OPENAT2:
-		return SYSCALL_OPEN;
-	case NR_PIDFD_GETFD:
-		return SYSCALL_PIDFD_GETFD;
-	default:
-		return SYSCALL_OTHER;
-	}
-}
-
-static __always_inline enum watched_syscall classify_compat(u32 nr)
-{
-	switch (nr) {
-	case 5: /* open */
-	case 8: /* creat */
-	case NR_OPENAT2:
-		return SYSCALL_OPEN;
-	case 26: /* ptrace */
-		return SYSCALL_PTRACE;
-#if defined(__TARGET_ARCH_x86)
-	case 295: /* openat */
-		return SYSCALL_OPEN;
-	case 347: /* process_vm_readv */
-		return SYSCALL_PROCESS_VM_READV;
-	case 348: /* process_vm_writev */
-		return SYSCALL_PROCESS_VM_WRITEV;
-	case 357: /* bpf */
-		return SYSCALL_BPF;
-	case 340: /* prlimit64 */
-		return SYSCALL_PRLIMIT;
-#elif defined(__TARGET_ARCH_arm64)
-	case 322: /* openat */
-		return SYSCALL_OPEN;
-	case 376: /* process_vm_readv */
-		return SYSCALL_PROCESS_VM_READV;
-	case 377: /* process_vm_writev */
-		return SYSCALL_PROCESS_VM_WRITEV;
-	case 386: /* bpf */
-		return SYSCALL_BPF;
-	case 369: /* prlimit64 */
-		return SYSCALL_PRLIMIT;
-#endif
-	case NR_PIDFD_GETFD:
-		return SYSCALL_PIDFD_GETFD;
-	default:
-		return SYSCALL_OTHER;
-	}
-}
-
-/*
- * Returns whether `nr` is a watched syscall in either the 64-bit or the 32-bit ABI. This cheap
- * check rules out most syscalls without reading the task to determine its ABI.
- */
-static __always_inline bool is_watched_in_any_abi(u32 nr)
-{
-	return classify_native(nr) != SYSCALL_OTHER || classify_compat(nr) != SYSCALL_OTHER;
-}
-
 static __always_inline bool is_agent(struct pid *pid)
 {
 	return pid && is_agent_object(OWN_THREAD, pid_in_node(pid));
@@ -578,9 +472,6 @@ static __always_inline int check_syscall(struct pt_regs *regs, long result)
 	u64 arguments[6];
 	bool compat;
 
-	if (!is_watched_in_any_abi(nr))
-		return 0;
-
 	compat = in_compat_syscall();
 	syscall = compat ? classify_compat(nr) : classify_native(nr);
 	if (syscall == SYSCALL_OTHER || (syscall == SYSCALL_OPEN && result < 0))
@@ -629,12 +520,11 @@ int BPF_PROG(on_call, struct pt_regs *regs, long result)
 }
 
 #ifdef DIRECT_READS
-/* Like `on_call`, but tail-called from the sensor's `perf_sys_exit`. Never attached directly. */
-SEC("tracepoint/raw_syscalls/sys_exit")
-int on_perf_call(struct trace_event_raw_sys_exit *ctx)
+/* Like `on_call`, but tail-called from the sensor's `on_perf_event`. Never attached directly. */
+SEC("fentry/perf_trace_run_bpf_submit")
+int BPF_PROG(on_perf_call, struct trace_event_raw_sys_exit *event)
 {
-	check_syscall(current_pt_regs(), ctx->ret);
-	return PASS_TO_PERF;
+	return check_syscall(current_pt_regs(), BPF_CORE_READ(event, ret));
 }
 #endif
 

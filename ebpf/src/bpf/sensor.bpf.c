@@ -21,6 +21,8 @@
 #include "syscall.bpf.c"
 #include "entry.bpf.c"
 #include "io_uring.bpf.c"
+#include "lossless.bpf.c"
+#include "preemption_probe.bpf.c"
 #include "dns.bpf.c"
 
 char LICENSE[] SEC("license") = "Dual BSD/GPL";

@@ -7,6 +7,7 @@
 #include "pending_connect.h"
 #include "registers.h"
 #include "value_filter.h"
+#include "watched_syscalls.h"
 
 #define F_DUPFD 0
 #define F_DUPFD_CLOEXEC 1030
@@ -147,42 +148,16 @@ DEFINE_STANDBYS(on_sys_exit, sys_exit)
 SEC("tp_btf/sys_exit")
 int BPF_PROG(on_sys_exit, struct pt_regs *regs, long result)
 {
-	struct call_row *row = lookup_syscall(syscall_nr(regs));
+	u32 nr = syscall_nr(regs);
+	struct call_row *row = lookup_syscall(nr);
 
 	claim_event(TRACEPOINT_SYSCALL);
 	if (row)
 		WITHOUT_PREEMPTION(record_syscall(regs, result, row));
-	bpf_tail_call(ctx, &self_protection, 0);
+	if (is_watched_in_any_abi(nr))
+		bpf_tail_call(ctx, &self_protection, 0);
 	return 0;
 }
-
-#ifdef DIRECT_READS
-
-/*
- * Like `self_protection`, but holds `on_perf_call`, because a tail call can only reach a program of
- * the same type.
- */
-PROGRAM_SLOT(perf_self_protection);
-
-/*
- * Replaces `on_sys_exit` on kernels that can preempt it. Perf event programs are never preempted.
- * The kernel only skips this program while a preempted task is inside a BPF map syscall, which
- * requires privileges. The `on_sys_exit` standbys run after this program to cover that case.
- */
-SEC("tracepoint/raw_syscalls/sys_exit")
-int perf_sys_exit(struct trace_event_raw_sys_exit *ctx)
-{
-	struct pt_regs *regs = current_pt_regs();
-	struct call_row *row = lookup_syscall(syscall_nr(regs));
-
-	claim_event(TRACEPOINT_SYSCALL);
-	if (row)
-		record_syscall(regs, ctx->ret, row);
-	bpf_tail_call(ctx, &perf_self_protection, 0);
-	return PASS_TO_PERF;
-}
-
-#endif
 
 static __always_inline int record_raw_syscall(u64 *ctx)
 {

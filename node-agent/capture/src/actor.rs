@@ -279,6 +279,10 @@ impl CaptureActor {
 
         let report = self.source.drops();
         self.metrics.publish(&report);
+        // Counting drops can reveal that the kernel's preemption mode has changed.
+        if report.skipped > 0 {
+            self.publish_capabilities();
+        }
         if self.drops.try_send(DropCounts(report)).is_err() {
             debug!("detection mailbox is full, deferring drop counts to the next heartbeat");
         }

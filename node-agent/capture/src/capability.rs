@@ -18,8 +18,9 @@ pub enum Backend {
     /// A raw tracepoint (`raw_tp`). Produces the same records as [`Self::Typed`], but has more
     /// overhead.
     Raw,
-    /// A tracepoint attached through a perf event. The kernel can't preempt these programs.
-    PerfEvent,
+    /// The lossless hook: an fentry program on the kernel's perf event path, which is never
+    /// preempted.
+    Fentry,
     /// Socket and packet programs attached to a cgroup.
     Cgroup,
 }
@@ -30,7 +31,7 @@ impl Backend {
         match self {
             Self::Typed => "tp_btf",
             Self::Raw => "raw_tp",
-            Self::PerfEvent => "perf_event",
+            Self::Fentry => "fentry",
             Self::Cgroup => "cgroup",
         }
     }
@@ -55,7 +56,7 @@ impl HookState {
     pub const NAMES: [&'static str; 7] = [
         "tp_btf",
         "raw_tp",
-        "perf_event",
+        "fentry",
         "cgroup",
         "not_needed",
         "unsupported",

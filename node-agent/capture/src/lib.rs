@@ -41,7 +41,8 @@ pub use kernel::self_protection::{
 };
 pub use kernel::{
     Attachment, BpfObjects, CGROUP_RATE_LIMIT_DEFAULT, EnforcementError, KernelOptions,
-    KernelSource, OpenError, ProcessIter, ProcessIterError, SelfProtectionLevel,
+    KernelSource, LosslessError, OpenError, PerfEvents, ProcessIter, ProcessIterError,
+    SelfProtectionLevel,
 };
 pub use kernel_event::{Class, KernelEvent};
 pub use map_access::BpfMapError;

@@ -33,19 +33,19 @@ pub(super) struct PrivilegedResources {
     config_files: Vec<PathBuf>,
     file_watch: FileWatch,
     rule_writers: RuleWriterWatch,
-    /// The thread that attaches the DNS programs, or `None` if DNS capture is disabled.
-    dns_thread: Option<PrivilegedThread>,
+    /// `None` once the event source has taken it.
+    privileged_thread: Option<PrivilegedThread>,
     /// `None` if `response` is disabled or the responder failed to start.
     responder: Option<ResponderProcess>,
 }
 
 impl PrivilegedResources {
     pub(super) fn open(config: &Config, config_files: Vec<PathBuf>) -> anyhow::Result<Self> {
-        let dns_thread = config.dns.capture.then(PrivilegedThread::start).transpose();
+        let privileged_thread = PrivilegedThread::start().context("failed to start a thread")?;
         Ok(Self {
             file_watch: FileWatch::open(config, &config_files),
             rule_writers: RuleWriterWatch::open(),
-            dns_thread: dns_thread.context("failed to start the DNS capture thread")?,
+            privileged_thread: Some(privileged_thread),
             responder: start_responder(config),
             config_files,
         })
@@ -107,9 +107,9 @@ impl Parts {
         supervision: &mut Supervision,
     ) -> anyhow::Result<Self> {
         let (rules, rule_sources) = load_rules(config)?;
-        let dns_thread = privileged
+        let privileged_thread = privileged
             .as_mut()
-            .and_then(|resources| resources.dns_thread.take());
+            .and_then(|resources| resources.privileged_thread.take());
         let Input {
             source,
             enricher,
@@ -117,7 +117,7 @@ impl Parts {
             engine_name,
             booted_at_ns,
             self_protection,
-        } = open_input(config, &rules.rules, dns_thread)?;
+        } = open_input(config, &rules.rules, privileged_thread)?;
         if let Some(state) = enricher.host_state() {
             IndicatorFiles::read(config.indicator_files.clone())
                 .watch(state)
@@ -241,7 +241,7 @@ fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
 fn open_input(
     config: &Config,
     rules: &RuleSet,
-    dns_thread: Option<PrivilegedThread>,
+    privileged_thread: Option<PrivilegedThread>,
 ) -> anyhow::Result<Input> {
     match &config.capture.source {
         CaptureSource::Kernel { ring_buffer_size } => {
@@ -263,7 +263,7 @@ fn open_input(
                 enforce: config.self_protection.enforce,
                 ..KernelOptions::default()
             };
-            Input::live(&options, config, dns_thread)
+            Input::live(&options, config, privileged_thread)
         }
         CaptureSource::Recording(path) => Input::recording(path),
         CaptureSource::Disabled => Ok(Input::without_capture(&config.node_name)),

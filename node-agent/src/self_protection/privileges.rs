@@ -2,8 +2,8 @@
 //!
 //! Capabilities are per-thread and inherited by new threads, so they are dropped before the agent
 //! spawns its worker threads. The agent keeps the capabilities needed to load BPF programs, because
-//! a rule change may require different programs. The BPF programs that capture DNS traffic need
-//! additional capabilities, so a [`PrivilegedThread`] attaches them.
+//! a rule change may require different programs. Opening perf events and attaching the DNS programs
+//! need additional capabilities, so a [`PrivilegedThread`] does both during startup.
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
@@ -27,8 +27,7 @@ const BASE_CAPABILITIES: CapabilitySet = CapabilitySet::BPF
     .union(CapabilitySet::DAC_READ_SEARCH)
     .union(CapabilitySet::DAC_OVERRIDE);
 
-/// A thread spawned before capabilities are dropped, so it retains all of them. It runs one job and
-/// exits.
+/// A thread spawned before capabilities are dropped, so it retains all of them.
 #[derive(Debug)]
 pub struct PrivilegedThread {
     jobs: SyncSender<Box<dyn FnOnce() + Send>>,
@@ -44,22 +43,27 @@ impl PrivilegedThread {
         let (jobs, jobs_rx) = sync_channel::<Box<dyn FnOnce() + Send>>(1);
         let thread = std::thread::Builder::new().name("privileged".to_owned());
         let thread = thread.spawn(move || {
-            if let Ok(job) = jobs_rx.recv() {
+            for job in jobs_rx {
                 job();
             }
         })?;
         Ok(Self { jobs, thread })
     }
 
-    /// Runs a job, and returns its result after the thread has exited.
-    pub fn run<T: Send + 'static>(self, job: impl FnOnce() -> T + Send + 'static) -> T {
+    /// Runs a job on the thread and returns its result.
+    pub fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
         let (result_tx, result_rx) = sync_channel(1);
         let job = Box::new(move || drop(result_tx.send(job())));
         self.jobs
             .send(job)
             .expect("thread should be waiting for its job");
-        self.thread.join().expect("panics abort the process");
         result_rx.recv().expect("job should have sent its result")
+    }
+
+    /// Waits for the thread to exit, which gives up the capabilities for good.
+    pub fn stop(self) {
+        drop(self.jobs);
+        self.thread.join().expect("panics abort the process");
     }
 }
 

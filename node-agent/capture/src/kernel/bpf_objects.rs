@@ -68,6 +68,12 @@ pub(super) fn skipped_runs(program: BorrowedFd<'_>) -> u64 {
     fdinfo_number(&text.unwrap_or_default(), SKIPPED_RUNS_KEY).unwrap_or(0)
 }
 
+/// Returns the ID under which [`BpfObjects::links`] lists `link`.
+pub(super) fn link_id(link: BorrowedFd<'_>) -> io::Result<u32> {
+    let text = fs::read_to_string(format!("/proc/self/fdinfo/{}", link.as_raw_fd()))?;
+    fdinfo_number(&text, "link_id").ok_or_else(|| io::Error::other("not a BPF link"))
+}
+
 /// Parses the `key: number` line in an `fdinfo` file.
 fn fdinfo_number<N: FromStr>(text: &str, key: &str) -> Option<N> {
     let value = text

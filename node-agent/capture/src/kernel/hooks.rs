@@ -2,7 +2,8 @@
 //! supports, and reattaches them if another process detaches them.
 //!
 //! Each hook has one main program. It may also have standbys: backup programs that record the event
-//! when the kernel skips the main program.
+//! when the kernel skips the main program. Where the lossless hook covers a tracepoint, these
+//! programs are only loaded, as a fallback.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,8 +13,7 @@ use std::os::fd::OwnedFd;
 use aya::maps::Map;
 use aya::programs::raw_trace_point::RawTracePointLinkId;
 use aya::programs::tp_btf::BtfTracePointLinkId;
-use aya::programs::trace_point::TracePointLinkId;
-use aya::programs::{BtfTracePoint, ProgramError, RawTracePoint, TracePoint};
+use aya::programs::{BtfTracePoint, FEntry, ProgramError, RawTracePoint};
 use aya::{Btf, Ebpf};
 use aya_obj::btf::BtfKind;
 use ring::digest::{SHA256, digest};
@@ -24,8 +24,9 @@ use super::bpf_objects::skipped_runs;
 use super::dns;
 use super::kernel_support::{self, has_type};
 use super::loader::find_program;
-use super::perf_event::{self, PerfEventError};
-use super::standby::{self, Preemptible, Standbys};
+use super::lossless::{self, LosslessError, LosslessHook, PerfEvents};
+use super::preemption::{self, Preemptible};
+use super::standby::{self, Standbys};
 use crate::syscall::{Call, find_call};
 use crate::{Backend, BpfObjects, CapabilityMatrix, Hook, HookState, Repair, RequiredSyscalls};
 
@@ -176,11 +177,6 @@ impl Program {
         };
         is_preemptible && self.can_lose_events()
     }
-
-    /// Returns whether to try the perf event program before this program's typed and raw variants.
-    fn prefers_perf_event(&self, preemptible: Preemptible) -> bool {
-        self.feature == Feature::Syscalls && preemptible.syscall_tracepoints
-    }
 }
 
 /// Returns the names of the maps that must stay writable until standbys are loaded.
@@ -298,7 +294,8 @@ pub enum Attachment {
 enum Link {
     Typed(BtfTracePointLinkId),
     Raw(RawTracePointLinkId),
-    PerfEvent(TracePointLinkId),
+    /// The lossless hook records the events instead of the program.
+    Lossless,
     /// The program isn't attached, for the reason given by the state.
     Missing(HookState),
 }
@@ -316,8 +313,6 @@ struct Slot {
     /// `None` while the hook is not needed.
     link: Option<Link>,
     standbys: Standbys,
-    /// Why this hook couldn't use its preferred perf event.
-    perf_event_error: Option<PerfEventError>,
     /// Whether this hook's program also calls the self-protection program. If so, the hook is
     /// needed regardless of the rules.
     calls_self_protection: bool,
@@ -341,50 +336,24 @@ impl Slot {
         self.link.is_none() && self.needed_for(syscalls).is_some()
     }
 
-    /// Attaches the perf event program. Returns `None` if the host doesn't allow it.
-    fn attach_perf_event(&mut self, object: &mut Ebpf) -> Option<Link> {
-        self.perf_event_error = None;
-        let result = perf_event::attach(object).map(Link::PerfEvent);
-        result
-            .map_err(|error| self.perf_event_error = Some(error))
-            .ok()
+    /// Attaches the standbys if the hook uses its typed program. Without them the hook still works,
+    /// and its skipped runs count as dropped events.
+    fn attach_standbys(&mut self, object: &mut Ebpf) {
+        if matches!(self.link, Some(Link::Typed(_)))
+            && let Err(error) = self.standbys.attach(object, self.program.typed)
+        {
+            tracing::warn!(%error, hook = self.program.tracepoint, "failed to attach standby programs");
+        }
     }
 
-    /// Attaches the best main program that the kernel accepts, and the standbys that it needs.
-    fn attach(
-        &mut self,
-        object: &mut Ebpf,
-        attachment: Attachment,
-        preemptible: Preemptible,
-        btf: &Btf,
-    ) {
-        let program = self.program;
-
-        // Any run that the kernel skips before the standbys are attached is lost. Loading is slow,
-        // so keep that window short by loading the standbys before attaching the main program.
-        let loaded_standbys = program
-            .needs_standbys(preemptible)
-            .then(|| standby::load(object, program.typed, program.tracepoint, btf));
-
-        if program.prefers_perf_event(preemptible) {
-            self.link = self.attach_perf_event(object);
-        }
-        let link = self
-            .link
-            .get_or_insert_with(|| attach(object, program, attachment, btf));
-
-        // Without standbys the hook still works, and its skipped runs count as dropped events.
-        let (Link::Typed(_) | Link::PerfEvent(_), Some(loaded)) = (link, loaded_standbys) else {
-            return;
-        };
-        let result = loaded.and_then(|()| Ok(self.standbys.attach(object, program.typed)?));
-        if let Err(error) = result {
-            tracing::warn!(
-                error = format!("{error:#}"),
-                hook = program.tracepoint,
-                "failed to attach standby programs"
-            );
-        }
+    /// Attaches the typed program and its standbys in place of the lossless hook.
+    fn fall_back(&mut self, object: &mut Ebpf) {
+        let link = find_program(object, self.program.typed).and_then(BtfTracePoint::attach);
+        self.link = Some(match link {
+            Ok(link) => Link::Typed(link),
+            Err(error) => Link::failed(kernel_support::summarize_error(&error)),
+        });
+        self.attach_standbys(object);
     }
 
     /// Reattaches this hook's programs if another process detached any of them, and returns whether
@@ -432,21 +401,7 @@ impl Slot {
                 std::mem::forget(raw.take_link(link)?);
                 attach_raw(object, program).map(Link::Raw)
             }
-            Link::PerfEvent(link) => {
-                std::mem::forget(
-                    find_program::<TracePoint>(object, perf_event::PROGRAM)?.take_link(link)?,
-                );
-
-                // The agent drops capabilities after startup and may no longer be allowed to open a
-                // perf event. If so, fall back to the typed tracepoint.
-                match self.attach_perf_event(object) {
-                    Some(link) => Ok(link),
-                    None => find_program::<BtfTracePoint>(object, program.typed)?
-                        .attach()
-                        .map(Link::Typed),
-                }
-            }
-            Link::Missing(state) => Ok(Link::Missing(state)),
+            Link::Lossless | Link::Missing(_) => Ok(link),
         }
     }
 }
@@ -456,6 +411,11 @@ pub(super) struct Hooks {
     object: Ebpf,
     attachment: Attachment,
     preemptible: Preemptible,
+    /// Whether the kernel's current mode preempts the `preemptible` programs.
+    is_preempting: bool,
+    lossless: Option<LosslessHook>,
+    /// Why `lossless` is `None` on a kernel that needs it.
+    lossless_error: Option<LosslessError>,
     slots: Vec<Slot>,
     /// The state of the DNS programs, or `None` if they weren't requested.
     dns: Option<HookState>,
@@ -473,13 +433,15 @@ impl Hooks {
             program,
             link: None,
             standbys: Standbys::default(),
-            perf_event_error: None,
             calls_self_protection: self_protection && program.feature == Feature::Syscalls,
         });
         Self {
             object,
             attachment,
             preemptible,
+            is_preempting: false,
+            lossless: None,
+            lossless_error: None,
             slots: slots.collect(),
             dns: None,
             dns_links: Vec::new(),
@@ -490,6 +452,10 @@ impl Hooks {
         self.preemptible
     }
 
+    pub(super) fn is_lossless(&self) -> bool {
+        self.lossless.is_some()
+    }
+
     /// Takes the map called `name`, through which the `sys_exit` hook calls the self-protection
     /// program. Returns `None` if that hook uses a raw tracepoint, which can't make the call.
     pub(super) fn take_self_protection_map(&mut self, name: &str) -> Option<Map> {
@@ -497,37 +463,90 @@ impl Hooks {
             .slots
             .iter_mut()
             .find(|slot| slot.calls_self_protection)?;
-        slot.calls_self_protection = matches!(slot.link, Some(Link::Typed(_) | Link::PerfEvent(_)));
+        slot.calls_self_protection = matches!(slot.link, Some(Link::Typed(_) | Link::Lossless));
         if !slot.calls_self_protection {
             return None;
         }
         self.object.take_map(name)
     }
 
+    /// Attaches the first hooks, including the lossless hook if this kernel needs it.
+    pub(super) fn start(
+        &mut self,
+        syscalls: &RequiredSyscalls,
+        btf: &Btf,
+        open_perf_events: impl FnOnce() -> Result<PerfEvents, LosslessError>,
+    ) {
+        self.is_preempting = self.preemptible != Preemptible::default()
+            && !preemption::is_disabled(&mut self.object, btf);
+        let perf_events =
+            (self.is_preempting && self.preemptible.syscall_tracepoints).then(open_perf_events);
+
+        self.load_pending(syscalls, btf, matches!(perf_events, Some(Ok(_))));
+        // The process table must be up to date before the lossless hook captures syscalls.
+        self.attach_where(|slot| slot.program.feature == Feature::Processes, btf);
+        if let Some(events) = perf_events {
+            match events.and_then(|events| LosslessHook::attach(&mut self.object, events, btf)) {
+                Ok(hook) => self.lossless = Some(hook),
+                Err(error) => self.lossless_error = Some(error),
+            }
+        }
+        self.attach_where(|slot| slot.is_pending(syscalls), btf);
+    }
+
     /// Attaches any needed hooks that aren't attached yet. Failed hooks aren't retried.
     pub(super) fn attach_needed(&mut self, syscalls: &RequiredSyscalls, btf: &Btf) {
-        for slot in self
-            .slots
-            .iter_mut()
-            .filter(|slot| slot.is_pending(syscalls))
-        {
-            slot.link = slot
-                .program
-                .feature
-                .unsupported_state(btf)
-                .map(Link::Missing);
+        self.load_pending(syscalls, btf, false);
+        self.attach_where(|slot| slot.is_pending(syscalls), btf);
+    }
+
+    /// Gives each selected hook the best main program that the kernel accepts, and the standbys
+    /// that it needs.
+    fn attach_where(&mut self, is_selected: impl Fn(&Slot) -> bool, btf: &Btf) {
+        for slot in self.slots.iter_mut().filter(|slot| is_selected(slot)) {
+            let (object, program) = (&mut self.object, slot.program);
+
+            // Load the standbys even if they aren't needed yet. Loading is slow, and any run that
+            // the kernel skips before they're attached is lost.
+            let has_standbys = program.needs_standbys(self.preemptible);
+            if has_standbys
+                && let Err(error) = standby::load(object, program.typed, program.tracepoint, btf)
+            {
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    hook = program.tracepoint,
+                    "failed to load standby programs"
+                );
+            }
+
+            slot.link = Some(match &self.lossless {
+                Some(hook) if hook.covers(program.tracepoint) => Link::Lossless,
+                Some(_) | None => attach(object, program, self.attachment, btf),
+            });
+            if has_standbys && self.is_preempting {
+                slot.attach_standbys(object);
+            }
         }
-        if self.attachment == Attachment::Best {
-            self.load_needed(syscalls, btf);
+    }
+
+    /// Attaches the standbys if a kernel that didn't preempt programs has skipped one. Returns
+    /// whether it did.
+    pub(super) fn detect_mode_change(&mut self, skipped_runs: u64) -> bool {
+        if skipped_runs == 0 || self.is_preempting || self.preemptible == Preemptible::default() {
+            return false;
         }
 
-        for slot in self
-            .slots
-            .iter_mut()
-            .filter(|slot| slot.is_pending(syscalls))
-        {
-            slot.attach(&mut self.object, self.attachment, self.preemptible, btf);
+        tracing::warn!("the kernel now preempts BPF programs, attaching standby programs");
+        self.is_preempting = true;
+        if self.preemptible.syscall_tracepoints {
+            self.lossless_error = Some(LosslessError::ModeChanged);
         }
+        for slot in &mut self.slots {
+            if slot.program.needs_standbys(self.preemptible) {
+                slot.attach_standbys(&mut self.object);
+            }
+        }
+        true
     }
 
     pub(super) fn dns_state(&self) -> Option<&HookState> {
@@ -540,12 +559,19 @@ impl Hooks {
 
     /// Loads the needed programs in parallel because the verifier is slow. Errors are ignored here,
     /// since loading is retried at attach time.
-    fn load_needed(&mut self, syscalls: &RequiredSyscalls, btf: &Btf) {
+    fn load_pending(&mut self, syscalls: &RequiredSyscalls, btf: &Btf, with_lossless: bool) {
+        for slot in &mut self.slots {
+            if slot.is_pending(syscalls) {
+                let unsupported = slot.program.feature.unsupported_state(btf);
+                slot.link = unsupported.map(Link::Missing);
+            }
+        }
+        if self.attachment == Attachment::RawOnly {
+            return;
+        }
+
         let needed = self.slots.iter().filter(|slot| slot.is_pending(syscalls));
         let needed: Vec<&Program> = needed.map(|slot| slot.program).collect();
-        let prefers_perf_event = |program: &&Program| program.prefers_perf_event(self.preemptible);
-        let tries_perf_event = needed.iter().any(prefers_perf_event) && perf_event::has_tracefs();
-
         std::thread::scope(|scope| {
             for (name, bpf_program) in self.object.programs_mut() {
                 if let Some(program) = needed.iter().find(|program| program.typed == name) {
@@ -553,8 +579,9 @@ impl Hooks {
                         <&mut BtfTracePoint>::try_from(bpf_program)?.load(program.tracepoint, btf)
                     };
                     drop(std::thread::Builder::new().spawn_scoped(scope, load));
-                } else if tries_perf_event && name == perf_event::PROGRAM {
-                    let load = move || <&mut TracePoint>::try_from(bpf_program)?.load();
+                } else if with_lossless && name == lossless::PROGRAM {
+                    let load =
+                        move || <&mut FEntry>::try_from(bpf_program)?.load(lossless::FUNCTION, btf);
                     drop(std::thread::Builder::new().spawn_scoped(scope, load));
                 }
             }
@@ -594,13 +621,26 @@ impl Hooks {
         }
     }
 
-    /// Reattaches hooks that another process detached. A detached DNS hook is marked as failed
-    /// instead, because the agent has dropped the capability needed to reattach it.
+    /// Reattaches hooks that another process detached. The agent has dropped the capabilities
+    /// needed for two of them: the lossless hook is replaced by its fallback, and the DNS hook is
+    /// marked as failed.
     pub(super) fn restore(&mut self) -> io::Result<Vec<Repair>> {
-        let attached = BpfObjects::read()?.attached_programs;
+        let open = BpfObjects::read()?;
+        if let Some(hook) = self
+            .lossless
+            .take_if(|hook| !hook.is_intact(&self.object, &open))
+        {
+            hook.detach(&self.object, &open);
+            self.lossless_error = Some(LosslessError::NotRunning);
+        }
+
+        let attached = open.attached_programs;
         let mut repairs = Vec::new();
         for slot in &mut self.slots {
-            if slot.restore(&mut self.object, &attached) {
+            if matches!(slot.link, Some(Link::Lossless)) && self.lossless.is_none() {
+                slot.fall_back(&mut self.object);
+                repairs.push(Repair::Hook(slot.program.tracepoint));
+            } else if slot.restore(&mut self.object, &attached) {
                 repairs.push(Repair::Hook(slot.program.tracepoint));
             }
         }
@@ -616,13 +656,13 @@ impl Hooks {
     }
 
     /// Returns how many times the kernel skipped a main program, counting only the programs for
-    /// which a skipped run can lose an event.
+    /// which a skipped run can lose an event. The lossless hook is only ever skipped for another
+    /// tool's event that interrupts it.
     pub(super) fn skipped_runs(&self) -> u64 {
         PROGRAMS
             .iter()
             .filter(|program| program.can_lose_events())
             .flat_map(|program| [program.typed, program.raw])
-            .chain([perf_event::PROGRAM])
             .filter_map(|name| self.object.program(name)?.fd().ok())
             .map(|program| skipped_runs(program.as_fd()))
             .sum()
@@ -653,7 +693,7 @@ impl Hooks {
                 None => HookState::NotNeeded,
                 Some(Link::Typed(_)) => HookState::Attached(Backend::Typed),
                 Some(Link::Raw(_)) => HookState::Attached(Backend::Raw),
-                Some(Link::PerfEvent(_)) => HookState::Attached(Backend::PerfEvent),
+                Some(Link::Lossless) => HookState::Attached(Backend::Fentry),
                 Some(Link::Missing(state)) => state.clone(),
             },
         });
@@ -661,11 +701,7 @@ impl Hooks {
         let bpf_programs_sha256 = self.bpf_programs_sha256();
 
         let mut notes = kernel_support::notes();
-        let perf_event_errors = self
-            .slots
-            .iter()
-            .filter_map(|slot| slot.perf_event_error.as_ref());
-        notes.extend(perf_event_errors.map(|advice| {
+        notes.extend(self.lossless_error.as_ref().map(|advice| {
             format!(
                 "on this kernel, the agent can drop system calls when many processes are busy \
                  (drops are reported); to prevent this, {advice}"
@@ -718,9 +754,8 @@ fn is_attached(object: &Ebpf, program: &Program, link: &Link, attached: &BTreeSe
     let name = match link {
         Link::Typed(_) => program.typed,
         Link::Raw(_) => program.raw,
-        Link::PerfEvent(_) => perf_event::PROGRAM,
         // The program was never attached, so there is nothing to restore.
-        Link::Missing(_) => return true,
+        Link::Lossless | Link::Missing(_) => return true,
     };
     standby::is_program_attached(object, name, attached)
 }
@@ -769,10 +804,7 @@ fn detach(object: &mut Ebpf, slot: &mut Slot, link: Link) -> Result<(), ProgramE
     match link {
         Link::Typed(link) => find_program::<BtfTracePoint>(object, program.typed)?.detach(link),
         Link::Raw(link) => find_program::<RawTracePoint>(object, program.raw)?.detach(link),
-        Link::PerfEvent(link) => {
-            find_program::<TracePoint>(object, perf_event::PROGRAM)?.detach(link)
-        }
-        Link::Missing(_) => Ok(()),
+        Link::Lossless | Link::Missing(_) => Ok(()),
     }
 }
 

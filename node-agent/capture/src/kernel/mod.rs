@@ -13,8 +13,9 @@ mod hooks;
 pub(crate) mod isolation;
 mod kernel_support;
 mod loader;
+mod lossless;
 mod map_value;
-mod perf_event;
+mod preemption;
 mod process_iter;
 pub(crate) mod self_protection;
 mod standby;
@@ -30,6 +31,7 @@ pub use bpf_objects::BpfObjects;
 pub use enforcement::EnforcementError;
 pub use error::OpenError;
 pub use hooks::Attachment;
+pub use lossless::{LosslessError, PerfEvents};
 pub use process_iter::{ProcessIter, ProcessIterError};
 pub use self_protection::SelfProtectionLevel;
 
@@ -37,8 +39,9 @@ use self::bpf_maps::BpfMaps;
 use self::freeze::freeze_maps;
 use self::hooks::Hooks;
 use self::loader::{Loader, ReadMode};
+use self::preemption::Preemptible;
 use self::self_protection::{SelfProtectionError, SelfProtectionPrograms, SelfProtectionSlot};
-use self::standby::{LostRuns, Preemptible};
+use self::standby::LostRuns;
 use super::map_access::{self, BpfMapError};
 use super::ring::{PollInterval, RingBuffers};
 use super::scope::{Scope, cgroup_id, process_tree};
@@ -126,6 +129,8 @@ impl Default for KernelOptions {
     }
 }
 
+type OpenPerfEvents<'a> = dyn Fn() -> Result<PerfEvents, LosslessError> + Sync + 'a;
+
 /// Reads events from the running kernel. Nothing is pinned, so dropping the source detaches and
 /// frees all BPF objects.
 pub struct KernelSource {
@@ -158,6 +163,18 @@ impl KernelSource {
     /// # Errors
     /// Fails if the host is unsupported or the maps cannot be created.
     pub fn open(options: &KernelOptions) -> Result<Self, OpenError> {
+        Self::open_with_perf_events(options, &PerfEvents::open)
+    }
+
+    /// Like [`Self::open`], for a thread that has already dropped `CAP_SYS_ADMIN`. If the kernel
+    /// needs perf events, `open_perf_events` must run [`PerfEvents::open`] on a thread that hasn't.
+    ///
+    /// # Errors
+    /// Fails if the host is unsupported or the maps cannot be created.
+    pub fn open_with_perf_events(
+        options: &KernelOptions,
+        open_perf_events: &OpenPerfEvents<'_>,
+    ) -> Result<Self, OpenError> {
         if tiercel_agent_host::host_files::is_nested_namespace_hidden() {
             return Err(OpenError::HiddenPidNamespace);
         }
@@ -171,7 +188,7 @@ impl KernelSource {
         // Try the faster direct-read programs first, and fall back to the portable programs if the
         // kernel rejects any of them.
         if options.attachment == Attachment::Best {
-            match Self::open_with(options, scope_cgroup, ReadMode::Direct) {
+            match Self::open_with(options, scope_cgroup, ReadMode::Direct, open_perf_events) {
                 Err(OpenError::DirectReads(error)) => {
                     tracing::warn!(
                         error,
@@ -181,7 +198,7 @@ impl KernelSource {
                 result => return result,
             }
         }
-        Self::open_with(options, scope_cgroup, ReadMode::Portable)
+        Self::open_with(options, scope_cgroup, ReadMode::Portable, open_perf_events)
     }
 
     /// Loads and attaches the program variant selected by `read_mode`. Kernels that don't support
@@ -190,6 +207,7 @@ impl KernelSource {
         options: &KernelOptions,
         scope_cgroup: Option<u64>,
         read_mode: ReadMode,
+        open_perf_events: &OpenPerfEvents<'_>,
     ) -> Result<Self, OpenError> {
         let aya = loader_without_btf();
         let btf = kernel_support::read_btf()?;
@@ -235,16 +253,17 @@ impl KernelSource {
             preemptible,
             options.protects_syscalls(),
         );
-        let (process_iter, self_protection) = std::thread::scope(|scope| {
-            scope.spawn(|| hooks.attach_needed(&options.syscalls, &btf));
+        let (process_iter, mut self_protection) = std::thread::scope(|scope| {
+            scope.spawn(|| hooks.start(&options.syscalls, &btf, open_perf_events));
             let process_iter = ProcessIter::load(&mut loader).inspect_err(|error| {
                 tracing::warn!(%error, "BPF process iterator is not available, using /proc");
             });
-            let load = |level| {
-                SelfProtectionPrograms::load(&mut loader, level, options.enforce, preemptible)
-            };
+            let load = |level| SelfProtectionPrograms::load(&mut loader, level, options.enforce);
             (process_iter, options.self_protection.map(load))
         });
+        if hooks.is_lossless() && options.protects_syscalls() {
+            self_protection = self_protection.map(|programs| programs?.with_lossless_program(&btf));
+        }
 
         // With direct reads, any rejected program is an error, so that the caller falls back to the
         // portable variant.
@@ -344,6 +363,9 @@ impl KernelSource {
     fn read_drops(&mut self) -> Result<DropReport, BpfMapError> {
         let skipped_runs = self.hooks.skipped_runs();
         let reruns = self.maps.reruns()?;
+        if self.hooks.detect_mode_change(skipped_runs) {
+            self.update_capabilities();
+        }
         Ok(DropReport {
             skipped: self.lost_runs.update(skipped_runs, reruns),
             ..self.maps.drops()?
@@ -448,6 +470,7 @@ fn with_filtering(syscalls: &RequiredSyscalls, enabled: bool) -> RequiredSyscall
 /// Load-time constants and ring buffer sizes, keyed by their names in `maps.h`.
 struct Constants {
     values_32_bit: [(&'static str, u32); 8],
+    trace_event_ids: [(&'static str, u32); 3],
     values_64_bit: [(&'static str, u64); 3],
     ring_bytes: [(&'static str, u32); 3],
     has_standbys: bool,
@@ -490,6 +513,7 @@ impl Constants {
                 ("config_fair_bytes", bulk_bytes / 4 * 3),
                 ("config_scope_tree", is_tree_scope.into()),
             ],
+            trace_event_ids: lossless::constants(),
             values_64_bit: [
                 ("config_fair_interval_ns", rate_limit_interval_ns),
                 ("config_fair_burst_ns", rate_limit_burst_ns),
@@ -513,7 +537,7 @@ impl Constants {
 
     /// Configures `loader` to set these values in every object that defines them.
     fn apply_to<'a>(&'a self, mut loader: EbpfLoader<'a>) -> EbpfLoader<'a> {
-        for (name, value) in &self.values_32_bit {
+        for (name, value) in self.values_32_bit.iter().chain(&self.trace_event_ids) {
             loader.override_global(name, value, false);
         }
         for (name, value) in &self.values_64_bit {
@@ -586,6 +610,8 @@ mod tests {
         let constants = Constants::new(&KernelOptions::default(), None, Preemptible::default());
         let globals_32_bit = constants
             .values_32_bit
+            .into_iter()
+            .chain(constants.trace_event_ids)
             .map(|(name, _)| (name, ([0; 4].as_slice(), true)));
         let globals_64_bit = constants
             .values_64_bit
@@ -594,7 +620,7 @@ mod tests {
             aya_obj::Object::parse(&tiercel_ebpf::link(tiercel_ebpf::SENSOR.direct(), |_| None))
                 .unwrap();
         object
-            .patch_map_data(globals_32_bit.into_iter().chain(globals_64_bit).collect())
+            .patch_map_data(globals_32_bit.chain(globals_64_bit).collect())
             .unwrap();
         assert!(
             constants

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use aya::maps::{Array, HashMap, Map, MapData, MapError, ProgramArray, RingBuf};
 use aya::pin::PinError;
-use aya::programs::{BtfTracePoint, ProgramError, TracePoint};
-use aya::{Ebpf, EbpfError};
+use aya::programs::{BtfTracePoint, FEntry, ProgramError};
+use aya::{Btf, Ebpf, EbpfError};
 use tiercel_ebpf::self_protection::{
     Actor, OWN_LINK, OWN_MAP, OWN_PARENT, OWN_PROGRAM, OWN_THREAD, OwnObject, TamperEvent,
 };
@@ -20,8 +20,9 @@ use super::enforcement::{self, EnforcementError};
 use super::freeze::{freeze_map, freeze_maps};
 use super::hooks::Hooks;
 use super::loader::{Loader, find_program};
+use super::lossless;
 use super::map_value::MapValue;
-use super::standby::Preemptible;
+use super::preemption::Preemptible;
 use crate::BpfObjects;
 
 /// A BPF program name and its tracepoint.
@@ -36,8 +37,8 @@ const PROGRAMS: [Program; 2] = [
 /// The only program that adds overhead to every syscall.
 const SYSCALL_PROGRAM: Program = ("on_call", "sys_exit");
 
-/// The equivalent of [`SYSCALL_PROGRAM`] when the sensor uses a perf event.
-const PERF_EVENT_PROGRAM: Program = ("on_perf_call", "raw_syscalls:sys_exit");
+/// The equivalent of [`SYSCALL_PROGRAM`] when the sensor uses the lossless hook.
+const LOSSLESS_PROGRAM: Program = ("on_perf_call", "raw_syscalls:sys_exit");
 
 /// A map entry through which the sensor's `sys_exit` program tail-calls a self-protection program.
 /// This is cheaper than attaching a second program to the tracepoint.
@@ -45,15 +46,16 @@ const PERF_EVENT_PROGRAM: Program = ("on_perf_call", "raw_syscalls:sys_exit");
 pub(super) struct SelfProtectionSlot {
     name: &'static str,
     map: Map,
-    program: Program,
+    /// `None` if the sensor program that would make the call isn't in use.
+    program: Option<Program>,
 }
 
 impl SelfProtectionSlot {
     /// Returns each slot's map name in the sensor object, and the program to store in it.
     fn contents(preemptible: Preemptible) -> impl Iterator<Item = (&'static str, Program)> {
-        let perf_event = ("perf_self_protection", PERF_EVENT_PROGRAM);
+        let lossless = ("perf_self_protection", LOSSLESS_PROGRAM);
         std::iter::once(("self_protection", SYSCALL_PROGRAM))
-            .chain(preemptible.syscall_tracepoints.then_some(perf_event))
+            .chain(preemptible.syscall_tracepoints.then_some(lossless))
     }
 
     /// Returns the names of the maps that must stay writable until self-protection has filled them.
@@ -67,6 +69,7 @@ impl SelfProtectionSlot {
         let contents = Self::contents(hooks.preemptible());
         let slots = contents.filter_map(|(name, program)| {
             let map = hooks.take_self_protection_map(name)?;
+            let program = (program != LOSSLESS_PROGRAM || hooks.is_lossless()).then_some(program);
             Some(Self { name, map, program })
         });
         slots.collect()
@@ -75,14 +78,14 @@ impl SelfProtectionSlot {
     /// Stores the program in the map and then freezes the map, so that no process can remove the
     /// program.
     fn fill(&mut self, object: &Ebpf) -> Result<(), SelfProtectionError> {
-        let program = object
-            .program(self.program.0)
-            .ok_or(ProgramError::NotLoaded);
-        let descriptor = program
-            .and_then(|program| program.fd())
-            .map_err(attach_error(self.program))?;
-
-        ProgramArray::try_from(&mut self.map)?.set(0, descriptor, 0)?;
+        if let Some(program @ (name, _)) = self.program {
+            let descriptor = object
+                .program(name)
+                .ok_or(ProgramError::NotLoaded)
+                .and_then(|program| program.fd())
+                .map_err(attach_error(program))?;
+            ProgramArray::try_from(&mut self.map)?.set(0, descriptor, 0)?;
+        }
         Ok(freeze_map(self.name, &self.map)?)
     }
 }
@@ -157,7 +160,6 @@ impl SelfProtectionPrograms {
         loader: &mut Loader<'_>,
         level: SelfProtectionLevel,
         enforce: bool,
-        preemptible: Preemptible,
     ) -> Result<Self, SelfProtectionError> {
         let programs = if enforce {
             tiercel_ebpf::ENFORCEMENT
@@ -175,15 +177,18 @@ impl SelfProtectionPrograms {
                 .map_err(attach_error(program))?;
         }
 
-        if syscall_program.is_some() && preemptible.syscall_tracepoints {
-            find_program::<TracePoint>(&mut object, PERF_EVENT_PROGRAM.0)
-                .and_then(TracePoint::load)
-                .map_err(attach_error(PERF_EVENT_PROGRAM))?;
-        }
         Ok(Self {
             object,
             slots: Vec::new(),
         })
+    }
+
+    /// Also loads the program that the lossless hook calls.
+    pub(super) fn with_lossless_program(mut self, btf: &Btf) -> Result<Self, SelfProtectionError> {
+        find_program::<FEntry>(&mut self.object, LOSSLESS_PROGRAM.0)
+            .and_then(|program| program.load(lossless::FUNCTION, btf))
+            .map_err(attach_error(LOSSLESS_PROGRAM))?;
+        Ok(self)
     }
 }
 

@@ -10,46 +10,12 @@ use aya::maps::ProgramArray;
 use aya::programs::tp_btf::BtfTracePointLinkId;
 use aya::programs::{BtfTracePoint, ProgramError};
 use aya::{Btf, Ebpf};
-use aya_obj::btf::BtfKind;
 
 use super::freeze::freeze_map;
-use super::kernel_support::has_type;
 use super::loader::find_program;
 
 /// The number of standbys per main program. Must match `STANDBYS` in `preemption.h`.
 const STANDBYS: usize = 3;
-
-/// The kinds of tracepoint programs that the kernel can preempt.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Preemptible {
-    pub(super) other_tracepoints: bool,
-    pub(super) syscall_tracepoints: bool,
-}
-
-impl Preemptible {
-    /// Detects which programs this kernel can preempt by checking its BTF for symbols added in
-    /// Linux 7.0 and 7.2. If detection misses a preemptible kernel, its skipped runs still count as
-    /// dropped events.
-    pub(super) fn detect(btf: &Btf) -> Self {
-        // Since 7.0, tracepoints are protected by SRCU. `tracepoint_srcu_srcu_data` alone doesn't
-        // prove this, because kernels through 6.12 use that variable for another purpose. Those
-        // kernels don't have `bpf_local_irq_save`.
-        let uses_srcu = has_type(btf, "tracepoint_srcu_srcu_data", BtfKind::Var)
-            && has_type(btf, "bpf_local_irq_save", BtfKind::Func);
-        // Since 7.2, syscall tracepoint programs may sleep.
-        let syscall_tracepoints = has_type(btf, "trace_call_bpf_faultable", BtfKind::Func);
-
-        Self {
-            other_tracepoints: uses_srcu || syscall_tracepoints,
-            syscall_tracepoints,
-        }
-    }
-
-    /// Returns the value of `config_preemptible` in `preemption.h`.
-    pub(super) fn bits(self) -> u32 {
-        u32::from(self.other_tracepoints) | u32::from(self.syscall_tracepoints) << 1
-    }
-}
 
 /// Returns the name of the map through which standbys call `main`.
 pub(super) fn slot_map_name(main: &str) -> String {
