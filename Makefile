@@ -135,6 +135,9 @@ test-kernels: ## test the agent on Debian kernels in QEMU; see dev/kernels/test.
 	@dev/setup.sh kernels
 	@dev/as-root.sh dev/kernels/test.sh
 
+test-cost: ## count the instructions that the agent adds to syscalls in QEMU, and compare them with the baseline (uses sudo)
+	@$(MAKE) --no-print-directory test-kernels SCENARIOS=cost KERNELS="$(or $(KERNELS),6.12 newest)"
+
 test-falco-chart: ## test every value in Falco's Helm charts, and run the attack tests with Falco's DaemonSet mounts (as root)
 	@dev/setup.sh test
 	$(CARGO) build --locked -p tiercel-agent -p tiercel-certs -p tiercelctl

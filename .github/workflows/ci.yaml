@@ -1,6 +1,6 @@
 # Runs `make test` on every change. Nightly and tag builds run `make test-all` and the mutation tests instead, and
-# nightly builds also run `make test-kernels`. A vVERSION tag then builds, tests and publishes a release; see
-# docs/tasks/releases.md.
+# nightly builds also run `make test-kernels` and `make test-cost`. A vVERSION tag then builds, tests and publishes a
+# release; see docs/tasks/releases.md.
 name: CI
 
 on:
@@ -62,6 +62,8 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install 1.95 --profile minimal --target aarch64-unknown-linux-gnu && rustup default 1.95
       - run: make test-kernels
+      - if: ${{ !cancelled() }}
+        run: make test-cost
       - name: Make console logs readable
         if: failure()
         run: sudo chown --recursive "$USER" target/kernels/runs

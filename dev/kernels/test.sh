@@ -2,8 +2,8 @@
 # Tests the agent on Debian kernels in QEMU, without hardware virtualization or networking. Requires
 # root. Each scenario in guest/scenarios runs in a fresh VM. Environment variables:
 #
-#   SCENARIOS       smoke preemption hostile lockdown memlock nested cgroups response rust-tests
-#                   default: all but rust-tests, which takes hours
+#   SCENARIOS       smoke preemption hostile lockdown memlock nested cgroups response cost rust-tests
+#                   default: all but cost (see `make test-cost`) and rust-tests, which takes hours
 #   KERNELS         series such as 6.12, newest, rt, arm64, or releases such as 6.1.0-59-amd64
 #                   default: depends on the scenario; see default_kernels
 #   CPUS            CPU counts; default: "1 2" for preemption, 2 for rust-tests, otherwise 1
@@ -51,6 +51,7 @@ default_kernels() { # default_kernels SCENARIO
     lockdown) echo newest ;;
     memlock | cgroups) echo 5.10 ;;
     nested | response) echo 5.10 newest ;;
+    cost) echo 6.12 newest ;;
     rust-tests) echo 6.1 ;;
   esac
 }
@@ -63,13 +64,14 @@ default_cpus() { # default_cpus SCENARIO
   esac
 }
 
-variants() { # variants SCENARIO
+variants() { # variants SCENARIO KERNEL
   case $1 in
     preemption | hostile) echo "${PREEMPT:-lazy full lazy-perf full-perf}" ;;
     # Allow perf events. Without them, three agents sharing one emulated CPU occasionally report a
     # drop on Linux 7.3. See docs/reference/kernels.md for this limitation.
     nested) echo with-perf ;;
     cgroups) echo "${LAYOUTS:-v1 hybrid v2}" ;;
+    cost) if [ "$2" = newest ]; then echo default fallback; else echo default; fi ;;
     *) echo default ;;
   esac
 }
@@ -83,7 +85,7 @@ plan_boots() {
     for kernel in ${KERNELS:-$(default_kernels "$scenario")}; do
       release=$(find_release "$kernel")
       for cpus in ${CPUS:-$(default_cpus "$scenario")}; do
-        for variant in $(variants "$scenario"); do echo "$scenario $release $cpus $variant"; done
+        for variant in $(variants "$scenario" "$kernel"); do echo "$scenario $release $cpus $variant"; done
       done
     done
   done
@@ -114,6 +116,7 @@ boot() { # boot SCENARIO RELEASE CPUS VARIANT
     qemu=(qemu-system-aarch64 -machine virt -cpu neoverse-n1)
     console=ttyAMA0
   fi
+  [ "$scenario" != cost ] || qemu+=(-icount shift=0,sleep=off)
 
   # The kernel passes unrecognized parameters to init as environment variables.
   local parameters="console=$console panic=-1 quiet cryptomgr.notests"

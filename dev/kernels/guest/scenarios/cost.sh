@@ -1,0 +1,87 @@
+# Counts the instructions that the agent adds to common operations, and compares them with
+# cost-baseline.txt. QEMU advances the clock by one nanosecond per instruction, so the results don't
+# depend on the host's speed.
+#
+# The lower quartile is the cost to the caller, unless the agent wakes up for nearly every operation,
+# as it can for execs. The mean includes the agent's own work, because there is only one CPU.
+
+readonly operations=(getppid open exec connect tcp udp io_uring)
+readonly duration_ms=160
+# The mean depends on scheduling and on the Rust compiler, so its tolerance is wider.
+readonly quartile_tolerance_percent=10 mean_tolerance_percent=25
+# A percentage alone would be too strict for operations that cost almost nothing.
+readonly tolerance_instructions=50
+
+declare -A quartiles means
+
+measure() { # measure bare|monitored
+  local operation output quartile mean
+  for operation in "${operations[@]}"; do
+    # Let the agent and the kernel finish their deferred work.
+    sleep_1s
+    output=$(repeat "$operation" "$duration_ms") || abort "the $operation workload runs"
+    read -r quartile mean <<<"$output"
+    quartiles[$1-$operation]=${quartile%.*}
+    means[$1-$operation]=${mean%.*}
+  done
+}
+
+check_cost() { # check_cost NAME ACTUAL BASELINE TOLERANCE-PERCENT
+  local limit=$(($3 + ${3#-} * $4 / 100 + tolerance_instructions))
+  [ "$2" -le "$limit" ] || fail_check "baseline: the $1 is at most $limit (was $3, got $2)"
+}
+
+print_row() { say "$(printf 'cost: %-8s %-9s %-10s %-9s %9s %9s' "$@")"; }
+
+report() { # report KERNEL VARIANT HOOK OPERATION
+  local quartile=$((${quartiles[monitored-$4]} - ${quartiles[bare-$4]}))
+  local mean=$((${means[monitored-$4]} - ${means[bare-$4]}))
+  print_row "$@" "$quartile" "$mean"
+
+  local row
+  while read -r -a row; do
+    [ "${row[*]:0:4}" = "$*" ] || continue
+    check_cost "lower quartile for $4" "$quartile" "${row[4]}" "$quartile_tolerance_percent"
+    check_cost "mean for $4" "$mean" "${row[5]}" "$mean_tolerance_percent"
+    return
+  done </guest/cost-baseline.txt
+  fail_check "baseline: there is a row for $*"
+}
+
+# With any other clock source, reading the time is a syscall, which the agent would slow down too.
+[[ $(</sys/devices/system/clocksource/clocksource0/current_clocksource) == tsc* ]] ||
+  abort "the clock source is the TSC"
+
+[ "$VARIANT" != fallback ] || mapfile -t capabilities < <(grep -v -x sys_admin /guest/capabilities)
+mount_host_directories
+
+# Without an aggregator, the journal is enabled only if it has a JSON file.
+cat >/guest/agent.yaml <<'END'
+journal: {json_file: /var/lib/tiercel/journal.jsonl}
+outputs: {stdout: {enabled: true, format: json}}
+END
+
+# Avoid disk I/O from here on, because the clock jumps ahead whenever the CPU is idle.
+mount -t tmpfs tmpfs /results
+mount -t tmpfs tmpfs /var/lib/tiercel
+cat /usr/bin/{tiercel-agent,repeat,true,busybox} >/dev/null
+sync
+
+measure bare
+start_agent
+measure monitored
+
+metrics=$(agent_get /metrics)
+hook=$(sed -n 's/^tiercel_agent_hook_state{hook="sys_exit",state="\(.*\)"} 1$/\1/p' <<<"$metrics")
+[ -n "$hook" ] || abort "the agent reports its syscall hook"
+check "no hook failed" test -z "$(grep '^tiercel_agent_hook_state.*"failed"} 1' <<<"$metrics")"
+check "the journal has entries" grep -q '^tiercel_agent_journal_entries_total [1-9]' <<<"$metrics"
+
+# An agent that misses events would look cheap.
+expect_alert "$shadow_rule" host 'cat /etc/shadow'
+cat /etc/shadow >/dev/null
+stop_and_check_alerts
+
+series=$(uname -r | cut -d . -f 1,2)
+print_row kernel variant hook operation quartile mean
+for operation in "${operations[@]}"; do report "$series" "$VARIANT" "$hook" "$operation"; done
