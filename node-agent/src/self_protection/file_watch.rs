@@ -73,6 +73,9 @@ impl FileWatch {
         for path in sigma_directories(config) {
             add_path(&mut directories, &path);
         }
+        if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
+            directories.retain(|directory| !is_updated_by_kubelet(&directory.path));
+        }
         if let Some(uplink) = &config.uplink {
             let path = uplink.spool.directory.clone();
             directories.push(Directory {
@@ -126,6 +129,14 @@ fn input_paths(config: &Config, config_files: &[PathBuf]) -> impl Iterator<Item 
         .into_iter()
         .chain(config_files.to_owned())
         .chain(rules)
+}
+
+/// Returns whether `directory` is in a ConfigMap or Secret volume, whose files the kubelet replaces
+/// on every update.
+fn is_updated_by_kubelet(directory: &Path) -> bool {
+    directory
+        .ancestors()
+        .any(|ancestor| ancestor.join("..data").is_symlink())
 }
 
 /// Returns the directories under `rules.sigma.files` that contain rules.
