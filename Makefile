@@ -104,7 +104,8 @@ test-all: ## also run the slow tests: more seeds, an upgrade, large third-party 
 	@TIERCEL_SIMULATION_SEEDS=16 dev/test.sh all $(TEST_ARGS)
 	$(MAKE) test-workloads
 	$(MAKE) test-kernels SCENARIOS="smoke response" KERNELS="5.10 newest"
-	$(MAKE) test-kernels SCENARIOS=preemption KERNELS=newest CPUS=1 PREEMPT="lazy full-perf"
+	$(MAKE) test-kernels SCENARIOS=preemption KERNELS=newest CPUS=1 PREEMPT="lazy-fallback full"
+	$(MAKE) test-kernels SCENARIOS=lossless KERNELS=newest
 
 compat-data: ## download Falco's rules and captures for the compatibility tests
 	@dev/compat-data.sh

@@ -65,9 +65,10 @@ make_disk() { # make_disk small|full ARCH DISK
   chart_capabilities >"$root/guest/capabilities"
   install -s --strip-program="$(tool_prefix "$arch")strip" "$agent" "$root/usr/bin/"
 
-  if [[ $scenarios =~ smoke|preemption|hostile|cost ]]; then
-    local program
-    for program in marked-opens map-lookups repeat resolver; do
+  if [[ $scenarios =~ smoke|preemption|hostile|lossless|cost ]]; then
+    local program programs=(marked-opens map-lookups repeat resolver)
+    [ "$arch" != amd64 ] || programs+=(close-remote-fd)
+    for program in "${programs[@]}"; do
       "$(tool_prefix "$arch")gcc" -O2 -Wall -static -o "$root/usr/bin/$program" "dev/kernels/$program.c"
     done
   fi

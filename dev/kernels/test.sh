@@ -2,14 +2,13 @@
 # Tests the agent on Debian kernels in QEMU, without hardware virtualization or networking. Requires
 # root. Each scenario in guest/scenarios runs in a fresh VM. Environment variables:
 #
-#   SCENARIOS       smoke preemption hostile lockdown memlock nested cgroups response cost rust-tests
+#   SCENARIOS       smoke preemption hostile lossless lockdown memlock nested cgroups response cost rust-tests
 #                   default: all but cost (see `make test-cost`) and rust-tests, which takes hours
 #   KERNELS         series such as 6.12, newest, rt, arm64, or releases such as 6.1.0-59-amd64
 #                   default: depends on the scenario; see default_kernels
-#   CPUS            CPU counts; default: "1 2" for preemption, 2 for rust-tests, otherwise 1
-#   PREEMPT         modes for preemption and hostile; default: "lazy full lazy-perf full-perf"
-#                   With -perf, the kernel allows perf events without SYS_ADMIN. Debian's kernels
-#                   forbid this by default.
+#   CPUS            CPU counts; default: "1 2" for preemption, 2 for lossless and rust-tests, otherwise 1
+#   PREEMPT         modes for preemption and hostile; default: "lazy full lazy-fallback full-fallback"
+#                   With -fallback, the agent lacks SYS_ADMIN, so it can't use the lossless hook.
 #   LAYOUTS         cgroup layouts; default: "v1 hybrid v2"
 #   RUNS            iterations per boot for preemption and hostile; default: 1
 #   QUIET_SECONDS   how long the nested nodes are idle; default: 20
@@ -29,7 +28,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 cache=$(realpath -m target/kernels)
 readonly cache
-readonly scenarios=${SCENARIOS:-smoke preemption hostile lockdown memlock nested cgroups response}
+readonly scenarios=${SCENARIOS:-smoke preemption hostile lossless lockdown memlock nested cgroups response}
 readonly runs=${RUNS:-1}
 readonly quiet_seconds=${QUIET_SECONDS:-20}
 readonly chart_values=deploy/helm/tiercel/values.yaml
@@ -48,7 +47,7 @@ default_kernels() { # default_kernels SCENARIO
   case $1 in
     smoke) echo 5.10 6.1 6.12 6.18 newest rt arm64 ;;
     preemption | hostile) echo newest rt ;;
-    lockdown) echo newest ;;
+    lossless | lockdown) echo newest ;;
     memlock | cgroups) echo 5.10 ;;
     nested | response) echo 5.10 newest ;;
     cost) echo 6.12 newest ;;
@@ -59,17 +58,14 @@ default_kernels() { # default_kernels SCENARIO
 default_cpus() { # default_cpus SCENARIO
   case $1 in
     preemption) echo 1 2 ;;
-    rust-tests) echo 2 ;;
+    lossless | rust-tests) echo 2 ;;
     *) echo 1 ;;
   esac
 }
 
 variants() { # variants SCENARIO KERNEL
   case $1 in
-    preemption | hostile) echo "${PREEMPT:-lazy full lazy-perf full-perf}" ;;
-    # Allow perf events. Without them, three agents sharing one emulated CPU occasionally report a
-    # drop on Linux 7.3. See docs/reference/kernels.md for this limitation.
-    nested) echo with-perf ;;
+    preemption | hostile) echo "${PREEMPT:-lazy full lazy-fallback full-fallback}" ;;
     cgroups) echo "${LAYOUTS:-v1 hybrid v2}" ;;
     cost) if [ "$2" = newest ]; then echo default fallback; else echo default; fi ;;
     *) echo default ;;
@@ -121,8 +117,10 @@ boot() { # boot SCENARIO RELEASE CPUS VARIANT
   # The kernel passes unrecognized parameters to init as environment variables.
   local parameters="console=$console panic=-1 quiet cryptomgr.notests"
   parameters+=" SCENARIO=$scenario VARIANT=$variant RUNS=$runs QUIET_SECONDS=$quiet_seconds"
-  case $scenario in preemption | hostile) parameters+=" preempt=${variant%-perf}" ;; esac
-  case $variant in *-perf) parameters+=" sysctl.kernel.perf_event_paranoid=2" ;; esac
+  case $scenario in
+    preemption | hostile) parameters+=" preempt=${variant%-fallback}" ;;
+    lossless) parameters+=" preempt=none" ;;
+  esac
 
   local seconds=$((1200 + 300 * runs + quiet_seconds))
   [ "$scenario" != rust-tests ] || seconds=$((3 * 3600))
@@ -155,7 +153,7 @@ summarize() { # summarize SCENARIO RELEASE CPUS VARIANT
   [ "$result" = passed ]
 }
 
-print_row() { printf '%-11s %-27s %4s  %-9s %7s %11s  %s\n' "$@"; }
+print_row() { printf '%-11s %-27s %4s  %-13s %7s %11s  %s\n' "$@"; }
 
 mkdir -p "$cache/runs"
 work=$(mktemp -d "$cache/runs/$(date +%Y%m%d-%H%M%S)-XXX")

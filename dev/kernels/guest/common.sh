@@ -44,7 +44,11 @@ wait_until() { # wait_until SECONDS COMMAND...
 
 ## The agent
 
+# Without SYS_ADMIN, Debian's kernels forbid the perf events that the lossless hook needs.
+uses_fallback_hook() { [[ $VARIANT == *fallback ]]; }
+
 mapfile -t capabilities </guest/capabilities
+! uses_fallback_hook || mapfile -t capabilities < <(grep -v -x sys_admin /guest/capabilities)
 
 # Mirrors the Helm chart's hostPath mounts.
 mount_host_directories() {
@@ -212,28 +216,29 @@ run_container() { # run_container ID
 
 # The kernel ignores unsupported preemption modes, which would make the scenario pass vacuously.
 require_preemption_mode() {
-  local modes mode=${VARIANT%-perf}
+  local modes mode=${VARIANT%-fallback}
   mount -t debugfs debugfs /sys/kernel/debug
   modes=$(</sys/kernel/debug/sched/preempt)
   [[ $modes == *"($mode)"* ]] || abort "the preemption mode is $mode (modes: $modes)"
 }
 
-allows_perf_events() { [[ $VARIANT == *-perf ]]; }
+has_hook_state() { # has_hook_state HOOK STATE
+  grep -q -x -F "tiercel_agent_hook_state{hook=\"$1\",state=\"$2\"} 1" <(agent_get /metrics)
+}
 
-# Checks that the agent hooks syscalls with a perf event if the kernel allows it. Otherwise, the
-# agent must fall back to tp_btf and log how to allow perf events.
+# Checks that the agent uses the lossless hook if it's allowed to. Otherwise, the agent must fall
+# back to tp_btf and log how to allow perf events.
 check_syscall_hook() {
-  local state=tp_btf
-  ! allows_perf_events || state=perf_event
-  check "the syscall hook is $state" \
-    grep -q -x -F "tiercel_agent_hook_state{hook=\"sys_exit\",state=\"$state\"} 1" <(agent_get /metrics)
-  allows_perf_events || check "the agent logs how to allow perf events" grep -q perf_event_paranoid "$results.log"
+  local state=fentry
+  ! uses_fallback_hook || state=tp_btf
+  check "the syscall hook is $state" has_hook_state sys_exit "$state"
+  ! uses_fallback_hook || check "the agent logs how to allow perf events" grep -q perf_event_paranoid "$results.log"
 }
 
 # Runs marked-opens as an unprivileged user and waits for its alerts.
-open_marked_paths() { # open_marked_paths RUN COUNT LOOPS
+open_marked_paths() { # open_marked_paths RUN COUNT LOOPS [LOAD]
   local prefix=/marked/$1/
-  local command="marked-opens $prefix $2 $3"
+  local command="marked-opens $prefix ${*:2}"
   seq -f "Marked open|host|$command opens $prefix%.0f" "$2" >>"$results.expected"
 
   setpriv --reuid=nobody --regid=nogroup --clear-groups $command || fail_check "marked-opens runs"

@@ -52,7 +52,6 @@ report() { # report KERNEL VARIANT HOOK OPERATION
 [[ $(</sys/devices/system/clocksource/clocksource0/current_clocksource) == tsc* ]] ||
   abort "the clock source is the TSC"
 
-[ "$VARIANT" != fallback ] || mapfile -t capabilities < <(grep -v -x sys_admin /guest/capabilities)
 mount_host_directories
 
 # Without an aggregator, the journal is enabled only if it has a JSON file.

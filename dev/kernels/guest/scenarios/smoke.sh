@@ -21,6 +21,8 @@ mount_host_directories
 
 check "doctor passes" doctor
 start_agent
+# Linux 7.2 and later need the lossless hook.
+! grep -q -w trace_call_bpf_faultable /sys/kernel/btf/vmlinux || check_syscall_hook
 
 attack "$shadow_rule" cat /etc/shadow
 attack 'Link to a sensitive file created' ln -s /etc/shadow /root/link
