@@ -195,10 +195,10 @@ bench-load: ## count dropped events under heavy load, and time a critical alert 
 	TIERCEL_LOAD_FULL=1 $(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test capture counted_load -- --nocapture
 	$(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test delivery flood:: -- --nocapture
 
-bench-sensor: ## measure the agent's overhead, memory usage and startup time
-	@dev/setup.sh build
+bench-sensor: ## measure the agent's overhead, resource usage and latency; BENCH_ARGS takes other agent binaries and options (uses sudo)
+	@dev/setup.sh bench-sensor
 	$(CARGO) build --profile $(PROFILE) --locked -p tiercel-agent
-	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-loadtest --bench sensor
+	dev/as-root.sh dev/bench-sensor.py target/$(PROFILE)/tiercel-agent $(BENCH_ARGS)
 
 bench-cluster: ## compare a three-member cluster's throughput, failover time and memory usage with Alertmanager's
 	@dev/setup.sh bench

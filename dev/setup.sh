@@ -6,7 +6,7 @@
 # default Rust toolchain doesn't change. Tools that the distribution doesn't package go in .tools.
 #
 #   setup.sh build|cross|test|test-all|lab|detection|docs|packages|release|test-packages|cluster|
-#            kernels|fuzz|check|bench
+#            kernels|fuzz|check|bench|bench-sensor
 set -euo pipefail
 
 readonly task=${1:-build}
@@ -180,6 +180,13 @@ need_packages() {
     need ip iproute2
     need nft nftables
     need unshare util-linux
+  fi
+  if [ "$task" = bench-sensor ]; then
+    need python3 python3
+    need redis-server redis-server
+    need redis-benchmark redis-tools
+    need nginx nginx-light
+    need wrk wrk
   fi
   if [ "$task" = test-all ]; then
     need age age
@@ -600,7 +607,7 @@ need_packages
 plan_packages
 need_rust
 case $task in
-  build) ;;
+  build | bench-sensor) ;;
   cross) need_rust_for_arm64 ;;
   lab) need_images lab ;;
   detection) need_images detection debian-13 ;;
@@ -661,7 +668,7 @@ case $task in
     need_conda_packages typos typos=1.47
     need_web_packages
     ;;
-  *) fail "unknown task '$task': expected build, cross, test, test-all, lab, detection, docs, packages, release, test-packages, cluster, kernels, fuzz, check or bench" ;;
+  *) fail "unknown task '$task': expected build, cross, test, test-all, lab, detection, docs, packages, release, test-packages, cluster, kernels, fuzz, check, bench or bench-sensor" ;;
 esac
 
 run_plan

@@ -1,7 +1,9 @@
 // Repeats an operation, and prints the lower quartile and the mean of its duration in nanoseconds.
 //
 //   repeat OPERATION MILLISECONDS
+//   repeat idle COUNT
 //
+// The second form starts idle processes, prints a line, and runs until standard input is closed.
 // Any error is fatal, so that a failing operation can't pass for a fast one.
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -212,12 +214,29 @@ static int compare_samples(const void *left, const void *right)
 	return (difference > 0) - (difference < 0);
 }
 
+static int run_idle_processes(int count)
+{
+	for (int index = 0; index < count; index++)
+		if (CHECK(fork()) == 0) {
+			char byte;
+			_exit(read(STDIN_FILENO, &byte, 1));
+		}
+
+	dprintf(STDOUT_FILENO, "started\n");
+	while (wait(NULL) > 0)
+		continue;
+	return 0;
+}
+
 int main(int argc, char **argv)
 {
 	static double samples[SAMPLES_MAX];
 
 	if (argc != 3)
-		errx(2, "usage: repeat OPERATION MILLISECONDS");
+		errx(2, "usage: repeat OPERATION MILLISECONDS | repeat idle COUNT");
+	if (strcmp(argv[1], "idle") == 0)
+		return run_idle_processes(atoi(argv[2]));
+
 	const struct operation *operation = find_operation(argv[1]);
 	long duration_ns = atol(argv[2]) * 1000000;
 

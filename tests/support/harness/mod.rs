@@ -52,4 +52,4 @@ pub use tiercel_ports::free_address;
 pub use wait::{run_with_timeout, wait_for, wait_for_success, watch_for};
 pub use webhook_receiver::{Delivery, WebhookReceiver};
 pub use workloads::static_program::StaticProgram;
-pub use workloads::syscall_loops::{connect_loop, exec_loop, idle_processes, open_loop};
+pub use workloads::syscall_loops::{connect_loop, exec_loop, open_loop};

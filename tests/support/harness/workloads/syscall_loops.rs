@@ -95,16 +95,3 @@ pub fn connect_loop(count: u64) -> anyhow::Result<StaticProgram> {
     });
     Ok(program)
 }
-
-/// Returns a program that starts `count` idle processes and then writes a byte to standard output.
-/// The processes run until standard input is closed.
-pub fn idle_processes(count: u64) -> StaticProgram {
-    let mut program = StaticProgram::default();
-    let buffer = program.add_bytes(&[0; 8]);
-    let wait = |program: &mut StaticProgram| program.syscall(libc::SYS_read, &[0, buffer, 1]);
-    program.repeat(count, |program| program.fork(wait));
-    program.syscall(libc::SYS_write, &[1, buffer, 1]);
-    wait(&mut program);
-    program.repeat(count, |program| program.wait_for_child(0));
-    program
-}
