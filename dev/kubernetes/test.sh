@@ -288,6 +288,14 @@ test_release() {
     diff - <(grep -v /charts/ <<<"$published")
 }
 
+# Checks every thread of a process and its descendants.
+check_sys_admin_is_dropped() { # check_sys_admin_is_dropped PID
+  local sets set child cap_sys_admin=21
+  sets=$(sed -n 's/^CapPrm:\s*//p' "/proc/$1"/task/*/status)
+  for set in $sets; do [ $((0x$set >> cap_sys_admin & 1)) = 0 ]; done
+  for child in $(pgrep --parent "$1"); do check_sys_admin_is_dropped "$child"; done
+}
+
 test_privileges() {
   step 'detect attacks with pod capabilities and seccomp restrictions applied'
   local id bundle
@@ -295,8 +303,8 @@ test_privileges() {
     -o 'jsonpath={..containerStatuses[0].containerID}')
   bundle=$(dirname "$KUBECONFIG")/containerd-state/io.containerd.runtime.v2.task/k8s.io/${id##*/}
   jq --arg path "$bundle/rootfs" '.root.path = $path' "$bundle/config.json" >container.json
-  jq --exit-status \
-    '.linux.seccomp.defaultAction == "SCMP_ACT_ERRNO" and all(.process.capabilities.bounding[]; . != "CAP_SYS_ADMIN")' container.json
+  jq --exit-status '.linux.seccomp.defaultAction == "SCMP_ACT_ERRNO"' container.json
+  check_sys_admin_is_dropped "$(<"$bundle/init.pid")"
   kubectl -n "$namespace" exec daemonset/tiercel-agent -- \
     sh -c 'wget -qO- http://127.0.0.1:8765/metrics' |
     grep -x 'tiercel_agent_seccomp_active 1'

@@ -110,8 +110,8 @@ impl Setup {
         self.scratch.write("rule.yaml", rules).unwrap();
         self.run_shell("kill -HUP $AGENT");
         let hook_metric = format!(
-            "tiercel_agent_hook_state{{hook=\"io_uring_complete\",state=\"tp_btf\"}} {}",
-            u8::from(need_syscalls)
+            "tiercel_agent_hook_state{{hook=\"io_uring_complete\",state=\"not_needed\"}} {}",
+            u8::from(!need_syscalls)
         );
         let changed = || {
             self.agent
@@ -269,26 +269,14 @@ fn without_syscalls_only_signals_are_reported() {
     assert!(rules.iter().all(|rule| rule == SIGNAL_RULE), "{rules:?}");
 }
 
+/// Checks that the agent uses a single `sys_exit` program (not counting standby programs) and
+/// reports tampering, whether or not its rules need syscalls.
 #[test]
 fn rules_and_self_protection_share_one_sys_exit_program() {
-    // Hide tracefs behind an empty filesystem so that the agent can't use a perf event.
-    check_shared_program(
-        "rules_and_self_protection_share_one_sys_exit_program",
-        "tmpfs",
-    );
-}
-
-#[test]
-fn rules_and_self_protection_share_one_perf_event() {
-    check_shared_program("rules_and_self_protection_share_one_perf_event", "tracefs");
-}
-
-/// Starts an agent with `filesystem` mounted in place of tracefs. Checks that the agent uses a
-/// single `sys_exit` program (not counting standby programs) and reports tampering, whether or not
-/// its rules need syscalls.
-fn check_shared_program(test: &str, filesystem: &str) {
+    let test = "rules_and_self_protection_share_one_sys_exit_program";
+    // Without tracefs, the agent can't use the lossless hook, which is tested in `dev/kernels`.
     if missing_kernel_support().is_none() {
-        mount_privately(filesystem, "/sys/kernel/tracing");
+        mount_privately("tmpfs", "/sys/kernel/tracing");
     }
     let Some(setup) = Setup::without_journal(test) else {
         return;
@@ -298,7 +286,10 @@ fn check_shared_program(test: &str, filesystem: &str) {
     // programs, which record an event if the kernel skips the main program. Only kernels that can
     // preempt the program have the `trace_call_bpf_faultable` symbol.
     let symbols = std::fs::read_to_string("/proc/kallsyms").unwrap();
-    let is_preemptible = symbols.contains(" trace_call_bpf_faultable\n");
+    let command_line = std::fs::read_to_string("/proc/cmdline").unwrap();
+    let is_preemptible = symbols.contains(" trace_call_bpf_faultable\n")
+        && !command_line.contains("preempt=none")
+        && !command_line.contains("preempt=voluntary");
     let standbys = if is_preemptible { 3 } else { 0 };
 
     for (rules, need_syscalls) in [

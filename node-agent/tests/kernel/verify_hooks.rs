@@ -1,11 +1,12 @@
 //! Tests that the agent repairs tampered hooks and BPF maps, and that most maps cannot be modified.
+//! The lossless hook depends on the kernel, so it is tested in `dev/kernels`.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::fd::RawFd;
 
 use aya::maps::{Array, Map, MapData};
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use tiercel_agent_capture::{Backend, HookState, KernelSource, Repair, Source};
 
@@ -39,18 +40,14 @@ fn fdinfos_with(key: &str) -> Vec<(RawFd, BTreeMap<String, String>)> {
 
 #[test]
 fn detached_hooks_are_reattached() {
+    hide_tracefs();
     let Some(workload) = Workload::start("paths") else {
         return;
     };
     let mut source = KernelSource::open(&workload.options()).unwrap();
     assert_eq!(source.verify_hooks().unwrap(), []);
-    let links = fdinfos_with("link_id");
-    let (link, _) = links
-        .iter()
-        .find(|(_, pairs)| pairs["tp_name"] == "sys_exit")
-        .unwrap();
     // An attacker can close the agent's file descriptors with ptrace.
-    nix::unistd::close(*link).unwrap();
+    nix::unistd::close(sys_exit_links()[0]).unwrap();
     assert_eq!(source.verify_hooks().unwrap(), [Repair::Hook("sys_exit")]);
     assert_eq!(source.verify_hooks().unwrap(), []);
     assert!(
@@ -82,9 +79,8 @@ fn count_path_events_after_repair(select: impl Fn(&[RawFd]) -> &[RawFd]) -> Opti
     Some(capture_with(workload, source).path_calls().count())
 }
 
-/// Mounts a filesystem of the given type where the agent expects tracefs. The mount is only visible
-/// to this thread and its children.
-fn mount_over_tracefs(filesystem: &str) {
+/// Makes the lossless hook unavailable to this thread and its children.
+fn hide_tracefs() {
     if missing_requirement().is_some() {
         return;
     }
@@ -92,14 +88,23 @@ fn mount_over_tracefs(filesystem: &str) {
     let none = None::<&str>;
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
+    mount(none, TRACEFS, Some("tmpfs"), MsFlags::empty(), none).unwrap();
+}
 
-    // The host may already have tracefs mounted, and the kernel won't mount it on top of itself.
-    _ = umount2(TRACEFS, MntFlags::MNT_DETACH);
+/// Also hides any `preempt=none` boot parameter, so that the agent uses standbys on Linux 7.2 and
+/// later.
+fn force_standbys() {
+    if missing_requirement().is_some() {
+        return;
+    }
+
+    hide_tracefs();
+    let none = None::<&str>;
     mount(
-        Some(filesystem),
-        TRACEFS,
-        Some(filesystem),
-        MsFlags::empty(),
+        Some("/dev/null"),
+        "/proc/cmdline",
+        none,
+        MsFlags::MS_BIND,
         none,
     )
     .unwrap();
@@ -111,16 +116,16 @@ fn preempts_syscall_programs() -> bool {
     symbols.contains(" trace_call_bpf_faultable\n")
 }
 
-/// Checks the `sys_exit` hook's backend and program count, and the advice in the capability notes.
+/// Checks the `sys_exit` hook's program count, and the advice in the capability notes.
 #[track_caller]
-fn check_sys_exit(source: &KernelSource, backend: Backend, programs: usize, advice: Option<&str>) {
+fn check_sys_exit(source: &KernelSource, programs: usize, advice: Option<&str>) {
     let capabilities = source.capabilities();
     let hook = capabilities
         .hooks
         .iter()
         .find(|hook| hook.name == "sys_exit")
         .unwrap();
-    assert_eq!(hook.state, HookState::Attached(backend));
+    assert_eq!(hook.state, HookState::Attached(Backend::Typed));
     assert_eq!(sys_exit_links().len(), programs);
 
     let note = capabilities
@@ -131,8 +136,8 @@ fn check_sys_exit(source: &KernelSource, backend: Backend, programs: usize, advi
 }
 
 #[test]
-fn perf_event_is_used_where_programs_can_be_preempted() {
-    mount_over_tracefs("tracefs");
+fn fallback_has_standbys_where_programs_can_be_preempted() {
+    force_standbys();
     let Some(workload) = Workload::start("paths") else {
         return;
     };
@@ -140,9 +145,9 @@ fn perf_event_is_used_where_programs_can_be_preempted() {
     let source = KernelSource::open(&workload.options()).unwrap();
 
     if preempts_syscall_programs() {
-        check_sys_exit(&source, Backend::PerfEvent, 4, None);
+        check_sys_exit(&source, 4, Some("mount tracefs at /sys/kernel/tracing"));
     } else {
-        check_sys_exit(&source, Backend::Typed, 1, None);
+        check_sys_exit(&source, 1, None);
     }
 }
 
@@ -150,6 +155,7 @@ fn perf_event_is_used_where_programs_can_be_preempted() {
 /// hide a path argument that changes during a syscall.
 #[test]
 fn sys_enter_has_standbys_where_programs_can_be_preempted() {
+    force_standbys();
     let Some(workload) = Workload::start("paths") else {
         return;
     };
@@ -162,46 +168,28 @@ fn sys_enter_has_standbys_where_programs_can_be_preempted() {
 }
 
 #[test]
-fn typed_tracepoint_replaces_a_perf_event_that_cannot_be_restored() {
-    mount_over_tracefs("tracefs");
-    let Some(expected) = capture("paths").map(|captured| captured.path_calls().count()) else {
+fn standbys_follow_the_preemption_mode() {
+    hide_tracefs();
+    let Some(workload) = Workload::start("paths") else {
         return;
     };
-    let workload = Workload::start("paths").unwrap();
-    let mut source = KernelSource::open(&workload.options()).unwrap();
+    let command_line = fs::read_to_string("/proc/cmdline").unwrap();
+    let is_disabled = ["preempt=none", "preempt=voluntary"]
+        .iter()
+        .any(|mode| command_line.contains(mode));
 
-    mount_over_tracefs("tmpfs");
-    nix::unistd::close(sys_exit_links()[0]).unwrap();
-    assert_eq!(source.verify_hooks().unwrap(), [Repair::Hook("sys_exit")]);
+    let _source = KernelSource::open(&workload.options()).unwrap();
 
-    if preempts_syscall_programs() {
-        let advice = "mount tracefs at /sys/kernel/tracing";
-        check_sys_exit(&source, Backend::Typed, 4, Some(advice));
-    } else {
-        check_sys_exit(&source, Backend::Typed, 1, None);
-    }
-    assert_eq!(
-        capture_with(workload, source).path_calls().count(),
-        expected
-    );
-}
-
-#[test]
-fn each_event_is_recorded_once_after_a_repair_with_tracefs() {
-    mount_over_tracefs("tracefs");
-    check_each_program_is_repaired();
-}
-
-#[test]
-fn each_event_is_recorded_once_after_a_repair_without_tracefs() {
-    mount_over_tracefs("tmpfs");
-    check_each_program_is_repaired();
+    let needs_standbys = preempts_syscall_programs() && !is_disabled;
+    assert_eq!(sys_exit_links().len(), if needs_standbys { 4 } else { 1 });
 }
 
 /// Checks that the event count is unchanged after repairing the first, the last or all `sys_exit`
 /// links. The main program must still run before its standbys, or each event would be recorded
 /// twice.
-fn check_each_program_is_repaired() {
+#[test]
+fn each_event_is_recorded_once_after_a_repair() {
+    force_standbys();
     let Some(expected) = capture("paths").map(|captured| captured.path_calls().count()) else {
         return;
     };
