@@ -113,7 +113,7 @@ fn parameters(kind: EventKind, dup: &Dup, old: i64, fd: &FileDescriptor) -> Para
             vec![res, source, target(), flags("flags", bits, FILE_FLAGS)]
         }
         kinds::FCNTL => {
-            let command = ppm_fcntl_command(dup.arguments[1]);
+            let command = ppm_fcntl_command(uint(dup.arguments[1]).into());
             vec![
                 res,
                 source,

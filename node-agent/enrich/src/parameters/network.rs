@@ -459,7 +459,7 @@ fn other_call(
             vec![
                 errno("res", call.result),
                 resolved_fd("fd", number, &fd),
-                choice("how", call.arguments[1], SHUTDOWN_HOW),
+                choice("how", uint(call.arguments[1]).into(), SHUTDOWN_HOW),
             ]
         }
         _ => vec![errno("res", call.result), resolved_fd("fd", number, &fd)],

@@ -275,11 +275,12 @@ fn other_parameters(
             ),
         ],
         kinds::PRCTL => {
-            let sets_name = first == PR_SET_NAME;
+            let option = u64::from(uint(first));
+            let sets_name = option == PR_SET_NAME;
             let number = if sets_name { 0 } else { i64::from(int(second)) };
             vec![
                 res,
-                choice("option", first, PRCTL_OPTIONS),
+                choice("option", option, PRCTL_OPTIONS),
                 if sets_name {
                     text("arg2_str", call.text.clone())
                 } else {
@@ -310,7 +311,11 @@ fn other_parameters(
             empty("value_charbuf"),
             signed("aux", i64::from(int(call.arguments[4]))),
         ],
-        kinds::SECCOMP => vec![res, unsigned("op", first), hex("flags", second)],
+        kinds::SECCOMP => vec![
+            res,
+            unsigned("op", uint(first).into()),
+            hex("flags", uint(second).into()),
+        ],
         kinds::PROCESS_VM_READV | kinds::PROCESS_VM_WRITEV => {
             vec![signed("res", call.result), pid("pid", first), empty("data")]
         }
