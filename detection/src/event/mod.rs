@@ -13,6 +13,7 @@ mod fd;
 pub mod flags;
 mod kind;
 mod kind_set;
+mod missing_parameters;
 mod origin;
 mod parameter;
 pub mod path;

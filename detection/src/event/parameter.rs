@@ -29,8 +29,10 @@ pub type Parameters = Vec<Parameter>;
 /// form (such as the account name).
 #[derive(Debug, Clone)]
 pub enum ParameterValue {
-    /// Not captured or empty; printed as `<NA>`.
+    /// Empty in Falco too; printed and compared as `<NA>`.
     Empty,
+    /// Not captured, so every comparison is false. Keeps later parameters at their indexes.
+    Missing,
     Signed(i64),
     Unsigned(u64),
     /// Printed as uppercase hex with no prefix.

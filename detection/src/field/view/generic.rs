@@ -238,11 +238,12 @@ fn is_kind(kind: EventKind, argument: &Argument) -> bool {
 }
 
 fn parameter<'a>(view: EventView<'a>, argument: &Argument) -> Option<&'a Parameter> {
-    match argument {
+    let found = match argument {
         Argument::Index(index) => view.event.parameters.get(usize::try_from(*index).ok()?),
         Argument::Key(name) => find_parameter(view, name),
         Argument::None | Argument::Pattern(_) => None,
-    }
+    };
+    found.filter(|parameter| !matches!(parameter.value, ParameterValue::Missing))
 }
 
 #[inline]

@@ -163,7 +163,9 @@ pub(super) fn native(value: &ParameterValue) -> Option<Value<'_>> {
         }
         ParameterValue::Path { given: text, .. } | ParameterValue::Text(text) => Value::text(text),
         ParameterValue::Bytes(bytes) => Value::Bytes(Cow::Borrowed(bytes)),
-        ParameterValue::Preformatted { .. } | ParameterValue::Empty => return None,
+        ParameterValue::Preformatted { .. } | ParameterValue::Empty | ParameterValue::Missing => {
+            return None;
+        }
     })
 }
 
@@ -175,7 +177,7 @@ fn leading_zero(number: u64) -> &'static str {
 /// Formats a parameter's raw kernel value, such as an errno number.
 fn raw(value: &ParameterValue) -> Cow<'_, str> {
     match value {
-        ParameterValue::Empty => Cow::Borrowed("<NA>"),
+        ParameterValue::Empty | ParameterValue::Missing => Cow::Borrowed("<NA>"),
         ParameterValue::Signed(number) | ParameterValue::Errno(number) => number.to_string().into(),
         ParameterValue::Fd { number, .. } | ParameterValue::Pid { id: number, .. } => {
             number.to_string().into()
@@ -200,7 +202,10 @@ fn raw(value: &ParameterValue) -> Cow<'_, str> {
 /// Formats a parameter's resolved form, such as an errno name, if it has one.
 fn resolved(value: &ParameterValue) -> Option<Cow<'_, str>> {
     match value {
-        ParameterValue::Empty | ParameterValue::Signed(_) | ParameterValue::Unsigned(_) => None,
+        ParameterValue::Empty
+        | ParameterValue::Missing
+        | ParameterValue::Signed(_)
+        | ParameterValue::Unsigned(_) => None,
         ParameterValue::Hex(_) | ParameterValue::Octal(_) => None,
         ParameterValue::Text(_) | ParameterValue::Bytes(_) => None,
         ParameterValue::Preformatted { resolved, .. } => Some(Cow::Borrowed(resolved)),

@@ -6,7 +6,7 @@ use tiercel_detection::event::flags::{EXECVE_FLAGS, ppm_execve_flags};
 use tiercel_detection::event::{EventKind, Parameter, Parameters, Process, Trust, kinds};
 
 use super::{
-    EventPayload, ParameterContext, bytes, empty, errno, flags, hex, plain_path, text, unsigned,
+    EventPayload, ParameterContext, bytes, errno, flags, hex, missing, plain_path, text, unsigned,
 };
 
 /// The number of parameters in an `execve` event. No other exec or fork event has more.
@@ -88,12 +88,11 @@ pub(super) fn process_parameters(
         text("cwd", process.cwd.clone()),
     ]);
 
-    // Falco has these parameters, but Tiercel does not capture their values.
     list.extend(
         [
             "fdlimit", "pgft_maj", "pgft_min", "vm_size", "vm_rss", "vm_swap",
         ]
-        .map(empty),
+        .map(missing),
     );
     list.extend([
         text("comm", process.name.clone()),

@@ -146,6 +146,12 @@ fn empty(name: &'static str) -> Parameter {
     parameter(name, ParameterValue::Empty)
 }
 
+/// Creates a parameter that Falco has but that wasn't captured. If that is true of every event of a
+/// type, list the parameter in [`EventKind::missing_parameters`].
+fn missing(name: &'static str) -> Parameter {
+    parameter(name, ParameterValue::Missing)
+}
+
 fn errno(name: &'static str, value: i64) -> Parameter {
     parameter(name, ParameterValue::Errno(value))
 }

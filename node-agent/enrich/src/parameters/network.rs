@@ -10,7 +10,7 @@ use tiercel_detection::event::{
 };
 
 use super::{
-    EventPayload, ParameterContext, bytes, choice, empty, errno, flags, hex, int, new_fd,
+    EventPayload, ParameterContext, bytes, choice, empty, errno, flags, hex, int, missing, new_fd,
     no_descriptor, resolved_fd, signed, text_or_null, uint, unknown_descriptor, unsigned,
 };
 use crate::sockets::{self, AF_UNIX, SocketState};
@@ -213,8 +213,7 @@ fn accept(
 
     let mut parameters: Parameters =
         vec![new_fd("fd", call.result, &fd), text_or_null("tuple", tuple)];
-    // Falco reports the accept queue here, but Tiercel doesn't capture it.
-    parameters.extend(["queuepct", "queuelen", "queuemax"].map(empty));
+    parameters.extend(["queuepct", "queuelen", "queuemax"].map(missing));
     if kind == kinds::ACCEPT4 {
         parameters.push(hex("flags", u64::from(uint(call.arguments[3]))));
     }
@@ -340,7 +339,7 @@ fn send(
     let res = errno("res", call.result);
     let data = bytes("data", &call.data);
     let fd_parameter = resolved_fd("fd", i64::from(call.fd), &fd);
-    let size = unsigned("size", size(kind, call));
+    let size = size(kind, call);
     let tuple = text_or_null("tuple", tuple);
 
     // Falco's parameter order varies by syscall.
@@ -374,9 +373,9 @@ fn receive(
     let res = errno("res", call.result);
     let data = bytes("data", &call.data);
     let fd_parameter = resolved_fd("fd", i64::from(call.fd), &fd);
-    let size = unsigned("size", size(kind, call));
+    let size = size(kind, call);
     let tuple = text_or_null("tuple", tuple);
-    let control = || text_or_null("msgcontrol", None);
+    let control = || missing("msgcontrol");
 
     // Falco's parameter order varies by syscall.
     let parameters = match kind {
@@ -468,11 +467,15 @@ fn other_call(
 }
 
 /// Returns the requested size if the call has a size argument, and the transferred size otherwise.
-fn size(kind: EventKind, call: &Network) -> u64 {
-    match kind {
-        kinds::SENDTO | kinds::RECVFROM => call.arguments[2],
-        _ => u64::try_from(call.result).unwrap_or(0),
-    }
+fn size(kind: EventKind, call: &Network) -> Parameter {
+    let size = match kind {
+        kinds::SENDTO | kinds::RECVFROM => Some(call.arguments[2]),
+        kinds::SENDMSG => u64::try_from(call.result).ok(),
+        kinds::RECVMSG => Some(u64::try_from(call.result).unwrap_or(0)),
+        // `sendmmsg` and `recvmmsg` return a number of messages.
+        _ => None,
+    };
+    size.map_or_else(|| missing("size"), |size| unsigned("size", size))
 }
 
 fn address_or_empty(name: &'static str, address: Option<&Address>) -> Parameter {

@@ -11,8 +11,8 @@ use tiercel_detection::event::{
 };
 
 use super::{
-    EMPTY, EventPayload, ParameterContext, files, flags, hex, links, new_fd, parameter, path,
-    plain_path, unsigned,
+    EMPTY, EventPayload, ParameterContext, files, flags, hex, links, missing, new_fd, parameter,
+    path, plain_path, unsigned,
 };
 
 /// Open flags. `O_TMPFILE` here excludes the `O_DIRECTORY` bit.
@@ -127,7 +127,11 @@ fn parameters(kind: EventKind, open: &Open, fd: &FileDescriptor) -> Parameters {
         list.push(flags("resolve", resolve, OPENAT2_FLAGS));
     }
 
-    list.extend([hex("dev", fd.device), unsigned("ino", fd.inode)]);
+    if open.result >= 0 && open.file.is_none() {
+        list.extend(["dev", "ino"].map(missing));
+    } else {
+        list.extend([hex("dev", fd.device), unsigned("ino", fd.inode)]);
+    }
     if kind == kinds::CREAT {
         let layers = ppm_creat_flags(fd.upper_layer, fd.lower_layer);
         list.push(flags("creat_flags", layers, CREAT_FLAGS));

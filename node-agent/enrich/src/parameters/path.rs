@@ -109,6 +109,10 @@ fn parameters(
         kinds::UTIME | kinds::UTIMES | kinds::FUTIMESAT | kinds::UTIMENSAT => {
             utime_parameters(kind, call, context)
         }
+        kinds::QUOTACTL => vec![
+            errno("res", call.result),
+            text("special", call.first.raw.clone()),
+        ],
         _ => Parameters::new(),
     }
 }

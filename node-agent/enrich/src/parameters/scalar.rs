@@ -3,15 +3,16 @@
 use tiercel_agent_capture::kernel_event::Scalar;
 use tiercel_detection::event::flags::{
     BPF_COMMANDS, CLONE_FLAGS, DELETE_MODULE_FLAGS, FILE_FLAGS, FINIT_MODULE_FLAGS, FSCONFIG_CMDS,
-    IO_URING_SETUP_FLAGS, MEMFD_CREATE_FLAGS, PIDFD_OPEN_FLAGS, PRCTL_OPTIONS, PTRACE_REQUESTS,
-    SIGNALS, SPLICE_FLAGS, ppm_clone_flags, ppm_delete_module_flags, ppm_descriptor_flags,
-    ppm_masked_flags, ppm_ptrace_request,
+    MEMFD_CREATE_FLAGS, PIDFD_OPEN_FLAGS, PRCTL_OPTIONS, PTRACE_REQUESTS, SIGNALS, SPLICE_FLAGS,
+    ppm_clone_flags, ppm_delete_module_flags, ppm_descriptor_flags, ppm_masked_flags,
+    ppm_ptrace_request,
 };
 use tiercel_detection::event::{EventKind, FdKind, FileDescriptor, Parameters, Trust, kinds};
 
 use super::{
-    EMPTY, EventPayload, ParameterContext, choice, empty, errno, files, flags, hex, int, new_fd,
-    optional_fd, signed, text, typed_descriptor, uint, unknown_descriptor, unresolved_fd, unsigned,
+    EMPTY, EventPayload, ParameterContext, choice, empty, errno, files, flags, hex, int, missing,
+    new_fd, optional_fd, signed, text, typed_descriptor, uint, unknown_descriptor, unresolved_fd,
+    unsigned,
 };
 
 /// The only `prctl` option whose string argument is captured.
@@ -171,7 +172,6 @@ fn new_fd_parameters(
     };
     let [first, second, third, ..] = call.arguments;
 
-    // `empty` marks Falco parameters that Tiercel doesn't capture.
     match kind {
         kinds::MEMFD_CREATE => vec![
             result_fd("fd"),
@@ -214,9 +214,8 @@ fn new_fd_parameters(
                 errno("res", call.result),
                 unsigned("entries", u64::from(uint(first))),
             ];
-            list.extend(["sq_entries", "cq_entries"].map(empty));
-            list.push(flags("flags", 0, IO_URING_SETUP_FLAGS));
-            list.extend(["sq_thread_cpu", "sq_thread_idle", "features"].map(empty));
+            let names = kind.missing_parameters().iter().copied();
+            list.extend(names.map(missing));
             list
         }
     }
@@ -248,7 +247,7 @@ fn other_parameters(
         kinds::INIT_MODULE => {
             vec![
                 res,
-                empty("img"),
+                missing("img"),
                 unsigned("length", second),
                 text("uargs", call.text.clone()),
             ]
@@ -307,8 +306,8 @@ fn other_parameters(
             unresolved_fd("fd", i64::from(int(first))),
             choice("cmd", u64::from(uint(second)), FSCONFIG_CMDS),
             text("key", call.text.clone()),
-            empty("value_bytebuf"),
-            empty("value_charbuf"),
+            missing("value_bytebuf"),
+            missing("value_charbuf"),
             signed("aux", i64::from(int(call.arguments[4]))),
         ],
         kinds::SECCOMP => vec![
@@ -317,8 +316,20 @@ fn other_parameters(
             hex("flags", uint(second).into()),
         ],
         kinds::PROCESS_VM_READV | kinds::PROCESS_VM_WRITEV => {
-            vec![signed("res", call.result), pid("pid", first), empty("data")]
+            vec![
+                signed("res", call.result),
+                pid("pid", first),
+                missing("data"),
+            ]
         }
+        kinds::IO_URING_REGISTER => vec![
+            res,
+            unresolved_fd("fd", i64::from(int(first))),
+            missing("opcode"),
+            hex("arg", third),
+            unsigned("nr_args", uint(call.arguments[3]).into()),
+        ],
+        kinds::KEYCTL => vec![res],
         _ => Parameters::new(),
     }
 }

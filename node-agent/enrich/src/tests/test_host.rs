@@ -285,7 +285,7 @@ pub(super) fn task_mut(kernel_event: &mut KernelEvent) -> &mut TaskIdentity {
 /// Implements the subset of Falco's `evt.args` formatting that these tests need.
 pub(super) fn format_arguments(event: &Event) -> String {
     let render = |value: &ParameterValue| match value {
-        ParameterValue::Empty => "<NA>".to_owned(),
+        ParameterValue::Empty | ParameterValue::Missing => "<NA>".to_owned(),
         ParameterValue::Signed(number) | ParameterValue::Errno(number) => number.to_string(),
         ParameterValue::Unsigned(number) => number.to_string(),
         ParameterValue::Hex(number) => format!("{number:X}"),
