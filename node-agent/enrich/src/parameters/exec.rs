@@ -33,8 +33,8 @@ pub(crate) fn exec(
     }
 }
 
-/// Builds the exec parameters in Falco's order. For a failed exec, `exe` is the requested file and
-/// there are no arguments.
+/// Builds the exec parameters in Falco's order. For a failed exec, `exe` is the requested file, and
+/// the requested arguments and environment are unknown.
 fn parameters(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) -> Parameters {
     let process = context.process;
     let succeeded = exec.result >= 0;
@@ -43,11 +43,18 @@ fn parameters(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) 
     } else {
         exec.filename.clone()
     };
-    let arguments: &[Text] = if succeeded { &process.arguments } else { &[] };
+    let strings = |name, values: &[Text]| {
+        if succeeded {
+            string_list(name, values)
+        } else {
+            missing(name)
+        }
+    };
+    let arguments = strings("args", &process.arguments);
 
     let mut list = process_parameters(errno("res", exec.result), exe, arguments, context);
     list.extend([
-        bytes("env", &join_nul_terminated(&process.environment)),
+        strings("env", &process.environment),
         unsigned("tty", u64::from(process.tty)),
         context.pid("vpgid", process.virtual_group_id),
         context.user("loginuid", process.login_user.id),
@@ -73,7 +80,7 @@ fn parameters(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) 
 pub(super) fn process_parameters(
     result: Parameter,
     exe: Text,
-    arguments: &[Text],
+    arguments: Parameter,
     context: &mut ParameterContext<'_>,
 ) -> Parameters {
     let process = context.process;
@@ -81,7 +88,7 @@ pub(super) fn process_parameters(
     list.extend([
         result,
         text("exe", exe),
-        bytes("args", &join_nul_terminated(arguments)),
+        arguments,
         context.own_pid("tid", i64::from(context.thread_id)),
         context.own_pid("pid", i64::from(process.key.pid)),
         context.pid("ptid", process.parent_pid),
@@ -110,12 +117,12 @@ fn execve_flags(process: &Process) -> u64 {
     )
 }
 
-/// Joins strings as the kernel does, with a NUL after each one.
-fn join_nul_terminated(strings: &[Text]) -> Vec<u8> {
+/// Creates a parameter that joins strings as the kernel does, with a NUL after each one.
+pub(super) fn string_list(name: &'static str, strings: &[Text]) -> Parameter {
     let mut joined = Vec::with_capacity(strings.iter().map(|text| text.len() + 1).sum());
     for text in strings {
         joined.extend_from_slice(text.as_bytes());
         joined.push(0);
     }
-    joined
+    bytes(name, &joined)
 }

@@ -4,7 +4,7 @@ use tiercel_agent_capture::kernel_event::Fork;
 use tiercel_detection::event::flags::CLONE_FLAGS;
 use tiercel_detection::event::{EventKind, Parameters, Trust};
 
-use super::exec::process_parameters;
+use super::exec::{process_parameters, string_list};
 use super::{EventPayload, ParameterContext, flags, unsigned};
 
 /// Falco's flag for a new thread of the same process.
@@ -31,7 +31,8 @@ fn parameters(fork: &Fork, context: &mut ParameterContext<'_>) -> Parameters {
     let clone_flags = if is_thread { CLONE_THREAD } else { 0 };
 
     let result = context.pid("res", i64::from(fork.child_tid));
-    let mut list = process_parameters(result, process.exe.clone(), &process.arguments, context);
+    let arguments = string_list("args", &process.arguments);
+    let mut list = process_parameters(result, process.exe.clone(), arguments, context);
     list.extend([
         flags("flags", clone_flags, CLONE_FLAGS),
         unsigned("uid", u64::from(process.user.id)),

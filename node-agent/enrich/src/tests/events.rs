@@ -430,7 +430,7 @@ fn failed_exec_leaves_the_process_unchanged() {
     };
     let event = enrich(failed(59));
     assert_eq!((&*event.process.name, event.result), ("bash", Some(-2)));
-    assert!(format_arguments(&event).starts_with("res=-2 exe=/nowhere args=NULL tid=100(bash)"));
+    assert!(format_arguments(&event).starts_with("res=-2 exe=/nowhere args=<NA> tid=100(bash)"));
     assert_eq!(enrich(failed(322)).kind, kinds::EXECVEAT);
 }
 
