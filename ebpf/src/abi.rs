@@ -265,7 +265,7 @@ structures! {
     }
 
     /// Creation of a process or thread.
-    ForkRecord = "fork_record", 192 bytes {
+    ForkRecord = "fork_record", 200 bytes {
         /// Describes the calling task.
         header: RecordHeader,
         child: TaskIdentity,
@@ -275,6 +275,10 @@ structures! {
         child_pid: u32,
         /// Thread ID of the child.
         child_tid: u32,
+        /// Nesting depth of the child's PID namespace.
+        child_pid_level: u32,
+        /// The low 32 `CLONE_*` bits.
+        flags: u32,
     }
 
     /// A thread exit.

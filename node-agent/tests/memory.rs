@@ -126,6 +126,7 @@ fn bytes_per_observed_process() -> usize {
             child_pid: pid,
             child_tid: pid,
             child_started_boot_ns: start_time_ns(pid),
+            ..Fork::default()
         };
         enricher.handle(&KernelEvent {
             boot_ns: start_time_ns(pid),

@@ -29,11 +29,27 @@ typedef __s64 s64;
 struct pt_regs {
 	unsigned long r10, r9, r8, bp, bx, cx, dx, si, di, orig_ax;
 };
+
+struct fork_frame {
+	struct pt_regs regs;
+};
+
+struct thread_struct {
+	unsigned long sp;
+};
 #elif defined(__TARGET_ARCH_arm64)
 struct pt_regs {
 	u64 regs[31];
 	u64 orig_x0;
 	s32 syscallno;
+};
+
+struct cpu_context {
+	unsigned long sp;
+};
+
+struct thread_struct {
+	struct cpu_context cpu_context;
 };
 #endif
 
@@ -332,6 +348,7 @@ struct task_struct {
 	struct signal_struct *signal;
 	kuid_t loginuid;
 	struct css_set *cgroups;
+	struct thread_struct thread;
 };
 
 struct audit_task_info {

@@ -58,20 +58,43 @@ static __always_inline u16 canonical_fork_nr(u32 nr, bool compat)
 }
 
 /*
- * Sets the number of the syscall that created the task. Leaves it at 0 for kernel threads, and on
- * kernels before 5.15, which don't expose the registers.
+ * Returns the number of the syscall that created a task that hasn't run yet, or 0 for a kernel
+ * thread. The task's stack starts out with a copy of its creator's registers, which can be read
+ * even on kernels that lack bpf_task_pt_regs.
  */
-static __always_inline void fill_fork_syscall(struct record_header *header)
+static __always_inline u32 creating_syscall_nr(struct task_struct *child)
 {
-	struct pt_regs *regs;
+#if defined(__TARGET_ARCH_x86)
+	struct fork_frame *frame = (void *)BPF_CORE_READ(child, thread.sp);
+
+	if (!bpf_core_field_exists(frame->regs))
+		return 0;
+	return BPF_CORE_READ(frame, regs.orig_ax) & ~X32_SYSCALL_BIT;
+#else
+	struct pt_regs *regs = (void *)BPF_CORE_READ(child, thread.cpu_context.sp);
+
+	return BPF_CORE_READ(regs, syscallno);
+#endif
+}
+
+static __always_inline void fill_fork_syscall(struct record_header *header,
+					      struct task_struct *child)
+{
 	bool compat = in_compat_syscall();
 
-	if (!bpf_core_enum_value_exists(enum bpf_func_id, BPF_FUNC_task_pt_regs))
-		return;
-	regs = (struct pt_regs *)bpf_task_pt_regs(bpf_get_current_task_btf());
-	header->syscall = canonical_fork_nr(syscall_nr(regs), compat);
+	header->syscall = canonical_fork_nr(creating_syscall_nr(child), compat);
 	if (header->syscall && compat)
 		header->flags = HEADER_COMPAT;
+}
+
+#define CLONE_THREAD 0x10000
+#define CLONE_UNTRACED 0x800000
+
+/* Returns whether the kernel added a thread to the process, as it does for io_uring and vhost. */
+static __always_inline bool is_kernel_worker(const struct fork_record *record)
+{
+	return !record->header.syscall && record->flags & CLONE_THREAD &&
+	       record->flags & CLONE_UNTRACED;
 }
 
 /*
@@ -85,20 +108,25 @@ static __always_inline int record_fork(u64 *ctx)
 	struct task_struct *child = NULL;
 
 	/*
-	 * The tracepoint arguments are (parent, child). Read the pointer through a helper so that
-	 * the verifier treats it as a scalar, which can be passed to global functions.
+	 * The tracepoint arguments are (child, clone flags). Read the pointer through a helper so
+	 * that the verifier treats it as a scalar, which can be passed to global functions.
 	 */
-	bpf_probe_read_kernel(&child, sizeof(child), &ctx[1]);
+	bpf_probe_read_kernel(&child, sizeof(child), &ctx[0]);
 	if (!scratch || !(in_scope() || (is_other_process() && starts_in_scope_cgroup(child))))
 		return 0;
 
 	record = START_RECORD(fork_record, scratch);
 	fill_header(&record->header, RECORD_FORK, CLASS_PROCESS, /* nr */ 0, /* result */ 0);
-	fill_fork_syscall(&record->header);
+	fill_fork_syscall(&record->header, child);
+	record->flags = ctx[1];
+	if (is_kernel_worker(record))
+		return 0;
+
 	fill_task(&record->child, child);
 	record->child_started_boot_ns = BPF_CORE_READ(child, group_leader, start_boottime);
 	record->child_pid = task_pid(child);
 	record->child_tid = task_tid(child);
+	record->child_pid_level = BPF_CORE_READ(child, thread_pid, level);
 
 	inherit_scope(record->child_pid);
 	inherit_joined_host(child, record->child_pid);
@@ -106,15 +134,19 @@ static __always_inline int record_fork(u64 *ctx)
 	return 0;
 }
 
-DEFINE_STANDBYS(on_fork, sched_process_fork)
+/*
+ * Unlike sched_process_fork, this tracepoint has the flags that the kernel acted on. The process
+ * can change the flags in its memory or registers. Task creation can't fail after this point.
+ */
+DEFINE_STANDBYS(on_fork, task_newtask)
 
-SEC("tp_btf/sched_process_fork")
+SEC("tp_btf/task_newtask")
 int BPF_PROG(on_fork)
 {
 	return RUN_WITH_STANDBYS(on_fork, record_fork(ctx));
 }
 
-SEC("raw_tp/sched_process_fork")
+SEC("raw_tp/task_newtask")
 int raw_fork(u64 *ctx)
 {
 	WITHOUT_PREEMPTION(record_fork(ctx));

@@ -185,6 +185,8 @@ struct fork_record {
 	u64 child_started_boot_ns;
 	u32 child_pid;
 	u32 child_tid;
+	u32 child_pid_level;
+	u32 flags;
 };
 
 struct exit_record {

@@ -217,6 +217,12 @@ pub struct Fork {
     pub child_tid: u32,
     /// Start time of the child's thread group leader, nanoseconds since boot.
     pub child_started_boot_ns: u64,
+    /// The `CLONE_*` flags that the kernel acted on; `None` in older capture files.
+    #[serde(deserialize_with = "or_default")]
+    pub flags: Option<u32>,
+    /// Nesting depth of the child's PID namespace; 0 for the initial namespace.
+    #[serde(deserialize_with = "or_default")]
+    pub child_pid_level: u32,
 }
 
 /// A thread exited.

@@ -131,6 +131,8 @@ fn fork(bytes: &[u8]) -> Option<KernelEventData> {
         child_pid: record.child_pid,
         child_tid: record.child_tid,
         child_started_boot_ns: record.child_started_boot_ns,
+        flags: Some(record.flags),
+        child_pid_level: record.child_pid_level,
     }))
 }
 

@@ -194,7 +194,7 @@ const PROGRAMS: &[Program] = &[
     Program {
         typed: "on_fork",
         raw: "raw_fork",
-        tracepoint: "sched_process_fork",
+        tracepoint: "task_newtask",
         purpose: "new processes and threads",
         feature: Feature::Processes,
     },
@@ -826,7 +826,7 @@ mod tests {
     }
 
     const ALWAYS_NEEDED: [&str; 5] = [
-        "sched_process_fork",
+        "task_newtask",
         "sched_process_exit",
         "sched_process_exec",
         "cgroup_mkdir",

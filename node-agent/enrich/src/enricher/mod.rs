@@ -519,7 +519,11 @@ impl Enricher {
 
         Some(match &kernel_event.data {
             KernelEventData::Exec(exec) => parameters::exec(kind, exec, &mut context),
-            KernelEventData::Fork(fork) => parameters::fork(kind, fork, &mut context),
+            KernelEventData::Fork(fork) => {
+                let virtual_thread_id =
+                    process_attributes::virtual_thread_id(process, kernel_event);
+                parameters::fork(kind, fork, virtual_thread_id, &mut context)
+            }
             KernelEventData::Exit(exit) => parameters::exit(exit, &mut context),
             KernelEventData::Open(open) => parameters::open(kind, open, &mut context),
             KernelEventData::Network(call) => parameters::network(kind, call, &mut context),

@@ -235,6 +235,7 @@ pub(super) fn fork(parent: u32, child: u32, name: &str) -> KernelEvent {
             child_pid: child,
             child_tid: child,
             child_started_boot_ns: start_time_ns(child),
+            ..Fork::default()
         }),
     )
 }
