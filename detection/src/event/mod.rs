@@ -44,6 +44,10 @@ pub use schema::{ParameterType, Schema};
 pub use source::EventSource;
 pub use syscall_numbers::kind_for_syscall;
 
+/// The syscalls that create a process or thread.
+pub(crate) const FORK_KINDS: [EventKind; 4] =
+    [kinds::CLONE, kinds::CLONE3, kinds::FORK, kinds::VFORK];
+
 /// The kernel interface that the process used (`evt.via`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SyscallInterface {

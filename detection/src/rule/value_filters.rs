@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::set::{Rule, RuleSet};
 use crate::condition::Compiler;
 use crate::condition::kernel_prefilter;
-use crate::event::EventKind;
-use crate::kernel_filter::{KindFilter, Terms, ValueFilters};
+use crate::event::{EventKind, FORK_KINDS};
+use crate::kernel_filter::{KernelTest, KindFilter, Terms, ValueFilters};
 
 impl RuleSet {
     /// Returns the kernel filter for each event kind. The filters are conservative: they reject an
@@ -24,6 +24,30 @@ impl RuleSet {
             filters.push(KindFilter::new(terms));
         }
         ValueFilters(filters)
+    }
+
+    /// Returns a mask of clone flags, in Falco's encoding. A fork event can match a rule only if it
+    /// has one of them. Returns `None` if a rule can match regardless of the flags.
+    pub fn required_fork_flags(&self) -> Option<u64> {
+        let flag_mask = |test: &KernelTest| match test {
+            KernelTest::Bits {
+                parameter, mask, ..
+            } => (*parameter == "flags").then_some(*mask),
+            KernelTest::Number(..) | KernelTest::Path(..) => None,
+        };
+
+        let mut compiler = Compiler::new(Arc::clone(self.plan()), false);
+        let mut flags = 0;
+        for kind in FORK_KINDS {
+            compiler.begin(Some(kind));
+            for rule in self.rules().iter().filter(|rule| rule.enabled) {
+                let filter = KindFilter::new(rule.prefilter(kind, &mut compiler));
+                for term in filter.terms() {
+                    flags |= term.tests().iter().find_map(flag_mask)?;
+                }
+            }
+        }
+        Some(flags)
     }
 }
 

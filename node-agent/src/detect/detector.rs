@@ -365,6 +365,7 @@ impl Detector {
 /// Configures the enricher to provide the data that the rules read.
 fn configure_enricher(enricher: &mut Enricher, rules: &RuleSet) {
     enricher.set_event_kinds(rules.required_kinds());
+    enricher.set_required_fork_flags(rules.required_fork_flags());
     enricher.set_reads_environment(reads_environment(rules));
     enricher.set_paths(rules.literal_paths());
     enricher.set_path_resolution(rules.uses_field(FieldId::is_changed_path));

@@ -145,6 +145,8 @@ pub struct Enricher {
     reads_host_state: bool,
     /// Whether any rule needs symlinks resolved in the path arguments of syscalls such as `rename`.
     resolves_paths: bool,
+    /// If set, forks that have none of these flags only update state.
+    required_fork_flags: Option<u64>,
     /// Timestamps of the first and most recent events.
     event_times: Option<(Timestamp, Timestamp)>,
     counters: Counters,
@@ -173,6 +175,7 @@ impl Enricher {
             resync: Resync::default(),
             reads_host_state: false,
             resolves_paths: true,
+            required_fork_flags: None,
             event_times: None,
             counters: Counters::default(),
         };
@@ -208,6 +211,12 @@ impl Enricher {
     /// Sets the event types that the rules need. Called when the rules change.
     pub fn set_event_kinds(&mut self, kinds: KindSet) {
         self.options.event_kinds = kinds;
+    }
+
+    /// Sets the clone flags that the rules look for. The kernel can't filter forks, because the
+    /// process table needs all of them. Called when the rules change.
+    pub fn set_required_fork_flags(&mut self, flags: Option<u64>) {
+        self.required_fork_flags = flags;
     }
 
     /// Sets whether rules read host state during evaluation, and which hostnames they refer to.
@@ -389,7 +398,8 @@ impl Enricher {
         self.counters.out_of_scope += u64::from(!in_scope);
         let is_exec = matches!(&kernel_event.data, KernelEventData::Exec(exec) if exec.result >= 0);
         let is_program_known = is_exec || !self.may_predate_snapshot(kernel_event.boot_ns);
-        let is_required = in_scope && is_program_known && self.options.event_kinds.contains(kind);
+        let is_required =
+            in_scope && is_program_known && self.is_requested(kind, &kernel_event.data);
         // Always build network events, because doing so updates the socket table. If the event
         // isn't required, it's discarded below.
         if !is_required && !matches!(kernel_event.data, KernelEventData::Network(_)) {
@@ -470,6 +480,16 @@ impl Enricher {
             is_incomplete: false,
             open_logins: self.open_logins.shared_session_addresses(process),
         }
+    }
+
+    fn is_requested(&self, kind: EventKind, data: &KernelEventData) -> bool {
+        if let KernelEventData::Fork(fork) = data
+            && let Some(required) = self.required_fork_flags
+            && parameters::fork_flags(kind, fork).is_none_or(|flags| flags & required == 0)
+        {
+            return false;
+        }
+        self.options.event_kinds.contains(kind)
     }
 
     fn is_in_scope(&self, id: ProcessInstance) -> bool {

@@ -26,7 +26,7 @@ pub(super) use dup::{descriptors, dup};
 pub(super) use exec::exec;
 pub(super) use exit::exit;
 pub(crate) use files::anonymous_kind;
-pub(super) use fork::fork;
+pub(super) use fork::{fork, fork_flags};
 pub(super) use links::{path_aliases, pids_sharing_mounts, resolve_script_path};
 pub(super) use network::network;
 pub(super) use open::open;
