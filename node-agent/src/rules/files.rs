@@ -613,6 +613,13 @@ mod tests {
     }
 
     #[test]
+    fn builtin_rules_need_only_forks_that_create_a_user_namespace() {
+        let (rules, _) = RuleSet::load(&builtin::files(), &LoadOptions::default());
+        let clone_newuser = 1 << 20;
+        assert_eq!(rules.required_fork_flags(), Some(clone_newuser));
+    }
+
+    #[test]
     fn builtin_and_falco_rules_need_only_captured_events() {
         let options = LoadOptions {
             captured_kinds: Some(capturable_kinds()),
