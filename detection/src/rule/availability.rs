@@ -1,14 +1,17 @@
-//! Warnings about fields and event types that aren't available on this agent.
+//! Warnings about fields, parameters and event types that aren't available on this agent.
 
 use super::builder::{Builder, Problem};
 use super::file::item::RuleItem;
 use super::file::source::SourceText;
 use super::options::LoadOptions;
 use super::report::Code;
-use crate::condition::ast::Expression;
+use crate::condition::ast::{Expression, Operator};
 use crate::condition::{DependencyTarget, dependencies};
-use crate::event::EventKind;
-use crate::field::{FieldFlags, FieldId, FieldRef};
+use crate::event::{EventKind, FORK_KINDS, KindSet, kinds};
+use crate::field::{Argument, FieldFlags, FieldId, FieldRef};
+
+const ALWAYS_FALSE: &str = "comparisons with it are always false";
+const DIFFERENCES_HINT: &str = "see 'Differences from Falco' in the manual";
 
 impl Builder {
     /// Warns if a condition uses fields that live events never have or event types that aren't
@@ -27,9 +30,14 @@ impl Builder {
         };
 
         for dependency in dependencies(expression) {
+            let live_kinds = dependency.kinds.intersection(*captured);
             let problem = match dependency.target {
-                DependencyTarget::Field(id) => {
-                    unavailable_warning(id, options, "comparisons with it are always false")
+                DependencyTarget::Field(field) => {
+                    unavailable_warning(field.id, options, ALWAYS_FALSE)
+                        .or_else(|| missing_parameter_warning(&field, live_kinds))
+                }
+                DependencyTarget::Value(field, operator, value) => {
+                    missing_value_warning(&field, operator, &value, live_kinds)
                 }
                 DependencyTarget::EventKind(kind) if captured.contains(kind) => None,
                 DependencyTarget::EventKind(kind) => Some(not_captured_warning(kind)),
@@ -109,6 +117,98 @@ fn unavailable_warning(id: FieldId, options: &LoadOptions, consequence: &str) ->
         return Some(Problem::new(Code::FieldNotSet, 0, message).with_hint(hint));
     }
     None
+}
+
+/// Returns a warning if `field` is a parameter that Falco has for some of `live_kinds`, but that is
+/// captured for none of them.
+fn missing_parameter_warning(field: &FieldRef, live_kinds: KindSet) -> Option<Problem> {
+    let mut parameters = live_kinds
+        .iter()
+        .filter_map(|kind| Some((kind, parameter_name(field, kind)?)))
+        .peekable();
+    let (kind, name) = *parameters.peek()?;
+    if !parameters.all(|(kind, name)| kind.missing_parameters().contains(&name)) {
+        return None;
+    }
+
+    let kind = kind.name();
+    let message = format!("parameter '{name}' of '{kind}' is not captured: {ALWAYS_FALSE}");
+    Some(Problem::new(Code::FieldNotSet, 0, message).with_hint(DIFFERENCES_HINT))
+}
+
+/// Returns the parameter in Falco's schema that `field` selects, if any.
+fn parameter_name(field: &FieldRef, kind: EventKind) -> Option<&'static str> {
+    if !matches!(field.id, FieldId::EvtArg | FieldId::EvtRawarg) {
+        return None;
+    }
+    let mut names = kind.schema().parameters.iter().map(|(name, _)| *name);
+    match &field.argument {
+        Argument::Key(key) => names.find(|name| *name == &**key),
+        // Some syscalls that are generic in Falco have their own parameters in Tiercel.
+        Argument::Index(_) if kind.schema().is_generic() => None,
+        Argument::Index(index) => names.nth(*index as usize),
+        Argument::None | Argument::Pattern(_) => None,
+    }
+}
+
+/// Returns a warning if a comparison selects only calls that aren't captured.
+fn missing_value_warning(
+    field: &FieldRef,
+    operator: Operator,
+    value: &str,
+    live_kinds: KindSet,
+) -> Option<Problem> {
+    let mut reasons = live_kinds
+        .iter()
+        .map(|kind| missing_value_reason(field, operator, value, kind));
+    let reason = reasons.next()??;
+    if reasons.any(|other| other.is_none()) {
+        return None;
+    }
+
+    let message = format!("{reason}: this part of the condition never matches");
+    Some(Problem::new(Code::EventNotCaptured, 0, message).with_hint(DIFFERENCES_HINT))
+}
+
+fn missing_value_reason(
+    field: &FieldRef,
+    operator: Operator,
+    value: &str,
+    kind: EventKind,
+) -> Option<&'static str> {
+    let is_equality = matches!(operator, Operator::Equal | Operator::In);
+    if FORK_KINDS.contains(&kind) {
+        let excludes_child_id = match (field.id, operator) {
+            (FieldId::EvtFailed, _) => is_equality && value == "true",
+            (FieldId::EvtRes, Operator::NotEqual) => value == "SUCCESS",
+            (FieldId::EvtRes, _) => is_equality && value != "SUCCESS",
+            (FieldId::EvtRawres, _) => {
+                (is_equality || matches!(operator, Operator::Less | Operator::LessEqual))
+                    && value.parse::<i64>().is_ok_and(|result| result <= 0)
+            }
+            _ => false,
+        };
+        return excludes_child_id
+            .then_some("only successful forks are captured, and only in the parent");
+    }
+
+    let (captured, reason) = match (kind, parameter_name(field, kind)?) {
+        (kinds::PRCTL, "option") => (
+            ["PR_SET_NAME", "PR_SET_CHILD_SUBREAPER"],
+            "this prctl option is not captured",
+        ),
+        (kinds::FCNTL, "cmd") => (
+            ["F_DUPFD", "F_DUPFD_CLOEXEC"],
+            "this fcntl command is not captured",
+        ),
+        _ => return None,
+    };
+    let never_matches = if operator == Operator::Contains {
+        !captured.iter().any(|name| name.contains(value))
+    } else {
+        is_equality && !captured.contains(&value)
+    };
+    never_matches.then_some(reason)
 }
 
 fn not_captured_warning(kind: EventKind) -> Problem {

@@ -354,3 +354,49 @@ fn warning_in_a_macro_is_reported_once() {
     let disabled = rule("a", "evt.type = sendmmsg") + "  enabled: false\n";
     check_live(&disabled, &["sendto"], &[]);
 }
+
+#[test]
+fn parameters_and_calls_that_are_not_captured_are_reported() {
+    let captured = ["clone", "fcntl", "io_uring_setup", "open", "prctl"];
+    for (condition, warning) in [
+        (
+            "evt.type = clone and evt.rawarg.vm_rss > 1",
+            "3:35 LINT_FIELD_NOT_SET parameter 'vm_rss' of 'clone' is not captured: comparisons with it are always false",
+        ),
+        (
+            "evt.type = clone and evt.arg[7] = 1",
+            "3:35 LINT_FIELD_NOT_SET parameter 'fdlimit' of 'clone' is not captured: comparisons with it are always false",
+        ),
+        (
+            "evt.type = open or (evt.type = io_uring_setup and evt.arg.flags != 0)",
+            "3:64 LINT_FIELD_NOT_SET parameter 'flags' of 'io_uring_setup' is not captured: comparisons with it are always false",
+        ),
+        (
+            "evt.type = clone and evt.res = EPERM",
+            "3:45 LINT_EVENT_NOT_CAPTURED only successful forks are captured, and only in the parent: this part of the condition never matches",
+        ),
+        (
+            "evt.type = clone and evt.rawres = 0",
+            "3:48 LINT_EVENT_NOT_CAPTURED only successful forks are captured, and only in the parent: this part of the condition never matches",
+        ),
+        (
+            "evt.type = prctl and evt.arg.option in (PR_SET_NAME, PR_SET_MM)",
+            "3:67 LINT_EVENT_NOT_CAPTURED this prctl option is not captured: this part of the condition never matches",
+        ),
+        (
+            "evt.type = fcntl and evt.arg.cmd contains SETFL",
+            "3:56 LINT_EVENT_NOT_CAPTURED this fcntl command is not captured: this part of the condition never matches",
+        ),
+    ] {
+        check_live(&rule("r", condition), &captured, &[warning]);
+    }
+
+    for condition in [
+        "evt.type = clone and evt.arg.flags contains CLONE_NEWUSER and not evt.failed = true",
+        "evt.type in (open, io_uring_setup) and evt.arg.flags contains O_CREAT",
+        "evt.type in (open, clone) and evt.res = EPERM",
+        "evt.type = fcntl and evt.arg.cmd contains DUPFD",
+    ] {
+        check_live(&rule("r", condition), &captured, &[]);
+    }
+}

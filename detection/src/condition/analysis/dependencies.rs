@@ -2,26 +2,30 @@
 
 use std::sync::Arc;
 
+use super::event_kinds::required_kinds;
 use crate::condition::ast::{
     Argument, Check, Expression, FieldName, Operand, Operator, Right, Test, Transformer,
 };
-use crate::event::EventKind;
+use crate::event::{EventKind, KindSet};
 use crate::field::{FieldId, FieldRef};
 
-/// A field or event type in a condition.
+/// A field, value or event type in a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Dependency {
-    /// Byte offset of the field name or event type name.
+    /// Byte offset of the field name, value or event type name.
     pub(crate) offset: usize,
     /// The macro that contains the name; `None` for the condition itself.
     pub(crate) macro_name: Option<Arc<str>>,
-    /// The field or event type.
     pub(crate) target: DependencyTarget,
+    /// The event types that this part of the condition applies to.
+    pub(crate) kinds: KindSet,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum DependencyTarget {
-    Field(FieldId),
+    Field(FieldRef),
+    /// A non-negated comparison of a syscall's result or parameter with a constant.
+    Value(FieldRef, Operator, String),
     EventKind(EventKind),
 }
 
@@ -30,6 +34,7 @@ pub(crate) enum DependencyTarget {
 pub(crate) fn dependencies(expression: &Expression) -> Vec<Dependency> {
     let mut visitor = Visitor {
         macro_name: None,
+        kinds: KindSet::all(),
         found: Vec::new(),
     };
     visitor.expression(expression, false);
@@ -67,6 +72,7 @@ fn is_hostname_field(field: &FieldName) -> bool {
 
 struct Visitor {
     macro_name: Option<Arc<str>>,
+    kinds: KindSet,
     found: Vec<Dependency>,
 }
 
@@ -74,7 +80,11 @@ impl Visitor {
     fn expression(&mut self, expression: &Expression, negated: bool) {
         match expression {
             Expression::And(parts) | Expression::Or(parts) => {
+                // Negated or not, the parts can't affect the result for any other event type.
+                let outer = self.kinds;
+                self.kinds = outer.intersection(required_kinds(expression).unwrap_or(outer));
                 parts.iter().for_each(|part| self.expression(part, negated));
+                self.kinds = outer;
             }
             Expression::Not(part) => self.expression(part, !negated),
             Expression::Macro(..) => {}
@@ -103,6 +113,23 @@ impl Visitor {
             Right::Field(field) => self.field(field),
             Right::Transformer(transformer) => self.transformer(transformer),
             Right::Literal(_) | Right::List(_) => {}
+        }
+
+        if !negated
+            && let Operand::Field(name) = &check.left
+            && let Ok(field) = FieldRef::find(&name.name, name.argument.as_deref())
+            && matches!(
+                field.id,
+                FieldId::EvtArg | FieldId::EvtFailed | FieldId::EvtRes | FieldId::EvtRawres
+            )
+        {
+            for literal in right.literals() {
+                let value = literal.text().into_owned();
+                self.add(
+                    literal.offset,
+                    DependencyTarget::Value(field.clone(), *operator, value),
+                );
+            }
         }
 
         // Only non-negated `=` and `in` select the listed event types.
@@ -134,7 +161,7 @@ impl Visitor {
 
     fn field(&mut self, field: &FieldName) {
         if let Ok(resolved) = FieldRef::find(&field.name, field.argument.as_deref()) {
-            self.add(field.offset, DependencyTarget::Field(resolved.id));
+            self.add(field.offset, DependencyTarget::Field(resolved));
         }
     }
 
@@ -143,6 +170,7 @@ impl Visitor {
             offset,
             macro_name: self.macro_name.clone(),
             target,
+            kinds: self.kinds,
         });
     }
 }
