@@ -152,8 +152,15 @@ pub(crate) fn script_alert_outputs(
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let workload = Workload { directory, child };
+    Some(alert_outputs(
+        Workload { directory, child },
+        condition,
+        output,
+    ))
+}
 
+/// Runs a workload, then evaluates one rule against its events. Returns the alert outputs.
+pub(crate) fn alert_outputs(workload: Workload, condition: &str, output: &str) -> Vec<String> {
     // The `|` separates the output from the alert's timestamp and priority prefix.
     let rule = format!(
         "- {{rule: r, desc: x, priority: INFO, condition: '{condition}', output: '| {output}'}}"
@@ -166,12 +173,10 @@ pub(crate) fn script_alert_outputs(
 
     let alerts =
         detector.handle(&capture_with(workload, KernelSource::open(&options).unwrap()).events);
-    Some(
-        alerts
-            .iter()
-            .map(|alert| alert.output.split_once("| ").unwrap().1.to_owned())
-            .collect(),
-    )
+    alerts
+        .iter()
+        .map(|alert| alert.output.split_once("| ").unwrap().1.to_owned())
+        .collect()
 }
 
 /// Reads events until a condition holds.

@@ -30,6 +30,13 @@ const SCRIPT: &str = "read -r go; exec 7</dev/null; : <marker; read -t 0.05 -r u
      -r end";
 
 pub(crate) fn detector(rules: &str) -> Detector {
+    detector_for_files(&[RuleFile {
+        name: "on_demand.yaml".to_owned(),
+        text: rules.to_owned(),
+    }])
+}
+
+pub(crate) fn detector_for_files(files: &[RuleFile]) -> Detector {
     let mut host = LinuxHost::new();
     let snapshot = host.snapshot().unwrap();
     let options = Options {
@@ -37,12 +44,8 @@ pub(crate) fn detector(rules: &str) -> Detector {
         ..Options::default()
     };
     let enricher = Enricher::new(&snapshot, Box::new(host), options);
-    let files = [RuleFile {
-        name: "on_demand.yaml".to_owned(),
-        text: rules.to_owned(),
-    }];
     let (rules, report) = RuleSet::load(
-        &files,
+        files,
         &LoadOptions {
             append_output: false,
             ..LoadOptions::default()

@@ -91,6 +91,12 @@ fn run() {
         "fork storm" => fork_storm(&directory),
         "process kinds" => process_kinds(&directory),
         "path change" => path_change(&directory),
+        "clone flags" => crate::events::fork::clone_with_flags(),
+        "user namespaces" => crate::events::fork::create_user_namespaces(),
+        #[cfg(target_arch = "x86_64")]
+        "legacy forks" => crate::events::fork::legacy_forks(),
+        "many event types" => crate::events::parameters::many_event_types(),
+        "high argument bits" => crate::events::parameters::high_argument_bits(),
         "cgroups" => crate::cgroups::run(),
         "leave a container" => crate::kernel_filter::escape_container(&directory),
         "random tree" => crate::kernel_filter::random_tree(&directory),

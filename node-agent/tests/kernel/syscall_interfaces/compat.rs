@@ -103,7 +103,7 @@ impl Interface for Compat {
 }
 
 #[cfg(target_arch = "x86_64")]
-fn int80(number: i64, words: [u32; 6]) -> i64 {
+pub(crate) fn int80(number: i64, words: [u32; 6]) -> i64 {
     let mut result = number;
     let [first, second, third, fourth, fifth, sixth] = words.map(u64::from);
     let sixth_word = sixth;

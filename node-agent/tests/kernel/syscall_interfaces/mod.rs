@@ -26,6 +26,8 @@ use tiercel_detection::{OutputContext, TimeFormat};
 use crate::harness::{CapturedRun, Workload, capture_with, skip};
 use crate::numbers::native_name;
 
+#[cfg(target_arch = "x86_64")]
+pub(crate) use compat::int80;
 pub(crate) use steps::{evade, perform};
 
 /// The fields to compare. File descriptors match because each run opens the same files.
