@@ -305,20 +305,21 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
     );
 
     // The workload opens `link`, a symlink to `secret`, into a fixed file slot. The file has no
-    // descriptor, but must still be identified (`dev=0` means unknown).
+    // descriptor, but must still be identified.
+    let is_identified = |line: &str| !line.contains("dev=0 ") && !line.contains("dev=<NA>");
     let fixed_open = lines
         .iter()
         .find(|line| line.starts_with("openat ") && line.contains("link"))
         .unwrap();
     assert!(
-        !fixed_open.contains("dev=0 "),
+        is_identified(fixed_open),
         "the opened file should be identified:\n{fixed_open}"
     );
 
     // A file that is closed before its open completes is also identified.
     let brief_open = lines.iter().find(|line| line.contains("$D/brief")).unwrap();
     assert!(
-        brief_open.starts_with("openat res=SUCCESS") && !brief_open.contains("dev=0 "),
+        brief_open.starts_with("openat res=SUCCESS") && is_identified(brief_open),
         "{brief_open}"
     );
 
