@@ -509,7 +509,7 @@ structures! {
     /// operand of the `or` is called an *alternative* and is represented by one bit. Each table
     /// maps a property of the call, such as its errno, to a mask of the alternatives that can still
     /// match. If the resulting masks have no bit in common, the call isn't recorded.
-    ValueFilter = "value_filter", 1072 bytes {
+    ValueFilter = "value_filter", 1076 bytes {
         /// Possible alternatives by errno, with 0 for success. An out-of-range errno allows all
         /// alternatives.
         by_errno: [u32; 160],
@@ -526,6 +526,8 @@ structures! {
         in_containers: u32,
         /// Alternatives that do not depend on a path.
         without_path: u32,
+        /// Alternatives that require a transfer to change its socket's peer.
+        with_new_peer: u32,
         /// Position of the argument for `by_choice`, or [`CHOICE_RESULT`],
         /// [`CHOICE_MESSAGE_ADDRESS`] or [`ARGUMENT_NONE`].
         choice: i8,

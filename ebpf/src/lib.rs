@@ -21,6 +21,7 @@
 //!
 //! - `syscall.bpf.c` runs on syscall exit and checks whether the syscall is being captured.
 //! - `value_filter.h`, `path_filter.h` and `port_filter.h` discard events that no rule can match.
+//!   `peer_cache.h` recognizes repeated datagrams.
 //! - One file per event family, such as `open.bpf.c`, fills in the record. Paths and addresses come
 //!   from kernel objects (`file_object.h`), and raw arguments from user memory (`user_memory.h`).
 //!   `real_path.h` resolves files that were opened through a hard link or mount.

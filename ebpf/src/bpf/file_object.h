@@ -157,6 +157,7 @@ __noinline u32 append_unix_address(u64 unix_sock_ptr)
 #define AF_UNIX 1
 #define AF_INET 2
 #define AF_INET6 10
+#define AF_NETLINK 16
 
 static __always_inline void fill_inet(struct socket_object *out, struct sock *sock)
 {

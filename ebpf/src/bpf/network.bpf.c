@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /* Socket syscalls. Addresses are read from both the kernel socket and the arguments. */
 #include "user_memory.h"
+#include "peer_cache.h"
 #include "port_filter.h"
 
 /* sizeof(struct sockaddr_un), the longest address. */
@@ -8,12 +9,17 @@
 /* Matches Falco's snaplen. */
 #define SNAPLEN 80
 
+#define SOCK_DGRAM 2
+#define SOCK_RAW 3
+
 /* A socket call's address and first data buffer, regardless of how they were passed. */
 struct message {
 	u64 address;
 	u64 address_length;
 	u64 data;
 	u64 data_length;
+	/* If set, the data buffer has yet to be read from this `struct iovec`. */
+	u64 iovec;
 };
 
 struct user_msghdr {
@@ -38,31 +44,38 @@ struct compat_msghdr {
 static __always_inline void read_msghdr(struct message *out, u64 ptr)
 {
 	struct user_msghdr header = {};
-	u64 iov[2] = {};
 
 	bpf_probe_read_user(&header, sizeof(header), (void *)ptr);
 	out->address = header.msg_name;
 	out->address_length = header.msg_namelen;
-	if (!header.msg_iovlen)
-		return;
-	bpf_probe_read_user(iov, sizeof(iov), (void *)header.msg_iov);
-	out->data = iov[0];
-	out->data_length = iov[1];
+	out->iovec = header.msg_iovlen ? header.msg_iov : 0;
 }
 
 static __always_inline void read_compat_msghdr(struct message *out, u64 ptr)
 {
 	struct compat_msghdr header = {};
-	u32 iov[2] = {};
 
 	bpf_probe_read_user(&header, sizeof(header), (void *)ptr);
 	out->address = header.msg_name;
 	out->address_length = header.msg_namelen;
-	if (!header.msg_iovlen)
-		return;
-	bpf_probe_read_user(iov, sizeof(iov), (void *)(u64)header.msg_iov);
-	out->data = iov[0];
-	out->data_length = iov[1];
+	out->iovec = header.msg_iovlen ? header.msg_iov : 0;
+}
+
+static __always_inline void read_iovec(struct message *message, struct scratch *scratch)
+{
+	if (scratch->call.header_flags & HEADER_COMPAT) {
+		u32 iov[2] = {};
+
+		bpf_probe_read_user(iov, sizeof(iov), (void *)message->iovec);
+		message->data = iov[0];
+		message->data_length = iov[1];
+	} else {
+		u64 iov[2] = {};
+
+		bpf_probe_read_user(iov, sizeof(iov), (void *)message->iovec);
+		message->data = iov[0];
+		message->data_length = iov[1];
+	}
 }
 
 /*
@@ -121,13 +134,12 @@ static __always_inline u64 min_u64(u64 value, u64 limit)
 }
 
 /* Appends the call's address argument and the start of its payload. */
-static __always_inline void fill_message(struct network_record *record, struct scratch *scratch)
+static __always_inline void fill_message(struct network_record *record, struct scratch *scratch,
+					 struct message message)
 {
-	struct message message = {};
 	s64 result = scratch->call.result;
 	u64 length;
 
-	read_message_args(&message, scratch);
 	if (is_io_uring(scratch) && scratch->call.submission.address.length)
 		record->raw = scratch->call.submission.address;
 	else if (message.address)
@@ -139,6 +151,8 @@ static __always_inline void fill_message(struct network_record *record, struct s
 		return;
 	if (result >= 0 && (scratch->call.plan.flags & PLAN_MMSG))
 		result = read_mmsg_len(scratch);
+	if (message.iovec)
+		read_iovec(&message, scratch);
 	length = result >= 0 ? min_u64(message.data_length, result) : message.data_length;
 	if (message.data)
 		record->data = to_span(append_user_bytes(message.data, min_u64(length, SNAPLEN)));
@@ -153,31 +167,70 @@ static __always_inline struct file *socket_file(struct scratch *scratch, s32 fd)
 	return sock ? BPF_CORE_READ(sock, sk_socket, file) : argument_file(scratch, fd);
 }
 
+/*
+ * Returns true, and counts the message as filtered, if the rules need a new peer and this message
+ * has none. Failed calls pass because a TCP Fast Open send connects despite EINPROGRESS.
+ */
+static __always_inline bool is_filtered_by_peer(struct scratch *scratch, s32 fd,
+						const struct message *message)
+{
+	struct value_filter *filter;
+
+	if (!scratch->call.plan.values || scratch->call.result < 0)
+		return false;
+	filter = get_filter(scratch);
+	if (!filter || scratch->call.alternatives & ~filter->with_new_peer)
+		return false;
+
+	if (may_change_peer(fd, message->address, message->address_length))
+		return false;
+	count_filtered(FILTERED_VALUES);
+	return true;
+}
+
+/* Returns whether the call successfully sent or received a datagram. */
+static __always_inline bool transferred_datagram(const struct call *call,
+						 const struct socket_object *socket)
+{
+	return (socket->kind == SOCK_DGRAM || socket->kind == SOCK_RAW) &&
+	       (call->plan.data >= 0 || call->plan.message >= 0) && call->result >= 0;
+}
+
 __noinline int record_network(void)
 {
 	struct scratch *scratch = get_scratch();
 	struct network_record *record;
+	struct message message = {};
 	struct file *file;
 	s32 fd = -1;
 
 	if (!scratch)
 		return 0;
 
+	if (scratch->call.plan.fd >= 0)
+		fd = syscall_arg(scratch, scratch->call.plan.fd);
+	read_message_args(&message, scratch);
+	if (is_filtered_by_peer(scratch, fd, &message))
+		return 0;
+
 	record = START_RECORD(network_record, scratch);
 	fill_syscall_header(&record->header, scratch, RECORD_NETWORK);
 	copy_arguments(record->arguments, scratch);
 
-	if (scratch->call.plan.fd >= 0)
-		fd = syscall_arg(scratch, scratch->call.plan.fd);
 	record->fd = fd;
-	fill_message(record, scratch);
+	fill_message(record, scratch, message);
 	file = socket_file(scratch, fd);
 	if (file && is_socket(file))
 		fill_socket(&record->socket, file);
 
 	if (is_filtered_by_ports(scratch, &record->socket))
 		return 0;
-	return emit(sizeof(*record), scratch->call.plan.class);
+
+	forget_peer(record->socket.inode);
+	if (emit(sizeof(*record), scratch->call.plan.class) &&
+	    transferred_datagram(&scratch->call, &record->socket))
+		cache_recorded_peer();
+	return 0;
 }
 
 /* The kernel's limit on messages per syscall. */

@@ -230,7 +230,7 @@ static __always_inline long output(u32 class, struct record_header *header, u32 
 
 /*
  * Assigns the finished record a sequence number and writes it to the ring for its class, or counts
- * it as dropped or rate-limited.
+ * it as dropped or rate-limited. Returns whether the record was written.
  */
 __noinline int emit(u32 fixed_bytes, u32 class)
 {
@@ -243,32 +243,30 @@ __noinline int emit(u32 fixed_bytes, u32 class)
 	u32 size;
 
 	if (!scratch || !counter)
-		return 0;
+		return false;
 
 	/* These bounds checks are for the verifier. */
 	if (fixed_bytes < sizeof(*header))
-		return 0;
+		return false;
 	BARRIER_VAR(fixed_bytes);
 	if (fixed_bytes > FIXED_BYTES_MAX)
-		return 0;
+		return false;
 	tail_bytes = scratch->tail_bytes;
 	if (tail_bytes > TAIL_BYTES_MAX)
-		return 0;
+		return false;
 	BARRIER_VAR(tail_bytes);
 
 	header = (struct record_header *)&scratch->bytes[FIXED_BYTES_MAX - fixed_bytes];
 	class = resolve_class(class, header->result, &full);
 	if (class >= CLASS_COUNT)
-		return 0;
+		return false;
 
 	header->class = class;
 	size = fixed_bytes + tail_bytes;
 
 	/* Records from the agent's probe have sequence number 0 and aren't counted. */
-	if (header->pid == config_own_pid) {
-		output(class, header, size);
-		return 0;
-	}
+	if (header->pid == config_own_pid)
+		return !output(class, header, size);
 	header->sequence = ++counter->captured[class];
 
 	if (class == CLASS_BULK && is_bulk_ring_congested() &&
@@ -276,5 +274,7 @@ __noinline int emit(u32 fixed_bytes, u32 class)
 		counter->rate_limited++;
 	else if (full || output(class, header, size))
 		count_dropped(counter, class);
-	return 0;
+	else
+		return true;
+	return false;
 }

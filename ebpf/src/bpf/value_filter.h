@@ -44,6 +44,8 @@ struct value_filter {
 	u32 in_containers;
 	/* Alternatives that do not depend on a path. */
 	u32 without_path;
+	/* Alternatives that require a transfer to change its socket's peer. */
+	u32 with_new_peer;
 	/*
 	 * Selects the value that indexes `by_choice`: an argument position, a CHOICE_* constant or
 	 * ARGUMENT_NONE.

@@ -153,6 +153,7 @@ impl<'a> FilterBuilder<'a> {
             without_port: all_alternatives,
             in_containers: 0,
             without_path: all_alternatives,
+            with_new_peer: 0,
             choice: ARGUMENT_NONE,
             bits_argument: ARGUMENT_NONE,
             trigrams: 0,
@@ -183,9 +184,9 @@ impl<'a> FilterBuilder<'a> {
             }
 
             // `NameChanged` and `InContainer` are booleans, so a range that excludes 0 requires
-            // them to be true. Only a call with an address can change its socket's name.
+            // them to be true.
             KernelTest::Number(Quantity::NameChanged, ranges) if !ranges.contains(0) => {
-                self.require_address(alternative)
+                self.require_new_peer(alternative)
             }
             // Calls that update the agent's state must pass whenever they succeed, so skip the
             // remaining tests.
@@ -345,16 +346,22 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
-    /// Restricts an alternative to sends and receives that have an address. A transfer without an
-    /// address changes neither the name nor the state of its socket.
-    fn require_address(&mut self, alternative: u32) {
-        let position = match self.call.kind {
-            kinds::SENDTO | kinds::RECVFROM => self.call.address_position(),
-            kinds::SENDMSG | kinds::RECVMSG => CHOICE_MESSAGE_ADDRESS,
+    /// Restricts an alternative to sends and receives whose address differs from the socket's last
+    /// peer. Other transfers change neither the name nor the state of their socket.
+    fn require_new_peer(&mut self, alternative: u32) {
+        let address_position = match self.call.kind {
+            kinds::SENDTO | kinds::RECVFROM => Some(self.call.address_position()),
+            kinds::SENDMSG | kinds::RECVMSG => Some(CHOICE_MESSAGE_ADDRESS),
+            kinds::SENDMMSG | kinds::RECVMMSG => None,
             _ => return,
         };
-        self.filter.choice = position;
-        self.restrict_choices(alternative, |address| address != 0);
+        self.filter.with_new_peer |= alternative;
+
+        // Most transfers have no address, and the tables can discard those before the handler runs.
+        if let Some(position) = address_position {
+            self.filter.choice = position;
+            self.restrict_choices(alternative, |address| address != 0);
+        }
     }
 
     /// Restricts an alternative to sockets with a port in `ranges`. The test is omitted if the
@@ -446,6 +453,7 @@ impl<'a> FilterBuilder<'a> {
             || tests_choice
             || self.bit_test_count > 0
             || self.port_alternatives != 0
+            || self.filter.with_new_peer != 0
             || self.filter.in_containers != 0
             || self.path_alternatives != 0;
         if !excludes_calls {
