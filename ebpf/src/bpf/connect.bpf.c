@@ -28,23 +28,46 @@ static __always_inline bool is_in_connect(void)
 	return row && row->plan.flags & PLAN_CONNECTS;
 }
 
-static __always_inline int save_connecting_sock(u64 sock, int state)
+/*
+ * Returns whether the call's descriptor is certain to refer to `sock` at syscall exit: no other
+ * task shares the descriptor table, and none replaced the descriptor before it stopped sharing.
+ */
+static __always_inline bool has_stable_descriptor(struct sock *sock)
 {
-	u64 id = bpf_get_current_pid_tgid();
+	u64 arguments[6];
+	struct file *file;
 
-	if (state == TCP_SYN_SENT && is_in_connect() && in_scope())
-		bpf_map_update_elem(&connecting, &id, &sock, BPF_ANY);
+	if (bpf_get_current_task_btf()->files->count.counter != 1 || in_compat_syscall())
+		return false;
+	read_native_arguments(arguments, current_pt_regs());
+	file = fd_to_file(arguments[0]);
+	return file && file == BPF_CORE_READ(sock, sk_socket, file);
+}
+
+/* Not inlined, so that the other state changes don't pay for saving registers. */
+static __noinline int save_connecting_sock(u64 sock)
+{
+	u64 id;
+
+	if (!is_in_connect() || has_stable_descriptor((struct sock *)sock) || !in_scope())
+		return 0;
+	id = bpf_get_current_pid_tgid();
+	bpf_map_update_elem(&connecting, &id, &sock, BPF_ANY);
 	return 0;
 }
 
 SEC("tp_btf/inet_sock_set_state")
 int BPF_PROG(on_socket_state, struct sock *sock, int old_state, int state)
 {
-	return save_connecting_sock((u64)sock, state);
+	if (state == TCP_SYN_SENT)
+		save_connecting_sock((u64)sock);
+	return 0;
 }
 
 SEC("raw_tp/inet_sock_set_state")
 int raw_socket_state(u64 *ctx)
 {
-	return save_connecting_sock(ctx[0], ctx[2]);
+	if ((int)ctx[2] == TCP_SYN_SENT)
+		save_connecting_sock(ctx[0]);
+	return 0;
 }

@@ -8,7 +8,7 @@
 #include "registers.h"
 #include "maps.h"
 
-/* Connecting sockets, keyed by thread. If the map is full, we fall back to the descriptor. */
+/* Connecting sockets, keyed by thread. Without an entry, we fall back to the descriptor. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 16384);

@@ -28,7 +28,7 @@ static __always_inline bool is_filtered_by_ports(struct scratch *scratch,
 						 const struct socket_object *socket)
 {
 	struct value_filter *filter;
-	u32 mask;
+	u32 mask = 0;
 
 	if (!scratch->call.plan.values || !socket->present)
 		return false;
@@ -36,12 +36,11 @@ static __always_inline bool is_filtered_by_ports(struct scratch *scratch,
 		return false;
 
 	filter = get_filter(scratch);
-	if (!filter)
+	if (!filter || filter->without_port & scratch->call.alternatives)
 		return false;
-	mask = filter->without_port;
 	if (socket->family == AF_INET || socket->family == AF_INET6)
-		mask |= match_port(filter, socket->local_port) |
-			match_port(filter, socket->remote_port);
+		mask = match_port(filter, socket->local_port) |
+		       match_port(filter, socket->remote_port);
 
 	if (mask & scratch->call.alternatives)
 		return false;
