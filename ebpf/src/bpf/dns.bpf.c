@@ -53,6 +53,21 @@ struct {
 	__type(value, struct dns_client);
 } dns_clients SEC(".maps");
 
+/*
+ * Rules out most sockets without a helper call, because few have any BPF storage. Ports can't rule
+ * out a query: NAT or another cgroup program may have rewritten them.
+ */
+static __always_inline bool may_be_tagged(struct bpf_sock *sk)
+{
+#ifdef DIRECT_READS
+	struct sock *sock = rdonly_cast((u64)sk, bpf_core_type_id_kernel(struct sock));
+
+	return sock->sk_bpf_storage;
+#else
+	return true;
+#endif
+}
+
 static __always_inline void map_to_ipv6(u32 *address, u32 ipv4)
 {
 	address[0] = 0;
@@ -77,10 +92,12 @@ static __always_inline u32 socket_netns(struct bpf_sock *sk)
 static __always_inline struct dns_client *save_client(struct bpf_sock_addr *ctx, bool is_connect)
 {
 	struct bpf_sock *sk = ctx->sk;
-	struct dns_client *client = bpf_sk_storage_get(&dns_clients, sk, NULL, 0);
+	struct dns_client *client = NULL;
 	struct task_struct *task;
 	u32 pid;
 
+	if (may_be_tagged(sk))
+		client = bpf_sk_storage_get(&dns_clients, sk, NULL, 0);
 	if (client && is_connect)
 		client->is_connected = false;
 	if (client)
@@ -241,9 +258,11 @@ static __always_inline void emit_message(struct __sk_buff *skb, struct dns_recor
 		__sync_fetch_and_add(&account->dropped[CLASS_BULK], 1);
 }
 
-/* Records the DNS messages in a client's packet. `flags` is DNS_ANSWER for incoming packets. */
-static __always_inline void record_packet(struct __sk_buff *skb, struct dns_client *client,
-					  u32 flags)
+/*
+ * Records the DNS messages in a client's packet. `flags` is DNS_ANSWER for incoming packets. Not
+ * inlined, so that other packets don't pay for saving registers.
+ */
+static __noinline void record_packet(struct __sk_buff *skb, struct dns_client *client, u32 flags)
 {
 	struct dns_record record = {};
 	struct packet packet = {};
@@ -300,8 +319,9 @@ static __always_inline int handle_packet(struct __sk_buff *skb, u32 flags)
 	struct bpf_sock *sk = skb->sk;
 	struct dns_client *client;
 
-	if (sk)
-		sk = bpf_sk_fullsock(sk);
+	if (!sk || !may_be_tagged(sk))
+		return ALLOW;
+	sk = bpf_sk_fullsock(sk);
 	if (!sk)
 		return ALLOW;
 

@@ -425,11 +425,16 @@ struct sock_common {
 	struct in6_addr skc_v6_rcv_saddr;
 };
 
+struct bpf_local_storage {
+	void *owner;
+};
+
 struct sock {
 	struct sock_common __sk_common;
 	struct socket *sk_socket;
 	u16 sk_type;
 	u16 sk_protocol;
+	struct bpf_local_storage *sk_bpf_storage;
 };
 
 struct socket {
