@@ -65,8 +65,8 @@ make_disk() { # make_disk small|full ARCH DISK
   chart_capabilities >"$root/guest/capabilities"
   install -s --strip-program="$(tool_prefix "$arch")strip" "$agent" "$root/usr/bin/"
 
-  if [[ $scenarios =~ smoke|preemption|hostile|lossless|cost ]]; then
-    local program programs=(marked-opens map-lookups repeat resolver)
+  if [[ $scenarios =~ smoke|preemption|hostile|lossless|conflict|cost ]]; then
+    local program programs=(exclusive-program marked-opens map-lookups repeat resolver)
     [ "$arch" != amd64 ] || programs+=(close-remote-fd)
     for program in "${programs[@]}"; do
       "$(tool_prefix "$arch")gcc" -O2 -Wall -static -o "$root/usr/bin/$program" "dev/kernels/$program.c"

@@ -2,7 +2,8 @@
 # Tests the agent on Debian kernels in QEMU, without hardware virtualization or networking. Requires
 # root. Each scenario in guest/scenarios runs in a fresh VM. Environment variables:
 #
-#   SCENARIOS       smoke preemption hostile lossless lockdown memlock nested cgroups response cost rust-tests
+#   SCENARIOS       smoke preemption hostile lossless lockdown memlock nested cgroups conflict
+#                   response cost rust-tests
 #                   default: all but cost (see `make test-cost`) and rust-tests, which takes hours
 #   KERNELS         series such as 6.12, newest, rt, arm64, or releases such as 6.1.0-59-amd64
 #                   default: depends on the scenario; see default_kernels
@@ -28,7 +29,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 cache=$(realpath -m target/kernels)
 readonly cache
-readonly scenarios=${SCENARIOS:-smoke preemption hostile lossless lockdown memlock nested cgroups response}
+readonly scenarios=${SCENARIOS:-smoke preemption hostile lossless lockdown memlock nested cgroups conflict response}
 readonly runs=${RUNS:-1}
 readonly quiet_seconds=${QUIET_SECONDS:-20}
 readonly chart_values=deploy/helm/tiercel/values.yaml
@@ -49,7 +50,7 @@ default_kernels() { # default_kernels SCENARIO
     preemption | hostile) echo newest rt ;;
     lossless | lockdown) echo newest ;;
     memlock | cgroups) echo 5.10 ;;
-    nested | response) echo 5.10 newest ;;
+    nested | conflict | response) echo 5.10 newest ;;
     cost) echo 6.12 newest ;;
     rust-tests) echo 6.1 ;;
   esac

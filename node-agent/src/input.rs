@@ -199,7 +199,8 @@ fn log_hooks(capabilities: &CapabilityMatrix) {
                     purpose, reason, "hook is not available on this node"
                 )
             }
-            HookState::Failed(reason) => {
+            HookState::Failed(_) | HookState::Conflict(_) => {
+                let reason = hook.state.to_string();
                 error!(hook = hook.name, purpose, reason, "failed to attach hook")
             }
         }

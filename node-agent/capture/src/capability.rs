@@ -49,6 +49,8 @@ pub enum HookState {
     Unsupported(&'static str),
     /// Needed, but loading or attaching failed for the given reason.
     Failed(String),
+    /// Needed, but other software on the node interfered. The message names the cause and the fix.
+    Conflict(&'static str),
 }
 
 impl HookState {
@@ -69,13 +71,18 @@ impl HookState {
             Self::Attached(backend) => backend.name(),
             Self::NotNeeded => "not_needed",
             Self::Unsupported(_) => "unsupported",
-            Self::Failed(_) => "failed",
+            Self::Failed(_) | Self::Conflict(_) => "failed",
         }
     }
 
     /// Returns whether the hook is needed but not attached.
     pub fn is_missing(&self) -> bool {
-        matches!(self, Self::Unsupported(_) | Self::Failed(_))
+        matches!(self, Self::Unsupported(_)) || self.has_failed()
+    }
+
+    /// Returns whether the hook is missing even though the node supports it.
+    pub fn has_failed(&self) -> bool {
+        matches!(self, Self::Failed(_) | Self::Conflict(_))
     }
 }
 
@@ -84,7 +91,7 @@ impl fmt::Display for HookState {
         match self {
             Self::Attached(backend) => write!(f, "attached ({})", backend.name()),
             Self::NotNeeded => f.write_str("not needed"),
-            Self::Unsupported(reason) => f.write_str(reason),
+            Self::Unsupported(reason) | Self::Conflict(reason) => f.write_str(reason),
             Self::Failed(reason) => f.write_str(reason),
         }
     }
@@ -129,10 +136,7 @@ impl CapabilityMatrix {
     /// Returns `true` unless a hook failed to load or attach. Unsupported hooks don't count as
     /// failed.
     pub fn has_no_failed_hooks(&self) -> bool {
-        !self
-            .hooks
-            .iter()
-            .any(|hook| matches!(hook.state, HookState::Failed(_)))
+        !self.hooks.iter().any(|hook| hook.state.has_failed())
     }
 
     /// Returns whether an essential hook is missing.

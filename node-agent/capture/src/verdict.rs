@@ -28,7 +28,7 @@ impl CapabilityMatrix {
         let (essential, optional): (Vec<&Hook>, Vec<&Hook>) = self
             .hooks
             .iter()
-            .filter(|hook| matches!(hook.state, HookState::Failed(_)))
+            .filter(|hook| hook.state.has_failed())
             .partition(|hook| hook.is_essential);
 
         let (state, reason) = if !essential.is_empty() {
@@ -158,6 +158,12 @@ mod tests {
         check(&matrix(ATTACHED, unsupported), State::Ok, "too old");
         check(&matrix(ATTACHED, failed()), State::Degraded, "\"Connect\"");
         check(&matrix(failed(), failed()), State::Failed, "Shadow read");
+    }
+
+    #[test]
+    fn conflict_degrades_capture_without_generic_advice() {
+        let conflict = matrix(ATTACHED, HookState::Conflict("remove it"));
+        check(&conflict, State::Degraded, "remove it; missing hooks");
     }
 
     #[test]

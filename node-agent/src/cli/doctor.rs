@@ -269,7 +269,7 @@ fn check_bpf_programs(config: &Config, required: RequiredSyscalls) -> Vec<Check>
             HookState::Failed(reason) if hook.is_essential => {
                 (Status::Missing, format!("{purpose}: {reason}"))
             }
-            HookState::Failed(_) | HookState::Unsupported(_) => {
+            HookState::Failed(_) | HookState::Conflict(_) | HookState::Unsupported(_) => {
                 (Status::Limited, format!("{purpose}: {}", hook.state))
             }
         };

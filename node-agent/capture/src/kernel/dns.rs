@@ -8,13 +8,13 @@ use std::fs::File;
 use std::os::fd::OwnedFd;
 
 use aya::Ebpf;
-use aya::programs::{CgroupSkb, CgroupSockAddr, ProgramError};
+use aya::programs::{CgroupSkb, CgroupSockAddr};
 use aya_obj::generated::bpf_attach_type;
 use rustix::thread::{CapabilitySet, capabilities};
 use tiercel_agent_host::host_files::cgroup_roots;
 use tiercel_detection::event::kinds;
 
-use super::cgroup_link::create_link;
+use super::link::{AttachError, attach_to_cgroup};
 use super::loader::find_program;
 use super::{kernel_support, standby};
 use crate::{Backend, Hook, HookState, RequiredSyscalls};
@@ -54,24 +54,29 @@ pub(super) fn attach(object: &mut Ebpf, links: &mut Vec<OwnedFd>) -> HookState {
             *links = new_links;
             HookState::Attached(Backend::Cgroup)
         }
-        Err(error) => HookState::Failed(format!(
+        Err(AttachError::ExclusiveProgram) => HookState::Conflict(
+            "DNS is not captured because another tool has attached an exclusive BPF program to the \
+             root cgroup; find it with `bpftool cgroup tree`, then either upgrade or reconfigure \
+             that tool or set `dns.capture: false`, and restart the agent",
+        ),
+        Err(AttachError::Program(error)) => HookState::Failed(format!(
             "DNS is not captured: {}",
             kernel_support::summarize_error(&error)
         )),
     }
 }
 
-fn attach_to(cgroup: &File, object: &mut Ebpf) -> Result<Vec<OwnedFd>, ProgramError> {
+fn attach_to(cgroup: &File, object: &mut Ebpf) -> Result<Vec<OwnedFd>, AttachError> {
     let mut links = Vec::new();
     for (name, attach_type) in PACKET_PROGRAMS {
         let program = find_program::<CgroupSkb>(object, name)?;
         program.load()?;
-        links.push(create_link(program.fd()?, cgroup, attach_type)?);
+        links.push(attach_to_cgroup(program.fd()?, cgroup, attach_type)?);
     }
     for (name, attach_type) in SOCKET_PROGRAMS {
         let program = find_program::<CgroupSockAddr>(object, name)?;
         program.load()?;
-        links.push(create_link(program.fd()?, cgroup, attach_type)?);
+        links.push(attach_to_cgroup(program.fd()?, cgroup, attach_type)?);
     }
     Ok(links)
 }

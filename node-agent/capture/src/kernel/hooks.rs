@@ -649,7 +649,7 @@ impl Hooks {
             && !dns::is_attached(&self.object, &attached)
         {
             let reason = "another process detached the DNS programs; restart the agent";
-            self.dns = Some(HookState::Failed(reason.to_owned()));
+            self.dns = Some(HookState::Conflict(reason));
             tracing::error!("{reason}");
         }
         Ok(repairs)

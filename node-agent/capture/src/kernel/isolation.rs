@@ -11,7 +11,7 @@ use aya::maps::lpm_trie::{Key, LpmTrie};
 use aya::programs::CgroupSkb;
 use aya_obj::generated::bpf_attach_type;
 
-use super::cgroup_link::create_link;
+use super::link::attach_to_cgroup;
 use super::loader::find_program;
 
 const PROGRAMS: [(&str, bpf_attach_type); 2] = [
@@ -60,7 +60,7 @@ impl Isolation {
         let mut links = Vec::new();
         for (name, attach_type) in PROGRAMS {
             let program = find_program::<CgroupSkb>(&mut self.0, name)?;
-            links.push(create_link(program.fd()?, cgroup, attach_type)?);
+            links.push(attach_to_cgroup(program.fd()?, cgroup, attach_type)?);
         }
         Ok(links)
     }

@@ -12,12 +12,12 @@ use aya::maps::Array;
 use aya::programs::fentry::FEntryLink;
 use aya::programs::{FEntry, ProgramError, TracePoint};
 use aya::{Btf, Ebpf};
-use aya_obj::generated::{PERF_FLAG_FD_CLOEXEC, bpf_attach_type, perf_event_attr, perf_type_id};
+use aya_obj::generated::{PERF_FLAG_FD_CLOEXEC, perf_event_attr, perf_type_id};
 use nix::errno::Errno;
 
 use super::bpf_objects::{BpfObjects, link_id};
-use super::cgroup_link::create_link;
 use super::kernel_support;
+use super::link::attach_to_perf_event;
 use super::loader::find_program;
 use super::standby::is_program_attached;
 
@@ -194,8 +194,7 @@ impl LosslessHook {
         empty.load()?;
         let mut perf_links = Vec::new();
         for (tracepoint, event) in events.0 {
-            let descriptor =
-                create_link(empty.fd()?, &event.into(), bpf_attach_type::BPF_PERF_EVENT)?;
+            let descriptor = attach_to_perf_event(empty.fd()?, &event)?;
             perf_links.push(PerfLink {
                 tracepoint,
                 id: link_id(descriptor.as_fd())?,

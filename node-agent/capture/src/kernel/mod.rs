@@ -2,7 +2,6 @@
 
 mod bpf_maps;
 mod bpf_objects;
-mod cgroup_link;
 mod cgroups;
 mod dns;
 mod enforcement;
@@ -12,6 +11,7 @@ mod freeze;
 mod hooks;
 pub(crate) mod isolation;
 mod kernel_support;
+mod link;
 mod loader;
 mod lossless;
 mod map_value;
