@@ -88,13 +88,16 @@ static __always_inline void read_message_args(struct message *out, struct scratc
 	u64 index = plan->flags & PLAN_MMSG ? scratch->call.message_index : 0;
 
 	if (plan->address >= 0) {
+		u64 length_argument = syscall_arg(scratch, plan->address + 1);
+
 		out->address = syscall_arg(scratch, plan->address);
-		out->address_length = syscall_arg(scratch, plan->address + 1);
+		/* The kernel ignores the upper half of the register. */
+		out->address_length = (u32)length_argument;
 		/* Receive calls pass the length by pointer. */
 		if (plan->flags & PLAN_RECEIVES) {
 			u32 length = 0;
 
-			bpf_probe_read_user(&length, sizeof(length), (void *)out->address_length);
+			bpf_probe_read_user(&length, sizeof(length), (void *)length_argument);
 			out->address_length = length;
 		}
 	}

@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use tiercel_ebpf::abi;
+
 use super::text::{empty, lossy, until_nul};
 use crate::kernel_event::{Address, Text};
 
@@ -21,8 +23,24 @@ pub(super) fn endpoint(ip: IpAddr, port: u16) -> Option<Address> {
 /// Decodes a `struct sockaddr`; `None` if it is incomplete.
 pub(super) fn socket_address(bytes: &[u8]) -> Option<Address> {
     let (family, rest) = bytes.split_first_chunk::<2>()?;
-    let family = u16::from_ne_bytes(*family);
+    decode_as(u16::from_ne_bytes(*family), rest)
+}
 
+/// Decodes the destination of a send. On IPv4 datagram sockets and raw IP sockets, the kernel treats
+/// `AF_UNSPEC` as the socket's own family.
+pub(super) fn destination(bytes: &[u8], socket: &abi::SocketObject) -> Option<Address> {
+    let accepts_unspecified = matches!(
+        (i32::from(socket.family), i32::from(socket.kind)),
+        (libc::AF_INET, libc::SOCK_DGRAM | libc::SOCK_RAW) | (libc::AF_INET6, libc::SOCK_RAW)
+    );
+    match bytes {
+        [0, 0, rest @ ..] if accepts_unspecified => decode_as(socket.family, rest),
+        _ => socket_address(bytes),
+    }
+}
+
+/// Decodes the bytes that follow the family in a `struct sockaddr`.
+fn decode_as(family: u16, rest: &[u8]) -> Option<Address> {
     // In both IPv4 and IPv6, the port immediately follows the family.
     let port = || rest.first_chunk::<2>().copied().map(u16::from_be_bytes);
 

@@ -6,6 +6,7 @@ mod text;
 
 use std::net::IpAddr;
 
+use tiercel_detection::event::kinds;
 use tiercel_ebpf::abi;
 
 use self::tail::{Tail, is_truncated};
@@ -14,6 +15,7 @@ use super::kernel_event::{
     CgroupChange, Class, Dns, Dup, EntryPoint, Exec, Exit, Fork, KernelEvent, KernelEventData,
     Network, Open, PathCall, PathChange, Scalar,
 };
+use crate::syscall::syscall_kind;
 
 /// Why a record couldn't be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -169,13 +171,20 @@ fn open(bytes: &[u8]) -> Option<KernelEventData> {
 fn network(bytes: &[u8]) -> Option<KernelEventData> {
     let record = abi::NetworkRecord::read(bytes)?;
     let tail = Tail::after::<abi::NetworkRecord>(bytes);
+    let address_argument = match syscall_kind(record.header.syscall.into()) {
+        Some(kinds::SENDTO | kinds::SENDMSG | kinds::SENDMMSG) => {
+            address::destination(tail.bytes(record.raw), &record.socket)
+        }
+        _ => address::socket_address(tail.bytes(record.raw)),
+    };
+
     Some(KernelEventData::Network(Network {
         syscall: record.header.syscall.into(),
         result: record.header.result,
         fd: record.fd,
         arguments: record.arguments,
         socket: tail.socket(&record.socket),
-        address_argument: address::socket_address(tail.bytes(record.raw)),
+        address_argument,
         data: tail.bytes(record.data).to_vec(),
     }))
 }
