@@ -13,6 +13,7 @@
 #![expect(clippy::print_stderr, reason = "skipped tests are reported")]
 
 mod cgroups;
+mod datagrams;
 mod drops;
 mod events;
 mod fork_storm;
