@@ -38,7 +38,9 @@ fn syscall_hooks_are_attached_if_rules_need_them() {
     })
     .unwrap();
     for (hook, state) in hook_states(&source) {
-        let is_needed = hook.starts_with("sched_process_") || hook.starts_with("cgroup_");
+        let is_needed = hook == "task_newtask"
+            || hook.starts_with("sched_process_")
+            || hook.starts_with("cgroup_");
         assert_eq!(
             matches!(state, HookState::Attached(_)),
             is_needed,
