@@ -159,8 +159,9 @@
     /var/lib/rancher/k3s/data, /var/lib/rancher/rke2/data, /var/lib/k0s/bin, /var/lib/minikube/binaries
     ]
 
+# A path that is too deep to resolve has <cut> after its mount point. It counts if it could be in one of the others.
 - list: temp_directories
-  items: [/tmp, /var/tmp, /dev/shm, /run/user, /dev/mqueue]
+  items: [/tmp, /var/tmp, /dev/shm, /run/user, /dev/mqueue, '"/<cut>"', '"/var/<cut>"', '"/run/<cut>"', '"/dev/<cut>"']
 
 - list: secret_files
   items: [/etc/shadow, /etc/shadow-, /etc/gshadow, /etc/gshadow-, /etc/sudoers, /etc/security/opasswd, /etc/krb5.keytab, /etc/ipsec.secrets]

@@ -6,6 +6,25 @@ use std::borrow::Cow;
 /// Falco's name for an unknown directory.
 const UNKNOWN_DIRECTORY: &str = "<UNKNOWN>";
 
+/// The length of the longest path that the BPF programs report in full.
+pub const BYTES_MAX: usize = 4096;
+
+/// Stands for the missing components of a truncated path. The second component is longer than
+/// `NAME_MAX`, so a process can't forge the marker by creating directories.
+pub const GAP: &str = concat!(
+    "/<cut>/",
+    "~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~",
+    "~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~",
+    "~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~",
+    "~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~",
+);
+
+/// Returns whether some of the path's components are missing.
+#[inline]
+pub fn is_truncated(path: &str) -> bool {
+    path.len() >= GAP.len() && path.contains(GAP)
+}
+
 /// Resolves `path` against `directory` and normalizes the result. Pass an empty `directory` if it
 /// is unknown; a relative path is then returned as `<UNKNOWN>/PATH`.
 pub fn absolute(directory: &str, path: &str) -> String {
@@ -38,6 +57,8 @@ pub fn normalize(path: &str) -> String {
     for component in path.split('/') {
         match component {
             "" | "." => {}
+            // The gap's depth is unknown, so climbing into it could lead anywhere.
+            ".." if normalized.ends_with(GAP) => GAP.clone_into(&mut normalized),
             ".." => normalized.truncate(normalized.rfind('/').unwrap_or(0)),
             name => {
                 normalized.push('/');
@@ -101,6 +122,14 @@ mod tests {
             );
             assert!(!is_normalized(given) || given == expected, "{given:?}");
         }
+    }
+
+    #[test]
+    fn gap_cannot_be_removed_or_forged() {
+        let directory = format!("/usr{GAP}/a");
+        assert_eq!(absolute(&directory, "../b"), format!("/usr{GAP}/b"));
+        assert_eq!(absolute(&directory, "../../../b"), format!("{GAP}/b"));
+        assert!(!is_truncated(&format!("/tmp/<cut>/{}/a", "~".repeat(255))));
     }
 
     #[test]

@@ -23,16 +23,25 @@ static __always_inline void fill_file_or_socket(struct file_object *out,
 __noinline u32 append_stdio_fd(s32 fd)
 {
 	struct scratch *scratch = get_scratch();
+	u32 start;
 
 	if (!scratch)
 		return 0;
 
+	start = scratch->tail_bytes;
 	__builtin_memset(&scratch->stdio_file, 0, sizeof(scratch->stdio_file));
 	__builtin_memset(&scratch->stdio_socket, 0, sizeof(scratch->stdio_socket));
 	fill_file_or_socket(&scratch->stdio_file, &scratch->stdio_socket, fd_to_file(fd));
 
 	if (scratch->stdio_socket.present)
 		return append_kernel_bytes(&scratch->stdio_socket, sizeof(scratch->stdio_socket));
+
+	/* Give up the path if it could crowd out the streams' types. */
+	if (scratch->tail_bytes > TAIL_START_MAX) {
+		scratch->tail_bytes = start;
+		scratch->stdio_file.path = to_span(pack_span(0, 0, true));
+		scratch->stdio_file.layer = to_span(0);
+	}
 	return append_kernel_bytes(&scratch->stdio_file, sizeof(scratch->stdio_file));
 }
 

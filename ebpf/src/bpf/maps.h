@@ -315,6 +315,22 @@ struct object_head {
 	u64 words[HEAD_BYTES / 8];
 };
 
+/* How many components a truncated path keeps at each end. Together they always fit in a string. */
+#define ROOT_NAMES 8
+#define LEAF_NAMES 7
+
+/* The state of `append_deep_path`. */
+struct path_walk {
+	struct dentry *dentry;
+	struct mount *mount;
+	/* The most recently visited names, indexed by `name_count` modulo ROOT_NAMES. */
+	const unsigned char *names[ROOT_NAMES];
+	u32 name_count;
+	/* Tail offsets of the path and of the end of its first LEAF_NAMES components. */
+	u32 start, leaf_end;
+	u32 truncated;
+};
+
 /*
  * Scratch space for building a record (see records.h). The fixed part is placed so that it ends at
  * FIXED_BYTES_MAX, where the tail starts, which keeps the record contiguous. The padding after the
@@ -338,6 +354,7 @@ struct scratch {
 	 * entire call chain to 512 bytes of stack.
 	 */
 	struct object_head head;
+	struct path_walk walk;
 	/* The superblock, mount and underlying overlayfs file from the last `fill_file` call. */
 	struct super_block *sb;
 	struct vfsmount *mount;

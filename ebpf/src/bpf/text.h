@@ -12,13 +12,19 @@
 #include "current.h"
 #include "maps.h"
 
-/* Maximum path depth, counting mount crossings. Deeper paths lose their leading components. */
+/* Maximum path depth for the fast loop, counting mount crossings. */
 #define PATH_DEPTH_MAX 64
+/* The slow walk takes up to 4,096 steps, twice the depth of any path that fits in PATH_MAX. */
+#define WALK_BATCHES_MAX 256
+#define WALK_BATCH_STEPS 16
 /* NAME_MAX plus the NUL terminator. */
 #define NAME_BYTES_MAX 256
 /* The minimum size of a dentry's inline name buffer. */
 #define INLINE_NAME_BYTES 32
 #define CGROUP_DEPTH_MAX 24
+/* How many cgroup names always fit in a string, and how many more levels can be skipped. */
+#define CGROUP_NAMES_MAX 15
+#define CGROUP_SKIPPED_MAX 256
 #define HIERARCHIES_MAX 20
 #define CONTAINER_ID_LENGTH 64
 
@@ -133,7 +139,8 @@ static __always_inline u32 append_kernel_bytes(const void *address, u32 length)
 	if (!scratch || !length || length > STRING_BYTES_MAX)
 		return 0;
 	start = scratch->tail_bytes;
-	if (start > TAIL_START_MAX)
+	/* Fixed-size structs still fit after strings have used up their part of the tail. */
+	if (start > (__builtin_constant_p(length) ? TAIL_BYTES_MAX - length : TAIL_START_MAX))
 		return pack_span(0, 0, true);
 	if (bpf_probe_read_kernel(&scratch->bytes[FIXED_BYTES_MAX + start], length, address))
 		return pack_span(start, 0, true);
@@ -212,6 +219,112 @@ static __always_inline bool d_unlinked(struct dentry *dentry)
 	return !BPF_CORE_READ(dentry, d_hash.pprev) && BPF_CORE_READ(dentry, d_parent) != dentry;
 }
 
+/* Appends an empty component, which marks where a truncated path's components are missing. */
+static __always_inline void append_gap(struct scratch *scratch)
+{
+	u64 used = scratch->tail_bytes;
+
+	if (used >= TAIL_BYTES_MAX)
+		return;
+	BARRIER_VAR(used);
+	scratch->bytes[FIXED_BYTES_MAX + used] = 0;
+	scratch->tail_bytes = used + 1;
+}
+
+/* Unlike `append_name`, fills the string to its last byte. */
+static __always_inline void append_walked_name(struct scratch *scratch, const void *name)
+{
+	struct path_walk *walk = &scratch->walk;
+
+	if (!append_name(scratch, scratch->tail_bytes, name) ||
+	    scratch->tail_bytes - walk->start > STRING_BYTES_MAX)
+		walk->truncated = true;
+	else if (walk->name_count <= LEAF_NAMES)
+		walk->leaf_end = scratch->tail_bytes;
+}
+
+/* Advances `scratch->walk` by one batch of steps. Returns whether it reached the root. */
+__noinline int walk_toward_root(void)
+{
+	struct scratch *scratch = get_scratch();
+	struct path_walk *walk;
+
+	if (!scratch)
+		return false;
+
+	walk = &scratch->walk;
+	for (int step = 0; step < WALK_BATCH_STEPS; step++) {
+		struct dentry *dentry = walk->dentry;
+		struct mount *mount = walk->mount;
+		const unsigned char *name;
+
+		if (dentry == BPF_CORE_READ(mount, mnt.mnt_root)) {
+			walk->mount = BPF_CORE_READ(mount, mnt_parent);
+			if (!walk->mount || walk->mount == mount)
+				return true;
+			walk->dentry = BPF_CORE_READ(mount, mnt_mountpoint);
+			continue;
+		}
+
+		walk->dentry = BPF_CORE_READ(dentry, d_parent);
+		if (!walk->dentry || walk->dentry == dentry) {
+			scratch->path_flags |= FILE_OUTSIDE;
+			return true;
+		}
+
+		name = BPF_CORE_READ(dentry, d_name.name);
+		walk->names[walk->name_count++ % ROOT_NAMES] = name;
+		if (!walk->truncated)
+			append_walked_name(scratch, name);
+	}
+	return false;
+}
+
+/*
+ * The slow path for `append_path`, which starts over at tail offset `start`. A path that doesn't
+ * fit keeps both ends, with a gap between them. If the root is too far away, the path of the mount
+ * point serves as the root end, because a mount's root can be reached in one step.
+ */
+__noinline u32 append_deep_path(u64 dentry_ptr, u64 vfsmount_ptr, u32 start)
+{
+	struct scratch *scratch = get_scratch();
+	struct path_walk *walk;
+	int at_root = false;
+
+	if (!scratch)
+		return 0;
+
+	walk = &scratch->walk;
+	walk->dentry = (void *)dentry_ptr;
+	walk->mount = (void *)(vfsmount_ptr - bpf_core_field_offset(struct mount, mnt));
+	walk->name_count = 0;
+	walk->truncated = false;
+	walk->start = walk->leaf_end = scratch->tail_bytes = start;
+	for (int batch = 0; batch < WALK_BATCHES_MAX && !at_root; batch++)
+		at_root = walk_toward_root();
+
+	if (!at_root) {
+		struct mount *mount = walk->mount;
+
+		walk->dentry = BPF_CORE_READ(mount, mnt.mnt_root);
+		walk->name_count = 0;
+		walk->truncated = true;
+		if (!walk_toward_root())
+			walk->name_count = 0;
+	}
+
+	if (walk->truncated) {
+		scratch->tail_bytes = walk->leaf_end;
+		append_gap(scratch);
+		for (u32 age = ROOT_NAMES; age > 0; age--)
+			if (age <= walk->name_count)
+				append_name(scratch, walk->start,
+					    walk->names[(walk->name_count - age) % ROOT_NAMES]);
+	}
+	return pack_span(walk->start, (scratch->tail_bytes - walk->start) & 0x7fff,
+			 walk->truncated);
+}
+
 /*
  * Appends a dentry's path components, leaf first, crossing mount points up to the mount namespace's
  * root. Walking the dentry tree resolves symlinks, "..", /proc/self/root and bind mounts.
@@ -269,7 +382,9 @@ __noinline u32 append_path(u64 dentry_ptr, u64 vfsmount_ptr)
 			break;
 		dentry = parent;
 	}
-	return pack_span(start, (scratch->tail_bytes - start) & 0x7fff, truncated);
+	if (truncated)
+		return append_deep_path(dentry_ptr, vfsmount_ptr, start);
+	return pack_span(start, (scratch->tail_bytes - start) & 0x7fff, false);
 }
 
 /*
@@ -402,17 +517,32 @@ __noinline u64 select_cgroup(u64 task_ptr)
 	return (u64)best;
 }
 
+/* Returns the kernfs node `distance` levels up, or 0 if it's too far away. */
+__noinline u64 kernfs_ancestor(u64 node, u32 distance)
+{
+	for (u32 step = 1; step <= CGROUP_SKIPPED_MAX; step++) {
+		node = kernfs_parent(node);
+		if (step >= distance)
+			return node;
+	}
+	return 0;
+}
+
 /*
  * Appends a cgroup's path components, leaf first. A nested node's cgroups live under the cgroup of
  * the node's own container. Ancestors shared with the node's init are omitted so that the node
  * itself isn't mistaken for a container.
+ *
+ * A deep path keeps only its root end, which identifies the container or unit. The process may have
+ * chosen the other names itself.
  */
 __noinline u32 append_cgroup(u64 cgroup_ptr)
 {
 	struct scratch *scratch = get_scratch();
 	struct kernfs_node *node = BPF_CORE_READ((struct cgroup *)cgroup_ptr, kn);
 	u64 init_dir = NODE_IS_NESTED ? init_cgroup_dir(cgroup_ptr) : 0;
-	bool truncated = true;
+	u32 depth = BPF_CORE_READ((struct cgroup *)cgroup_ptr, level);
+	bool truncated = depth > CGROUP_NAMES_MAX;
 	u32 start;
 
 	if (!scratch)
@@ -421,15 +551,17 @@ __noinline u32 append_cgroup(u64 cgroup_ptr)
 	if (start > TAIL_START_MAX)
 		return pack_span(0, 0, true);
 
-	for (int step = 0; step < CGROUP_DEPTH_MAX; step++) {
+	if (truncated) {
+		append_gap(scratch);
+		node = (void *)kernfs_ancestor((u64)node, depth - CGROUP_NAMES_MAX);
+	}
+	for (int step = 0; step < CGROUP_NAMES_MAX; step++) {
 		struct kernfs_node *parent = (void *)kernfs_parent((u64)node);
 
-		if (!parent || (NODE_IS_NESTED && cgroup_is_descendant(init_dir, (u64)node))) {
-			truncated = false;
+		if (!parent || (NODE_IS_NESTED && cgroup_is_descendant(init_dir, (u64)node)))
 			break;
-		}
 		if (!append_name(scratch, start, BPF_CORE_READ(node, name)))
-			break;
+			return pack_span(0, 0, true);
 		node = parent;
 	}
 	return pack_span(start, (scratch->tail_bytes - start) & 0x7fff, truncated);

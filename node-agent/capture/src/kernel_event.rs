@@ -276,7 +276,7 @@ pub struct Open {
     /// The directory file descriptor, or -100 (`AT_FDCWD`) for the current directory.
     pub directory_fd: i32,
     /// The directory that `raw_path` is relative to; empty if `raw_path` is absolute or the
-    /// directory's path was truncated.
+    /// directory descriptor was invalid.
     #[serde(deserialize_with = "text")]
     pub directory: Text,
     /// The path as passed by the program, read from user memory.

@@ -1,6 +1,7 @@
 //! Decodes the variable-length part of a record (its strings and paths) and the fixed-size structs
 //! that point into it.
 
+use tiercel_detection::event::path::GAP;
 use tiercel_ebpf::abi::{self, Span};
 
 use super::address::{endpoint, socket_address, v4, v6};
@@ -9,11 +10,6 @@ use crate::kernel_event::{
     Address, FileObject, InheritedDescriptor, OpenDescriptors, SocketObject, TaskIdentity, Text,
     UserPath,
 };
-
-/// The prefix for a path whose leading components are missing, so that rules don't mistake the
-/// remainder for a full path. Without the prefix, a process in a very deep directory could spoof
-/// its paths.
-const TRUNCATED_PREFIX: &[u8] = b"<cut>";
 
 pub(super) fn is_truncated(span: Span) -> bool {
     span.length & abi::SPAN_TRUNCATED != 0
@@ -52,21 +48,23 @@ impl<'a> Tail<'a> {
             .collect()
     }
 
-    /// Builds an absolute path from components stored in leaf-to-root order.
+    /// Builds an absolute path from components stored in leaf-to-root order. In a truncated path,
+    /// an empty component marks the gap.
     pub(super) fn path(&self, span: Span) -> Text {
         let bytes = self.bytes(span);
         let names = bytes.strip_suffix(b"\0").unwrap_or(bytes);
-        if names.is_empty() {
+        if names.is_empty() && !is_truncated(span) {
             return "/".into();
         }
 
-        let mut path = Vec::with_capacity(names.len() + TRUNCATED_PREFIX.len() + 1);
-        if is_truncated(span) {
-            path.extend_from_slice(TRUNCATED_PREFIX);
-        }
+        let mut path = Vec::with_capacity(names.len() + 1);
         for name in names.rsplit(|byte| *byte == 0) {
-            path.push(b'/');
-            path.extend_from_slice(name);
+            if name.is_empty() && is_truncated(span) {
+                path.extend_from_slice(GAP.as_bytes());
+            } else {
+                path.push(b'/');
+                path.extend_from_slice(name);
+            }
         }
         lossy(&path)
     }
@@ -141,8 +139,8 @@ impl<'a> Tail<'a> {
     }
 
     pub(super) fn user_path(&self, path: &abi::UserPath) -> UserPath {
-        let has_directory =
-            path.flags & abi::USER_PATH_RELATIVE != 0 && !is_truncated(path.directory);
+        let is_bad_descriptor = path.directory.length == abi::SPAN_TRUNCATED;
+        let has_directory = path.flags & abi::USER_PATH_RELATIVE != 0 && !is_bad_descriptor;
         UserPath {
             directory_fd: path.directory_fd,
             directory: if has_directory {

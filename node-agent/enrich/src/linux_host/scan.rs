@@ -2,7 +2,7 @@
 //! wasn't captured.
 
 use std::fs;
-use std::io::Read as _;
+use std::io::{ErrorKind, Read as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, StatxTimestamp, statx};
 use tiercel_agent_host::helper::Lookup;
 use tiercel_agent_host::host_files::{PID_NAMESPACE, host_proc, namespaces};
 use tiercel_alert::Text;
+use tiercel_detection::event::path::GAP;
 
 use super::cgroups;
 use crate::host::{RunningProcess, ScannedProcess};
@@ -183,7 +184,12 @@ impl ProcDirectory {
 
     /// Reads a symlink, stripping the kernel's ` (deleted)` suffix.
     fn link(&self, file: &str) -> Option<Text> {
-        let target = fs::read_link(self.0.join(file)).ok()?;
+        let target = match fs::read_link(self.0.join(file)) {
+            Ok(target) => target,
+            // The kernel returns `ENAMETOOLONG` for a target that exceeds `PATH_MAX`.
+            Err(error) if error.kind() == ErrorKind::InvalidFilename => return Some(GAP.into()),
+            Err(_) => return None,
+        };
         let target = target.to_string_lossy();
         Some(target.strip_suffix(" (deleted)").unwrap_or(&target).into())
     }
@@ -302,6 +308,26 @@ mod tests {
                 .iter()
                 .any(|process| process.pid == own.parent_pid)
         );
+    }
+
+    #[test]
+    fn directory_beyond_path_max_is_marked_as_truncated() {
+        use std::process::{Command, Stdio};
+
+        let directory = tempfile::tempdir().unwrap();
+        let script = "for _ in {1..17}; do mkdir $0; cd $0; done; echo; read";
+        let mut shell = Command::new("bash")
+            .args(["-c", script, &"d".repeat(255)])
+            .current_dir(directory.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        shell.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+
+        let scanned = read_process(shell.id(), false);
+        shell.wait().unwrap();
+        assert_eq!(&*scanned.unwrap().cwd, GAP);
     }
 
     #[test]

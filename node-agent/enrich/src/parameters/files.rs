@@ -67,7 +67,7 @@ pub(super) fn add_aliases(
     file: &FileObject,
     context: &mut ParameterContext<'_>,
 ) {
-    let resolved = (file.path.starts_with('/') && !file.truncated).then_some(&file.path);
+    let resolved = file.path.starts_with('/').then_some(&file.path);
     let pids = || links::pids_sharing_mounts(context.process, context.lineage);
     let rule_paths = context
         .identities

@@ -34,7 +34,7 @@ impl CgroupRoot {
     }
 
     /// Looks up a non-root cgroup by path, such as `/system.slice/a.scope`. Returns `None` for a
-    /// path whose beginning was truncated to fit in a kernel event.
+    /// path that was truncated to fit in a kernel event.
     pub(super) fn cgroup(&self, path: &str) -> Option<Cgroup> {
         let path = PathBuf::from(path.strip_prefix('/').filter(|rest| !rest.is_empty())?);
         if !path
