@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_path_has_a_prefix() {
+    fn truncated_path_has_a_gap() {
         let tail = Tail(b"prog\0bin\0usr\0");
         assert_eq!(
             &*tail.path(Span {
@@ -296,11 +296,11 @@ mod tests {
             "/usr/bin/prog"
         );
         assert_eq!(
-            &*tail.path(Span {
+            &*Tail(b"prog\0\0bin\0usr\0").path(Span {
                 offset: 0,
-                length: 13 | abi::SPAN_TRUNCATED
+                length: 14 | abi::SPAN_TRUNCATED
             }),
-            "<cut>/usr/bin/prog"
+            format!("/usr/bin{GAP}/prog")
         );
     }
 

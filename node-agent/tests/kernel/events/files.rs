@@ -63,8 +63,7 @@ fn opens_report_the_given_and_the_resolved_path() {
     };
 
     // `openat2` fails with ELOOP (40) because of RESOLVE_NO_SYMLINKS (4). `open_by_handle_at` takes
-    // no path. The last file exceeds the BPF programs' depth limit, so `<cut>` replaces the start
-    // of its path.
+    // no path. The last file exceeds the depth limit of the BPF programs' fast loop.
     check(
         &captured,
         expect![[r#"
@@ -82,7 +81,7 @@ fn opens_report_the_given_and_the_resolved_path() {
         open_by_handle_at  -> $D/created
         openat $D/gone -> $D/gone created 666
         openat /proc/self/fd/50 -> $D/gone deleted
-        openat $D/d0/d1/d2/d3/d4/d5/d6/d7/d8/d9/d10/d11/d12/d13/d14/d15/d16/d17/d18/d19/d20/d21/d22/d23/d24/d25/d26/d27/d28/d29/d30/d31/d32/d33/d34/d35/d36/d37/d38/d39/d40/d41/d42/d43/d44/d45/d46/d47/d48/d49/d50/d51/d52/d53/d54/d55/d56/d57/d58/d59/d60/d61/d62/d63/d64/d65/d66/d67/d68/d69/deep-file -> <cut>/d7/d8/d9/d10/d11/d12/d13/d14/d15/d16/d17/d18/d19/d20/d21/d22/d23/d24/d25/d26/d27/d28/d29/d30/d31/d32/d33/d34/d35/d36/d37/d38/d39/d40/d41/d42/d43/d44/d45/d46/d47/d48/d49/d50/d51/d52/d53/d54/d55/d56/d57/d58/d59/d60/d61/d62/d63/d64/d65/d66/d67/d68/d69/deep-file created 666
+        openat $D/d0/d1/d2/d3/d4/d5/d6/d7/d8/d9/d10/d11/d12/d13/d14/d15/d16/d17/d18/d19/d20/d21/d22/d23/d24/d25/d26/d27/d28/d29/d30/d31/d32/d33/d34/d35/d36/d37/d38/d39/d40/d41/d42/d43/d44/d45/d46/d47/d48/d49/d50/d51/d52/d53/d54/d55/d56/d57/d58/d59/d60/d61/d62/d63/d64/d65/d66/d67/d68/d69/deep-file -> $D/d0/d1/d2/d3/d4/d5/d6/d7/d8/d9/d10/d11/d12/d13/d14/d15/d16/d17/d18/d19/d20/d21/d22/d23/d24/d25/d26/d27/d28/d29/d30/d31/d32/d33/d34/d35/d36/d37/d38/d39/d40/d41/d42/d43/d44/d45/d46/d47/d48/d49/d50/d51/d52/d53/d54/d55/d56/d57/d58/d59/d60/d61/d62/d63/d64/d65/d66/d67/d68/d69/deep-file created 666
     "#]],
     );
 
@@ -120,7 +119,7 @@ fn open_flags_use_x86_64_values_on_every_architecture() {
 }
 
 #[test]
-fn deep_paths_are_truncated_and_marked() {
+fn deep_paths_are_complete() {
     let Some(captured) = capture("open") else {
         return;
     };
@@ -129,11 +128,8 @@ fn deep_paths_are_truncated_and_marked() {
         .find(|(_, open)| open.raw_path.ends_with("/deep-file"))
         .unwrap();
     let file = open.file.as_ref().unwrap();
-    assert!(file.truncated);
-    assert!(
-        file.path.starts_with("<cut>/") && file.path.ends_with("/d69/deep-file"),
-        "the start of the path should be replaced by a marker"
-    );
+    assert!(!file.truncated);
+    assert_eq!(file.path, open.raw_path);
 }
 
 #[test]
