@@ -204,13 +204,14 @@
 
 - rule: Command line too long to inspect
   desc: >
-    A shell, relay tool, search tool or program in a temporary directory was started with more than 4,096 bytes of
-    arguments. Rules can't see past that limit, so attackers pad a command line to hide the rest.
+    A shell, relay tool, search tool, administration tool or program in a temporary directory was started with more than
+    4,096 bytes of arguments. Rules can't see past that limit, so attackers pad a command line to hide the rest.
     False positives: generated commands and long file lists.
     What to do: read /proc/PID/cmdline if the process is still running, and check its child processes.
   condition: >
     program_started and proc.is_args_truncated = true
-    and (is_shell or proc.name in (relay_tools, find, grep, egrep, fgrep, rg) or proc.exepath pmatch (temp_directories))
+    and (is_shell or proc.name in (relay_tools, find, grep, egrep, fgrep, rg) or proc.exepath pmatch (temp_directories)
+         or proc.name in (account_tools, auditctl, dd, getcap, iptables, ip6tables, ufw))
     and not proc.pname in (make, gmake, ninja, xargs, find) and not proc.aname[2] in (make, gmake, ninja)
     and not run_by_trusted_automation
   output: Command line too long to inspect | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]

@@ -23,6 +23,7 @@ mod specialize;
 mod standalone;
 pub(crate) mod syntax;
 mod transform;
+mod unknown;
 
 use std::sync::Arc;
 

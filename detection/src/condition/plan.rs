@@ -4,9 +4,7 @@
 use rustc_hash::FxHashMap;
 
 use super::predicate::Predicate;
-use crate::field::FieldRef;
-#[cfg(test)]
-use crate::field::Fields;
+use crate::field::{FieldRef, Fields};
 
 /// Index of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -48,8 +46,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Evaluates a condition without optimizations. Used as a reference implementation in tests.
-    #[cfg(test)]
+    /// Evaluates a condition without optimizations.
     pub(crate) fn holds<F: Fields>(&self, id: NodeId, fields: &F) -> bool {
         match self.node(id) {
             Node::And(parts) => parts.iter().all(|part| self.holds(*part, fields)),

@@ -12,8 +12,8 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::memory::{Content, Slot, SlotEntry, SlotStore, StepEvent, select_victims};
 use super::{Correlation, Hit, Step};
-use crate::event::EventSource;
-use crate::field::{FieldId, FieldRef, Fields, Value};
+use crate::event::{EventSource, path};
+use crate::field::{FieldId, FieldRef, Fields, Value, incomplete_field};
 
 /// Maximum length of a string stored for an alert.
 const STORED_BYTES_MAX: usize = 512;
@@ -247,7 +247,7 @@ impl State {
         };
 
         steps.reserve_exact(1);
-        steps.push(step_event(&self.correlation, hit.step, fields));
+        steps.push(step_event(&self.correlation, hit, fields));
         if steps.len() == self.correlation.steps.len() {
             return Some(self.complete(hit, steps, now - started_at));
         }
@@ -330,7 +330,7 @@ impl State {
             .into_iter()
             .min_by_key(|(hit, key)| self.entry_time(slot(*key, hit.step), now))?;
         let fields = &views[hit.path_index];
-        let content = Content::Steps(vec![step_event(&self.correlation, hit.step, fields)]);
+        let content = Content::Steps(vec![step_event(&self.correlation, hit, fields)]);
         let entry = SlotEntry {
             time_ns: now,
             owner: owner(fields),
@@ -446,13 +446,25 @@ fn hash_fields<F: Fields>(
         } else {
             fields.value(field)?
         };
-        let value_hash = match value.as_bytes() {
+        let value_hash = match key_bytes(field.id, &value) {
             Some(bytes) => xxh3_128_with_seed(bytes, position),
             None => xxh3_128_with_seed(value_to_string(&value).as_bytes(), position),
         };
         sum = sum.wrapping_add(value_hash);
     }
     Some(sum)
+}
+
+/// Reduces an overlong path to its filename. Which other components survive truncation depends on
+/// how the process referred to the file, so they can differ between steps.
+fn key_bytes<'a>(id: FieldId, value: &'a Value<'_>) -> Option<&'a [u8]> {
+    if let Value::Text(text) = value
+        && (text.len() > path::BYTES_MAX || path::is_truncated(text))
+        && id.is_resolved_path()
+    {
+        return text.split_terminator('/').next_back().map(str::as_bytes);
+    }
+    value.as_bytes()
 }
 
 fn value_to_string(value: &Value<'_>) -> String {
@@ -480,11 +492,12 @@ fn owner<F: Fields>(fields: &F) -> Box<str> {
 }
 
 /// Copies the event data needed for the correlation's alert.
-fn step_event<F: Fields>(correlation: &Correlation, step: usize, fields: &F) -> StepEvent {
-    let values = correlation.steps[step]
+fn step_event<F: Fields>(correlation: &Correlation, hit: Hit, fields: &F) -> StepEvent {
+    let values = correlation.steps[hit.step]
         .stored_fields
         .iter()
         .map(|(name, field)| (name.clone(), stored_value(fields, field)))
+        .chain(hit.is_uncertain.then(incomplete_field))
         .collect();
     StepEvent {
         time: fields.time(),

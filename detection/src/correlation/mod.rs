@@ -61,6 +61,8 @@ pub struct Hit {
     /// For a file event, which of the file's paths matched: 0 for the path that the process passed
     /// to the syscall, or higher for an alias such as a link target.
     pub(crate) path_index: usize,
+    /// Whether the match rests on unknown data.
+    pub(crate) is_uncertain: bool,
 }
 
 impl Correlation {

@@ -14,10 +14,10 @@ use crate::condition::{Memo, Program, with_deep_stack};
 use crate::correlation::{CorrelationCounters, Correlator, Hit};
 use crate::event::{AuditEvent, Event, EventSource};
 use crate::example::{Example, FieldMap};
-use crate::field::{AuditEventView, EventView, Fields};
+use crate::field::{AuditEventView, EventView, Fields, incomplete_field};
 use crate::output_context::OutputContext;
 use crate::rule::index::Slot;
-use crate::rule::rules_by_event::{Group, RulesByEvent};
+use crate::rule::rules_by_event::{Group, GroupedRule, RulesByEvent};
 use crate::rule::{ExampleFailure, Matching, Rule, RuleSet};
 
 /// Number of events before the first reordering. The engine periodically reorders the tests (field
@@ -325,6 +325,7 @@ impl Engine {
                     rule_index,
                     step,
                     path_index: 0,
+                    is_uncertain: false,
                 });
             }
 
@@ -396,13 +397,21 @@ impl<'a> Evaluation<'a> {
         // `Rule::hides`. Independent entries (correlations and Sigma rules) don't take part in
         // shadowing.
         let mut shadowing_rule: Option<&Rule> = None;
+        let mut has_gaps = None;
         for entry in self.group.candidates(fields, candidates) {
             let is_already_tested = path_index > 0 && !entry.reads_file_name;
             let is_shadowed = shadowing_rule.is_some_and(|earlier| {
                 !entry.is_independent && earlier.hides(&self.rules.rules()[entry.rule])
             });
-            let is_skipped = is_already_tested || is_shadowed;
-            if is_skipped || !self.program.holds(entry.condition, fields, memo) {
+            if is_already_tested || is_shadowed {
+                continue;
+            }
+
+            let holds = self.program.holds(entry.condition, fields, memo);
+            let is_uncertain = (holds || entry.is_builtin)
+                && *has_gaps.get_or_insert_with(|| fields.has_gaps())
+                && is_uncertain_match(self.rules, entry, holds, fields);
+            if !holds && !is_uncertain {
                 continue;
             }
 
@@ -417,13 +426,14 @@ impl<'a> Evaluation<'a> {
                         rule_index,
                         step,
                         path_index,
+                        is_uncertain,
                     });
                 }
             } else if !fired.contains(&rule_index) {
                 let new_alert = build_alert(
                     &self.rules.rules()[rule_index],
                     fields,
-                    Vec::new(),
+                    Vec::from_iter(is_uncertain.then(incomplete_field)),
                     self.context,
                 );
                 fired.push(rule_index);
@@ -431,10 +441,30 @@ impl<'a> Evaluation<'a> {
                 alerts.push(new_alert);
             }
 
-            if !entry.is_independent && self.rules.matching() == Matching::First {
+            // A built-in rule's uncertain match must not hide one that can trigger a response.
+            let is_independent = entry.is_independent || (entry.is_builtin && is_uncertain);
+            if !is_independent && self.rules.matching() == Matching::First {
                 shadowing_rule = Some(&self.rules.rules()[rule_index]);
             }
         }
+    }
+}
+
+/// Returns whether a condition that `holds` rests on unknown data or, if it doesn't hold, whether
+/// that is only because an exemption matched on unknown data.
+#[cold]
+fn is_uncertain_match<F: Fields>(
+    rules: &RuleSet,
+    entry: &GroupedRule,
+    holds: bool,
+    fields: &F,
+) -> bool {
+    let plan = rules.plan();
+    let condition = rules.rules()[entry.rule].conditions[entry.step.unwrap_or(0)].as_written;
+    if holds {
+        plan.rests_on_unknown_data(condition, fields)
+    } else {
+        plan.holds_without_unknown_exemptions(condition, fields) && !plan.holds(condition, fields)
     }
 }
 
@@ -444,3 +474,5 @@ mod audit_event_tests;
 mod equivalence;
 #[cfg(test)]
 pub(crate) mod tests;
+#[cfg(test)]
+mod unknown_data_tests;

@@ -81,7 +81,7 @@ fn root() -> Arc<User> {
     })
 }
 
-fn process(name: &str, exe_path: &str, arguments: &[&str]) -> Process {
+pub(super) fn process(name: &str, exe_path: &str, arguments: &[&str]) -> Process {
     let arguments_text = arguments.join(" ");
     let command_line = format!("{name} {arguments_text}");
     Process {

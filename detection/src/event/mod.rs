@@ -37,8 +37,8 @@ pub use kind_set::KindSet;
 pub use origin::{Launcher, Origin, SshConnection};
 pub use parameter::{FlagTable, Parameter, ParameterValue, Parameters};
 pub use process::{
-    Capabilities, Container, Descriptors, INIT_PID, KubernetesObject, Mount, NANOSECONDS_PER_TICK,
-    Process, ProcessKey, User,
+    Capabilities, Container, Descriptors, INIT_PID, KubernetesObject, LINEAGE_DEPTH_MAX, Mount,
+    NANOSECONDS_PER_TICK, Process, ProcessKey, User,
 };
 pub use schema::{ParameterType, Schema};
 pub use source::EventSource;
@@ -120,6 +120,26 @@ pub struct Event {
 }
 
 impl Event {
+    /// Returns the first truncated path among the executable, the script and the files that the
+    /// syscall used.
+    pub fn truncated_path(&self) -> Option<&Text> {
+        let fd_names = self
+            .fd
+            .iter()
+            .flat_map(|fd| std::iter::once(&fd.name).chain(&fd.aliases));
+        let arguments = self.parameters.iter().filter_map(|parameter| {
+            let ParameterValue::Path { resolved, .. } = &parameter.value else {
+                return None;
+            };
+            resolved.as_ref()
+        });
+        std::iter::once(&self.process.exe_path)
+            .chain(&self.process.script)
+            .chain(fd_names)
+            .chain(arguments)
+            .find(|name| path::is_truncated(name))
+    }
+
     /// Returns the root of the event's process tree. Falco captures don't record the root, so for
     /// their events it is derived from the current ancestors.
     pub fn tree(&self) -> ProcessKey {

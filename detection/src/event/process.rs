@@ -14,6 +14,12 @@ pub const NANOSECONDS_PER_TICK: u64 = 10_000_000;
 /// Caps [`Process::fork_chain`] so that a long chain of forks can't exhaust memory.
 const FORK_CHAIN_MAX: usize = 128;
 
+/// Caps the number of ancestors so that a long process chain can't exhaust memory.
+pub const LINEAGE_DEPTH_MAX: usize = 128;
+
+/// Maximum size of the stored arguments.
+const ARGUMENT_BYTES_MAX: usize = 4096;
+
 /// The PID of init.
 pub const INIT_PID: u32 = 1;
 
@@ -305,6 +311,13 @@ impl Process {
             command_line: unknown,
             ..Self::default()
         }
+    }
+
+    /// Returns whether the arguments reached the capture limit (`proc.is_args_truncated`).
+    pub fn has_truncated_arguments(&self) -> bool {
+        // Account for the NUL terminators after `argv[0]` and the last argument.
+        let terminators = 2;
+        self.exe.len() + self.arguments_text.len() + terminators >= ARGUMENT_BYTES_MAX
     }
 
     /// Returns the root of this process's tree (`proc.tree`).

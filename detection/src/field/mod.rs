@@ -30,7 +30,7 @@ pub(crate) mod access {
     pub(crate) use super::view::{CREATE, CREATED, MODE_EXECUTE, READ, TEMPORARY, WRITE};
 }
 
-use tiercel_alert::{Text, Timestamp};
+use tiercel_alert::{FieldValue, Text, Timestamp};
 
 use crate::event::EventKind;
 
@@ -122,6 +122,27 @@ impl FieldRef {
     }
 }
 
+/// Why a field's value is partly or entirely unknown. Truncated paths aren't listed, because they
+/// carry their own marker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Gap {
+    /// The end of the value is missing.
+    TruncatedArguments,
+    /// The field describes a process that the agent never saw.
+    UnknownProcess,
+    /// The field covers ancestors beyond the depth limit.
+    DistantAncestors,
+    ContainerMetadata,
+}
+
+/// Returns the alert field that keeps response policies from acting on an uncertain match.
+pub(crate) fn incomplete_field() -> (Text, FieldValue) {
+    (
+        FieldId::EvtIsIncomplete.field().name.into(),
+        FieldValue::Bool(true),
+    )
+}
+
 /// Extracts field values from an event.
 pub trait Fields {
     /// Returns the field's value, or `None` if the event doesn't have it. For multivalued fields
@@ -131,6 +152,16 @@ pub trait Fields {
     /// Returns whether any of the field's values satisfies `test`, stopping at the first match.
     /// Conditions use this method.
     fn any_value(&self, field: &FieldRef, test: impl FnMut(&Value<'_>) -> bool) -> bool;
+
+    /// Returns whether the event has a truncated path or a field with a [`Gap`].
+    fn has_gaps(&self) -> bool {
+        false
+    }
+
+    /// Returns what is unknown about the field's value.
+    fn gap(&self, _field: &FieldRef) -> Option<Gap> {
+        None
+    }
 
     /// Returns the event kind. If it is `None`, the event is evaluated against every rule.
     fn kind(&self) -> Option<EventKind>;

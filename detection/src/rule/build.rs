@@ -238,12 +238,13 @@ impl Builder {
             .map_err(|error| self.macro_problem(&error))?;
         reject_unavailable_fields(&expression, source)?;
         let kinds = required_kinds(&expression)?.intersection(source.kinds());
+        let as_written = compile(&expression, &mut self.plan)?;
         let root = match self.overlaps.suppression_for(item) {
             Some(overlap) => {
-                let parts = vec![expression.clone(), Expression::Not(overlap.into())];
-                compile(&Expression::And(parts), &mut self.plan)?
+                let no_overlap = compile(&Expression::Not(overlap.into()), &mut self.plan)?;
+                self.plan.all(vec![as_written, no_overlap])
             }
-            None => compile(&expression, &mut self.plan)?,
+            None => as_written,
         };
 
         // A condition that reads a filename field is reevaluated for each of the file's aliases.
@@ -252,6 +253,7 @@ impl Builder {
             .visit_fields(root, &mut |field| fields.push(field.clone()));
         let compiled = CompiledCondition {
             root,
+            as_written,
             kinds,
             reads_file_name: fields.iter().any(depends_on_file_name),
         };

@@ -69,6 +69,8 @@ pub struct Rule {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CompiledCondition {
     pub(crate) root: NodeId,
+    /// The condition without the clause that defers to overlapping Falco rules.
+    pub(crate) as_written: NodeId,
     pub(crate) kinds: KindSet,
     /// Whether the result can depend on which of a file's names is used, such as a symlink or its
     /// target.

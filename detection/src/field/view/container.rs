@@ -208,7 +208,7 @@ pub(super) fn pod_labels(container: &Container) -> Option<&[(Text, Text)]> {
         .or(container.labels.as_deref())
 }
 
-fn has_metadata(container: &Container) -> bool {
+pub(super) fn has_metadata(container: &Container) -> bool {
     container.image_repository.is_some()
 }
 

@@ -6,6 +6,7 @@ mod descriptor;
 mod dns;
 mod errno;
 mod event_view;
+mod gaps;
 mod generic;
 mod kubernetes;
 mod on_demand;
@@ -21,7 +22,7 @@ pub use origin::origin_value;
 
 use tiercel_alert::Timestamp;
 
-use super::{Argument, Class, FieldId, FieldRef, Fields, Value};
+use super::{Argument, Class, FieldId, FieldRef, Fields, Gap, Value};
 use crate::event::{Endpoint, EventKind};
 
 impl<'a> EventView<'a> {
@@ -191,6 +192,14 @@ impl Fields for EventView<'_> {
             Some(value) => test(value),
             None => self.any_value_slow(field, &mut test),
         }
+    }
+
+    fn has_gaps(&self) -> bool {
+        gaps::has_gaps(self.event)
+    }
+
+    fn gap(&self, field: &FieldRef) -> Option<Gap> {
+        gaps::gap(*self, field)
     }
 
     fn kind(&self) -> Option<EventKind> {

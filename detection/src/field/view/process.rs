@@ -8,9 +8,6 @@ use super::event_view::EventView;
 use super::{capability, on_demand};
 use crate::event::{Process, ProcessKey, User};
 
-/// Maximum size of the stored arguments.
-const ARGUMENT_BYTES_MAX: usize = 4096;
-
 /// Maximum size of the stored environment.
 const ENVIRONMENT_BYTES_MAX: usize = 4096;
 
@@ -126,12 +123,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcIsExeWritable => Value::Bool(process.exe_writable),
         FieldId::ProcIsExeUpperLayer => Value::Bool(process.exe_upper_layer),
         FieldId::ProcIsExeLowerLayer => Value::Bool(process.exe_lower_layer),
-        // Account for the NUL terminators after `argv[0]` and the last argument.
-        FieldId::ProcIsArgsTruncated => {
-            let terminators = 2;
-            let bytes = process.exe.len() + process.arguments_text.len() + terminators;
-            Value::Bool(bytes >= ARGUMENT_BYTES_MAX)
-        }
+        FieldId::ProcIsArgsTruncated => Value::Bool(process.has_truncated_arguments()),
         FieldId::ProcIsExeDeleted => Value::Bool(process.exe_deleted),
         FieldId::ProcIsExeFromMemfd => Value::Bool(process.exe_from_memfd),
         FieldId::ProcHasUnexplainedPrivileges => Value::Bool(process.unexplained_privileges),

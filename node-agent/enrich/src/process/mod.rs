@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use tiercel_alert::{ProcessSummary, Text};
-use tiercel_detection::event::{Container, NANOSECONDS_PER_TICK, Process};
+use tiercel_detection::event::{Container, LINEAGE_DEPTH_MAX, NANOSECONDS_PER_TICK, Process};
 
 use self::memory_size::memory_size;
 use self::privileges::Privileges;
@@ -30,9 +30,6 @@ const EXITED_MAX: usize = 16_384;
 /// How long exited processes are kept. Events from different CPUs can be reordered by up to one
 /// ring buffer read (a few milliseconds); the rest is headroom for hosts that are swapping.
 const EXITED_RETENTION_NS: u64 = 5_000_000_000;
-
-/// Caps the number of ancestors so that a long process chain can't exhaust memory.
-const LINEAGE_DEPTH_MAX: usize = 128;
 
 /// How many of the oldest processes to check when looking for a childless one to evict.
 const EVICTION_TRIES_MAX: usize = 64;

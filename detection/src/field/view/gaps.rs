@@ -1,0 +1,145 @@
+//! Determines which of an event's fields are partly or entirely unknown.
+
+use super::super::{Argument, Class, FieldId, FieldRef, Gap};
+use super::container;
+use super::event_view::EventView;
+use crate::event::{Event, LINEAGE_DEPTH_MAX, Process, path};
+
+/// The parent of the programs that the kernel starts. It is never in the process table.
+const KTHREADD_PID: i64 = 2;
+
+impl FieldId {
+    /// Returns whether the field holds a resolved path, which may contain [`path::GAP`].
+    pub(crate) fn is_resolved_path(self) -> bool {
+        self.is_changed_path()
+            || matches!(
+                self,
+                Self::FdName
+                    | Self::FdDirectory
+                    | Self::FsPathName
+                    | Self::FsPathSource
+                    | Self::FsPathTarget
+                    | Self::ProcExepath
+                    | Self::ProcPexepath
+                    | Self::ProcAexepath
+                    | Self::ProcProgram
+                    | Self::ProcAprogram
+                    | Self::ProcScript
+                    | Self::ProcCwd
+                    | Self::ProcDirectory
+                    | Self::ProcStdinName
+                    | Self::ProcStdoutName
+                    | Self::ProcStderrName
+            )
+    }
+}
+
+/// Checks the arguments and paths of only the process and its parent, to keep the cost constant.
+pub(super) fn has_gaps(event: &Event) -> bool {
+    // Falco's captures have their own limits and placeholders.
+    if event.capture_details.is_some() {
+        return false;
+    }
+
+    event.process.has_truncated_arguments()
+        || path::is_truncated(&event.process.cwd)
+        || event.truncated_path().is_some()
+        || lineage_gap(event).is_some()
+        || lacks_container_metadata(&event.process)
+        || event.lineage.first().is_some_and(|parent| {
+            parent.has_truncated_arguments() || path::is_truncated(&parent.exe_path)
+        })
+}
+
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other fields don't identify a program"
+)]
+pub(super) fn gap(view: EventView<'_>, field: &FieldRef) -> Option<Gap> {
+    if field.field().class == Class::Container {
+        let is_missing = lacks_container_metadata(&view.event.process)
+            && container::value(view, field).is_none();
+        return is_missing.then_some(Gap::ContainerMetadata);
+    }
+
+    let distance = match field.id {
+        FieldId::ProcName
+        | FieldId::ProcExe
+        | FieldId::ProcExepath
+        | FieldId::ProcProgram
+        | FieldId::ProcScript
+        | FieldId::ProcCwd
+        | FieldId::ProcArgs
+        | FieldId::ProcCmdline
+        | FieldId::ProcExeline
+        | FieldId::ProcCommandline => 0,
+        FieldId::ProcPname
+        | FieldId::ProcPexe
+        | FieldId::ProcPexepath
+        | FieldId::ProcPcmdline
+        | FieldId::ProcPcommandline => 1,
+        FieldId::ProcAname
+        | FieldId::ProcAexe
+        | FieldId::ProcAexepath
+        | FieldId::ProcAprogram
+        | FieldId::ProcAcmdline
+        | FieldId::ProcAargs => {
+            let Argument::Index(index) = field.argument else {
+                return lineage_gap(view.event);
+            };
+            index as usize
+        }
+        _ => return None,
+    };
+
+    match view.ancestor(distance) {
+        None => lineage_gap(view.event),
+        Some(process) if is_placeholder(process) => Some(Gap::UnknownProcess),
+        Some(process) => {
+            let is_truncated =
+                process.has_truncated_arguments() && reads_last_argument(field, process);
+            is_truncated.then_some(Gap::TruncatedArguments)
+        }
+    }
+}
+
+fn reads_last_argument(field: &FieldRef, process: &Process) -> bool {
+    match (field.id, &field.argument) {
+        (FieldId::ProcArgs, Argument::Index(index)) => {
+            *index as usize + 1 >= process.arguments.len()
+        }
+        (FieldId::ProcExe | FieldId::ProcPexe | FieldId::ProcAexe, _) => {
+            process.arguments.is_empty()
+        }
+        (id, _) => {
+            !id.is_resolved_path()
+                && !matches!(
+                    id,
+                    FieldId::ProcName | FieldId::ProcPname | FieldId::ProcAname
+                )
+        }
+    }
+}
+
+fn lineage_gap(event: &Event) -> Option<Gap> {
+    if event.lineage.len() >= LINEAGE_DEPTH_MAX {
+        return Some(Gap::DistantAncestors);
+    }
+    let is_unknown = match event.lineage.last() {
+        Some(oldest) => is_placeholder(oldest),
+        None => is_placeholder(&event.process) || event.process.parent_pid > KTHREADD_PID,
+    };
+    is_unknown.then_some(Gap::UnknownProcess)
+}
+
+/// Doesn't rely on the name, because any process can call itself `<NA>`.
+fn is_placeholder(process: &Process) -> bool {
+    process.parent_pid == -1
+}
+
+fn lacks_container_metadata(process: &Process) -> bool {
+    !process
+        .container
+        .as_deref()
+        .is_none_or(container::has_metadata)
+}
