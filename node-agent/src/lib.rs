@@ -58,6 +58,7 @@
 //! uplink, which is a plain thread. The journal is degraded after 10 seconds, and the rule reloader
 //! has no progress check. The agent reports component health to the cluster in its heartbeats.
 
+mod alert_limiter;
 pub mod app;
 pub mod config;
 pub mod detect;

@@ -2,6 +2,7 @@
 
 mod aliases;
 mod builtin_rules;
+mod capture_limits;
 mod correlations;
 mod known_attacks;
 mod lab;

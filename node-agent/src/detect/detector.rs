@@ -17,6 +17,7 @@ use tiercel_detection::event::{AuditEvent, Event, KindSet, Process};
 use tiercel_detection::field::{FieldFlags, FieldId};
 use tiercel_detection::{OutputContext, RuleSet};
 
+use super::capture_limits::LimitReporter;
 use super::engine_pool::EnginePool;
 use super::event_drops::DroppedEvents;
 use super::pending_events::{HOST, PendingCounts, PendingEvents};
@@ -53,6 +54,7 @@ pub struct Detector {
     context: OutputContext,
     pending_events: PendingEvents,
     pending_hashes: PendingHashes,
+    limits: LimitReporter,
     journal: Option<Recorder>,
     /// Event kinds that are enriched for the journal even though no rule reads them.
     journal_only_kinds: KindSet,
@@ -88,6 +90,7 @@ impl Detector {
             context,
             pending_events: PendingEvents::new(0),
             pending_hashes,
+            limits: LimitReporter::default(),
             journal: None,
             journal_only_kinds: KindSet::EMPTY,
             response_policies: None,
@@ -153,6 +156,7 @@ impl Detector {
         for kernel_event in batch {
             if let Some(event) = self.enricher.handle(kernel_event) {
                 self.evaluated += u64::from(!self.journal_only_kinds.contains(event.kind));
+                self.limits.check(&event, &self.context);
                 self.evaluate_or_delay(event);
             }
         }
@@ -234,6 +238,7 @@ impl Detector {
             self.pending_hashes.expire_all();
             alerts.extend(self.evaluate_delayed(Vec::new()));
         }
+        alerts.extend(self.limits.finish(&self.context));
         alerts
     }
 
@@ -358,7 +363,9 @@ impl Detector {
                 response.evaluate(raised.for_response(), &self.enricher);
             }
         }
-        self.pending_hashes.process_alerts(raised)
+        let mut alerts = self.pending_hashes.process_alerts(raised);
+        alerts.extend(self.limits.take_alerts(&self.context));
+        alerts
     }
 }
 

@@ -2,6 +2,7 @@
 //! outputs.
 
 pub mod actor;
+mod capture_limits;
 mod detector;
 mod engine_pool;
 mod event_drops;

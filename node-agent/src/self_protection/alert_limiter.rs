@@ -1,28 +1,14 @@
-//! Rate-limits tamper alerts. The first attempt raises an alert and opens a window. Similar
-//! attempts within the window are summarized in a single follow-up alert.
+//! Rate-limits tamper alerts by coalescing similar attempts by one process.
 
-use std::collections::VecDeque;
 use std::mem::{Discriminant, discriminant};
 
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_detection::OutputContext;
 
 use super::tamper::{TamperAction, TamperAttempt};
+use crate::alert_limiter::Attempt;
 
-/// How long similar attempts by one process are coalesced. For example, a tool that lists all BPF
-/// programs opens a dozen of the agent's programs in a row.
-const WINDOW_NS: u64 = 5_000_000_000;
-
-/// Maximum number of open windows. At the limit, the oldest is closed early.
-const WINDOWS_MAX: usize = 256;
-
-/// A series of similar attempts by one process.
-#[derive(Debug)]
-struct Window {
-    opened_at: Timestamp,
-    latest: TamperAttempt,
-    repeats: u64,
-}
+pub(super) type AlertLimiter = crate::alert_limiter::AlertLimiter<TamperAttempt>;
 
 /// Attempts with the same key count as similar and share a window. The key includes the priority
 /// and whether access was denied, so that minor or denied attempts can't mask a serious one.
@@ -45,67 +31,20 @@ impl WindowKey {
     }
 }
 
-impl Window {
-    /// Returns the summary alert, or `None` if there were no repeats.
-    fn into_summary(self, context: &OutputContext) -> Option<Alert> {
-        (self.repeats > 0).then(|| self.latest.alert(self.repeats, context))
-    }
-}
+impl Attempt for TamperAttempt {
+    /// A tool that lists all BPF programs opens a dozen of the agent's programs in a row.
+    const WINDOW_NS: u64 = 5_000_000_000;
 
-/// The open windows, oldest first.
-#[derive(Debug, Default)]
-pub(super) struct AlertLimiter {
-    windows: VecDeque<Window>,
-}
-
-impl AlertLimiter {
-    /// Records an attempt and returns any alerts that are due.
-    pub(super) fn add(&mut self, attempt: TamperAttempt, context: &OutputContext) -> Vec<Alert> {
-        let mut alerts = self.expire(attempt.time, context);
-
-        let key = WindowKey::new(&attempt);
-        let similar = self
-            .windows
-            .iter_mut()
-            .find(|window| WindowKey::new(&window.latest) == key);
-        if let Some(window) = similar {
-            window.repeats += 1;
-            window.latest = attempt;
-            return alerts;
-        }
-
-        if self.windows.len() == WINDOWS_MAX
-            && let Some(oldest) = self.windows.pop_front()
-        {
-            alerts.extend(oldest.into_summary(context));
-        }
-
-        let repeats = 0;
-        alerts.push(attempt.alert(repeats, context));
-        self.windows.push_back(Window {
-            opened_at: attempt.time,
-            latest: attempt,
-            repeats,
-        });
-        alerts
+    fn time(&self) -> Timestamp {
+        self.time
     }
 
-    /// Closes expired windows and returns their alerts.
-    pub(super) fn expire(&mut self, now: Timestamp, context: &OutputContext) -> Vec<Alert> {
-        let is_expired =
-            |window: &mut Window| now.0.saturating_sub(window.opened_at.0) >= WINDOW_NS;
-        let expired = std::iter::from_fn(|| self.windows.pop_front_if(is_expired));
-        expired
-            .filter_map(|window| window.into_summary(context))
-            .collect()
+    fn is_similar(&self, other: &Self) -> bool {
+        WindowKey::new(self) == WindowKey::new(other)
     }
 
-    /// Closes all windows and returns their alerts.
-    pub(super) fn finish(&mut self, context: &OutputContext) -> Vec<Alert> {
-        self.windows
-            .drain(..)
-            .filter_map(|window| window.into_summary(context))
-            .collect()
+    fn to_alert(&self, repeats: u64, context: &OutputContext) -> Alert {
+        self.alert(repeats, context)
     }
 }
 
