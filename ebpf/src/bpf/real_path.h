@@ -105,13 +105,33 @@ static __always_inline struct inode *append_upper_link(struct inode *inode)
 	return append_relative_path(alias, (u64)layers.upper) ? inode : NULL;
 }
 
+/*
+ * Returns the dentry at which a file's real path continues after `append_upper_link`, or 0. Not
+ * inlined, so that its stack frame doesn't add to those of `append_path`.
+ */
+__noinline u64 start_real_path(u64 file_ptr, u64 root_ptr)
+{
+	struct scratch *scratch = get_scratch();
+	struct vfsmount *root = (void *)root_ptr;
+	struct file *file = (void *)file_ptr;
+	struct inode *inode;
+
+	if (!scratch)
+		return 0;
+
+	inode = append_upper_link(BPF_CORE_READ(file, f_inode));
+	inode = inode_on_fs(BPF_CORE_READ(root, mnt_sb), inode, is_write_only(file));
+	if (!inode)
+		return 0;
+	return oldest_alias((u64)inode,
+			    scratch->mount == root ? (u64)BPF_CORE_READ(file, f_path.dentry) : 0);
+}
+
 /* Appends an open file's real path. Returns 0 if there isn't one or it's incomplete. */
 __noinline u32 append_real_path(u64 file_ptr)
 {
 	struct vfsmount *root = BPF_CORE_READ(current_task(), fs, root.mnt);
 	struct scratch *scratch = get_scratch();
-	struct file *file = (void *)file_ptr;
-	struct inode *inode;
 	u32 start;
 	u64 alias;
 
@@ -119,13 +139,7 @@ __noinline u32 append_real_path(u64 file_ptr)
 		return 0;
 
 	start = scratch->tail_bytes;
-	inode = append_upper_link(BPF_CORE_READ(file, f_inode));
-	inode = inode_on_fs(BPF_CORE_READ(root, mnt_sb), inode, is_write_only(file));
-	if (!inode)
-		return 0;
-
-	alias = oldest_alias((u64)inode,
-			     scratch->mount == root ? (u64)BPF_CORE_READ(file, f_path.dentry) : 0);
+	alias = start_real_path(file_ptr, (u64)root);
 	if (!alias || to_span(append_path(alias, (u64)root)).length & SPAN_TRUNCATED ||
 	    scratch->path_flags)
 		return 0;
