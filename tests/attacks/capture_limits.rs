@@ -2,32 +2,50 @@
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
+use std::process::Command;
+
 use serde_json::Value;
 use tiercel_tests::harness::workloads::attack_steps::{AttackTest, step_alerts, step_rules};
 use tiercel_tests::harness::{builtin_rules_dir, missing_kernel_support, skip};
 
-/// Defines `run_at BASE DEPTH [LENGTH]`, which writes, runs and deletes a program as `nobody`.
-/// `LENGTH` pads the filename until the path has that many bytes.
+/// Defines `run_at DEPTH [LENGTH]`, which writes, runs and deletes a program as `nobody` in each of
+/// the `$TREES`. `LENGTH` pads the filename until the path has that many bytes.
 const SETUP: &str = r#"SETTLE=0.05
-run_at() { python3 - "$@" <<'END'
-import os, pwd, shutil, subprocess, sys, tempfile
-base, depth, *length = sys.argv[1:]
+run_at() { for top in $TREES; do python3 - $top "$@" <<'END'
+import os, pwd, shutil, subprocess, sys
+top, depth, *length = sys.argv[1:]
 os.setuid(pwd.getpwnam('nobody').pw_uid)
-top = tempfile.mkdtemp(dir=base)
 os.chdir(top)
-for _ in range(int(depth)):
-    os.mkdir('a')
-    os.chdir('a')
+for remaining in range(int(depth), 0, -1000):
+    os.chdir('a/' * min(remaining, 1000))
 name = 't' * (int(length[0]) - len(os.getcwd()) - 1) if length else 'tool'
 shutil.copy('/usr/bin/true', name)
 subprocess.run(['./' + name])
 os.unlink(name)
-for _ in range(int(depth)):
-    os.chdir('..')
-    os.rmdir('a')
-os.rmdir(top)
 END
-}"#;
+done; }"#;
+
+/// A chain of world-writable directories, created outside the agent's scope. The BPF programs stop
+/// walking after 4,096 levels, so a deeper chain would behave the same way.
+struct DeepTree(String);
+
+impl DeepTree {
+    fn new(base: &str) -> Self {
+        let tree = Self(format!("{base}/deep-{}", std::process::id()));
+        let status = Command::new("sh")
+            .args(["-c", "umask 0; mkdir -p $0$1", &tree.0, &"/a".repeat(4100)])
+            .status();
+        assert!(status.unwrap().success());
+        tree
+    }
+}
+
+impl Drop for DeepTree {
+    fn drop(&mut self) {
+        // Unlike `remove_dir_all`, `rm` doesn't need a descriptor for each level.
+        Command::new("rm").args(["-rf", &self.0]).status().ok();
+    }
+}
 
 const TEMP_RULE: &str = "Program run from a temporary directory by a service account";
 
@@ -57,19 +75,15 @@ fn reported_limits(alerts: &[Value]) -> Vec<&str> {
 
 #[test]
 fn deep_directories_do_not_hide_a_program() {
-    // The kernel stops walking after 4,096 levels, so any greater depth behaves like the last.
+    let trees = ["/dev/shm", "/var/tmp"].map(DeepTree::new);
+    let first = format!("TREES='{} {}'; run_at 3", trees[0].0, trees[1].0);
     let steps = [
-        ("3", "run_at /dev/shm 3; run_at /var/tmp 3"),
-        ("70", "run_at /dev/shm 70; run_at /var/tmp 70"),
-        (
-            "fits",
-            "run_at /dev/shm 2000 4096; run_at /var/tmp 2000 4096",
-        ),
-        (
-            "too-long",
-            "run_at /dev/shm 2000 4097; run_at /var/tmp 2000 4097",
-        ),
-        ("4100", "run_at /dev/shm 4100; run_at /var/tmp 4100"),
+        ("3", first.as_str()),
+        ("70", "run_at 70"),
+        ("fits", "run_at 2000 4096"),
+        ("too-long", "run_at 2000 4097"),
+        ("3000", "run_at 3000"),
+        ("4100", "run_at 4100"),
     ];
     let Some(alerts) = run("deep-directories", &steps) else {
         return;
@@ -90,7 +104,7 @@ fn deep_directories_do_not_hide_a_program() {
             .unwrap()
     };
     assert_eq!(path("fits").len(), 4096);
-    assert!(path("too-long").starts_with("/dev/shm/tmp") && path("too-long").contains("/<cut>/"));
+    assert!(path("too-long").starts_with(&trees[0].0) && path("too-long").contains("/<cut>/"));
     assert_eq!(reported_limits(&alerts), ["path"]);
 }
 
