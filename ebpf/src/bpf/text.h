@@ -280,6 +280,44 @@ __noinline int walk_toward_root(void)
 	return false;
 }
 
+/* This and `finish_walk` aren't inlined, because the call chain has no stack to spare. */
+__noinline int skip_to_mount_root(void)
+{
+	struct scratch *scratch = get_scratch();
+	struct mount *mount;
+
+	if (!scratch)
+		return 0;
+
+	mount = scratch->walk.mount;
+	scratch->walk.dentry = BPF_CORE_READ(mount, mnt.mnt_root);
+	scratch->walk.name_count = 0;
+	scratch->walk.truncated = true;
+	return 0;
+}
+
+/* Returns the walked path's span, after replacing the middle of a truncated path with a gap. */
+__noinline u32 finish_walk(void)
+{
+	struct scratch *scratch = get_scratch();
+	struct path_walk *walk;
+
+	if (!scratch)
+		return 0;
+
+	walk = &scratch->walk;
+	if (walk->truncated) {
+		scratch->tail_bytes = walk->leaf_end;
+		append_gap(scratch);
+		for (u32 age = ROOT_NAMES; age > 0; age--)
+			if (age <= walk->name_count)
+				append_name(scratch, walk->start,
+					    walk->names[(walk->name_count - age) % ROOT_NAMES]);
+	}
+	return pack_span(walk->start, (scratch->tail_bytes - walk->start) & 0x7fff,
+			 walk->truncated);
+}
+
 /*
  * The slow path for `append_path`, which starts over at tail offset `start`. A path that doesn't
  * fit keeps both ends, with a gap between them. If the root is too far away, the path of the mount
@@ -304,25 +342,11 @@ __noinline u32 append_deep_path(u64 dentry_ptr, u64 vfsmount_ptr, u32 start)
 		at_root = walk_toward_root();
 
 	if (!at_root) {
-		struct mount *mount = walk->mount;
-
-		walk->dentry = BPF_CORE_READ(mount, mnt.mnt_root);
-		walk->name_count = 0;
-		walk->truncated = true;
+		skip_to_mount_root();
 		if (!walk_toward_root())
 			walk->name_count = 0;
 	}
-
-	if (walk->truncated) {
-		scratch->tail_bytes = walk->leaf_end;
-		append_gap(scratch);
-		for (u32 age = ROOT_NAMES; age > 0; age--)
-			if (age <= walk->name_count)
-				append_name(scratch, walk->start,
-					    walk->names[(walk->name_count - age) % ROOT_NAMES]);
-	}
-	return pack_span(walk->start, (scratch->tail_bytes - walk->start) & 0x7fff,
-			 walk->truncated);
+	return finish_walk();
 }
 
 /*
