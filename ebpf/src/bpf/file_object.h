@@ -80,23 +80,21 @@ static __always_inline void fill_file(struct file_object *out, const struct path
 {
 	struct scratch *scratch = get_scratch();
 	struct super_block *sb;
-	struct object_head *head;
 	unsigned long magic;
+	void *head;
 
 	if (!scratch || !inode)
 		return;
 
-	/* Copying the start of the inode once is cheaper than reading each field separately. */
-	head = &scratch->head;
-	READ_HEAD(head, inode);
-	scratch->mount = BPF_CORE_READ(path, mnt);
+	head = read_head(scratch, inode);
+	out->inode = HEAD_MEMBER(head, inode, i_ino);
+	out->links = HEAD_MEMBER(head, inode, i_nlink);
+	out->mode = HEAD_MEMBER(head, inode, i_mode);
+	sb = HEAD_MEMBER(head, inode, i_sb);
 
-	sb = HEAD_MEMBER(head, inode, struct inode, i_sb);
+	scratch->mount = BPF_CORE_READ(path, mnt);
 	magic = BPF_CORE_READ(sb, s_magic);
 	out->device = encode_dev(BPF_CORE_READ(sb, s_dev));
-	out->inode = HEAD_MEMBER(head, inode, struct inode, i_ino);
-	out->links = HEAD_MEMBER(head, inode, struct inode, i_nlink);
-	out->mode = HEAD_MEMBER(head, inode, struct inode, i_mode);
 	out->filesystem_magic = magic;
 
 	out->path = to_span(append_path((u64)BPF_CORE_READ(path, dentry), (u64)scratch->mount));

@@ -47,7 +47,11 @@ struct {
 /* Looks up the trigram in the low three bytes of `word`. */
 static __always_inline u64 match_trigram(const struct path_trigrams *table, u32 word)
 {
-	return table->alternatives[word * 0xc2b2af00U >> TRIGRAM_HASH_SHIFT];
+	u64 entry = (u64)(word * 0xc2b2af00U >> TRIGRAM_HASH_SHIFT) * sizeof(u64);
+
+	/* This runs for every byte of every path, and the compiler would copy `table` first. */
+	asm("%0 += %1" : "+r"(entry) : "r"(table));
+	return *(u64 *)entry;
 }
 
 /*
@@ -73,16 +77,17 @@ __noinline int match_tail_paths(u32 trigrams)
 
 	/* Scan the tail as if it were zero-padded at both ends. */
 	*(u64 *)&tail[length] = 0;
+	tail[length + 8] = 0;
 	found = match_trigram(table, *(u32 *)tail << 8);
 	/*
 	 * Keep the loop branch-free apart from the exit check. The verifier would explore every
 	 * combination of any additional branches.
 	 */
-	for (u64 off = 0; off < SCANNED_BYTES_MAX; off += 4) {
+	for (u64 off = 0; off < SCANNED_BYTES_MAX; off += 8) {
 		if (off >= length)
 			break;
 #pragma unroll
-		for (int i = 0; i < 4; i++)
+		for (int i = 0; i < 8; i++)
 			found |= match_trigram(table, *(u32 *)&tail[off + i]);
 	}
 

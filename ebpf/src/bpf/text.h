@@ -12,8 +12,10 @@
 #include "current.h"
 #include "maps.h"
 
-/* Maximum path depth for the fast loop, counting mount crossings. */
+/* Maximum depth of a path in an overlay's upper layer. */
 #define PATH_DEPTH_MAX 64
+/* Maximum path depth for the fast loop, counting mount crossings. */
+#define FAST_STEPS_MAX 24
 /* The slow walk takes up to 4,096 steps, twice the depth of any path that fits in PATH_MAX. */
 #define WALK_BATCHES_MAX 256
 #define WALK_BATCH_STEPS 16
@@ -52,26 +54,29 @@ static __always_inline u32 span_to_u32(struct span span)
 	return span.offset | (u32)span.length << 16;
 }
 
-#ifdef DIRECT_READS
-#define READ_HEAD(head, object) (void)(head)
-#define HEAD_MEMBER(head, object, type, member) BPF_CORE_READ(object, member)
-#else
-#define READ_HEAD(head, object) bpf_probe_read_kernel(head, sizeof(*(head)), object)
 /*
- * Reads a field from an object's copied head. Falls back to the object itself if the field lies
- * beyond the head on this kernel.
+ * Returns a pointer through which the first HEAD_BYTES of a kernel object can be read with plain
+ * loads. It's valid until the next call.
  */
-#define HEAD_MEMBER(head, object, type, member)                               \
-	({                                                                    \
-		typeof(((type *)0)->member) value_;                           \
-		u32 offset_ = bpf_core_field_offset(type, member);            \
-		if (offset_ <= HEAD_BYTES - sizeof(value_))                   \
-			value_ = *(typeof(value_) *)((u8 *)(head) + offset_); \
-		else                                                          \
-			value_ = BPF_CORE_READ(object, member);               \
-		value_;                                                       \
-	})
+static __always_inline void *read_head(struct scratch *scratch, const void *object)
+{
+#ifdef DIRECT_READS
+	/* Any type that starts with enough 64-bit integers would do. See LOAD. */
+	return rdonly_cast((u64)object, bpf_core_type_id_kernel(struct pt_regs));
+#else
+	bpf_probe_read_kernel(&scratch->head, sizeof(scratch->head), object);
+	return &scratch->head;
 #endif
+}
+
+/*
+ * Reads a field from an object's head. Falls back to the object itself if the field lies beyond the
+ * head on this kernel.
+ */
+#define HEAD_MEMBER(head, object, member) \
+	(bpf_core_field_offset((object)->member) <= HEAD_BYTES - sizeof((object)->member) \
+		 ? ((volatile typeof(*(object)) *)(head))->member \
+		 : BPF_CORE_READ(object, member))
 
 /* Appends a string. If it's unreadable, returns an empty span with SPAN_TRUNCATED set. */
 static __always_inline u32 append_str(u64 address, bool from_kernel)
@@ -174,10 +179,11 @@ static __always_inline bool append_name(struct scratch *scratch, u32 start, cons
  * if DIRECT_READS isn't defined.
  */
 static __always_inline bool append_inline_name(struct scratch *scratch, u32 start,
-					       struct dentry *dentry, const void *name)
+					       const void *name, u64 length)
 {
 #ifdef DIRECT_READS
-	u64 length = BPF_CORE_READ(dentry, d_name.len), used = scratch->tail_bytes;
+	volatile u64 *words = read_head(scratch, name);
+	u64 used = scratch->tail_bytes, last_word;
 	u8 *target;
 
 	if (length >= INLINE_NAME_BYTES || !name_fits(start, used))
@@ -185,11 +191,19 @@ static __always_inline bool append_inline_name(struct scratch *scratch, u32 star
 
 	BARRIER_VAR(length);
 	BARRIER_VAR(used);
-	target = &scratch->bytes[FIXED_BYTES_MAX + used];
-	for (u32 off = 0; off < INLINE_NAME_BYTES; off += sizeof(u64))
-		read_kernel(target + off, sizeof(u64), name + off);
-	target[length] = 0;
 	scratch->tail_bytes = used + length + 1;
+	target = &scratch->bytes[FIXED_BYTES_MAX + used];
+
+	/* Branching on `length` itself would keep the verifier from merging the branches. */
+	last_word = length / sizeof(u64);
+	BARRIER_VAR(last_word);
+#pragma unroll
+	for (u32 i = 0; i < INLINE_NAME_BYTES / sizeof(u64); i++) {
+		((u64 *)target)[i] = words[i];
+		if (i == last_word)
+			break;
+	}
+	target[length] = 0;
 	return true;
 #else
 	return false;
@@ -359,14 +373,12 @@ __noinline u32 append_path(u64 dentry_ptr, u64 vfsmount_ptr)
 	struct dentry *dentry = (void *)dentry_ptr;
 	struct mount *mount = (void *)(vfsmount_ptr - bpf_core_field_offset(struct mount, mnt));
 	struct dentry *mount_root;
-	struct object_head *head;
 	bool truncated = true;
 	u32 start;
 
 	if (!scratch)
 		return 0;
 
-	head = &scratch->head;
 	start = scratch->tail_bytes;
 	scratch->path_flags = 0;
 	if (start > TAIL_START_MAX)
@@ -375,33 +387,35 @@ __noinline u32 append_path(u64 dentry_ptr, u64 vfsmount_ptr)
 	if (d_unlinked(dentry))
 		scratch->path_flags |= FILE_DELETED;
 	mount_root = BPF_CORE_READ(mount, mnt.mnt_root);
-	for (int step = 0; step < PATH_DEPTH_MAX; step++) {
+	for (int step = 0; step < FAST_STEPS_MAX; step++) {
 		const unsigned char *name;
 		struct dentry *parent;
+		void *head;
 
 		/* At the root of a mount, continue at its mount point. */
 		if (dentry == mount_root) {
 			struct mount *parent_mount = BPF_CORE_READ(mount, mnt_parent);
 
-			if (parent_mount && parent_mount != mount) {
-				dentry = BPF_CORE_READ(mount, mnt_mountpoint);
-				mount = parent_mount;
-				mount_root = BPF_CORE_READ(mount, mnt.mnt_root);
-				continue;
+			if (!parent_mount || parent_mount == mount) {
+				truncated = !append_rootless_name(scratch, start, BPF_CORE_READ(dentry, d_name.name));
+				break;
 			}
+			dentry = BPF_CORE_READ(mount, mnt_mountpoint);
+			mount = parent_mount;
+			mount_root = BPF_CORE_READ(mount, mnt.mnt_root);
+			continue;
 		}
 
-		READ_HEAD(head, dentry);
-		parent = HEAD_MEMBER(head, dentry, struct dentry, d_parent);
-		name = HEAD_MEMBER(head, dentry, struct dentry, d_name.name);
-		if (!parent || parent == dentry || dentry == mount_root) {
-			if (dentry != mount_root)
-				scratch->path_flags |= FILE_OUTSIDE;
+		head = read_head(scratch, dentry);
+		parent = HEAD_MEMBER(head, dentry, d_parent);
+		name = HEAD_MEMBER(head, dentry, d_name.name);
+		if (!parent || parent == dentry) {
+			scratch->path_flags |= FILE_OUTSIDE;
 			truncated = !append_rootless_name(scratch, start, name);
 			break;
 		}
 
-		if (!append_inline_name(scratch, start, dentry, name) &&
+		if (!append_inline_name(scratch, start, name, HEAD_MEMBER(head, dentry, d_name.len)) &&
 		    !append_name(scratch, start, name))
 			break;
 		dentry = parent;
