@@ -31,7 +31,7 @@ from pathlib import Path
 WORKLOADS = ["redis", "nginx", "getppid", "open", "connect", "udp", "exec"]
 ON_WORKLOAD_CPU = ["taskset", "--cpu-list", str(max(os.sched_getaffinity(0)))]
 RUN_MS = 250
-REDIS_REQUESTS = 15_000
+REDIS_REQUESTS = 10_000
 IDLE_SECONDS = 10
 IDLE_PROCESSES = 10_000
 LATENCY_SAMPLES = 70
@@ -210,6 +210,20 @@ class Agent:
         sizes = {sum_field("map_id", text): sum_field("memlock", text) for text in files if "map_type:" in text}
         return sum(sizes.values()) / 2**20
 
+    def warm_up(self):
+        """Has the agent hash the workloads' executables, which it does only once, and go idle."""
+        for program in ["taskset", "redis-benchmark", "wrk", "./repeat", "true"]:
+            with contextlib.suppress(FileNotFoundError):
+                subprocess.run([program, "--version"], capture_output=True, timeout=TIMEOUT_SECONDS)
+
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while time.monotonic() < deadline:
+            cpu_before = self.cpu_ns_by_thread()
+            time.sleep(0.25)
+            if (self.cpu_ns_by_thread() - cpu_before).total() < 20_000_000:
+                return
+        raise RuntimeError("the agent never went idle")
+
     def alert_latency_ms(self, trigger):
         """Raises an alert, and returns the time from its event until the agent prints it."""
         command, rule = TRIGGERS[trigger]
@@ -290,7 +304,7 @@ def running_agent(results):
 def time_with_agent(results, workloads):
     times_ns = {}
     with running_agent(results) as agent:
-        time.sleep(0.5)
+        agent.warm_up()
         for name, run in workloads.items():
             cpu_before = agent.cpu_ns_by_thread()
             started = time.monotonic_ns()

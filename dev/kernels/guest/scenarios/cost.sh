@@ -21,8 +21,8 @@ measure() { # measure bare|monitored
     sleep_1s
     output=$(repeat "$operation" "$duration_ms") || abort "the $operation workload runs"
     read -r quartile mean <<<"$output"
-    quartiles[$1-$operation]=${quartile%.*}
-    means[$1-$operation]=${mean%.*}
+    quartiles["$1-$operation"]=${quartile%.*}
+    means["$1-$operation"]=${mean%.*}
   done
 }
 
@@ -34,8 +34,8 @@ check_cost() { # check_cost NAME ACTUAL BASELINE TOLERANCE-PERCENT
 print_row() { say "$(printf 'cost: %-8s %-9s %-10s %-9s %9s %9s' "$@")"; }
 
 report() { # report KERNEL VARIANT HOOK OPERATION
-  local quartile=$((${quartiles[monitored-$4]} - ${quartiles[bare-$4]}))
-  local mean=$((${means[monitored-$4]} - ${means[bare-$4]}))
+  local quartile=$((${quartiles["monitored-$4"]} - ${quartiles["bare-$4"]}))
+  local mean=$((${means["monitored-$4"]} - ${means["bare-$4"]}))
   print_row "$@" "$quartile" "$mean"
 
   local row
@@ -68,6 +68,8 @@ sync
 
 measure bare
 start_agent
+# The agent hashes each executable once. Keep that out of the results.
+repeat exec 20 >/dev/null
 measure monitored
 
 metrics=$(agent_get /metrics)
