@@ -14,7 +14,9 @@ use std::time::Duration;
 use actix::prelude::*;
 use tiercel_agent_host::health::{HEARTBEAT_INTERVAL, Stage};
 use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
+use tiercel_agent_host::ticker;
 use tokio::io::unix::AsyncFd;
+use tokio::sync::Notify;
 use tracing::{debug, error, info, warn};
 
 use super::metrics::{CaptureMetrics, publish_hooks};
@@ -273,7 +275,7 @@ impl CaptureActor {
         }
     }
 
-    fn heartbeat(&mut self) {
+    fn heartbeat(&mut self, _: &mut Context<Self>) {
         Stage::Capture.report_progress();
         self.source.refresh();
 
@@ -287,6 +289,24 @@ impl CaptureActor {
             debug!("detection mailbox is full, deferring drop counts to the next heartbeat");
         }
     }
+}
+
+/// Runs `job` on the actor each time `trigger` is notified.
+pub fn run_when_notified<A: Actor<Context = Context<A>>>(
+    trigger: Arc<Notify>,
+    ctx: &mut Context<A>,
+    job: fn(&mut A, &mut Context<A>),
+) {
+    let notified = actix::fut::wrap_future::<_, A>(async move {
+        trigger.notified().await;
+        trigger
+    });
+    ctx.spawn(
+        notified.map(move |trigger, actor: &mut A, ctx: &mut Context<A>| {
+            job(actor, ctx);
+            run_when_notified(trigger, ctx, job);
+        }),
+    );
 }
 
 /// Registers a file descriptor with the current tokio runtime.
@@ -313,8 +333,10 @@ impl Actor for CaptureActor {
     fn started(&mut self, ctx: &mut Self::Context) {
         Stage::Capture.report_progress();
         ctx.set_mailbox_capacity(MAILBOX_MAX);
-        ctx.run_interval(HEARTBEAT_INTERVAL, |actor, _| actor.heartbeat());
-        ctx.run_interval(PROBE_INTERVAL, |actor, _| actor.source.send_probe());
+        run_when_notified(ticker::every(HEARTBEAT_INTERVAL), ctx, Self::heartbeat);
+        run_when_notified(ticker::every(PROBE_INTERVAL), ctx, |actor, _| {
+            actor.source.send_probe()
+        });
         self.watch_ring_buffers(ctx);
         self.run_scheduled_turn(ctx);
     }

@@ -3,6 +3,7 @@
 //! - [`host_files`] finds the host's files and namespaces, even from inside a container.
 //! - [`helper`] runs blocking lookups in separate processes, with a timeout.
 //! - [`clock`] reads the system clocks, and [`time_budget`] limits the time spent on optional work.
+//! - [`ticker`] schedules periodic jobs.
 //! - [`seccomp`], [`memory`] and [`shutdown`] sandbox, tune and stop the agent process.
 //! - [`health`], [`metrics`](mod@metrics) and [`internal_alert`] report on the agent itself.
 //!
@@ -17,4 +18,5 @@ pub mod memory;
 pub mod metrics;
 pub mod seccomp;
 pub mod shutdown;
+pub mod ticker;
 pub mod time_budget;

@@ -15,6 +15,7 @@ use tiercel_agent_host::health::{PROGRESS_TIMEOUT, Stage, components};
 use tiercel_agent_host::host_files::is_agent_alone;
 use tiercel_agent_host::metrics::gauge_with;
 use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
+use tiercel_agent_host::ticker;
 use tiercel_agent_uplink::{ConnectionState, UPLINK_COMPONENT, UplinkHandle, UplinkMetrics};
 use tiercel_health::{Component, State};
 use tracing::{info, warn};
@@ -132,6 +133,7 @@ impl Supervision {
 async fn run_health_checks(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<AtomicBool>) {
     let mut previous_states = BTreeMap::new();
     let mut stalled_checks = 0;
+    let ticks = ticker::every(HEALTH_CHECK_INTERVAL);
     loop {
         probe();
         let snapshot = components().all();
@@ -158,7 +160,7 @@ async fn run_health_checks(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<Ato
         if let Err(error) = notify_systemd(message) {
             warn!(%error, "failed to notify the systemd watchdog");
         }
-        tokio::time::sleep(HEALTH_CHECK_INTERVAL).await;
+        ticks.notified().await;
     }
 }
 

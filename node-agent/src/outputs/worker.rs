@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use tiercel_agent_host::ticker;
 use tiercel_alert::Alert;
 use tiercel_proto::Lane;
 use tokio::runtime::Builder;
@@ -183,21 +184,28 @@ struct Delivery<W> {
 
 impl<W: LineWriter> Delivery<W> {
     async fn run(mut self, format: impl Fn(&Alert) -> String) {
+        let checks = ticker::every(CHECK_INTERVAL);
         loop {
-            match tokio::time::timeout(CHECK_INTERVAL, self.shared.queue.pop()).await {
-                Ok(Some(queued)) => {
-                    let line = format(&queued.alert);
-                    if self.deliver(&line, queued).await.is_break() {
-                        let output = self.stats.output();
-                        let alerts = self.shared.queue.len() + 1;
-                        return warn!(
-                            output,
-                            alerts, "dropped alerts that could not be written before shutdown"
-                        );
-                    }
+            let next = tokio::select! {
+                biased;
+                next = self.shared.queue.pop() => next,
+                () = checks.notified() => {
+                    self.check();
+                    continue;
                 }
-                Err(_) => self.check(),
-                Ok(None) => return self.writer.finish().await,
+            };
+            let Some(queued) = next else {
+                return self.writer.finish().await;
+            };
+
+            let line = format(&queued.alert);
+            if self.deliver(&line, queued).await.is_break() {
+                let output = self.stats.output();
+                let alerts = self.shared.queue.len() + 1;
+                return warn!(
+                    output,
+                    alerts, "dropped alerts that could not be written before shutdown"
+                );
             }
         }
     }

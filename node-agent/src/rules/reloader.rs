@@ -9,6 +9,7 @@ use tiercel_agent_host::clock::now;
 use tiercel_agent_host::internal_alert::{self, number, text};
 use tiercel_agent_host::memory::trim_heap;
 use tiercel_agent_host::metrics::{counter, counter_with, gauge};
+use tiercel_agent_host::ticker;
 use tiercel_agent_uplink::BundleExchange;
 use tiercel_alert::{FieldValue, Priority, Text};
 use tiercel_detection::OutputContext;
@@ -34,7 +35,7 @@ const BUNDLE_FAILED: &str = "Tiercel internal: rule bundle failed";
 
 /// How often to check for a new bundle and enforce the limits of its canary period. This roughly
 /// bounds how long a bad rule can cause an alert flood.
-const BUNDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of errors in one alert. All errors are logged.
 const ERRORS_IN_ALERT_MAX: usize = 5;
@@ -124,18 +125,22 @@ impl Reloader {
 
     /// Waits for reload triggers: bundles, pulled rules, SIGHUP and file changes.
     async fn run(mut self, mut hangup: Signal) {
-        let mut bundle_ticks = tokio::time::interval(BUNDLE_CHECK_INTERVAL);
-        bundle_ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let ticks = ticker::every(CHECK_INTERVAL);
+        ticks.notify_one();
         loop {
             let is_watching = self.loader.config().watch && !self.loader.config().files.is_empty();
             tokio::select! {
-                _ = bundle_ticks.tick(), if self.bundles.is_some() => self.update_bundle().await,
+                () = ticks.notified(), if is_watching || self.bundles.is_some() => {
+                    if self.bundles.is_some() {
+                        self.update_bundle().await;
+                    }
+                }
                 Ok(()) = self.pulled.changed() => self.use_pulled().await,
                 Some(()) = hangup.recv() => {
                     self.reload_settings().await;
                     self.reload("SIGHUP").await;
                 }
-                () = tokio::time::sleep(RuleWatch::INTERVAL), if is_watching => {}
+                () = tokio::time::sleep(RuleWatch::INTERVAL), if is_watching && self.watch.is_settling() => {}
                 else => return,
             }
 

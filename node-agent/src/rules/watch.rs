@@ -70,9 +70,14 @@ impl RuleWatch {
         std::mem::take(&mut self.unsettled_checks) > 0
     }
 
+    /// Returns whether a change has been seen but not yet reported.
+    pub fn is_settling(&self) -> bool {
+        self.unsettled_checks > 0
+    }
+
     /// Returns the poll interval, which drops to the minimum while a change is in progress.
     fn interval(&self) -> Duration {
-        if self.unsettled_checks > 0 {
+        if self.is_settling() {
             return Self::INTERVAL;
         }
         let files = u32::try_from(self.versions.len()).unwrap_or(u32::MAX);

@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use metrics::Counter;
-use tiercel_agent_capture::actor::{VerifyHooks, register_fd};
+use tiercel_agent_capture::actor::{VerifyHooks, register_fd, run_when_notified};
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::health::{HEARTBEAT_INTERVAL, Stage};
 use tiercel_agent_host::metrics::counter;
+use tiercel_agent_host::ticker;
 use tiercel_alert::{Alert, Priority};
 use tiercel_detection::OutputContext;
 use tokio::io::unix::AsyncFd;
@@ -178,12 +179,12 @@ impl Actor for SelfProtectionActor {
         Stage::SelfProtection.report_progress();
         ctx.set_mailbox_capacity(MAILBOX_MAX);
 
-        ctx.run_interval(HEARTBEAT_INTERVAL, |actor, _| {
+        run_when_notified(ticker::every(HEARTBEAT_INTERVAL), ctx, |actor, _| {
             Stage::SelfProtection.report_progress();
             actor.monitor.heartbeat();
             actor.read_events();
         });
-        ctx.run_interval(CHECK_INTERVAL, |actor, ctx| {
+        run_when_notified(ticker::every(CHECK_INTERVAL), ctx, |actor, ctx| {
             actor.check();
             actor.verify_hooks(ctx);
         });

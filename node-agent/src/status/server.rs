@@ -19,6 +19,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use rustls::ServerConfig;
 use serde_json::{Value, json};
 use tiercel_agent_host::health::components;
+use tiercel_agent_host::ticker;
 use tiercel_health::Component;
 use tiercel_http_server::{Limits, Protocol, RunningServer, remote_address};
 use tokio::sync::Mutex;
@@ -110,9 +111,9 @@ pub fn serve(
     // The metrics recorder needs periodic upkeep, independently of scrapes.
     let metrics = status.metrics.clone();
     actix_rt::spawn(async move {
-        let mut interval = tokio::time::interval(UPKEEP_INTERVAL);
+        let ticks = ticker::every(UPKEEP_INTERVAL);
         loop {
-            interval.tick().await;
+            ticks.notified().await;
             metrics.run_upkeep();
         }
     });

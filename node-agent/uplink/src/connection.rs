@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use tiercel_agent_host::health::components;
+use tiercel_agent_host::ticker;
 use tiercel_certs::is_service_account_token;
 use tiercel_health::State;
 use tiercel_http_client::read_secret;
@@ -185,12 +186,11 @@ impl Connection {
     ) -> String {
         let mut last_heartbeat = None;
         let mut probes = JoinSet::new();
-        let mut health_checks = tokio::time::interval(HEALTH_INTERVAL);
-        health_checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let health_checks = ticker::every(HEALTH_INTERVAL);
 
         loop {
             tokio::select! {
-                _ = health_checks.tick() => if let Some(request) = last_heartbeat.as_mut().and_then(repeat_heartbeat) {
+                () = health_checks.notified() => if let Some(request) = last_heartbeat.as_mut().and_then(repeat_heartbeat) {
                     // If the queue is full, a later heartbeat will get through.
                     requests.try_send(request).unwrap_or_default();
                 },

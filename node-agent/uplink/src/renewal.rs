@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
+use tiercel_agent_host::ticker;
 use tiercel_certs::{SigningRequest, replace_ca_file};
 use tiercel_health::State;
 use tiercel_proto::error::{Chain, WireError};
@@ -138,8 +139,9 @@ impl Renewal {
     pub(super) async fn run(self) {
         let mut attempted_at = Instant::now();
         let mut backoff = Duration::ZERO;
+        let checks = ticker::every(CHECK_INTERVAL);
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            checks.notified().await;
             let Some(credentials) = self.certificate.credentials.get() else {
                 continue;
             };
