@@ -207,7 +207,7 @@ static __always_inline bool write_message(struct __sk_buff *skb, struct dns_reco
 					  u32 offset, u64 length, u32 capacity)
 {
 	u32 size = sizeof(*record) + capacity;
-	u64 wake = wakeup_flags(&bulk, CLASS_BULK, size);
+	u64 wake = wakeup_flags(&bulk, size);
 	struct dns_record *reserved = bpf_ringbuf_reserve(&bulk, size, 0);
 
 	if (!reserved)

@@ -9,7 +9,7 @@
 
 /* The `config_*` constants are set at load time. */
 const volatile u32 config_own_pid = 0;
-/* Wake the reader when a ring has this many unread bytes. 0 disables wakeups. */
+/* Wake the reader when a ring has this many unread bytes. 0 disables this threshold. */
 const volatile u32 config_wake_bytes = 0;
 /* Capture only tasks in this cgroup v2 subtree. 0 captures all tasks. */
 const volatile u64 config_scope_cgroup = 0;

@@ -106,49 +106,22 @@ static __always_inline void fill_header(struct record_header *header, u16 kind, 
 }
 
 /*
- * Waking the reader costs the traced process several microseconds, so limit each ring to 250
- * wakeups per second, with a burst of 16.
+ * Returns the wakeup flags for a record. Without flags, the kernel wakes the reader only if it has
+ * consumed all earlier records and hasn't turned wakeups off (see wakeups.rs). The record that
+ * crosses `config_wake_bytes` always wakes it. Concurrent writers can both miss that threshold, but
+ * the reader polls busy rings anyway.
  */
-#define WAKE_INTERVAL_NS 4000000ULL
-#define WAKE_BURST_NS (16 * WAKE_INTERVAL_NS)
-
-u64 wakeup_limiters[CLASS_COUNT] = {};
-
-/*
- * Returns whether a ring may wake the reader. Once a ring exceeds the wakeup rate limit, wakeups
- * are suppressed until the ring goes quiet, because the reader already polls busy rings at its
- * shortest interval.
- */
-static __always_inline bool may_wake(u32 class)
+static __always_inline u64 wakeup_flags(void *ring, u32 size)
 {
-	if (!exceeds_rate(&wakeup_limiters[class], WAKE_INTERVAL_NS, WAKE_BURST_NS))
-		return true;
-	wakeup_limiters[class] = bpf_ktime_get_boot_ns() + WAKE_BURST_NS + WAKE_INTERVAL_NS;
-	return false;
-}
+	u64 pending = bpf_ringbuf_query(ring, BPF_RB_AVAIL_DATA);
 
-/*
- * Returns the wakeup flags for a record. The reader is woken by the first record in an empty ring
- * (subject to `may_wake`), and by the record that crosses `config_wake_bytes`. Concurrent writers
- * can both miss the threshold, but the reader also polls on a timer.
- */
-static __always_inline u64 wakeup_flags(void *ring, u32 class, u32 size)
-{
-	u64 pending;
-
-	if (!config_wake_bytes)
-		return BPF_RB_NO_WAKEUP;
-
-	pending = bpf_ringbuf_query(ring, BPF_RB_AVAIL_DATA);
-	if (!pending && may_wake(class))
-		return BPF_RB_FORCE_WAKEUP;
 	if (pending < config_wake_bytes && pending + size >= config_wake_bytes)
 		return BPF_RB_FORCE_WAKEUP;
-	return BPF_RB_NO_WAKEUP;
+	return 0;
 }
 
-#define OUTPUT(ring, class, data, size) \
-	bpf_ringbuf_output(&(ring), data, size, wakeup_flags(&(ring), class, size))
+#define OUTPUT(ring, data, size) \
+	bpf_ringbuf_output(&(ring), data, size, wakeup_flags(&(ring), size))
 
 static __always_inline bool usage_exceeds(void *ring, u32 bytes)
 {
@@ -222,10 +195,10 @@ static __always_inline void count_dropped(struct class_counters *counter, u32 cl
 static __always_inline long output(u32 class, struct record_header *header, u32 size)
 {
 	if (class == CLASS_CRITICAL)
-		return OUTPUT(critical, CLASS_CRITICAL, header, size);
+		return OUTPUT(critical, header, size);
 	if (class == CLASS_NORMAL)
-		return OUTPUT(normal, CLASS_NORMAL, header, size);
-	return OUTPUT(bulk, CLASS_BULK, header, size);
+		return OUTPUT(normal, header, size);
+	return OUTPUT(bulk, header, size);
 }
 
 /*

@@ -1,6 +1,6 @@
 //! The actor that reads events from a [`Source`] and forwards them to the detection actor. It runs
 //! on its own actix arbiter (thread) and reads a few batches at a time. Each such *turn* is
-//! triggered by a timer or a ring buffer wakeup.
+//! triggered by a ring buffer wakeup or, while events are frequent, by a timer.
 //!
 //! Overflow policy: while the detection mailbox is full, only critical events are read from the
 //! source, up to a limit. Other events stay in the kernel, where each event class has its own ring
@@ -80,6 +80,14 @@ pub struct StopCapture;
 #[rtype(result = "()")]
 struct Wake;
 
+/// When to start the next turn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum NextTurn {
+    Now,
+    After(Duration),
+    OnWakeup,
+}
+
 /// Actor that reads a [`Source`].
 pub struct CaptureActor {
     source: Box<dyn Source>,
@@ -94,6 +102,7 @@ pub struct CaptureActor {
     finished: bool,
     /// The timer for the next turn.
     timer: Option<SpawnHandle>,
+    receives_wakeups: bool,
 }
 
 impl std::fmt::Debug for CaptureActor {
@@ -123,6 +132,7 @@ impl CaptureActor {
             shutdown_report: Arc::default(),
             finished: false,
             timer: None,
+            receives_wakeups: true,
         };
         actor.publish_capabilities();
         actor
@@ -190,41 +200,38 @@ impl CaptureActor {
         }
     }
 
-    /// Forwards a few batches to detection. Returns the delay until the next turn, or `None` if the
-    /// next turn should start immediately.
-    fn turn(&mut self) -> Option<Duration> {
+    /// Forwards a few batches to detection.
+    fn turn(&mut self) -> NextTurn {
         for _ in 0..TURN_BATCHES_MAX {
             // While the detection mailbox is full, keep reading critical events so that they aren't
             // dropped.
             if !self.send_pending() {
                 self.source.buffer_critical_events();
-                return Some(RETRY_DELAY);
+                return NextTurn::After(RETRY_DELAY);
             }
 
             match self.read_batch() {
                 Progress::More => {}
                 // No more events for now. Flush any remaining batch before sleeping.
-                Progress::CaughtUp if self.pending.is_none() => {
-                    return Some(self.source.poll_interval());
-                }
                 Progress::CaughtUp => {
-                    let delay = if self.send_pending() {
-                        self.source.poll_interval()
+                    return if !self.send_pending() {
+                        NextTurn::After(RETRY_DELAY)
+                    } else if self.source.needs_polling() || !self.receives_wakeups {
+                        NextTurn::After(self.source.poll_interval())
                     } else {
-                        RETRY_DELAY
+                        NextTurn::OnWakeup
                     };
-                    return Some(delay);
                 }
                 Progress::Finished => {
                     if !self.finished {
                         info!("event source finished");
                     }
                     self.finished = true;
-                    return Some(RETRY_DELAY);
+                    return NextTurn::After(RETRY_DELAY);
                 }
             }
         }
-        None
+        NextTurn::Now
     }
 
     /// Runs one turn and schedules the next. Once the source has finished, this only flushes the
@@ -234,17 +241,27 @@ impl CaptureActor {
             return;
         }
 
-        let delay = if self.finished {
-            (!self.send_pending()).then_some(RETRY_DELAY)
-        } else {
+        let next = if !self.finished {
             self.turn()
+        } else if self.send_pending() {
+            NextTurn::Now
+        } else {
+            NextTurn::After(RETRY_DELAY)
         };
-        self.schedule(delay, ctx);
+        self.schedule(next, ctx);
     }
 
-    /// Schedules the next turn after `delay`, or immediately if it is `None`. Cancels any
-    /// previously scheduled turn.
-    fn schedule(&mut self, delay: Option<Duration>, ctx: &mut Context<Self>) {
+    /// Schedules the next turn, replacing any previously scheduled turn.
+    fn schedule(&mut self, next: NextTurn, ctx: &mut Context<Self>) {
+        if let Some(previous) = self.timer.take() {
+            ctx.cancel_future(previous);
+        }
+
+        let delay = match next {
+            NextTurn::Now => None,
+            NextTurn::After(delay) => Some(delay),
+            NextTurn::OnWakeup => return,
+        };
         let wait = async move {
             match delay {
                 Some(delay) => tokio::time::sleep(delay).await,
@@ -256,28 +273,32 @@ impl CaptureActor {
             actor.timer = None;
             actor.run_scheduled_turn(ctx);
         }));
-        if let Some(previous) = self.timer.replace(timer) {
-            ctx.cancel_future(previous);
-        }
+        self.timer = Some(timer);
     }
 
     /// Subscribes to ring buffer wakeups so that reads don't have to wait for the timer.
-    fn watch_ring_buffers(&self, ctx: &mut Context<Self>) {
+    fn watch_ring_buffers(&mut self, ctx: &mut Context<Self>) {
         for descriptor in self.source.wake_descriptors() {
             match descriptor.try_clone_to_owned().and_then(register_fd) {
                 Ok(ring) => {
                     ctx.spawn(forward_wakeups(ring, ctx.address()).into_actor(self));
                 }
                 Err(error) => {
-                    warn!(%error, "failed to watch a ring buffer, falling back to polling")
+                    warn!(%error, "failed to watch a ring buffer, falling back to polling");
+                    self.receives_wakeups = false;
                 }
             }
         }
     }
 
-    fn heartbeat(&mut self, _: &mut Context<Self>) {
+    fn heartbeat(&mut self, ctx: &mut Context<Self>) {
         Stage::Capture.report_progress();
         self.source.refresh();
+
+        // A privileged process could suppress wakeups by overwriting a ring's consumer position.
+        if self.timer.is_none() {
+            self.run_scheduled_turn(ctx);
+        }
 
         let report = self.source.drops();
         self.metrics.publish(&report);
@@ -316,12 +337,11 @@ pub fn register_fd(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     unsafe { AsyncFd::register(descriptor) }.map_err(io::Error::from)
 }
 
-/// Sends [`Wake`] to the actor whenever the ring buffer becomes readable. A full mailbox is
-/// harmless because the actor's timer starts the next turn anyway.
+/// Sends [`Wake`] to the actor whenever the ring buffer becomes readable.
 async fn forward_wakeups(ring_buffer: AsyncFd<OwnedFd>, capture: Addr<CaptureActor>) {
     while let Ok(mut ready) = ring_buffer.readable().await {
         ready.clear_ready();
-        if matches!(capture.try_send(Wake), Err(SendError::Closed(_))) {
+        if capture.send(Wake).await.is_err() {
             return;
         }
     }
@@ -355,9 +375,9 @@ impl Handler<Wake> for CaptureActor {
             // thread, because a tokio timer would take at least a millisecond.
             std::thread::sleep(Duration::from_nanos(SETTLE_NS));
 
-            let delay = self.turn();
-            self.schedule(delay, ctx);
-            if delay.is_none() || !self.source.has_unsettled_events() {
+            let next = self.turn();
+            self.schedule(next, ctx);
+            if next == NextTurn::Now || !self.source.has_unsettled_events() {
                 break;
             }
         }

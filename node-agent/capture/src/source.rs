@@ -27,6 +27,12 @@ pub trait Source: Send {
         Vec::new()
     }
 
+    /// Returns whether the caller must keep polling after it has caught up. If not, the next event
+    /// is guaranteed to signal one of the `wake_descriptors`.
+    fn needs_polling(&self) -> bool {
+        true
+    }
+
     /// Returns whether events are being held back because older ones may still arrive.
     fn has_unsettled_events(&self) -> bool {
         false

@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
-use aya::maps::{Map, RingBuf};
+use aya::maps::Map;
 use aya::{Btf, Ebpf, EbpfLoader};
 
 pub use bpf_objects::BpfObjects;
@@ -43,7 +43,7 @@ use self::preemption::Preemptible;
 use self::self_protection::{SelfProtectionError, SelfProtectionPrograms, SelfProtectionSlot};
 use self::standby::LostRuns;
 use super::map_access::{self, BpfMapError};
-use super::ring::{PollInterval, RingBuffers};
+use super::ring::{PollInterval, Ring, RingBuffers};
 use super::scope::{Scope, cgroup_id, process_tree};
 use super::{
     CapabilityMatrix, DropReport, KernelEvent, ReadResult, Repair, RequiredSyscalls, Source,
@@ -83,7 +83,7 @@ pub struct KernelOptions {
     /// ring buffers are each half this size.
     pub ring_buffer_size: u32,
     /// A ring buffer wakes its reader on the first record, and again when it holds this many bytes
-    /// or is one-eighth full. 0 disables wakeups, leaving only timer-based polling.
+    /// or is one-eighth full. 0 disables the second wakeup.
     pub wake_bytes: u32,
     /// Per-cgroup limit on bulk events per second, applied while the bulk ring buffer is at least
     /// three-quarters full. 0 disables the limit.
@@ -393,6 +393,10 @@ impl Source for KernelSource {
         self.ring_buffers.descriptors()
     }
 
+    fn needs_polling(&self) -> bool {
+        self.ring_buffers.needs_polling()
+    }
+
     fn has_unsettled_events(&self) -> bool {
         self.ring_buffers.has_unsettled_events()
     }
@@ -595,7 +599,7 @@ fn map_ring_buffers(
     maps: [(&'static str, Result<Map, BpfMapError>); 3],
 ) -> Result<RingBuffers, BpfMapError> {
     let [critical, normal, bulk] =
-        maps.map(|(name, map)| RingBuf::try_from(map?).map_err(map_access::map_error(name)));
+        maps.map(|(name, map)| Ring::new(map?).map_err(map_access::map_error(name)));
     Ok(RingBuffers::new(critical?, normal?, bulk?))
 }
 

@@ -2,15 +2,17 @@
 
 mod merge;
 mod poll_interval;
+mod wakeups;
 
 use std::os::fd::{AsFd, BorrowedFd};
 
-use aya::maps::{MapData, RingBuf};
+use aya::maps::{Map, MapData, MapError, RingBuf};
 use tiercel_agent_host::clock::boot_ns;
 
 pub(super) use poll_interval::PollInterval;
 
 use self::merge::Merge;
+use self::wakeups::Wakeups;
 use super::{KernelEvent, Progress, ReadResult, decode};
 
 /// Maximum number of records to read from each ring buffer per pass. Reading this many takes about
@@ -26,11 +28,25 @@ const BUFFERED_EVENTS_MAX: usize = 32_768;
 /// disabled.
 pub(super) const SETTLE_NS: u64 = 200_000;
 
+/// One memory-mapped ring buffer.
+pub(super) struct Ring {
+    records: RingBuf<MapData>,
+    wakeups: Wakeups,
+}
+
+impl Ring {
+    pub(super) fn new(map: Map) -> Result<Self, MapError> {
+        let records = RingBuf::<MapData>::try_from(map)?;
+        let wakeups = Wakeups::new(records.as_fd())?;
+        Ok(Self { records, wakeups })
+    }
+}
+
 /// Reads the ring buffers for all event classes.
 pub(super) struct RingBuffers {
     /// The ring buffers in read order: bulk, normal, critical. Reading the critical buffer last
     /// ensures that an exec never lands in a later batch than an open that followed it.
-    buffers: [RingBuf<MapData>; 3],
+    buffers: [Ring; 3],
     merge: Merge,
     malformed: u64,
 }
@@ -44,11 +60,7 @@ impl std::fmt::Debug for RingBuffers {
 }
 
 impl RingBuffers {
-    pub(super) fn new(
-        critical: RingBuf<MapData>,
-        normal: RingBuf<MapData>,
-        bulk: RingBuf<MapData>,
-    ) -> Self {
+    pub(super) fn new(critical: Ring, normal: Ring, bulk: Ring) -> Self {
         Self {
             buffers: [bulk, normal, critical],
             merge: Merge::default(),
@@ -59,11 +71,12 @@ impl RingBuffers {
     /// Reads up to [`RECORDS_PER_BUFFER_MAX`] records from each ring buffer, and appends the events
     /// that no longer need to be held back to `batch`, in timestamp order.
     pub(super) fn drain(&mut self, batch: &mut Vec<KernelEvent>) -> ReadResult {
-        let mut horizon_ns = boot_ns().saturating_sub(SETTLE_NS);
+        let now_ns = boot_ns();
+        let mut horizon_ns = now_ns.saturating_sub(SETTLE_NS);
         let mut progress = Progress::CaughtUp;
 
         for ring in 0..self.buffers.len() {
-            if let Some(last_ns) = self.read(ring, RECORDS_PER_BUFFER_MAX) {
+            if let Some(last_ns) = self.read(ring, RECORDS_PER_BUFFER_MAX, now_ns) {
                 // This ring buffer may have more records, so newer events from the other buffers
                 // must wait.
                 progress = Progress::More;
@@ -80,15 +93,22 @@ impl RingBuffers {
     pub(super) fn buffer_critical_events(&mut self) {
         let critical = self.buffers.len() - 1;
         let space = BUFFERED_EVENTS_MAX.saturating_sub(self.merge.len());
-        self.read(critical, space);
+        self.read(critical, space, boot_ns());
     }
 
     /// Reads up to `limit` records from one ring buffer. Returns the last record's timestamp, or
     /// `None` if the buffer was drained.
-    fn read(&mut self, ring: usize, limit: usize) -> Option<u64> {
+    fn read(&mut self, ring: usize, limit: usize, now_ns: u64) -> Option<u64> {
+        let Ring { records, wakeups } = &mut self.buffers[ring];
+        wakeups.before_read(now_ns);
+
+        let mut count = 0;
         let mut last_ns = 0;
-        for _ in 0..limit {
-            match decode::kernel_event(&self.buffers[ring].next()?) {
+        while count < limit
+            && let Some(record) = records.next()
+        {
+            count += 1;
+            match decode::kernel_event(&record) {
                 Ok(event) => {
                     last_ns = event.boot_ns;
                     self.merge.push(event);
@@ -96,7 +116,15 @@ impl RingBuffers {
                 Err(_) => self.malformed += 1,
             }
         }
-        Some(last_ns)
+
+        if count > 0 {
+            wakeups.after_records(now_ns);
+        }
+        (count == limit).then_some(last_ns)
+    }
+
+    pub(super) fn needs_polling(&self) -> bool {
+        self.has_unsettled_events() || self.buffers.iter().any(|ring| !ring.wakeups.are_enabled())
     }
 
     pub(super) fn has_unsettled_events(&self) -> bool {
@@ -108,6 +136,9 @@ impl RingBuffers {
     }
 
     pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
-        self.buffers.iter().map(AsFd::as_fd).collect()
+        self.buffers
+            .iter()
+            .map(|ring| ring.records.as_fd())
+            .collect()
     }
 }

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 /// The interval under load. It determines event latency.
 const BUSY: Duration = Duration::from_millis(1);
-/// The interval on an idle host: 100 wakeups per second. The first event wakes the reader
-/// immediately.
+/// The interval on an idle host, for readers that don't wait for wakeups.
 const IDLE: Duration = Duration::from_millis(10);
 
 /// The time between ring buffer reads. It doubles after each empty read, up to [`IDLE`], and resets
