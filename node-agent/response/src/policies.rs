@@ -19,6 +19,7 @@ use tiercel_detection::event::{
 use tiercel_detection::field::{Argument, Class, EventView, FieldId, Fields as _};
 use tiercel_detection::{OutputContext, RuleSet};
 use tiercel_proto::response::{Action, Record, Requester, Target};
+use tokio::sync::Notify;
 use tracing::warn;
 
 use super::ResponderHandle;
@@ -278,7 +279,17 @@ impl Policies {
         self.latest_offender = Some((Arc::clone(process), Instant::now()));
     }
 
-    /// Returns the alerts that carry new records. Must be called several times a second.
+    /// Returns a handle that is notified when there are new records.
+    pub fn record_queued(&self) -> Arc<Notify> {
+        Arc::clone(&self.responder.shared().records.queued)
+    }
+
+    /// Returns whether any sent records have yet to be confirmed to the responder.
+    pub fn has_unconfirmed_records(&self) -> bool {
+        !self.unconfirmed.is_empty()
+    }
+
+    /// Returns the alerts that carry new records. Must be called at least once per second.
     pub fn take_records(&mut self, has_pending_alerts: bool) -> Vec<OutgoingAlert> {
         self.poll_canary_period();
 

@@ -5,6 +5,7 @@
 //! immediately, and repeats within the next minute are combined into one record with a count.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tiercel_agent_host::clock::now;
@@ -15,6 +16,7 @@ use tiercel_agent_uplink::OutgoingAlert;
 use tiercel_alert::{Alert, FieldValue, Priority, Redactor};
 use tiercel_detection::OutputContext;
 use tiercel_proto::response::{Action, Outcome, Record, Requester};
+use tokio::sync::Notify;
 use tracing::info;
 
 use super::messages::{Origin, ResponseEntry};
@@ -69,6 +71,8 @@ pub(super) struct Records {
     summaries: BTreeMap<SummaryKey, Summary>,
     /// The budget limit that was reached. Cleared when `take_budget_alert` raises the alert.
     budget_alert_reason: Option<String>,
+    /// Wakes the detection thread.
+    pub(super) queued: Arc<Notify>,
 }
 
 /// Selects which records to release.
@@ -102,6 +106,7 @@ impl Records {
 
     pub(super) fn set_budget_exhausted(&mut self, reason: String) {
         self.budget_alert_reason = Some(reason);
+        self.queued.notify_one();
     }
 
     /// Adds a decision to its summary. Returns `false` if it's the first of its kind, in which case
@@ -155,6 +160,7 @@ impl Records {
                 receipt,
                 queued_at,
             });
+            self.queued.notify_one();
         } else {
             let description = "Response records that were logged but not sent because the queue to detection \
                  was full.";

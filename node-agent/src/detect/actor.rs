@@ -6,14 +6,15 @@
 
 use std::slice;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use actix::prelude::*;
 use tiercel_agent_capture::SharedCapabilities;
-use tiercel_agent_capture::actor::{DropCounts, KernelEventBatch, SetSyscalls};
+use tiercel_agent_capture::actor::{DropCounts, KernelEventBatch, SetSyscalls, run_when_notified};
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::health::{HEARTBEAT_INTERVAL, Stage, components};
 use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
+use tiercel_agent_host::ticker;
 use tiercel_agent_journal::Trigger;
 use tiercel_agent_uplink::{NodeReport, OutgoingAlert, UplinkHandle};
 use tiercel_alert::{Alert, Redactor};
@@ -126,8 +127,12 @@ pub struct DetectActor {
     usage: UsageMeter,
     express: ExpressLane,
     requests: mpsc::Receiver<Request>,
-    last_tick: Instant,
-    last_heartbeat: Instant,
+    started_at: Instant,
+    /// When the detector's next tick is due, if it needs one.
+    tick_at: Option<Instant>,
+    has_tick_timer: bool,
+    /// The value of [`ticker::seconds`] at the last heartbeat.
+    heartbeat_second: u64,
 }
 
 impl DetectActor {
@@ -161,8 +166,10 @@ impl DetectActor {
             usage: UsageMeter::start(dropped_so_far),
             express,
             requests,
-            last_tick: Instant::now(),
-            last_heartbeat: Instant::now(),
+            started_at: Instant::now(),
+            tick_at: None,
+            has_tick_timer: false,
+            heartbeat_second: ticker::seconds(),
         }
     }
 
@@ -232,10 +239,55 @@ impl DetectActor {
         }));
     }
 
-    /// Handles one request that bypassed the mailbox, evaluates any delayed events that are ready,
-    /// and runs [`Self::heartbeat`] if it's due.
-    fn tick(&mut self, ctx: &mut Context<Self>) {
-        self.last_tick = Instant::now();
+    fn wake(&mut self, ctx: &mut Context<Self>) {
+        self.run_due_jobs(Vec::new(), ctx);
+    }
+
+    /// Runs all work that doesn't arrive through the mailbox, and sends its alerts after `alerts`.
+    /// This also runs after every batch, because Actix starves timers and other futures while an
+    /// event flood keeps the mailbox full.
+    fn run_due_jobs(&mut self, mut alerts: Vec<Alert>, ctx: &mut Context<Self>) {
+        if self.tick_at.take_if(|at| *at <= Instant::now()).is_some() {
+            alerts.extend(self.detector.tick());
+        }
+        let records = self.detector.take_records();
+        self.send_with_records(alerts, records, ctx);
+
+        let second = ticker::seconds();
+        if second != self.heartbeat_second {
+            self.heartbeat_second = second;
+            self.heartbeat();
+            let alerts = self.outputs.tick(Instant::now(), &self.context);
+            self.send(alerts, ctx);
+        }
+
+        self.handle_express_request(ctx);
+        self.schedule_tick(ctx);
+    }
+
+    /// Schedules a tick if the detector needs one. Ticks fall on multiples of [`TICK`], so timeouts
+    /// that are counted in ticks don't drift.
+    fn schedule_tick(&mut self, ctx: &mut Context<Self>) {
+        if !self.detector.needs_tick() {
+            self.tick_at = None;
+            return;
+        }
+
+        let now = Instant::now();
+        let phase_ns = (now - self.started_at).as_nanos() % TICK.as_nanos();
+        let next_multiple = now + TICK - Duration::from_nanos_u128(phase_ns);
+        let tick_at = *self.tick_at.get_or_insert(next_multiple);
+
+        if !self.has_tick_timer {
+            self.has_tick_timer = true;
+            ctx.run_later(tick_at.saturating_duration_since(now), |actor, ctx| {
+                actor.has_tick_timer = false;
+                actor.wake(ctx);
+            });
+        }
+    }
+
+    fn handle_express_request(&mut self, ctx: &mut Context<Self>) {
         match self.requests.try_recv() {
             Ok(Request::TakeUsage(reply)) => {
                 drop(reply.send(self.usage.take(self.dropped.total())))
@@ -246,15 +298,6 @@ impl DetectActor {
             }
             Err(_) => {}
         }
-
-        let mut alerts = self.detector.tick();
-        if self.last_tick >= self.last_heartbeat + HEARTBEAT_INTERVAL {
-            self.last_heartbeat = self.last_tick;
-            self.heartbeat();
-            alerts.extend(self.outputs.tick(self.last_tick, &self.context));
-        }
-        let records = self.detector.take_records();
-        self.send_with_records(alerts, records, ctx);
     }
 
     fn heartbeat(&mut self) {
@@ -322,7 +365,12 @@ impl Actor for DetectActor {
     fn started(&mut self, ctx: &mut Self::Context) {
         Stage::Detect.report_progress();
         ctx.set_mailbox_capacity(MAILBOX_BATCHES_MAX);
-        ctx.run_interval(TICK, Self::tick);
+
+        run_when_notified(ticker::every(HEARTBEAT_INTERVAL), ctx, Self::wake);
+        run_when_notified(self.express.request_queued(), ctx, Self::wake);
+        if let Some(record_queued) = self.detector.record_queued() {
+            run_when_notified(record_queued, ctx, Self::wake);
+        }
     }
 }
 
@@ -343,12 +391,7 @@ impl Handler<KernelEventBatch> for DetectActor {
 
         let alerts = self.detector.handle(&batch);
         self.shutdown_report.count_evaluated(events);
-        self.send(alerts, ctx);
-        // Tick manually if the timer is overdue. Actix starves timers while an event flood keeps
-        // the mailbox full.
-        if self.last_tick.elapsed() >= 2 * TICK {
-            self.tick(ctx);
-        }
+        self.run_due_jobs(alerts, ctx);
     }
 }
 

@@ -16,6 +16,7 @@ use tiercel_alert::{Alert, Timestamp};
 use tiercel_detection::event::{AuditEvent, Event, KindSet, Process};
 use tiercel_detection::field::{FieldFlags, FieldId};
 use tiercel_detection::{OutputContext, RuleSet};
+use tokio::sync::Notify;
 
 use super::capture_limits::LimitReporter;
 use super::engine_pool::EnginePool;
@@ -163,8 +164,19 @@ impl Detector {
         self.evaluate_ready()
     }
 
+    /// Returns whether any work is waiting for [`Self::tick`].
+    pub fn needs_tick(&self) -> bool {
+        self.pending_events.is_waiting()
+            || !self.pending_hashes.is_empty()
+            || self.enricher.has_resync_lookups()
+            || self
+                .response_policies
+                .as_ref()
+                .is_some_and(Policies::has_unconfirmed_records)
+    }
+
     /// Evaluates the delayed events that are ready or have timed out. Must be called once per
-    /// [`TICK`].
+    /// [`TICK`] while [`Self::needs_tick`] is true.
     pub fn tick(&mut self) -> Vec<Alert> {
         self.enricher.update_containers();
         self.enricher.continue_resync_when_idle();
@@ -178,6 +190,11 @@ impl Detector {
         });
 
         self.evaluate_ready()
+    }
+
+    /// Returns a handle that is notified when there are new records of response actions.
+    pub fn record_queued(&self) -> Option<Arc<Notify>> {
+        self.response_policies.as_ref().map(Policies::record_queued)
     }
 
     /// Returns the records of response actions that are ready to send. Call this after each

@@ -112,6 +112,10 @@ impl PendingEvents {
         });
     }
 
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.events.is_empty() || !self.containers.is_empty()
+    }
+
     /// Returns the oldest delayed event's sequence number.
     pub(super) fn oldest(&self) -> Option<u64> {
         self.events.front().map(|event| event.number)

@@ -109,6 +109,11 @@ impl Enricher {
         }
     }
 
+    /// Returns whether [`Self::continue_resync_when_idle`] has work to do.
+    pub fn has_resync_lookups(&self) -> bool {
+        matches!(self.resync.stage, Stage::LookingUp(..))
+    }
+
     /// Advances a resync while no events are arriving.
     pub fn continue_resync_when_idle(&mut self) {
         for _ in 0..LOOKUPS_PER_TICK {
