@@ -148,6 +148,11 @@ impl Follower {
         active.map(|state| state.progress.clone()).collect()
     }
 
+    /// Returns whether any origin has a backlog to read or entries to send.
+    pub(super) fn has_work(&self) -> bool {
+        self.origins.values().any(FollowedOrigin::has_work)
+    }
+
     /// Starts following an origin on a warning. Any alert resets a followed origin's idle timeout.
     pub(super) fn handle_alert(&mut self, trigger: Trigger, now_micros: u64) {
         let origin = encode_origin(&trigger.origin);
@@ -204,10 +209,8 @@ impl Follower {
     pub(super) fn advance(&mut self, now_micros: u64) -> Option<BacklogQuery> {
         // Keep idle origins that still have entries to send. After an outage, the cluster receives
         // the alerts late and still needs these entries.
-        self.origins.retain(|_, followed| {
-            let has_work = followed.phase == Phase::Starting || !followed.pending.is_empty();
-            has_work || followed.is_active(now_micros)
-        });
+        self.origins
+            .retain(|_, followed| followed.has_work() || followed.is_active(now_micros));
         for followed in self.origins.values_mut() {
             followed.advance(now_micros);
         }
@@ -334,6 +337,10 @@ impl FollowedOrigin {
             skipped: 0,
             last_gap_micros: 0,
         }
+    }
+
+    fn has_work(&self) -> bool {
+        self.phase == Phase::Starting || !self.pending.is_empty()
     }
 
     fn is_rejected(&self) -> bool {

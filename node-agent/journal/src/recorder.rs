@@ -4,9 +4,10 @@
 use std::hash::{BuildHasher as _, Hash};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustc_hash::FxSeededState;
 use tiercel_agent_enrich::Hashes;
 use tiercel_alert::{Alert, Priority, Text, Timestamp, TokenBucket};
@@ -88,21 +89,45 @@ pub(super) struct Batch {
     pub(super) is_closed: bool,
 }
 
+impl Batch {
+    fn is_empty(&self) -> bool {
+        self.observations.is_empty()
+            && self.triggers.is_empty()
+            && !self.has_kernel_drops
+            && !self.is_closed
+    }
+}
+
 /// The queue between detection and the journal. Its lock is never held during file I/O.
 #[derive(Debug, Default)]
-pub(super) struct Queue(Mutex<Batch>);
+pub(super) struct Queue {
+    batch: Mutex<Batch>,
+    changed: Condvar,
+}
 
 impl Queue {
-    fn lock(&self) -> MutexGuard<'_, Batch> {
-        self.0.lock()
+    /// Locks the queue to add work. A waiting journal thread wakes when the lock is released.
+    fn lock_and_wake(&self) -> MutexGuard<'_, Batch> {
+        let batch = self.batch.lock();
+        self.changed.notify_one();
+        batch
+    }
+
+    /// Returns false if there is still no work after `timeout`.
+    pub(super) fn wait_for_work(&self, timeout: Duration) -> bool {
+        let mut batch = self.batch.lock();
+        if batch.is_empty() {
+            self.changed.wait_for(&mut batch, timeout);
+        }
+        !batch.is_empty()
     }
 
     pub(super) fn take(&self) -> Batch {
-        std::mem::take(&mut *self.lock())
+        std::mem::take(&mut *self.batch.lock())
     }
 
     pub(super) fn close(&self) {
-        self.lock().is_closed = true;
+        self.lock_and_wake().is_closed = true;
     }
 
     pub(super) fn push(&self, observation: Observation) {
@@ -115,7 +140,7 @@ impl Queue {
         let arguments = process.arguments.len() + process.environment.len();
         let bytes = PROCESS_BYTES + 3 * process.command_line.len() + arguments * ARGUMENT_BYTES;
 
-        let mut batch = self.lock();
+        let mut batch = self.lock_and_wake();
         if batch.bytes < limit {
             batch.bytes += bytes;
             batch.observations.push(observation);
@@ -183,7 +208,7 @@ impl Recorder {
     /// Starts sending activity for the triggers' origins. The alerts must already have been passed
     /// to the uplink, because the cluster rejects activity that has no incident.
     pub fn follow(&self, triggers: Vec<Trigger>) {
-        let queue = &mut self.queue.lock().triggers;
+        let queue = &mut self.queue.lock_and_wake().triggers;
         for trigger in triggers {
             let limit = if trigger.is_warning_or_higher {
                 TRIGGERS_MAX
@@ -200,7 +225,7 @@ impl Recorder {
     pub fn update_drops(&mut self, dropped_since_start: u64) {
         if dropped_since_start > self.dropped_events {
             self.dropped_events = dropped_since_start;
-            self.queue.lock().has_kernel_drops = true;
+            self.queue.lock_and_wake().has_kernel_drops = true;
         }
     }
 

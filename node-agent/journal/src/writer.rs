@@ -35,6 +35,10 @@ use super::{COMPONENT, Dependencies, backlog, lost_entries};
 /// lost.
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The interval between rounds while there is nothing to write or send. These rounds maintain the
+/// store and show that the thread isn't stalled.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+
 /// How long an exec entry waits for its executable and script to be hashed, which can take seconds
 /// on an overloaded node. Later entries queue behind it, and the wait is cut short if more than
 /// `HELD_MAX` are queued.
@@ -178,15 +182,24 @@ impl Writer {
         self.follower = Follower::resume(self.saved_progress.clone());
 
         loop {
-            std::thread::sleep(ROUND_INTERVAL);
             let batch = self.queue.take();
             let is_last = batch.is_closed;
             self.run_round(batch);
             if is_last {
                 break;
             }
+
+            if self.has_unfinished_work() || self.queue.wait_for_work(IDLE_INTERVAL) {
+                std::thread::sleep(ROUND_INTERVAL);
+            }
         }
         self.status.stopped.cancel();
+    }
+
+    fn has_unfinished_work(&self) -> bool {
+        let is_sending = self.uplink.is_some()
+            && (self.follower.has_work() || self.follower.progress() != self.saved_progress);
+        is_sending || !self.held.is_empty() || !self.pending_gap_reasons.is_empty()
     }
 
     fn run_round(&mut self, batch: Batch) {

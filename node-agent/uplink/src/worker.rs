@@ -40,6 +40,10 @@ const BATCH_ITEMS_MAX: usize = 256;
 /// power failure.
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How often the worker refreshes its status while the spool is idle. A stale status is reported as
+/// a hung disk.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The status that the worker updates after each loop iteration.
 pub(super) type SharedStatus = Arc<Mutex<UplinkStatus>>;
 
@@ -180,6 +184,9 @@ impl Worker {
     /// queued alerts and syncs the spool.
     pub(super) async fn run(mut self) {
         loop {
+            if self.spool.is_idle() {
+                self.next_sync_at = Instant::now() + IDLE_INTERVAL;
+            }
             let wake_at = self.wake_at(Instant::now());
             tokio::select! {
                 biased;
@@ -454,6 +461,9 @@ impl Worker {
         if std::mem::take(&mut self.has_unsynced_critical) {
             self.spool.sync(Lane::Critical, now);
         }
+
+        // The deadline may have been set while the spool was idle.
+        self.next_sync_at = self.next_sync_at.min(now + SYNC_INTERVAL);
         if now >= self.next_sync_at {
             self.next_sync_at = now + SYNC_INTERVAL;
             self.spool.sync(Lane::Important, now);

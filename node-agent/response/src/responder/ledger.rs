@@ -147,6 +147,11 @@ impl Ledger {
         &self.state.active
     }
 
+    /// Returns whether there are no active actions and no unsaved changes.
+    pub(super) fn is_idle(&self) -> bool {
+        self.state.active.is_empty() && self.is_saved
+    }
+
     /// Returns whether an action is in effect on all of these cgroups.
     pub(super) fn is_active(&self, action: Action, cgroups: &[Cgroup]) -> bool {
         let same_action = self

@@ -47,6 +47,9 @@ pub(super) const PROCESS_NAME: &CStr = c"tiercel-respond";
 /// How often to check for expired actions and save pending ledger changes.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The tick interval while no action is in progress and the ledger is saved.
+const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(2);
+
 /// If a write to the agent blocks for this long, we treat the agent as dead. Otherwise, a blocked
 /// write could keep a target paused indefinitely.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -173,7 +176,12 @@ impl Responder {
         let sockets = std::iter::once(&self.agent_socket).chain(collectors);
         let mut poll_fds = Vec::from_iter(sockets.map(|socket| PollFd::new(socket, PollFlags::IN)));
 
-        let timeout = Timespec::try_from(TICK_INTERVAL).map_err(io::Error::other)?;
+        let interval = if self.ledger.is_idle() && self.collections.is_empty() {
+            IDLE_TICK_INTERVAL
+        } else {
+            TICK_INTERVAL
+        };
+        let timeout = Timespec::try_from(interval).map_err(io::Error::other)?;
         rustix::io::retry_on_intr(|| poll(&mut poll_fds, Some(&timeout)))?;
         Ok(!poll_fds[0].revents().is_empty())
     }

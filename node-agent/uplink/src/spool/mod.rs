@@ -405,6 +405,17 @@ impl Spool {
         }
     }
 
+    /// Returns whether all alerts have been acked and the checkpoint is up to date.
+    pub(crate) fn is_idle(&self) -> bool {
+        !self.is_dirty
+            && !self.needs_directory_sync
+            && self
+                .lanes
+                .iter()
+                .flatten()
+                .all(|stream| stream.pending() == 0)
+    }
+
     fn count_skipped(&mut self, reason: SkipReason, count: u64) {
         if count > 0 {
             *self.counts.skipped.entry(reason).or_default() += count;
