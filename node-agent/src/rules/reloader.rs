@@ -33,8 +33,8 @@ const LOAD_FAILED: &str = "Tiercel internal: rules load failed";
 const PLUGIN_MISSING: &str = "Tiercel internal: plugin not supported";
 const BUNDLE_FAILED: &str = "Tiercel internal: rule bundle failed";
 
-/// How often to check for a new bundle and enforce the limits of its canary period. This roughly
-/// bounds how long a bad rule can cause an alert flood.
+/// How often to check for changed files or a new bundle, and to enforce the limits of a bundle's
+/// canary period. This roughly bounds how long a bad rule can cause an alert flood.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of errors in one alert. All errors are logged.
