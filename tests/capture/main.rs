@@ -5,6 +5,7 @@ mod containers;
 mod counted_load;
 mod falco_alerts;
 mod fleet;
+mod idle;
 mod incidents;
 mod journal;
 mod process_tree;

@@ -27,4 +27,5 @@ mod resync;
 mod scope;
 mod syscall_interfaces;
 mod verify_hooks;
+mod wakeups;
 mod workload;
