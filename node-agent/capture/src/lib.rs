@@ -19,6 +19,7 @@
 //! - `verdict` assesses capture health for `doctor`, `/readyz` and the cluster.
 
 pub mod actor;
+mod bpf_commands;
 mod capability;
 mod decode;
 mod drops;

@@ -9,6 +9,7 @@ use tiercel_ebpf::abi::{CallRow, CgroupAccount, ClassCounters, DNS_COUNTERS_INDE
 use super::cgroups::CgroupPaths;
 use super::filter_maps::FilterMaps;
 use super::map_value::MapValue;
+use crate::bpf_commands::read_array;
 use crate::map_access::{BpfMapError, map_error, take};
 use crate::{CgroupDrops, Class, ClassDrops, DropReport, FilteredSyscalls, RequiredSyscalls};
 
@@ -69,9 +70,12 @@ impl BpfMaps {
     /// Writes the map entries that differ from `required`; returns how many were written.
     fn write_entries(&mut self, required: &RequiredSyscalls) -> Result<usize, BpfMapError> {
         let mut changed = 0;
-        for (index, row) in (0..).zip(required.rows(self.first_filter_index)) {
-            let current = self.calls.get(&index, 0).map_err(map_error("calls"))?;
-            if current.0 != row {
+        let stored = read_array(&self.calls).map_err(map_error("calls"))?;
+        for (index, row) in (0_u32..).zip(required.rows(self.first_filter_index)) {
+            if stored
+                .get(index as usize)
+                .is_none_or(|stored| stored.0 != row)
+            {
                 self.calls
                     .set(index, MapValue(row), 0)
                     .map_err(map_error("calls"))?;
@@ -169,8 +173,9 @@ fn write_numbers(
     numbers: impl IntoIterator<Item = u16>,
 ) -> Result<usize, MapError> {
     let mut changed = 0;
-    for (index, number) in (0..).zip(numbers) {
-        if map.get(&index, 0)? != number {
+    let stored = read_array(map)?;
+    for (index, number) in (0_u32..).zip(numbers) {
+        if stored.get(index as usize) != Some(&number) {
             map.set(index, number, 0)?;
             changed += 1;
         }

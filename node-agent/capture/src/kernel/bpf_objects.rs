@@ -2,9 +2,13 @@
 //! them.
 
 use std::collections::BTreeSet;
-use std::os::fd::{AsRawFd as _, BorrowedFd};
+use std::os::fd::{AsRawFd as _, BorrowedFd, RawFd};
 use std::str::FromStr;
 use std::{fs, io};
+
+use aya_obj::generated::{bpf_link_info, bpf_link_type, bpf_map_info, bpf_prog_info};
+
+use crate::bpf_commands::object_info;
 
 /// The `fdinfo` key for a program's skipped run count.
 const SKIPPED_RUNS_KEY: &str = "recursion_misses";
@@ -25,22 +29,59 @@ impl BpfObjects {
     /// Lists the BPF objects behind the agent's file descriptors.
     pub fn read() -> io::Result<Self> {
         let mut objects = Self::default();
+        let directory = fs::File::open("/proc/self/fd")?;
         for entry in fs::read_dir("/proc/self/fd")? {
-            let entry = entry?;
+            let name = entry?.file_name();
             // A file descriptor may be closed during iteration.
-            let Ok(target) = fs::read_link(entry.path()) else {
+            let Ok(target) = rustix::fs::readlinkat(&directory, name.as_os_str(), Vec::new())
+            else {
                 continue;
             };
-            if !target.to_string_lossy().starts_with("anon_inode:bpf") {
+            // The name is `bpf-link` or `bpf_link`, depending on how the link was opened.
+            let Some([_, kind @ ..]) = target.as_bytes().strip_prefix(b"anon_inode:bpf") else {
                 continue;
-            }
+            };
+            let fd: RawFd = name.to_string_lossy().parse().map_err(io::Error::other)?;
 
-            let info_path = format!("/proc/self/fdinfo/{}", entry.file_name().to_string_lossy());
-            if let Ok(text) = fs::read_to_string(info_path) {
+            // `fdinfo` is much slower, but it works for every link type.
+            if objects.query(kind, fd).is_err()
+                && let Ok(text) = fs::read_to_string(format!("/proc/self/fdinfo/{fd}"))
+            {
                 objects.add(&text);
             }
         }
         Ok(objects)
+    }
+
+    /// Adds an object by asking the kernel to describe it.
+    fn query(&mut self, kind: &[u8], fd: RawFd) -> io::Result<()> {
+        match kind {
+            b"map" => {
+                // SAFETY: the struct contains only integers.
+                let map: bpf_map_info = unsafe { object_info(fd) }?;
+                self.maps.insert(map.id);
+            }
+            b"prog" => {
+                // SAFETY: the struct contains only integers.
+                let program: bpf_prog_info = unsafe { object_info(fd) }?;
+                self.programs.insert(program.id);
+                self.skipped_runs += program.recursion_misses;
+            }
+            b"link" => {
+                // SAFETY: the struct contains only integers.
+                let link: bpf_link_info = unsafe { object_info(fd) }?;
+                // SAFETY: the whole union is initialized.
+                let cgroup_id = unsafe { link.__bindgen_anon_1.cgroup.cgroup_id };
+                let is_detached =
+                    link.type_ == bpf_link_type::BPF_LINK_TYPE_CGROUP as u32 && cgroup_id == 0;
+                self.links.insert(link.id);
+                if !is_detached {
+                    self.attached_programs.insert(link.prog_id);
+                }
+            }
+            _ => return Err(io::ErrorKind::Unsupported.into()),
+        }
+        Ok(())
     }
 
     /// Adds the object described by an `fdinfo` file. A link's `fdinfo` also contains the attached
