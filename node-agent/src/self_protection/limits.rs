@@ -4,7 +4,9 @@
 use std::fs;
 use std::path::Path;
 
-use procfs::process::{LimitValue, Process};
+use nix::time::ClockId;
+use procfs::process::Process;
+use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 
 /// The agent's threads can use this much CPU time between two snapshots. If a killed run's last
@@ -30,24 +32,27 @@ pub(super) struct LimitsSnapshot {
 impl LimitsSnapshot {
     /// Reads the current values.
     pub(super) fn read() -> Option<Self> {
-        let agent = Process::myself().ok()?;
-        let stat = agent.stat().ok()?;
-        let cpu_seconds_max = match agent.limits().ok()?.max_cpu_time.soft_limit {
-            LimitValue::Value(seconds) => Some(seconds),
-            LimitValue::Unlimited => None,
-        };
-
         let counters = fs::read_to_string("/proc/vmstat").ok()?;
         let oom_kills = counters
             .lines()
             .find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok())?;
-        let cgroups = agent.cgroups().ok()?.0;
+        let cgroups = Process::myself().ok()?.cgroups().ok()?.0;
 
-        Some(Self {
-            cpu_seconds: (stat.utime + stat.stime) / procfs::ticks_per_second(),
-            cpu_seconds_max,
+        let memory = Self {
             memory_bytes_max: cgroups.iter().filter_map(memory_limit).min(),
             oom_kills,
+            ..Self::default()
+        };
+        memory.with_current_cpu()
+    }
+
+    /// Rereads only the CPU values, which is much cheaper than [`Self::read`].
+    pub(super) fn with_current_cpu(self) -> Option<Self> {
+        let cpu_time = ClockId::CLOCK_PROCESS_CPUTIME_ID.now().ok()?;
+        Some(Self {
+            cpu_seconds: u64::try_from(cpu_time.tv_sec()).ok()?,
+            cpu_seconds_max: getrlimit(Resource::Cpu).current,
+            ..self
         })
     }
 

@@ -257,6 +257,9 @@ impl Monitor {
     ) -> Result<Vec<Alert>, SelfProtectionError> {
         let mut alerts = self.read_events(now, context);
         alerts.extend(self.limiter.expire(now, context));
+        if let Some(marker) = &mut self.marker {
+            marker.refresh_limits();
+        }
 
         let objects = BpfObjects::read()?;
         self.programs.update_own_objects(&objects)?;

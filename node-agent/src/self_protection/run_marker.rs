@@ -31,6 +31,7 @@ pub(super) struct RunMarker {
     file: File,
     path: PathBuf,
     limits_offset: u64,
+    limits: Option<LimitsSnapshot>,
 }
 
 /// An earlier run that didn't shut down cleanly.
@@ -93,6 +94,7 @@ impl RunMarker {
             file,
             path,
             limits_offset: boot_id.len() as u64 + 1,
+            limits: LimitsSnapshot::read(),
         };
         marker.heartbeat()?;
         Ok((marker, unclean))
@@ -106,9 +108,15 @@ impl RunMarker {
             .map_or(0, |metadata| metadata.ino())
     }
 
+    /// Rereads the memory limit and OOM kill count for subsequent heartbeats.
+    pub(super) fn refresh_limits(&mut self) {
+        self.limits = LimitsSnapshot::read();
+    }
+
     /// Records a heartbeat.
     pub(super) fn heartbeat(&self) -> io::Result<()> {
-        let limits = serde_json::to_string(&LimitsSnapshot::read())?;
+        let limits = self.limits.and_then(LimitsSnapshot::with_current_cpu);
+        let limits = serde_json::to_string(&limits)?;
         self.file.write_all_at(
             format!("{limits:LIMITS_BYTES$}").as_bytes(),
             self.limits_offset,
