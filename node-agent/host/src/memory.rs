@@ -6,7 +6,7 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
-use procfs::process::Process;
+use procfs::process::{MMPermissions, MMapPath, Process};
 use procfs::{Current as _, Meminfo};
 
 /// The maximum size of a BPF ring buffer record. Records are built in a per-CPU map, and this is
@@ -38,14 +38,40 @@ pub fn trim_heap() {
     }
 }
 
-/// Drops the agent's code from resident memory, since most of it only runs at startup. Pages that
-/// are needed again are faulted back in from the page cache.
+/// Drops the agent's code and constants from resident memory, since most are only used at startup.
+/// Pages that are needed again are faulted back in from the page cache.
 ///
 /// This is a no-op in debug builds, where it would remove breakpoints.
 pub fn release_startup_code() {
     if !cfg!(debug_assertions) {
-        release_pages(executable_range);
+        let constants = constant_ranges().unwrap_or_default();
+        release_pages(|line| {
+            let range = parse_range(line.split_once(' ')?.0)?;
+            executable_range(line).or_else(|| constants.contains(&range).then_some(range))
+        });
     }
+}
+
+/// Returns the executable's read-only mappings that are identical to the file. They hold constants,
+/// including the BPF objects, and the relocation table. Relocated data is also read-only, but
+/// dropping it would undo the relocations.
+fn constant_ranges() -> Option<Vec<Range<usize>>> {
+    let process = Process::myself().ok()?;
+    let executable = MMapPath::Path(process.exe().ok()?);
+
+    let mut ranges = Vec::new();
+    for mapping in process.smaps().ok()? {
+        let is_zero = |key: &str| mapping.extension.map.get(key) == Some(&0);
+        if mapping.pathname == executable
+            && mapping.perms == MMPermissions::READ | MMPermissions::PRIVATE
+            && is_zero("Anonymous")
+            && is_zero("Swap")
+        {
+            let (start, end) = mapping.address;
+            ranges.push(usize::try_from(start).ok()?..usize::try_from(end).ok()?);
+        }
+    }
+    Some(ranges)
 }
 
 /// Returns the address range of a `/proc/self/maps` line if it's a file-backed executable mapping.
@@ -120,7 +146,7 @@ pub fn unmap_ring_copies() {
 fn release_pages(select: impl Fn(&str) -> Option<Range<usize>>) {
     let mappings = fs::read_to_string("/proc/self/maps").unwrap_or_default();
     for pages in mappings.lines().filter_map(select) {
-        // SAFETY: The mapping remains valid. Its pages are either unmodified file-backed code or
+        // SAFETY: The mapping remains valid. Its pages are either unmodified file contents or
         // never read.
         unsafe {
             libc::madvise(
@@ -154,6 +180,19 @@ fn unused_range(line: &str, page_bytes: usize) -> Option<Range<usize>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn constants_exclude_relocated_data() {
+        static POINTER: &str = "constant";
+
+        let ranges = constant_ranges().unwrap();
+        let is_constant = |address: usize| ranges.iter().any(|range| range.contains(&address));
+        assert!(!is_constant((&raw const POINTER).addr()));
+        // On arm64, the linker may put constants in the same mapping as the code.
+        if cfg!(target_arch = "x86_64") {
+            assert!(is_constant(POINTER.as_ptr().addr()));
+        }
+    }
 
     #[test]
     fn only_the_second_copy_of_a_ring_buffer_is_unused() {

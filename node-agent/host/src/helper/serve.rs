@@ -19,7 +19,7 @@ use rustix::thread::{
 use super::lookup::AnyLookup;
 use super::message::{receive, send};
 use crate::host_files::{enter_host, own_host_pid};
-use crate::seccomp;
+use crate::{memory, seccomp};
 
 /// The hidden agent subcommand that calls [`serve`].
 pub const COMMAND: &str = "helper";
@@ -94,6 +94,8 @@ pub fn init_child(name: &CStr) -> io::Result<UnixStream> {
 pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
     let (_, process_name) = role.names();
     let socket = init_child(process_name)?;
+    memory::trim_heap();
+    memory::release_startup_code();
 
     match role {
         Role::Supervisor => {
