@@ -93,6 +93,7 @@ impl Format {
             tokens.push(Token::Text(body[position..].to_owned()));
         }
 
+        tokens.shrink_to_fit();
         Ok(Self {
             tokens,
             allow_missing: text.starts_with('*'),

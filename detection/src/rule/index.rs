@@ -47,6 +47,11 @@ struct Search {
     slots: Vec<Vec<Slot>>,
 }
 
+/// The automata built so far, keyed by their patterns and whether they're anchored. Related event
+/// types have the same patterns, and an automaton's clones share its memory.
+#[derive(Debug, Default)]
+pub(crate) struct AutomatonCache(FxHashMap<(Vec<Vec<u8>>, bool), AhoCorasick>);
+
 /// How a pattern is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Mode {
@@ -80,7 +85,11 @@ impl Index {
     /// Builds the index. `necessary_tests` has one entry per rule, in definition order. Each entry
     /// is a set of field tests, at least one of which must pass for the rule to match. A rule with
     /// `None` can't be indexed and is always evaluated.
-    pub(crate) fn new(program: &Program, necessary_tests: Vec<Option<Rc<NecessaryTests>>>) -> Self {
+    pub(crate) fn new(
+        program: &Program,
+        necessary_tests: Vec<Option<Rc<NecessaryTests>>>,
+        automata: &mut AutomatonCache,
+    ) -> Self {
         // A lookup only pays off if enough rules use it.
         let indexed = prune_underused_lookups(program, necessary_tests);
         let mut unindexed = Vec::new();
@@ -113,7 +122,10 @@ impl Index {
 
         Self {
             unindexed,
-            lookups: builders.into_iter().map(Lookup::new).collect(),
+            lookups: builders
+                .into_iter()
+                .map(|builder| Lookup::new(builder, automata))
+                .collect(),
         }
     }
 
@@ -161,7 +173,7 @@ impl<'a> LookupBuilder<'a> {
 
 impl Lookup {
     /// Builds a hash table for exact matches, and automata for prefixes and substrings.
-    fn new(builder: LookupBuilder<'_>) -> Self {
+    fn new(builder: LookupBuilder<'_>, automata: &mut AutomatonCache) -> Self {
         // Most values differ in length from every key, so this bitmask rejects them without a hash
         // lookup.
         let length_mask = builder
@@ -176,10 +188,10 @@ impl Lookup {
 
         let mut searches = Vec::new();
         if !builder.prefix.is_empty() {
-            searches.push(Search::new(builder.prefix, Anchored::Yes));
+            searches.push(Search::new(builder.prefix, Anchored::Yes, automata));
         }
         if !builder.substring.is_empty() {
-            searches.push(Search::new(builder.substring, Anchored::No));
+            searches.push(Search::new(builder.substring, Anchored::No, automata));
         }
 
         Self {
@@ -210,21 +222,28 @@ impl Lookup {
 }
 
 impl Search {
-    fn new(postings: Postings<'_>, anchored: Anchored) -> Self {
+    fn new(postings: Postings<'_>, anchored: Anchored, automata: &mut AutomatonCache) -> Self {
+        let mut postings = Vec::from_iter(postings);
+        postings.sort_unstable();
         let (patterns, slots): (Vec<&[u8]>, Vec<Vec<Slot>>) = postings.into_iter().unzip();
         let start = if anchored == Anchored::Yes {
             StartKind::Anchored
         } else {
             StartKind::Unanchored
         };
-        // Field values are so short that a prefilter costs more than it saves.
-        let automaton = AhoCorasick::builder()
-            .start_kind(start)
-            .prefilter(false)
-            .build(patterns);
-        let automaton = automaton.expect("rule patterns total less than 4 GB");
+
+        let owned = Vec::from_iter(patterns.iter().map(|pattern| pattern.to_vec()));
+        let key = (owned, anchored == Anchored::Yes);
+        let automaton = automata.0.entry(key).or_insert_with(|| {
+            // Field values are so short that a prefilter costs more than it saves.
+            AhoCorasick::builder()
+                .start_kind(start)
+                .prefilter(false)
+                .build(patterns)
+                .expect("rule patterns total less than 4 GB")
+        });
         Self {
-            automaton,
+            automaton: automaton.clone(),
             anchored,
             slots,
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use super::index::{Index, Slot};
+use super::index::{AutomatonCache, Index, Slot};
 use super::set::{Rule, RuleSet};
 use crate::condition::{Case, Compiler, Link, NecessaryTestsCache, Program};
 use crate::event::{EventKind, KindSet, kinds};
@@ -69,7 +69,7 @@ impl RulesByEvent {
     /// `false` because they compare conditions test by test.
     pub(crate) fn new(rules: &RuleSet, batch_tests: bool) -> Self {
         let mut compiler = Compiler::new(Arc::clone(rules.plan()), batch_tests);
-        let mut cache = NecessaryTestsCache::default();
+        let mut cache = IndexCache::default();
         let rules = rules.rules();
 
         let fallback = Group::new(rules, None, None, &mut compiler, &mut cache);
@@ -137,6 +137,13 @@ impl RulesByEvent {
     }
 }
 
+/// Results that are reused across the groups' indexes.
+#[derive(Default)]
+struct IndexCache {
+    necessary_tests: NecessaryTestsCache,
+    automata: AutomatonCache,
+}
+
 impl Group {
     /// Builds the group for an event kind, with a subgroup for each case.
     fn with_cases(
@@ -144,7 +151,7 @@ impl Group {
         kind: EventKind,
         cases: &'static [Case],
         compiler: &mut Compiler,
-        cache: &mut NecessaryTestsCache,
+        cache: &mut IndexCache,
     ) -> Self {
         let mut group = |case| Self::new(rules, Some(kind), case, compiler, cache);
         let cases = cases.iter().map(|case| (case, group(Some(case)))).collect();
@@ -162,7 +169,7 @@ impl Group {
         kind: Option<EventKind>,
         case: Option<&'static Case>,
         compiler: &mut Compiler,
-        cache: &mut NecessaryTestsCache,
+        cache: &mut IndexCache,
     ) -> Self {
         compiler.begin_case(kind, case);
         let mut entries = Vec::new();
@@ -187,9 +194,9 @@ impl Group {
 
         let necessary = entries
             .iter()
-            .map(|entry| cache.get(compiler, entry.condition))
+            .map(|entry| cache.necessary_tests.get(compiler, entry.condition))
             .collect();
-        let index = Index::new(compiler.program(), necessary);
+        let index = Index::new(compiler.program(), necessary, &mut cache.automata);
         Self {
             entries,
             index,
