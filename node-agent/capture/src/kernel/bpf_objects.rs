@@ -105,8 +105,9 @@ impl BpfObjects {
 
 /// Returns how many times the kernel skipped `program`, or 0 if the kernel doesn't track this.
 pub(super) fn skipped_runs(program: BorrowedFd<'_>) -> u64 {
-    let text = fs::read_to_string(format!("/proc/self/fdinfo/{}", program.as_raw_fd()));
-    fdinfo_number(&text.unwrap_or_default(), SKIPPED_RUNS_KEY).unwrap_or(0)
+    // SAFETY: the struct contains only integers.
+    let info = unsafe { object_info::<bpf_prog_info>(program.as_raw_fd()) };
+    info.map_or(0, |info| info.recursion_misses)
 }
 
 /// Returns the ID under which [`BpfObjects::links`] lists `link`.
