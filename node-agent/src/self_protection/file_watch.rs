@@ -19,6 +19,9 @@ use crate::rules::expanded_paths;
 /// Read buffer size, enough for a few hundred events.
 pub(super) const READ_BYTES: usize = 16 << 10;
 
+/// Maximum number of consecutive reads, so that a fast writer can't stall self-protection.
+pub(super) const READS_MAX: usize = 64;
+
 /// Maximum number of watched Sigma directories. Each needs a fanotify group, and the kernel allows
 /// 128 per user. SigmaHQ's `rules/linux` needs 15.
 const SIGMA_DIRECTORIES_MAX: usize = 48;
@@ -258,7 +261,10 @@ impl WatchedDirectory {
     fn changes(&self) -> Vec<Change> {
         let mut changes = Vec::new();
         let mut bytes = [0; READ_BYTES];
-        while let Ok(length @ 1..) = nix::unistd::read(&self.group, &mut bytes) {
+        for _ in 0..READS_MAX {
+            let Ok(length @ 1..) = nix::unistd::read(&self.group, &mut bytes) else {
+                break;
+            };
             changes.extend(parse_events(&bytes[..length]).filter_map(|event| self.change(event)));
         }
         changes

@@ -8,7 +8,7 @@ use nix::fcntl::AT_FDCWD;
 use nix::sys::fanotify::{EventFFlags, Fanotify, InitFlags, MarkFlags, MaskFlags};
 use tiercel_agent_host::host_files::is_in_host_pid_namespace;
 
-use super::file_watch::{READ_BYTES, parse_events};
+use super::file_watch::{READ_BYTES, READS_MAX, parse_events};
 
 /// Events to watch on a file or symlink.
 const FILE_EVENTS: MaskFlags = MaskFlags::FAN_MODIFY
@@ -64,7 +64,10 @@ impl RuleWriterWatch {
     pub(super) fn last_writer(&self) -> Option<u32> {
         let mut last = None;
         let mut bytes = [0; READ_BYTES];
-        while let Ok(length @ 1..) = nix::unistd::read(self.0.as_ref()?, &mut bytes) {
+        for _ in 0..READS_MAX {
+            let Ok(length @ 1..) = nix::unistd::read(self.0.as_ref()?, &mut bytes) else {
+                break;
+            };
             last = parse_events(&bytes[..length]).last().map(|event| event.pid);
         }
         // The PID is 0 if the agent was started without CAP_SYS_ADMIN.
