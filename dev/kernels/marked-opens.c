@@ -55,7 +55,8 @@ static void submit(struct io_uring_sqe request)
 	if (!entry) {
 		int access = PROT_READ | PROT_WRITE;
 		ring = syscall(SYS_io_uring_setup, 1, &params);
-		queues = mmap(NULL, params.sq_off.array, access, MAP_SHARED, ring, IORING_OFF_SQ_RING);
+		queues = mmap(NULL, params.sq_off.array, access, MAP_SHARED, ring,
+			      IORING_OFF_SQ_RING);
 		entry = mmap(NULL, sizeof(*entry), access, MAP_SHARED, ring, IORING_OFF_SQES);
 		if (queues == MAP_FAILED || entry == MAP_FAILED)
 			err(1, "failed to set up io_uring");
@@ -133,7 +134,9 @@ int main(int argc, char **argv)
 		usleep(DELAY_US);
 		// The path doesn't exist, but a failed open still generates an event.
 		if (is_load("io_uring"))
-			submit((struct io_uring_sqe){ .opcode = IORING_OP_OPENAT, .fd = AT_FDCWD, .addr = (unsigned long)path });
+			submit((struct io_uring_sqe){ .opcode = IORING_OP_OPENAT,
+						      .fd = AT_FDCWD,
+						      .addr = (unsigned long)path });
 		else
 			open(path, O_RDONLY);
 	}

@@ -72,39 +72,43 @@ __noinline u32 inode_generation(u64 inode_ptr)
 }
 
 /*
- * Fills in `out` and appends the file's path. `file` is NULL for a directory that isn't open.
- * Leaves the file's mount and superblock in `scratch` for real_path.h.
+ * Fills in `out` for the `path` that was just appended. `file` is NULL for a directory that isn't
+ * open. Leaves the file's superblock in `scratch` for real_path.h.
  */
-static __always_inline void fill_file(struct file_object *out, const struct path *path,
-				      struct inode *inode, struct file *file)
+static __always_inline void fill_inode(struct file_object *out, struct scratch *scratch, u32 path,
+				       struct inode *inode, struct file *file)
 {
-	struct scratch *scratch = get_scratch();
-	struct super_block *sb;
-	unsigned long magic;
-	void *head;
+	void *head = read_head(scratch, inode);
+	struct super_block *sb = HEAD_MEMBER(head, inode, i_sb);
 
-	if (!scratch || !inode)
-		return;
-
-	head = read_head(scratch, inode);
+	out->path = to_span(path);
 	out->inode = HEAD_MEMBER(head, inode, i_ino);
 	out->links = HEAD_MEMBER(head, inode, i_nlink);
 	out->mode = HEAD_MEMBER(head, inode, i_mode);
-	sb = HEAD_MEMBER(head, inode, i_sb);
-
-	scratch->mount = BPF_CORE_READ(path, mnt);
-	magic = BPF_CORE_READ(sb, s_magic);
 	out->device = encode_dev(BPF_CORE_READ(sb, s_dev));
-	out->filesystem_magic = magic;
+	out->filesystem_magic = BPF_CORE_READ(sb, s_magic);
+	scratch->sb = sb;
 
-	out->path = to_span(append_path((u64)BPF_CORE_READ(path, dentry), (u64)scratch->mount));
-
-	if (magic == OVERLAYFS_SUPER_MAGIC)
+	if (out->filesystem_magic == OVERLAYFS_SUPER_MAGIC)
 		out->layer = to_span(append_real_file((u64)inode, is_write_only(file)));
 
 	/* `append_path` and `append_real_file` return their flags in `path_flags`. */
 	out->flags = FILE_PRESENT | scratch->path_flags;
-	scratch->sb = sb;
+}
+
+static __always_inline u32 append_struct_path(const struct path *path)
+{
+	return append_path((u64)BPF_CORE_READ(path, dentry), (u64)BPF_CORE_READ(path, mnt));
+}
+
+/* Fills in `out` and appends the file's path. */
+static __always_inline void fill_file(struct file_object *out, const struct path *path,
+				      struct inode *inode, struct file *file)
+{
+	struct scratch *scratch = get_scratch();
+
+	if (scratch && inode)
+		fill_inode(out, scratch, append_struct_path(path), inode, file);
 }
 
 static __always_inline void fill_open_file(struct file_object *out, struct file *file)

@@ -729,6 +729,7 @@ static __always_inline u64 convert_open_flags(u64 flags)
 #endif
 }
 
+#define PROC_SUPER_MAGIC 0x9fa0
 #define AT_FDCWD -100
 #define FMODE_READ 1
 #define FMODE_WRITE 2

@@ -43,10 +43,9 @@ static __always_inline int handle_sys_exit_event(void *ctx, struct trace_event_r
 	struct pt_regs *regs = current_pt_regs();
 	u32 nr = syscall_nr(regs);
 	struct call_row *row = lookup_syscall(nr);
+	bool opened_outside_proc = row && record_syscall(regs, nr, BPF_CORE_READ(event, ret), row);
 
-	if (row)
-		record_syscall(regs, BPF_CORE_READ(event, ret), row);
-	if (!is_watched_in_any_abi(nr))
+	if (!needs_tamper_check(nr, opened_outside_proc))
 		return 0;
 
 	if (classify_native(nr) == SYSCALL_BPF)

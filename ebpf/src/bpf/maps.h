@@ -295,7 +295,8 @@ struct call {
 	u32 message_index;
 	/* Result of `possible_alternatives`, if the plan has a value filter. */
 	u32 alternatives;
-	u32 padding;
+	/* Set by the open handler if the file is known not to be in /proc. */
+	u32 opened_outside_proc;
 	s64 result;
 	/* Six arguments and two zeros, so that a masked index is always in bounds. */
 	u64 arguments[8];
@@ -319,7 +320,7 @@ struct object_head {
 #define ROOT_NAMES 8
 #define LEAF_NAMES 7
 
-/* The state of `append_deep_path`. */
+/* The state of `append_deep_path`, and the result of `skip_given_names`. */
 struct path_walk {
 	struct dentry *dentry;
 	struct mount *mount;
@@ -355,7 +356,7 @@ struct scratch {
 	 */
 	struct object_head head;
 	struct path_walk walk;
-	/* The superblock, mount and underlying overlayfs file from the last `fill_file` call. */
+	/* The opened file's superblock, mount and underlying overlayfs file. */
 	struct super_block *sb;
 	struct vfsmount *mount;
 	struct file_identity real_file;

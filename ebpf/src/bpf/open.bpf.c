@@ -49,9 +49,42 @@ static __always_inline bool has_one_reference(struct file *file)
 	return BPF_CORE_READ((struct file___counted *)file, f_count.counter) == 1;
 }
 
+static __always_inline bool may_be_replaced(struct file *file)
+{
+	return has_shared_fdtable() && !has_one_reference(file);
+}
+
+/* With `is_partial`, the file's path is only good for filtering, until `complete_path` runs. */
+static __always_inline void fill_opened_file(struct open_record *record, struct scratch *scratch,
+					     struct file *file, bool is_partial)
+{
+	struct inode *inode = BPF_CORE_READ(file, f_inode);
+	u32 path;
+
+	if (!inode)
+		return;
+
+	scratch->mount = BPF_CORE_READ(file, f_path.mnt);
+	path = is_partial ? append_new_names(scratch, file, record->path.raw)
+			  : append_struct_path(&file->f_path);
+	fill_inode(&record->file, scratch, path, inode, file);
+	if (may_be_aliased(scratch, &record->file))
+		record->real_path = to_span(append_real_path((u64)file));
+	scratch->call.opened_outside_proc = record->file.filesystem_magic != PROC_SUPER_MAGIC;
+}
+
+static __always_inline void complete_path(struct file_object *out, struct scratch *scratch,
+					  struct file *file)
+{
+	out->path = to_span(append_struct_path(&file->f_path));
+	out->flags &= FILE_PRESENT | FILE_UPPER_LAYER | FILE_LOWER_LAYER;
+	out->flags |= scratch->path_flags;
+}
+
 __noinline int record_open(void)
 {
 	struct scratch *scratch = get_scratch();
+	struct value_filter *filter;
 	struct open_record *record;
 	struct file *file;
 
@@ -64,15 +97,18 @@ __noinline int record_open(void)
 	if (is_io_uring(scratch))
 		fill_syscall_header(&record->header, scratch, RECORD_OPEN);
 	fill_first_path(&record->path, scratch);
+	filter = get_path_filter(scratch);
 	if (file) {
-		fill_open_file(&record->file, file);
-		if (may_be_aliased(scratch, &record->file))
-			record->real_path = to_span(append_real_path((u64)file));
-		record->uncertain = has_shared_fdtable() && !has_one_reference(file);
+		fill_opened_file(record, scratch, file, SKIPS_GIVEN_NAMES && filter);
+		record->uncertain = may_be_replaced(file);
 	}
 
-	if (is_filtered_by_path(scratch, record))
+	if (filter && is_filtered_by_path(scratch, filter, record))
 		return 0;
+	if (SKIPS_GIVEN_NAMES && filter && file) {
+		complete_path(&record->file, scratch, file);
+		record->uncertain |= may_be_replaced(file);
+	}
 
 	/* Fill in the header late: most opens are filtered out, and reading the clock is slow. */
 	if (!is_io_uring(scratch))

@@ -44,6 +44,16 @@ struct {
 	__type(value, u8);
 } named_files SEC(".maps");
 
+#define NAMED_INODE_BUCKETS 8192
+
+/* Rules out most files without hashing. Nonzero at each inode number in `named_files`, wrapped. */
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, 1);
+	__type(key, u32);
+	__type(value, u8[NAMED_INODE_BUCKETS]);
+} named_inodes SEC(".maps");
+
 /* Looks up the trigram in the low three bytes of `word`. */
 static __always_inline u64 match_trigram(const struct path_trigrams *table, u32 word)
 {
@@ -87,12 +97,116 @@ __noinline int match_tail_paths(u32 trigrams)
 		if (off >= length)
 			break;
 #pragma unroll
-		for (int i = 0; i < 8; i++)
-			found |= match_trigram(table, *(u32 *)&tail[off + i]);
+		for (int i = 0; i < 8; i++) {
+			found |= match_trigram(table, *(volatile u32 *)&tail[off + i]);
+			/* Interleaving the lookups would spill registers. */
+			BARRIER_VAR(found);
+		}
 	}
 
 	/* An alternative can only match if both of its trigrams were found. */
 	return found & found >> 32;
+}
+
+#ifdef DIRECT_READS
+
+/* Compares a dentry's name, which must be shorter than INLINE_NAME_BYTES, with `given`. */
+static __always_inline bool is_same_name(struct scratch *scratch, const void *name, const u8 *given,
+					 u64 length)
+{
+	volatile u64 *words = read_head(scratch, name);
+	u64 bits = length * 8;
+
+	BARRIER_VAR(bits);
+#pragma unroll
+	for (u32 i = 0; i < INLINE_NAME_BYTES / sizeof(u64); i++) {
+		u64 difference = words[i] ^ ((u64 *)given)[i];
+
+		if (bits <= (i + 1) * 64)
+			return !(difference << ((i + 1) * 64 - bits));
+		if (difference)
+			break;
+	}
+	return false;
+}
+
+/*
+ * Walks up from a file while its names repeat those at the end of the path argument, which is the
+ * first `end` bytes of the tail. They add no trigrams, so they needn't be copied and scanned again.
+ * Returns true if that covers the whole path. Otherwise, `scratch->walk` holds the rest.
+ */
+__noinline int skip_given_names(u64 dentry_ptr, u64 vfsmount_ptr, u64 end)
+{
+	struct scratch *scratch = get_scratch();
+	struct dentry *dentry = (void *)dentry_ptr;
+	struct mount *mount = (void *)(vfsmount_ptr - bpf_core_field_offset(struct mount, mnt));
+	struct dentry *mount_root = BPF_CORE_READ(mount, mnt.mnt_root);
+
+	if (!scratch)
+		return false;
+
+	for (int step = 0; step < FAST_STEPS_MAX; step++) {
+		const unsigned char *name;
+		struct dentry *parent;
+		u64 length, start;
+		void *head;
+		u8 *given;
+
+		if (dentry == mount_root) {
+			if (cross_mount(&dentry, &mount, &mount_root))
+				continue;
+			if (is_root_name(BPF_CORE_READ(dentry, d_name.name)))
+				return true;
+			break;
+		}
+
+		head = read_head(scratch, dentry);
+		length = HEAD_MEMBER(head, dentry, d_name.len);
+		name = HEAD_MEMBER(head, dentry, d_name.name);
+		parent = HEAD_MEMBER(head, dentry, d_parent);
+		start = end - length;
+		BARRIER_VAR(start);
+		if (start > SCANNED_BYTES_MAX || length >= INLINE_NAME_BYTES || parent == dentry)
+			break;
+
+		given = &scratch->bytes[FIXED_BYTES_MAX + start];
+		if ((given[-1] != '/' && start) || !is_same_name(scratch, name, given, length))
+			break;
+		dentry = parent;
+		end = start - 1;
+	}
+
+	scratch->walk.dentry = dentry;
+	scratch->walk.mount = mount;
+	return false;
+}
+
+/* Appends the components of an opened file's path that aren't in its path argument. */
+static __always_inline u32 append_new_names(struct scratch *scratch, struct file *file,
+					    struct span argument)
+{
+	scratch->path_flags = 0;
+	if (skip_given_names((u64)BPF_CORE_READ(file, f_path.dentry), (u64)scratch->mount,
+			     argument.length))
+		return 0;
+	return append_path((u64)scratch->walk.dentry,
+			   (u64)scratch->walk.mount + bpf_core_field_offset(struct mount, mnt));
+}
+
+#define SKIPS_GIVEN_NAMES true
+#else
+/* With helper calls, comparing a name costs as much as copying it. */
+#define SKIPS_GIVEN_NAMES false
+#define append_new_names(scratch, file, argument) 0
+#endif
+
+static __always_inline bool is_named_identity(const struct file_identity *identity)
+{
+	u32 zero = 0;
+	u8 *buckets = bpf_map_lookup_elem(&named_inodes, &zero);
+
+	return buckets && buckets[identity->inode % NAMED_INODE_BUCKETS] &&
+	       bpf_map_lookup_elem(&named_files, identity);
 }
 
 /* Returns whether a rule names the file or, on overlayfs, the underlying file. */
@@ -100,13 +214,13 @@ static __always_inline bool is_named_file(struct scratch *scratch, const struct 
 {
 	struct file_identity identity = { .device = file->device, .inode = file->inode };
 
-	return bpf_map_lookup_elem(&named_files, &identity) ||
-	       (file->layer.length && bpf_map_lookup_elem(&named_files, &scratch->real_file));
+	return is_named_identity(&identity) ||
+	       (file->layer.length && is_named_identity(&scratch->real_file));
 }
 
 /*
- * Returns whether the tail has a NUL-terminated copy of every path that user space could associate
- * with the file.
+ * Returns whether the tail has the components of every path that user space could associate with
+ * the file.
  */
 static __always_inline bool has_all_paths(struct scratch *scratch, const struct open_record *record)
 {
@@ -128,20 +242,23 @@ static __always_inline bool has_all_paths(struct scratch *scratch, const struct 
 	       (file->links <= 1 && !is_named_file(scratch, file));
 }
 
+/* Returns the open's filter if all of its remaining alternatives depend on a path, or NULL. */
+static __always_inline struct value_filter *get_path_filter(struct scratch *scratch)
+{
+	struct value_filter *filter = scratch->call.plan.values ? get_filter(scratch) : NULL;
+
+	return filter && depends_on_path(filter, scratch->call.alternatives) ? filter : NULL;
+}
+
 /* Returns true, and counts the open as filtered, if no rule can match any of the file's paths. */
 static __always_inline bool is_filtered_by_path(struct scratch *scratch,
+						const struct value_filter *filter,
 						const struct open_record *record)
 {
-	u32 mask = scratch->call.alternatives;
-	struct value_filter *filter;
+	u32 mask = scratch->call.alternatives & match_tail_paths(filter->trigrams);
 
-	if (!scratch->call.plan.values)
-		return false;
-
-	filter = get_filter(scratch);
-	if (!filter || !filter->trigrams || mask & filter->without_path)
-		return false;
-	if (mask & match_tail_paths(filter->trigrams) || !has_all_paths(scratch, record))
+	if (mask & ~filter->in_containers || (mask && !is_definitely_on_host()) ||
+	    !has_all_paths(scratch, record))
 		return false;
 	count_filtered(FILTERED_PATH);
 	return true;

@@ -146,7 +146,7 @@ __noinline u32 append_real_path(u64 file_ptr)
 	return pack_span(start, scratch->tail_bytes - start, false);
 }
 
-/* Returns whether the file last passed to `fill_file` could have a different real path (rare). */
+/* Returns whether the opened file could have a different real path (rare). */
 static __always_inline bool may_be_aliased(struct scratch *scratch, const struct file_object *file)
 {
 	struct vfsmount *root;

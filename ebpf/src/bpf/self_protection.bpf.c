@@ -268,7 +268,6 @@ static __always_inline bool is_agent_vpid(u32 vpid)
 }
 
 #define O_ACCMODE 3
-#define PROC_SUPER_MAGIC 0x9fa0
 
 /*
  * Returns true if the flags argument shows that an open was read-only. Only trusts flags passed in

@@ -96,15 +96,18 @@ static __always_inline struct call_row *lookup_syscall(u32 nr)
 	return row;
 }
 
-/* Records a completed syscall unless it's filtered out. */
-static __always_inline int record_syscall(struct pt_regs *regs, long result, struct call_row *row)
+/*
+ * Records a completed syscall unless it's filtered out. Returns true if the syscall is known to
+ * have opened a file outside /proc.
+ */
+static __always_inline bool record_syscall(struct pt_regs *regs, u32 nr, long result,
+					   struct call_row *row)
 {
-	u32 nr = syscall_nr(regs);
 	struct scratch *scratch;
 
 	scratch = get_scratch();
 	if (!scratch || !in_scope())
-		return 0;
+		return false;
 
 	if (in_compat_syscall()) {
 		row = decode_compat_syscall(row, &scratch->call, regs);
@@ -114,9 +117,10 @@ static __always_inline int record_syscall(struct pt_regs *regs, long result, str
 		scratch->call.header_flags = nr >= NR_X32_BASE ? HEADER_COMPAT : 0;
 	}
 	if (!row || !row->plan.handler)
-		return 0;
+		return false;
 
-	scratch->call.plan = row->plan;
+	/* Map values are 8-byte aligned, which the plan's type alone doesn't tell the compiler. */
+	__builtin_memcpy(&scratch->call.plan, __builtin_assume_aligned(row, 8), sizeof(row->plan));
 	scratch->call.result = result;
 	scratch->call.connecting_sock = row->plan.flags & PLAN_CONNECTS ? take_connecting_sock()
 									: 0;
@@ -128,12 +132,25 @@ static __always_inline int record_syscall(struct pt_regs *regs, long result, str
 	 */
 	if (!passes_filter(&scratch->call) ||
 	    (!redirects_stdio(scratch) && is_filtered_by_values(scratch)))
-		return 0;
+		return false;
 
 	/* The call may have moved the process from a container into the host's namespaces. */
 	if (scratch->call.plan.flags & PLAN_JOINS_HOST && result >= 0)
 		mark_joined_host(current_pid());
-	return run_handler(scratch->call.plan.handler, scratch->call.plan.flags);
+
+	scratch->call.opened_outside_proc = false;
+	run_handler(scratch->call.plan.handler, scratch->call.plan.flags);
+	return scratch->call.opened_outside_proc;
+}
+
+/*
+ * Returns whether the syscall could have accessed the agent. The handler's finding counts only for
+ * a real open, because an attacker with root access could assign the handler to any syscall.
+ */
+static __always_inline bool needs_tamper_check(u32 nr, bool opened_outside_proc)
+{
+	return opened_outside_proc ? classify_native(nr) != SYSCALL_OPEN
+				   : is_watched_in_any_abi(nr);
 }
 
 /*
@@ -150,11 +167,12 @@ int BPF_PROG(on_sys_exit, struct pt_regs *regs, long result)
 {
 	u32 nr = syscall_nr(regs);
 	struct call_row *row = lookup_syscall(nr);
+	bool opened_outside_proc = false;
 
 	claim_event(TRACEPOINT_SYSCALL);
 	if (row)
-		WITHOUT_PREEMPTION(record_syscall(regs, result, row));
-	if (is_watched_in_any_abi(nr))
+		WITHOUT_PREEMPTION(opened_outside_proc = record_syscall(regs, nr, result, row));
+	if (needs_tamper_check(nr, opened_outside_proc))
 		bpf_tail_call(ctx, &self_protection, 0);
 	return 0;
 }
@@ -164,7 +182,7 @@ static __always_inline int record_raw_syscall(u64 *ctx)
 	struct pt_regs *regs = copy_pt_regs(ctx[0]);
 	struct call_row *row = regs ? lookup_syscall(syscall_nr(regs)) : NULL;
 
-	return row ? record_syscall(regs, ctx[1], row) : 0;
+	return row ? record_syscall(regs, syscall_nr(regs), ctx[1], row) : 0;
 }
 
 SEC("raw_tp/sys_exit")

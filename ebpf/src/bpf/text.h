@@ -73,15 +73,14 @@ static __always_inline void *read_head(struct scratch *scratch, const void *obje
  * Reads a field from an object's head. Falls back to the object itself if the field lies beyond the
  * head on this kernel.
  */
-#define HEAD_MEMBER(head, object, member) \
+#define HEAD_MEMBER(head, object, member)                                                 \
 	(bpf_core_field_offset((object)->member) <= HEAD_BYTES - sizeof((object)->member) \
-		 ? ((volatile typeof(*(object)) *)(head))->member \
+		 ? ((volatile typeof(*(object)) *)(head))->member                         \
 		 : BPF_CORE_READ(object, member))
 
 /* Appends a string. If it's unreadable, returns an empty span with SPAN_TRUNCATED set. */
-static __always_inline u32 append_str(u64 address, bool from_kernel)
+static __always_inline u32 append_str(struct scratch *scratch, u64 address, bool from_kernel)
 {
-	struct scratch *scratch = get_scratch();
 	void *target;
 	u32 start;
 	long copied;
@@ -106,12 +105,12 @@ static __always_inline u32 append_str(u64 address, bool from_kernel)
 
 __noinline u32 append_user_str(u64 address)
 {
-	return append_str(address, false);
+	return append_str(get_scratch(), address, false);
 }
 
 __noinline u32 append_kernel_str(u64 address)
 {
-	return append_str(address, true);
+	return append_str(get_scratch(), address, true);
 }
 
 /* Appends at most STRING_BYTES_MAX bytes of user memory. */
@@ -178,8 +177,8 @@ static __always_inline bool append_name(struct scratch *scratch, u32 start, cons
  * Returns false if the name has INLINE_NAME_BYTES or more bytes, if it may not fit in the tail, or
  * if DIRECT_READS isn't defined.
  */
-static __always_inline bool append_inline_name(struct scratch *scratch, u32 start,
-					       const void *name, u64 length)
+static __always_inline bool append_inline_name(struct scratch *scratch, u32 start, const void *name,
+					       u64 length)
 {
 #ifdef DIRECT_READS
 	volatile u64 *words = read_head(scratch, name);
@@ -210,6 +209,28 @@ static __always_inline bool append_inline_name(struct scratch *scratch, u32 star
 #endif
 }
 
+static __always_inline bool is_root_name(const unsigned char *name)
+{
+	char first = 0;
+
+	read_kernel(&first, 1, name);
+	return first == '/';
+}
+
+/* Moves from a mount's root to its mount point. Returns false if there is no parent mount. */
+static __always_inline bool cross_mount(struct dentry **dentry, struct mount **mount,
+					struct dentry **mount_root)
+{
+	struct mount *child = *mount, *parent = BPF_CORE_READ(child, mnt_parent);
+
+	if (!parent || parent == child)
+		return false;
+	*dentry = BPF_CORE_READ(child, mnt_mountpoint);
+	*mount = parent;
+	*mount_root = BPF_CORE_READ(parent, mnt.mnt_root);
+	return true;
+}
+
 /*
  * Handles a path's topmost dentry. A real root is its own parent, is named "/" and is skipped.
  * Pipes, sockets, memfds and anonymous inodes are also their own parents, but they have a
@@ -218,10 +239,7 @@ static __always_inline bool append_inline_name(struct scratch *scratch, u32 star
 static __always_inline bool append_rootless_name(struct scratch *scratch, u32 start,
 						 const unsigned char *name)
 {
-	char first = 0;
-
-	read_kernel(&first, 1, name);
-	if (first == '/')
+	if (is_root_name(name))
 		return true;
 	scratch->path_flags |= FILE_ROOTLESS;
 	return append_name(scratch, start, name);
@@ -392,18 +410,12 @@ __noinline u32 append_path(u64 dentry_ptr, u64 vfsmount_ptr)
 		struct dentry *parent;
 		void *head;
 
-		/* At the root of a mount, continue at its mount point. */
 		if (dentry == mount_root) {
-			struct mount *parent_mount = BPF_CORE_READ(mount, mnt_parent);
-
-			if (!parent_mount || parent_mount == mount) {
-				truncated = !append_rootless_name(scratch, start, BPF_CORE_READ(dentry, d_name.name));
-				break;
-			}
-			dentry = BPF_CORE_READ(mount, mnt_mountpoint);
-			mount = parent_mount;
-			mount_root = BPF_CORE_READ(mount, mnt.mnt_root);
-			continue;
+			if (cross_mount(&dentry, &mount, &mount_root))
+				continue;
+			name = BPF_CORE_READ(dentry, d_name.name);
+			truncated = !append_rootless_name(scratch, start, name);
+			break;
 		}
 
 		head = read_head(scratch, dentry);
@@ -415,7 +427,8 @@ __noinline u32 append_path(u64 dentry_ptr, u64 vfsmount_ptr)
 			break;
 		}
 
-		if (!append_inline_name(scratch, start, name, HEAD_MEMBER(head, dentry, d_name.len)) &&
+		if (!append_inline_name(scratch, start, name,
+					HEAD_MEMBER(head, dentry, d_name.len)) &&
 		    !append_name(scratch, start, name))
 			break;
 		dentry = parent;

@@ -31,7 +31,7 @@ __noinline u32 append_directory(s32 directory_fd)
 			return pack_span(0, 0, true);
 		path = &file->f_path;
 	}
-	return append_path((u64)BPF_CORE_READ(path, dentry), (u64)BPF_CORE_READ(path, mnt));
+	return append_struct_path(path);
 }
 
 static __always_inline u64 syscall_arg(struct scratch *scratch, s8 position)
@@ -51,7 +51,7 @@ static __always_inline bool is_io_uring(struct scratch *scratch)
 static __always_inline struct span append_string_arg(struct scratch *scratch, u64 address)
 {
 	return to_span(is_io_uring(scratch) ? append_kernel_str(address)
-					    : append_str(address, false));
+					    : append_str(scratch, address, false));
 }
 
 /*

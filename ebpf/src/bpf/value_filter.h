@@ -131,6 +131,11 @@ static __always_inline u32 match_choice(const struct value_filter *filter, struc
 	return filter->by_choice[value < CHOICES_MAX - 1 ? value : CHOICES_MAX - 1];
 }
 
+static __always_inline bool depends_on_path(const struct value_filter *filter, u32 alternatives)
+{
+	return filter->trigrams && !(alternatives & filter->without_path);
+}
+
 /* Returns the alternatives that can match, based on what's known before building the record. */
 static __always_inline int possible_alternatives(struct scratch *scratch)
 {
@@ -151,6 +156,9 @@ static __always_inline int possible_alternatives(struct scratch *scratch)
 		}
 	}
 
+	/* If the path has to be checked anyway, it usually makes the container test unnecessary. */
+	if (mask & ~filter->in_containers && depends_on_path(filter, mask))
+		return mask;
 	if (mask & filter->in_containers && is_definitely_on_host())
 		mask &= ~filter->in_containers;
 	return mask;

@@ -246,6 +246,7 @@ fn only_ring_buffers_and_rule_data_are_writable() {
         (HASH, "4096"),  // `named_files`: files named in rules
         (HASH, "65536"), // `scope_tree`: processes in scope
         (ARRAY, "1"),    // `joined_host_states`: whether `joined_host` is used or full
+        (ARRAY, "1"),    // `named_inodes`: inode numbers of files named in rules
         (ARRAY, "1"),    // `with_environment`: whether environments are captured
         (ARRAY, "128"),  // `ring_operations`: io_uring operations
         (ARRAY, "16"),   // `path_trigrams`: path fragments from rules

@@ -18,6 +18,9 @@ use crate::syscall::kernel_filter::SyscallFilters;
 /// interval.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Must match `NAMED_INODE_BUCKETS` in `path_filter.h`.
+const NAMED_INODE_BUCKETS: usize = 8192;
+
 /// The syscall filter maps.
 ///
 /// `filters` and `trigrams` are double-buffered, so active filters are never modified. New filters
@@ -28,6 +31,7 @@ pub(super) struct FilterMaps {
     filters: Array<MapData, MapValue<ValueFilter>>,
     trigrams: Array<MapData, MapValue<PathTrigrams>>,
     named_files: HashMap<MapData, MapValue<FileIdentity>, u8>,
+    named_inodes: Array<MapData, [u8; NAMED_INODE_BUCKETS]>,
     container_processes: HashMap<MapData, u32, u8>,
     container_processes_state: Array<MapData, [u32; 2]>,
     uses_second_half: bool,
@@ -44,6 +48,7 @@ impl FilterMaps {
             filters: take(object, "value_filters", Array::try_from)?,
             trigrams: take(object, "path_trigrams", Array::try_from)?,
             named_files: take(object, "named_files", HashMap::try_from)?,
+            named_inodes: take(object, "named_inodes", Array::try_from)?,
             container_processes: take(object, "joined_host", HashMap::try_from)?,
             container_processes_state: take(object, "joined_host_states", Array::try_from)?,
             uses_second_half: false,
@@ -115,7 +120,31 @@ impl FilterMaps {
             }
         }
 
+        let stored = self
+            .named_inodes
+            .get(&0, 0)
+            .map_err(map_error("named_inodes"))?;
+        if stored != self.inode_buckets() {
+            self.write_inode_buckets()?;
+            restored += 1;
+        }
+
         Ok(restored)
+    }
+
+    fn inode_buckets(&self) -> [u8; NAMED_INODE_BUCKETS] {
+        let mut buckets = [0; NAMED_INODE_BUCKETS];
+        // Device 0 marks a path hash.
+        for (_, inode) in self.files.iter().filter(|(device, _)| *device != 0) {
+            buckets[usize::try_from(*inode).expect("usize has 64 bits") % NAMED_INODE_BUCKETS] = 1;
+        }
+        buckets
+    }
+
+    fn write_inode_buckets(&mut self) -> Result<(), BpfMapError> {
+        self.named_inodes
+            .set(0, self.inode_buckets(), 0)
+            .map_err(map_error("named_inodes"))
     }
 
     /// Returns the start index of the active half in the filter map and in the trigram map.
@@ -131,6 +160,9 @@ impl FilterMaps {
         }
 
         let resolved = self.resolve_rule_paths();
+        if resolved == self.files {
+            return Ok(());
+        }
         self.add_files(&resolved)?;
         for removed in self.files.difference(&resolved) {
             self.named_files
@@ -138,7 +170,7 @@ impl FilterMaps {
                 .map_err(map_error("named_files"))?;
         }
         self.files = resolved;
-        Ok(())
+        self.write_inode_buckets()
     }
 
     /// Marks processes that belong to a container but run in the host's namespaces.
@@ -173,7 +205,7 @@ impl FilterMaps {
         let resolved = self.resolve_rule_paths();
         self.add_files(&resolved)?;
         self.files.extend(resolved);
-        Ok(())
+        self.write_inode_buckets()
     }
 
     /// Returns the desired contents of `named_files`: the file at each rule path, plus a hash of

@@ -61,7 +61,7 @@ const CGROUP_BURST_EVENTS: u64 = 1_000;
 /// Maps that the agent writes to at run time. All others are frozen, with the possible exception of
 /// [`SCOPE_MAP`]. If another process modifies a writable map, [`Source::verify_hooks`] restores its
 /// entries, except in `joined_host` and `joined_host_states`.
-const WRITABLE_MAPS: [&str; 9] = [
+const WRITABLE_MAPS: [&str; 10] = [
     "calls",
     "socketcalls",
     "with_environment",
@@ -69,6 +69,7 @@ const WRITABLE_MAPS: [&str; 9] = [
     "value_filters",
     "path_trigrams",
     "named_files",
+    "named_inodes",
     "joined_host",
     "joined_host_states",
 ];
