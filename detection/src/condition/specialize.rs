@@ -112,6 +112,29 @@ impl Compiler {
         self.compile_node(root)
     }
 
+    /// Adds a condition without the exemptions that unknown data can affect. The result shares its
+    /// tests with the full condition, so most of them are already cached when it is evaluated.
+    pub(crate) fn add_without_fallible_exemptions(&mut self, id: NodeId) -> Link {
+        let plan = self.program.plan.clone();
+        if !plan.has_fallible_exemption(id) {
+            return self.compile_node(id);
+        }
+
+        let (parts, negated) = match plan.node(id) {
+            Node::And(parts) => (parts, false),
+            Node::Or(parts) => (parts, true),
+            Node::Not(_) | Node::Test(_) => return Link::ALWAYS,
+        };
+        let links = parts
+            .iter()
+            .map(|part| {
+                self.add_without_fallible_exemptions(*part)
+                    .negated_if(negated)
+            })
+            .collect();
+        self.all(links).negated_if(negated)
+    }
+
     pub(crate) fn program(&self) -> &Program {
         &self.program
     }

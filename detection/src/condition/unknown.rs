@@ -54,6 +54,21 @@ impl Truth {
 }
 
 impl Plan {
+    /// Returns whether the condition has an exemption on a field that can be unknown.
+    pub(super) fn has_fallible_exemption(&self, id: NodeId) -> bool {
+        match self.node(id) {
+            Node::And(parts) | Node::Or(parts) => {
+                parts.iter().any(|part| self.has_fallible_exemption(*part))
+            }
+            Node::Test(test) if !is_inequality(self.test(*test)) => false,
+            Node::Not(_) | Node::Test(_) => {
+                let mut can_be_unknown = false;
+                self.visit_fields(id, &mut |field| can_be_unknown |= field.id.can_be_unknown());
+                can_be_unknown
+            }
+        }
+    }
+
     /// Returns whether the condition matches if an exemption (`not` or `!=`) applies only when it
     /// is known to be true.
     pub(crate) fn holds_without_unknown_exemptions<F: Fields>(
@@ -171,9 +186,12 @@ fn damage<F: Fields>(source: &Source, fields: &F, ignored: &[Gap]) -> Option<Dam
 
     match gap {
         Some(Gap::TruncatedArguments) => Some(Damage::Truncated(Truncation::AtEnd)),
-        Some(Gap::UnknownProcess | Gap::DistantAncestors | Gap::ContainerMetadata) => {
-            Some(Damage::Missing)
-        }
+        Some(
+            Gap::TruncatedEnvironment
+            | Gap::UnknownProcess
+            | Gap::DistantAncestors
+            | Gap::ContainerMetadata,
+        ) => Some(Damage::Missing),
         None => {
             let has_gap =
                 |value: &Value<'_>| PartialText::new(value, Truncation::AtPathGap).is_some();

@@ -410,6 +410,7 @@ impl<'a> Evaluation<'a> {
             let holds = self.program.holds(entry.condition, fields, memo);
             let is_uncertain = (holds || entry.is_builtin)
                 && *has_gaps.get_or_insert_with(|| fields.has_gaps())
+                && (holds || self.program.holds(entry.relaxed_condition, fields, memo))
                 && is_uncertain_match(self.rules, entry, holds, fields);
             if !holds && !is_uncertain {
                 continue;

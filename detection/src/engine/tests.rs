@@ -141,7 +141,7 @@ pub(crate) fn event(kind: EventKind, process: Process, parents: &[&str]) -> Even
 }
 
 /// Returns an `openat` event that opens `path` read-only as file descriptor 3.
-fn open(process: Process, parents: &[&str], path: &str, aliases: &[&str]) -> Event {
+pub(super) fn open(process: Process, parents: &[&str], path: &str, aliases: &[&str]) -> Event {
     let path: Text = path.into();
     let fd = FileDescriptor {
         number: 3,

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use self::Outcome::{Certain, Quiet, Uncertain};
 use super::Engine;
-use super::tests::{context, event, process};
+use super::tests::{context, event, open, process};
+use crate::condition::Memo;
 use crate::event::path::GAP;
 use crate::event::{Event, LINEAGE_DEPTH_MAX, Process, kinds};
+use crate::field::EventView;
 use crate::rule::{BUILTIN_DIRECTORY, LoadOptions, RuleFile, RuleSet};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -120,4 +122,64 @@ fn nesting_and_fake_containers_neither_exempt_nor_prevent_a_response() {
             ),
         ],
     );
+}
+
+#[test]
+fn variables_beyond_the_limit_are_unknown() {
+    let padding = format!("PAD={}", "x".repeat(4088));
+    check(
+        Process {
+            environment: Arc::from(["A=1".into(), padding.into()]),
+            ..process("sh", "/bin/sh", &[])
+        },
+        &["init"],
+        &[
+            ("proc.env contains PAD", [Certain; 2]),
+            ("not proc.env[A] = x", [Certain; 2]),
+            ("not proc.env[B] = x", [Uncertain; 2]),
+            ("not proc.env contains SAFE", [Uncertain; 2]),
+        ],
+    );
+}
+
+#[test]
+fn ordinary_reads_with_gaps_are_quiet_and_skip_the_slow_evaluation() {
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/rules");
+    let mut files: Vec<_> = std::fs::read_dir(directory)
+        .unwrap()
+        .map(Result::unwrap)
+        .filter(|entry| entry.path().extension() == Some("yaml".as_ref()))
+        .map(|entry| RuleFile {
+            name: format!("{BUILTIN_DIRECTORY}{}", entry.file_name().display()),
+            text: std::fs::read_to_string(entry.path()).unwrap(),
+        })
+        .collect();
+    files.sort_by(|left, right| left.name.cmp(&right.name));
+    let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
+    assert!(report.is_ok(), "{report}");
+    let mut engine = Engine::new(rules, context());
+
+    let server = Process {
+        container: Some(Arc::default()),
+        ..process("java", "/usr/bin/java", &["-cp", &"lib.jar:".repeat(511)])
+    };
+    for path in ["/opt/app/lib.jar", "/etc/hosts", "/proc/self/stat"] {
+        let event = open(server.clone(), &["init"], path, &[]);
+        let mut alerts = Vec::new();
+        engine.evaluate(&event, &mut alerts);
+        assert!(alerts.is_empty(), "{alerts:?}");
+
+        let view = EventView::new(&event, &engine.context);
+        let program = &engine.rules_by_event.program;
+        let mut memo = Memo::default();
+        memo.begin(program);
+        for entry in &engine.rules_by_event.group_for(&view).entries {
+            let is_slow = program.holds(entry.relaxed_condition, &view, &mut memo);
+            assert!(
+                !is_slow,
+                "{path}: {}",
+                engine.rules.rules()[entry.rule].name
+            );
+        }
+    }
 }

@@ -120,8 +120,8 @@ pub struct Event {
 }
 
 impl Event {
-    /// Returns the first truncated path among the executable, the script and the files that the
-    /// syscall used.
+    /// Returns the first truncated path among the executable, the script, the files that the
+    /// syscall used, a new program's standard streams and the working directory.
     pub fn truncated_path(&self) -> Option<&Text> {
         let fd_names = self
             .fd
@@ -133,10 +133,17 @@ impl Event {
             };
             resolved.as_ref()
         });
+        let descriptors = self.process.descriptors.as_deref();
+        let streams = descriptors
+            .filter(|_| self.kind == kinds::EXECVE)
+            .into_iter()
+            .flat_map(|descriptors| descriptors.stdio.iter().flatten().map(|(_, name)| name));
         std::iter::once(&self.process.exe_path)
             .chain(&self.process.script)
             .chain(fd_names)
             .chain(arguments)
+            .chain(streams)
+            .chain([&self.process.cwd])
             .find(|name| path::is_truncated(name))
     }
 

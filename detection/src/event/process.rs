@@ -11,13 +11,10 @@ use super::origin::{Launcher, Origin};
 /// Length of a clock tick in `/proc`.
 pub const NANOSECONDS_PER_TICK: u64 = 10_000_000;
 
-/// Caps [`Process::fork_chain`] so that a long chain of forks can't exhaust memory.
-const FORK_CHAIN_MAX: usize = 128;
-
 /// Caps the number of ancestors so that a long process chain can't exhaust memory.
 pub const LINEAGE_DEPTH_MAX: usize = 128;
 
-/// Maximum size of the stored arguments.
+/// Maximum size of the stored arguments, and of the stored environment.
 const ARGUMENT_BYTES_MAX: usize = 4096;
 
 /// The PID of init.
@@ -320,6 +317,12 @@ impl Process {
         self.exe.len() + self.arguments_text.len() + terminators >= ARGUMENT_BYTES_MAX
     }
 
+    /// Returns whether the environment reached the capture limit.
+    pub fn has_truncated_environment(&self) -> bool {
+        let bytes: usize = self.environment.iter().map(|pair| pair.len() + 1).sum();
+        bytes >= ARGUMENT_BYTES_MAX
+    }
+
     /// Returns the root of this process's tree (`proc.tree`).
     pub fn tree(&self) -> ProcessKey {
         self.inherited_tree.unwrap_or(self.key)
@@ -330,7 +333,7 @@ impl Process {
     pub fn descend_from(&mut self, creator: &Self) {
         self.fork_chain = std::iter::once(&creator.key)
             .chain(&*creator.fork_chain)
-            .take(FORK_CHAIN_MAX)
+            .take(LINEAGE_DEPTH_MAX)
             .copied()
             .collect();
         let inherits = self.inherits_tree_from(creator, creator.fork_chain.first().copied());

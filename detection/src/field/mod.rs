@@ -128,6 +128,8 @@ impl FieldRef {
 pub enum Gap {
     /// The end of the value is missing.
     TruncatedArguments,
+    /// Some variables are missing.
+    TruncatedEnvironment,
     /// The field describes a process that the agent never saw.
     UnknownProcess,
     /// The field covers ancestors beyond the depth limit.

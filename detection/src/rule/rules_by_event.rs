@@ -58,6 +58,9 @@ pub(crate) struct GroupedRule {
     /// The step index, if the rule is a correlation.
     pub(crate) step: Option<usize>,
     pub(crate) condition: Link,
+    /// Must hold for unknown data to turn a failed condition into a match, which only happens in
+    /// built-in rules.
+    pub(crate) relaxed_condition: Link,
     pub(crate) reads_file_name: bool,
     pub(crate) is_independent: bool,
     pub(crate) is_builtin: bool,
@@ -180,10 +183,16 @@ impl Group {
                 }
                 let condition = compiler.add(unspecialized.root);
                 if condition != Link::NEVER {
+                    let relaxed_condition = if rule.is_builtin {
+                        compiler.add_without_fallible_exemptions(unspecialized.as_written)
+                    } else {
+                        Link::NEVER
+                    };
                     entries.push(GroupedRule {
                         rule: index,
                         step: rule.correlation.is_some().then_some(step),
                         condition,
+                        relaxed_condition,
                         reads_file_name: unspecialized.reads_file_name,
                         is_independent: rule.is_independent,
                         is_builtin: rule.is_builtin,

@@ -9,6 +9,14 @@ use crate::event::{Event, LINEAGE_DEPTH_MAX, Process, path};
 const KTHREADD_PID: i64 = 2;
 
 impl FieldId {
+    /// Returns whether the field can have a [`Gap`] or hold a truncated path.
+    pub(crate) fn can_be_unknown(self) -> bool {
+        self.is_resolved_path()
+            || described_process(self).is_some()
+            || matches!(self, Self::ProcEnv | Self::ProcAenv)
+            || (self.field().class == Class::Container && self != Self::ContainerId)
+    }
+
     /// Returns whether the field holds a resolved path, which may contain [`path::GAP`].
     pub(crate) fn is_resolved_path(self) -> bool {
         self.is_changed_path()
@@ -42,7 +50,7 @@ pub(super) fn has_gaps(event: &Event) -> bool {
     }
 
     event.process.has_truncated_arguments()
-        || path::is_truncated(&event.process.cwd)
+        || event.process.has_truncated_environment()
         || event.truncated_path().is_some()
         || lineage_gap(event).is_some()
         || lacks_container_metadata(&event.process)
@@ -51,10 +59,6 @@ pub(super) fn has_gaps(event: &Event) -> bool {
         })
 }
 
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the other fields don't identify a program"
-)]
 pub(super) fn gap(view: EventView<'_>, field: &FieldRef) -> Option<Gap> {
     if field.field().class == Class::Container {
         let is_missing = lacks_container_metadata(&view.event.process)
@@ -62,34 +66,16 @@ pub(super) fn gap(view: EventView<'_>, field: &FieldRef) -> Option<Gap> {
         return is_missing.then_some(Gap::ContainerMetadata);
     }
 
-    let distance = match field.id {
-        FieldId::ProcName
-        | FieldId::ProcExe
-        | FieldId::ProcExepath
-        | FieldId::ProcProgram
-        | FieldId::ProcScript
-        | FieldId::ProcCwd
-        | FieldId::ProcArgs
-        | FieldId::ProcCmdline
-        | FieldId::ProcExeline
-        | FieldId::ProcCommandline => 0,
-        FieldId::ProcPname
-        | FieldId::ProcPexe
-        | FieldId::ProcPexepath
-        | FieldId::ProcPcmdline
-        | FieldId::ProcPcommandline => 1,
-        FieldId::ProcAname
-        | FieldId::ProcAexe
-        | FieldId::ProcAexepath
-        | FieldId::ProcAprogram
-        | FieldId::ProcAcmdline
-        | FieldId::ProcAargs => {
-            let Argument::Index(index) = field.argument else {
-                return lineage_gap(view.event);
-            };
-            index as usize
-        }
-        _ => return None,
+    if matches!(field.id, FieldId::ProcEnv | FieldId::ProcAenv) {
+        return reads_missing_variables(field, &view.event.process)
+            .then_some(Gap::TruncatedEnvironment);
+    }
+
+    let distance = match (described_process(field.id)?, &field.argument) {
+        (Relative::Itself, _) => 0,
+        (Relative::Parent, _) => 1,
+        (Relative::Ancestor, Argument::Index(index)) => *index as usize,
+        (Relative::Ancestor, _) => return lineage_gap(view.event),
     };
 
     match view.ancestor(distance) {
@@ -101,6 +87,54 @@ pub(super) fn gap(view: EventView<'_>, field: &FieldRef) -> Option<Gap> {
             is_truncated.then_some(Gap::TruncatedArguments)
         }
     }
+}
+
+enum Relative {
+    Itself,
+    Parent,
+    Ancestor,
+}
+
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other fields don't identify a program"
+)]
+fn described_process(id: FieldId) -> Option<Relative> {
+    Some(match id {
+        FieldId::ProcName
+        | FieldId::ProcExe
+        | FieldId::ProcExepath
+        | FieldId::ProcProgram
+        | FieldId::ProcScript
+        | FieldId::ProcCwd
+        | FieldId::ProcArgs
+        | FieldId::ProcCmdline
+        | FieldId::ProcExeline
+        | FieldId::ProcCommandline => Relative::Itself,
+        FieldId::ProcPname
+        | FieldId::ProcPexe
+        | FieldId::ProcPexepath
+        | FieldId::ProcPcmdline
+        | FieldId::ProcPcommandline => Relative::Parent,
+        FieldId::ProcAname
+        | FieldId::ProcAexe
+        | FieldId::ProcAexepath
+        | FieldId::ProcAprogram
+        | FieldId::ProcAcmdline
+        | FieldId::ProcAargs => Relative::Ancestor,
+        _ => return None,
+    })
+}
+
+fn reads_missing_variables(field: &FieldRef, process: &Process) -> bool {
+    if !process.has_truncated_environment() {
+        return false;
+    }
+    let Argument::Key(name) = &field.argument else {
+        return true;
+    };
+    let mut complete = process.environment.iter().rev().skip(1);
+    !complete.any(|pair| pair.split('=').next() == Some(&**name))
 }
 
 fn reads_last_argument(field: &FieldRef, process: &Process) -> bool {
