@@ -4,11 +4,8 @@
 
 #define NR_EXECVE 59
 #define CAP_DAC_OVERRIDE 1
-/*
- * Maximum number of supplementary groups to check. EXEC_WRITABLE may be missed for a process that
- * belongs to more groups.
- */
-#define GROUPS_MAX 32
+/* Enough for a binary search of NGROUPS_MAX groups. */
+#define GROUP_SEARCH_STEPS 16
 #define S_IWUSR 0200
 #define S_IWGRP 0020
 #define S_IWOTH 0002
@@ -17,19 +14,29 @@ static __always_inline bool in_group(const struct cred *cred, u32 gid)
 {
 	struct group_info *groups = BPF_CORE_READ(cred, group_info);
 	u32 count = BPF_CORE_READ(groups, ngroups);
+	const kgid_t *first = &groups->gid[0];
+	kgid_t group = {};
 
 	if (BPF_CORE_READ(cred, fsgid.val) == gid)
 		return true;
-	for (u32 i = 0; i < GROUPS_MAX; i++) {
-		kgid_t group = {};
+	if (!count)
+		return false;
 
-		if (i >= count)
-			break;
-		read_kernel(&group, sizeof(group), &groups->gid[0] + i);
-		if (group.val == gid)
-			return true;
+	/* The groups are sorted. Use a mask, because the verifier would follow every branch. */
+	for (int step = 0; step < GROUP_SEARCH_STEPS && count > 1; step++) {
+		u32 half = count / 2;
+		s64 difference;
+
+		read_kernel(&group, sizeof(group), first + half);
+		difference = (s64)gid - group.val;
+		BARRIER_VAR(difference);
+		difference >>= 63;
+		BARRIER_VAR(difference);
+		first += half & ~difference;
+		count -= half;
 	}
-	return false;
+	read_kernel(&group, sizeof(group), first);
+	return group.val == gid;
 }
 
 /* Returns whether the credentials grant write access, through the file mode or a capability. */

@@ -4,8 +4,8 @@
 #include "registers.h"
 #include "task.h"
 
-/* Maximum number of ancestors to search for a subreaper. */
-#define ANCESTORS_MAX 32
+/* Maximum number of ancestors to search for a subreaper. The agent reports deeper processes. */
+#define ANCESTORS_MAX 128
 
 static __always_inline bool starts_in_scope_cgroup(struct task_struct *child)
 {
