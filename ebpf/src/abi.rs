@@ -388,8 +388,8 @@ structures! {
         pid: u32,
         /// Thread group ID of the real parent.
         parent_pid: u32,
-        /// `FILE_UPPER_LAYER` or `FILE_LOWER_LAYER` if the executable is on an overlay.
-        exe_layer: u32,
+        /// `FILE_UPPER_LAYER`, `FILE_LOWER_LAYER` and `FILE_DELETED`.
+        exe_flags: u32,
         padding: u32,
     }
 

@@ -44,7 +44,9 @@ int process_iter(struct bpf_iter__task *ctx)
 	inode = BPF_CORE_READ(task, mm, exe_file, f_inode);
 	if (inode) {
 		process.exe_inode = BPF_CORE_READ(inode, i_ino);
-		process.exe_layer = overlay_layer(inode);
+		process.exe_flags = overlay_layer(inode);
+		if (!BPF_CORE_READ(inode, i_nlink))
+			process.exe_flags |= FILE_DELETED;
 	}
 
 	bpf_seq_write(ctx->meta->seq, &process, sizeof(process));

@@ -265,8 +265,8 @@ struct running_process {
 	u64 exe_inode;
 	u32 pid;
 	u32 parent_pid;
-	/* FILE_UPPER_LAYER or FILE_LOWER_LAYER if the executable is on an overlay. */
-	u32 exe_layer;
+	/* FILE_UPPER_LAYER, FILE_LOWER_LAYER and FILE_DELETED. */
+	u32 exe_flags;
 	u32 padding;
 };
 

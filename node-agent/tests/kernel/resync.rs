@@ -161,3 +161,51 @@ fn process_iterator_matches_proc() {
         );
     }
 }
+
+#[test]
+fn snapshot_knows_overlay_layers_and_deleted_executables() {
+    use std::io::{Read as _, Write as _};
+    use std::process::{Command, Stdio};
+
+    if let Some(missing_requirement) = missing_requirement() {
+        return skip(format!("process iterator: {missing_requirement}"));
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let setup = "mount -t tmpfs none $0; cd $0; mkdir lower upper work merged; cp /bin/cat lower
+        mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work none merged";
+    let cases = [
+        ("exec merged/cat", [true, false, false]),
+        ("touch merged/cat; exec merged/cat", [false, true, false]),
+        (
+            "cp /bin/cat .; exec 3<cat; rm cat; exec -a cat /dev/fd/3",
+            [false, false, true],
+        ),
+    ];
+    let children = cases.map(|(script, _)| {
+        let mut child = Command::new("unshare")
+            .args(["--mount", "bash", "-ec", &format!("{setup}; {script}")])
+            .arg(directory.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        // The echo shows that `cat` is running.
+        child.stdin.as_mut().unwrap().write_all(b"x").unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        child
+    });
+
+    let iter = tiercel_agent_capture::ProcessIter::load_standalone().unwrap();
+    let mut host = LinuxHost::without_environments().with_process_iter(Some(iter));
+    let snapshot = host.snapshot().unwrap();
+    let enricher = Enricher::new(&snapshot, Box::new(host), Options::default());
+    for (mut child, (script, expected)) in children.into_iter().zip(cases) {
+        child.wait().unwrap();
+        let mut processes = enricher.processes();
+        let cat = processes
+            .find(|process| process.key.pid == child.id())
+            .unwrap();
+        let actual = [cat.exe_lower_layer, cat.exe_upper_layer, cat.exe_deleted];
+        assert_eq!(actual, expected, "{script}");
+    }
+}

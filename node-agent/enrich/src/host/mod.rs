@@ -69,6 +69,9 @@ pub struct ScannedProcess {
     pub exe_modified_ns: u64,
     /// Whether the process's user can write to the executable.
     pub exe_writable: bool,
+    /// The executable's `FILE_*` flags, from the BPF process iterator. Not stored in capture files.
+    #[serde(skip)]
+    pub exe_flags: u32,
     /// Effective user ID.
     pub uid: u32,
     /// Effective group ID.

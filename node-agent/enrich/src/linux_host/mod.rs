@@ -15,6 +15,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use rustc_hash::FxHashMap;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tiercel_agent_capture::ProcessIter;
@@ -57,6 +58,8 @@ pub struct LinuxHost {
     skips_environments: bool,
     runtimes: Option<Lookups>,
     process_iter: Option<ProcessIter>,
+    /// The nonzero flags from the iterator's latest run, by PID and executable inode.
+    exe_flags: FxHashMap<(u32, u64), u32>,
     account_budget: LookupBudget,
 }
 
@@ -106,6 +109,7 @@ impl LinuxHost {
     /// Reads all processes, users and groups. Fails if `/proc` is not readable.
     pub fn snapshot(&mut self) -> io::Result<Snapshot> {
         self.boot_offset_ns = boot_offset_ns();
+        self.list_with_iterator();
         let mut processes = Vec::new();
         for pid in scan::pids()? {
             helper::reset_budget();
@@ -120,6 +124,23 @@ impl LinuxHost {
             accounts: self.host_accounts(None).unwrap_or_default(),
             processes,
         })
+    }
+
+    /// Runs the BPF iterator, and keeps the executables' flags for later reads from `/proc`.
+    fn list_with_iterator(&mut self) -> Option<Vec<RunningProcess>> {
+        let listed = self.process_iter.as_mut()?.processes();
+        let listed = listed
+            .inspect_err(
+                |error| tracing::warn!(%error, "BPF process iterator failed, falling back to /proc"),
+            )
+            .ok()?;
+
+        self.exe_flags = listed
+            .iter()
+            .filter(|process| process.exe_flags != 0)
+            .map(|process| ((process.pid, process.exe_inode), process.exe_flags))
+            .collect();
+        Some(listed.into_iter().map(process_from_abi).collect())
     }
 
     /// Reads the host's users and groups. Returns `None` if the account files haven't changed since
@@ -149,11 +170,15 @@ impl Host for LinuxHost {
         let request = (pid, !self.skips_environments);
         // Read our own process directly, because a worker reading the agent's memory would trigger
         // self-protection.
-        if pid == own_host_pid() {
-            (scan::PROCESS.run)(request)
+        let mut process = if pid == own_host_pid() {
+            (scan::PROCESS.run)(request)?
         } else {
-            self.look_up(&scan::PROCESS, pid, request)?
+            self.look_up(&scan::PROCESS, pid, request)??
+        };
+        if let Some(flags) = self.exe_flags.get(&(pid, process.exe_inode)) {
+            process.exe_flags = *flags;
         }
+        Some(process)
     }
 
     fn timeouts(&self) -> u64 {
@@ -169,17 +194,8 @@ impl Host for LinuxHost {
     /// Lists processes with the BPF iterator, falling back to `/proc`.
     fn running_processes(&mut self) -> Option<RunningProcesses> {
         let scan_start_ns = boot_ns();
-        let listed = self.process_iter.as_mut().and_then(|iter| {
-            let listed = iter.processes();
-            listed
-                .inspect_err(
-                    |error| tracing::warn!(%error, "BPF process iterator failed, falling back to /proc"),
-                )
-                .ok()
-        });
-
-        let processes = match listed {
-            Some(listed) => listed.into_iter().map(process_from_abi).collect(),
+        let processes = match self.list_with_iterator() {
+            Some(listed) => listed,
             // A single timeout fails the whole scan, because an unlisted process would be treated
             // as exited. A `None` response, such as for a kernel thread, only omits that process.
             None => {

@@ -7,6 +7,7 @@ use tiercel_agent_host::host_files::{MOUNT_NAMESPACE, NET_NAMESPACE, PID_NAMESPA
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::path::with_trailing_slash;
 use tiercel_detection::event::{Capabilities, Container, Process, ProcessKey, User};
+use tiercel_ebpf::abi;
 
 use super::ticks_to_boot_ns;
 use crate::accounts::{AccountScope, Accounts};
@@ -95,6 +96,9 @@ pub(crate) fn from_scan(
     process.exe_changed_at = Timestamp(scan.exe_changed_ns);
     process.exe_modified_at = Timestamp(scan.exe_modified_ns);
     process.exe_writable = scan.exe_writable;
+    process.exe_upper_layer = scan.exe_flags & abi::FILE_UPPER_LAYER != 0;
+    process.exe_lower_layer = scan.exe_flags & abi::FILE_LOWER_LAYER != 0;
+    process.exe_deleted = scan.exe_flags & abi::FILE_DELETED != 0;
     process.exe_from_memfd = scan.exe_path.starts_with("/memfd:");
 
     process.pid_namespace_started_at =
