@@ -587,6 +587,8 @@ pub const RECORD_DNS: u16 = 11;
 pub const DNS_ANSWER: u32 = 1;
 /// [`DnsRecord::flags`]: the message used TCP rather than UDP.
 pub const DNS_OVER_TCP: u32 = 2;
+/// [`DnsRecord::flags`]: the packet has more messages, which weren't captured.
+pub const DNS_MORE_MESSAGES: u32 = 4;
 
 /// The `counters` map index for the DNS programs. All other programs use index 0.
 pub const DNS_COUNTERS_INDEX: u32 = 1;
@@ -611,6 +613,8 @@ pub const FILE_LOWER_LAYER: u32 = 16;
 pub const USER_PATH_PRESENT: u32 = 1;
 /// [`UserPath::flags`]: the path is relative and `directory` is set.
 pub const USER_PATH_RELATIVE: u32 = 2;
+/// [`UserPath::flags`]: the path couldn't be read. Only set in a [`PathRecord`].
+pub const USER_PATH_UNREADABLE: u32 = 4;
 
 /// [`ExecRecord::flags`]: the user could write to the executable.
 pub const EXEC_WRITABLE: u32 = 1;

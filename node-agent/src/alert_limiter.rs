@@ -83,6 +83,11 @@ impl<T: Attempt> AlertLimiter<T> {
         alerts
     }
 
+    /// Returns the latest attempt in each open window.
+    pub(crate) fn open_windows(&self) -> impl Iterator<Item = &T> {
+        self.windows.iter().map(|window| &window.latest)
+    }
+
     /// Closes expired windows and returns their alerts.
     pub(crate) fn expire(&mut self, now: Timestamp, context: &OutputContext) -> Vec<Alert> {
         let is_expired =

@@ -71,7 +71,7 @@ pub(super) fn build_alert<F: Fields>(
 
 /// Adds the process lineage and the context fields that are included regardless of the rule's
 /// output.
-pub(super) fn add_context(alert: &mut Alert, event: &Event, context: &OutputContext) {
+pub fn add_context(alert: &mut Alert, event: &Event, context: &OutputContext) {
     alert.processes = event.process.summarize(&event.lineage);
     alert.processes[0].tree = Some(event.tree().to_string().into());
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use tiercel_alert::{Alert, Text, Timestamp};
 
-pub use self::alert::RuleCounter;
-use self::alert::{add_context, build_alert};
+use self::alert::build_alert;
+pub use self::alert::{RuleCounter, add_context};
 use crate::condition::{Memo, Program, with_deep_stack};
 use crate::correlation::{CorrelationCounters, Correlator, Hit};
 use crate::event::{AuditEvent, Event, EventSource};

@@ -298,6 +298,9 @@ static __noinline void record_packet(struct __sk_buff *skb, struct dns_client *c
 	record.header.class = CLASS_BULK;
 	record.net_namespace = client->net_namespace;
 	record.flags = packet.protocol == IPPROTO_TCP ? flags | DNS_OVER_TCP : flags;
+	/* With UDP_SEGMENT, the kernel has yet to split the packet into datagrams. */
+	if (packet.protocol == IPPROTO_UDP && skb->gso_size)
+		record.flags |= DNS_MORE_MESSAGES;
 
 	offset = packet.payload_offset;
 	for (int i = 0; i < SEGMENT_MESSAGES_MAX && offset + DNS_HEADER_BYTES <= skb->len; i++) {
@@ -309,6 +312,8 @@ static __noinline void record_packet(struct __sk_buff *skb, struct dns_client *c
 		    bpf_ntohs(prefix) + (u32)TCP_PREFIX_BYTES < length)
 			length = bpf_ntohs(prefix) + TCP_PREFIX_BYTES;
 
+		if (i == SEGMENT_MESSAGES_MAX - 1 && offset + length < skb->len)
+			record.flags |= DNS_MORE_MESSAGES;
 		emit_message(skb, &record, client->cgroup, offset, length);
 		offset += length;
 	}

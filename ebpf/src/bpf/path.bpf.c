@@ -35,6 +35,14 @@ __noinline int fill_target_file(u64 file_offset)
 #define FILE_FIELD_OFFSET(type) \
 	(FIXED_BYTES_MAX - sizeof(struct type) + offsetof(struct type, file))
 
+/* NULL doesn't count, because it's a valid argument to calls such as mount. */
+static __always_inline void flag_if_unreadable(struct user_path *path, struct scratch *scratch,
+					       s8 position)
+{
+	if (path->raw.length & SPAN_TRUNCATED && path_address(scratch, position))
+		path->flags |= USER_PATH_UNREADABLE;
+}
+
 __noinline int record_path(void)
 {
 	struct scratch *scratch = get_scratch();
@@ -51,6 +59,8 @@ __noinline int record_path(void)
 	copy_arguments(record->arguments, scratch);
 	fill_first_path(&record->first, scratch);
 	fill_second_path(&record->second, scratch);
+	flag_if_unreadable(&record->first, scratch, plan->first_path);
+	flag_if_unreadable(&record->second, scratch, plan->second_path);
 	fill_target_file(FILE_FIELD_OFFSET(path_record));
 	record->text = copy_string_arg(scratch);
 

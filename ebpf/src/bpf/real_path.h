@@ -10,6 +10,8 @@
 
 /* Maximum number of dentry aliases to visit per inode. */
 #define ALIASES_MAX 64
+/* Stands in for a dentry that is beyond a limit. */
+#define ALIAS_UNKNOWN 1
 #define FILESYSTEM_MAX_STACK_DEPTH 2
 
 static __always_inline struct vfsmount *root_mount(void)
@@ -35,7 +37,7 @@ __noinline u64 oldest_alias(u64 inode_ptr, u64 exclude)
 			oldest = (u64)dentry;
 		alias = BPF_CORE_READ(alias, next);
 	}
-	return oldest;
+	return alias ? ALIAS_UNKNOWN : oldest;
 }
 
 /* Descends through overlays to the `target` filesystem. Returns NULL if the file isn't on it. */
@@ -99,6 +101,8 @@ static __always_inline struct inode *append_upper_link(struct inode *inode)
 	alias = upper ? oldest_alias((u64)BPF_CORE_READ(upper, d_inode), 0) : 0;
 	if (!alias)
 		return inode;
+	if (alias == ALIAS_UNKNOWN)
+		return NULL;
 
 	inode = BPF_CORE_READ(sb, s_root, d_inode);
 	ovl_read_layers(&layers, inode);
@@ -120,6 +124,8 @@ __noinline u64 start_real_path(u64 file_ptr, u64 root_ptr)
 		return 0;
 
 	inode = append_upper_link(BPF_CORE_READ(file, f_inode));
+	if (!inode)
+		return ALIAS_UNKNOWN;
 	inode = inode_on_fs(BPF_CORE_READ(root, mnt_sb), inode, is_write_only(file));
 	if (!inode)
 		return 0;
@@ -127,7 +133,7 @@ __noinline u64 start_real_path(u64 file_ptr, u64 root_ptr)
 			    scratch->mount == root ? (u64)BPF_CORE_READ(file, f_path.dentry) : 0);
 }
 
-/* Appends an open file's real path. Returns 0 if there isn't one or it's incomplete. */
+/* Appends an open file's real path. The span is empty if there isn't one or it's truncated. */
 __noinline u32 append_real_path(u64 file_ptr)
 {
 	struct vfsmount *root = BPF_CORE_READ(current_task(), fs, root.mnt);
@@ -140,8 +146,12 @@ __noinline u32 append_real_path(u64 file_ptr)
 
 	start = scratch->tail_bytes;
 	alias = start_real_path(file_ptr, (u64)root);
-	if (!alias || to_span(append_path(alias, (u64)root)).length & SPAN_TRUNCATED ||
-	    scratch->path_flags)
+	if (!alias)
+		return 0;
+	if (alias == ALIAS_UNKNOWN ||
+	    to_span(append_path(alias, (u64)root)).length & SPAN_TRUNCATED)
+		return pack_span(0, 0, true);
+	if (scratch->path_flags)
 		return 0;
 	return pack_span(start, scratch->tail_bytes - start, false);
 }

@@ -111,6 +111,8 @@ struct file_identity {
 
 #define USER_PATH_PRESENT 1
 #define USER_PATH_RELATIVE 2
+/* Only set in a `path_record`. */
+#define USER_PATH_UNREADABLE 4
 
 struct user_path {
 	s32 directory_fd;
@@ -282,6 +284,8 @@ struct cgroup_record {
 /* Set for received messages, and clear for sent messages. */
 #define DNS_ANSWER 1
 #define DNS_OVER_TCP 2
+/* The packet has more messages, which weren't captured. */
+#define DNS_MORE_MESSAGES 4
 
 /* A DNS message. The header describes the task that connected or sent to the server. */
 struct dns_record {

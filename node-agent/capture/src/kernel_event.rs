@@ -302,6 +302,9 @@ pub struct Open {
     /// Distinguishes the file from deleted files that had the same inode number.
     #[serde(deserialize_with = "or_default")]
     pub inode_generation: u32,
+    /// The search for `real_path` reached a limit.
+    #[serde(deserialize_with = "or_default")]
+    pub real_path_unknown: bool,
 }
 
 /// A socket address.
@@ -358,6 +361,9 @@ pub struct Network {
     pub address_argument: Option<Address>,
     /// Up to the first 80 bytes of the payload (sendto, sendmsg, recvfrom, recvmsg).
     pub data: Vec<u8>,
+    /// The call is a send whose address argument couldn't be read.
+    #[serde(deserialize_with = "or_default")]
+    pub destination_unreadable: bool,
 }
 
 /// A path argument.
@@ -393,6 +399,9 @@ pub struct PathCall {
     /// syscalls.
     #[serde(deserialize_with = "text")]
     pub text: Text,
+    /// A path argument couldn't be read.
+    #[serde(deserialize_with = "or_default")]
+    pub path_unreadable: bool,
 }
 
 /// Path arguments that changed between syscall entry and exit.
@@ -430,6 +439,9 @@ pub struct Dns {
     pub is_over_tcp: bool,
     /// Inode number of the socket's network namespace.
     pub net_namespace: u32,
+    /// The packet has more messages, which weren't captured.
+    #[serde(deserialize_with = "or_default")]
+    pub has_more_messages: bool,
 }
 
 /// A file descriptor was duplicated.

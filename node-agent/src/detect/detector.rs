@@ -157,7 +157,9 @@ impl Detector {
         for kernel_event in batch {
             if let Some(event) = self.enricher.handle(kernel_event) {
                 self.evaluated += u64::from(!self.journal_only_kinds.contains(event.kind));
-                self.limits.check(&event, &self.context);
+                let evicted = self.enricher.processes_evicted();
+                self.limits
+                    .check(&event, &kernel_event.data, evicted, &self.context);
                 self.evaluate_or_delay(event);
             }
         }

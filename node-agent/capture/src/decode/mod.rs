@@ -162,20 +162,24 @@ fn open(bytes: &[u8]) -> Option<KernelEventData> {
         resolve_flags: record.resolve,
         created: record.created != 0,
         file: tail.file(&record.file),
-        real_path: (record.real_path.length != 0).then(|| tail.path(record.real_path)),
+        real_path: (!tail.bytes(record.real_path).is_empty()).then(|| tail.path(record.real_path)),
         file_uncertain: record.uncertain != 0,
         inode_generation: record.generation,
+        real_path_unknown: is_truncated(record.real_path),
     }))
 }
 
 fn network(bytes: &[u8]) -> Option<KernelEventData> {
     let record = abi::NetworkRecord::read(bytes)?;
     let tail = Tail::after::<abi::NetworkRecord>(bytes);
-    let address_argument = match syscall_kind(record.header.syscall.into()) {
-        Some(kinds::SENDTO | kinds::SENDMSG | kinds::SENDMMSG) => {
-            address::destination(tail.bytes(record.raw), &record.socket)
-        }
-        _ => address::socket_address(tail.bytes(record.raw)),
+    let is_send = matches!(
+        syscall_kind(record.header.syscall.into()),
+        Some(kinds::SENDTO | kinds::SENDMSG | kinds::SENDMMSG)
+    );
+    let address_argument = if is_send {
+        address::destination(tail.bytes(record.raw), &record.socket)
+    } else {
+        address::socket_address(tail.bytes(record.raw))
     };
 
     Some(KernelEventData::Network(Network {
@@ -186,6 +190,7 @@ fn network(bytes: &[u8]) -> Option<KernelEventData> {
         socket: tail.socket(&record.socket),
         address_argument,
         data: tail.bytes(record.data).to_vec(),
+        destination_unreadable: is_send && is_truncated(record.raw),
     }))
 }
 
@@ -201,6 +206,8 @@ fn path(bytes: &[u8]) -> Option<KernelEventData> {
             .then(|| tail.user_path(&record.second)),
         file: tail.file(&record.file),
         text: tail.text(record.text),
+        path_unreadable: (record.first.flags | record.second.flags) & abi::USER_PATH_UNREADABLE
+            != 0,
     }))
 }
 
@@ -260,6 +267,7 @@ fn dns(bytes: &[u8]) -> Option<KernelEventData> {
         is_answer: record.flags & abi::DNS_ANSWER != 0,
         is_over_tcp: record.flags & abi::DNS_OVER_TCP != 0,
         net_namespace: record.net_namespace,
+        has_more_messages: record.flags & abi::DNS_MORE_MESSAGES != 0,
     }))
 }
 

@@ -255,6 +255,12 @@ impl Enricher {
         }
     }
 
+    /// Returns [`Counters::processes_evicted`], without the cost of collecting the other counters.
+    #[inline]
+    pub fn processes_evicted(&self) -> u64 {
+        self.processes.counters().evicted
+    }
+
     /// Returns all running processes.
     pub fn processes(&self) -> impl Iterator<Item = &Arc<Process>> {
         self.processes.iter()

@@ -53,6 +53,7 @@ fn receive_response(
         is_answer: true,
         is_over_tcp: false,
         net_namespace,
+        has_more_messages: false,
     };
     enricher
         .handle(&kernel_event(pid, KernelEventData::Dns(packet)))

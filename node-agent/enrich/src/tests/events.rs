@@ -726,6 +726,7 @@ fn unconnected_udp_sockets_are_named_after_their_latest_peer() {
             socket: Some(udp(ip("10.0.0.1", 5353))),
             address_argument: to,
             data: b"Testme".to_vec(),
+            destination_unreadable: false,
         };
         let event = enricher
             .handle(&kernel_event(100, KernelEventData::Network(call)))
