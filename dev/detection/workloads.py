@@ -18,6 +18,7 @@ import yaml
 from host import HERE, REPOSITORY, RuleSet, boot, is_detection
 
 IMAGES = (REPOSITORY / ".tools/images").resolve()
+LIMIT_RULE = "Tiercel internal: capture limit reached"
 PRIORITIES = ["Debug", "Informational", "Notice", "Warning", "Error", "Critical", "Alert", "Emergency"]
 
 # `make test` runs these workloads in the small `detection-quick` image.
@@ -130,7 +131,8 @@ def collect_alerts(host, starts):
         for alert in alerts[rule_set.name]:
             is_control = Path(CONTROL_PROGRAM).name in str(alert)
             is_shutdown = alert["time"] > end and not is_detection(alert)
-            if is_control or is_shutdown:
+            is_routine_limit = alert["rule"] == LIMIT_RULE and alert["priority"] == "Informational"
+            if is_control or is_shutdown or is_routine_limit:
                 continue
             candidates = (workload for start, workload in reversed(starts) if start <= alert["time"])
             next(candidates, starts[0][1]).alerts[rule_set.name].append(alert)

@@ -130,5 +130,8 @@ fn padding_and_nesting_do_not_hide_an_attack_or_prevent_a_response() {
         let read = fields(step, "Sensitive file read by unexpected program", &alerts);
         assert!(read["evt.is_incomplete"].is_null(), "{step}");
     }
-    assert_eq!(reported_limits(&alerts), ["ancestors"]);
+    assert_eq!(
+        reported_limits(&alerts),
+        ["arguments", "arguments", "ancestors"]
+    );
 }
