@@ -258,6 +258,18 @@ mod tests {
     }
 
     #[test]
+    fn answer_with_too_many_records_keeps_its_name() {
+        let last_record = &ANSWER[ANSWER.len() - 16..];
+        let mut data = ANSWER.to_vec();
+        data.extend(last_record.repeat(62));
+        data[7] = 65;
+
+        let answer = parse(&data, true, false).unwrap();
+        assert_eq!(&*answer.name, "www.example.test");
+        assert_eq!(answer.addresses.len(), 63, "the first record is a CNAME");
+    }
+
+    #[test]
     fn ignores_outgoing_answer() {
         assert_eq!(parse(ANSWER, false, false), None);
     }

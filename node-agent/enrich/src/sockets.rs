@@ -236,6 +236,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn oldest_socket_is_evicted() {
+        let socket = |inode| SocketObject {
+            inode,
+            ..SocketObject::default()
+        };
+        let mut table = SocketTable::default();
+        for inode in (1..).take(SOCKETS_MAX + 1) {
+            table.set(&socket(inode), SocketState::default());
+        }
+        assert!(table.get(&socket(1)).is_none() && table.get(&socket(2)).is_some());
+    }
+
+    #[test]
     fn multipath_tcp_is_tcp() {
         let socket = SocketObject {
             family: AF_INET,

@@ -106,6 +106,31 @@ fn health_reports_policy_with_no_matching_rule() {
 }
 
 #[test]
+fn padding_prevents_a_kill_only_if_the_match_is_uncertain() {
+    let rules = Scratch::new("response-padding-rules").unwrap();
+    let rule = "
+- rule: Alarm
+  desc: d
+  condition: evt.type = execve and proc.name = perl and (proc.args contains alarm or not proc.args contains safe)
+  output: o
+  priority: WARNING
+";
+    let Some(mut host) = Host::start("response-padding", |config| {
+        config["rules"]["files"] = json!([rules.write("rules.yaml", rule).unwrap()]);
+        config["response"]["policies"] = policy(&["kill"], "process");
+    }) else {
+        return;
+    };
+    let padding = "x".repeat(4096);
+
+    let exempt = host.spawn(&format!("exec perl -e 'sleep 100' {padding} safe"));
+    wait_for_record(&host.agent, "kill", "rejected", "the event is incomplete");
+    wait_for_exit(host.spawn(&format!("{SUSPECT} {padding}")));
+    wait_for_record(&host.agent, "kill", "applied", "process");
+    assert!(is_running(exempt));
+}
+
+#[test]
 fn kill_includes_detached_children() {
     if relaunch_outside_login() {
         return;

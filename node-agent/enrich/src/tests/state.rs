@@ -441,6 +441,26 @@ fn in_container(mut kernel_event: KernelEvent, cgroup: &str) -> KernelEvent {
 }
 
 #[test]
+fn container_is_recognized_after_its_cgroup_is_evicted() {
+    let mut enricher = enricher(&TestHost::default());
+    let path = format!("/docker/{CONTAINER_ID}");
+    enricher.handle(&in_container(exec(200, 100, "sh"), &path));
+    for number in 0..16_384 {
+        let unit = format!("/system.slice/{number}.service");
+        enricher.handle(&in_container(exec(201, 100, "sh"), &unit));
+    }
+    assert!(enricher.container_counts().0.evicted > 0);
+
+    let event = enricher
+        .handle(&in_container(exec(202, 100, "sh"), &path))
+        .unwrap();
+    assert_eq!(
+        &*event.process.container.as_ref().unwrap().full_id,
+        CONTAINER_ID
+    );
+}
+
+#[test]
 fn container_users_are_read_after_the_first_exec() {
     const ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
     let host = TestHost::default();
