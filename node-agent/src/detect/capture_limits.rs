@@ -302,7 +302,7 @@ mod tests {
 
     #[test]
     fn decoys_and_floods_are_bounded_and_do_not_mask_others() {
-        let context = OutputContext::default();
+        let context = OutputContext::new("web-1".into(), jiff::tz::TimeZone::UTC);
         let mut reporter = LimitReporter::default();
         let mut alerts = |limit, cgroup: &str, uid, program: &str| {
             reporter.report(limit, &exec(cgroup, uid, program), &context);
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn process_evictions_are_reported() {
-        let context = OutputContext::default();
+        let context = OutputContext::new("web-1".into(), jiff::tz::TimeZone::UTC);
         let mut reporter = LimitReporter::default();
         let captured = KernelEventData::Exit(Exit::default());
         let counts = [0, 1, 1].map(|evicted| {
