@@ -662,6 +662,14 @@ struct io_async_msghdr {
 
 #pragma clang attribute pop
 
+/*
+ * An optimization barrier for use after a bounds check. Without it, clang may merge two comparisons
+ * into a subtraction, or spill the value before the check and reload it afterward. Either one makes
+ * verifiers before 6.8 lose track of the bound. Use 64-bit values: before 5.16, narrower values
+ * lose their bounds when spilled.
+ */
+#define BARRIER_VAR(value) asm volatile("" : "+r"(value))
+
 #ifdef DIRECT_READS
 /*
  * Since 6.2, bpf_rdonly_cast lets a program read any kernel address with a plain load, which yields

@@ -44,11 +44,12 @@ static __always_inline int handle_sys_exit_event(void *ctx, struct trace_event_r
 	u32 nr = syscall_nr(regs);
 	struct call_row *row = lookup_syscall(nr);
 	bool opened_outside_proc = row && record_syscall(regs, nr, BPF_CORE_READ(event, ret), row);
+	enum watched_syscall syscall = classify_syscall(nr);
 
-	if (!needs_tamper_check(nr, opened_outside_proc))
+	if (!needs_tamper_check(syscall, opened_outside_proc))
 		return 0;
 
-	if (classify_native(nr) == SYSCALL_BPF)
+	if (syscall == SYSCALL_BPF)
 		count_bpf_syscall();
 	bpf_tail_call(ctx, &perf_self_protection, 0);
 	return 0;

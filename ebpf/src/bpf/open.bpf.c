@@ -51,7 +51,7 @@ static __always_inline bool has_one_reference(struct file *file)
 
 static __always_inline bool may_be_replaced(struct file *file)
 {
-	return has_shared_fdtable() && !has_one_reference(file);
+	return !has_one_reference(file) && has_shared_fdtable();
 }
 
 /* With `is_partial`, the file's path is only good for filtering, until `complete_path` runs. */

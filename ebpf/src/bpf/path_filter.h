@@ -87,17 +87,16 @@ __noinline int match_tail_paths(u32 trigrams)
 
 	/* Scan the tail as if it were zero-padded at both ends. */
 	*(u64 *)&tail[length] = 0;
-	tail[length + 8] = 0;
 	found = match_trigram(table, *(u32 *)tail << 8);
 	/*
 	 * Keep the loop branch-free apart from the exit check. The verifier would explore every
 	 * combination of any additional branches.
 	 */
-	for (u64 off = 0; off < SCANNED_BYTES_MAX; off += 8) {
-		if (off >= length)
+	for (u64 off = 0; off < SCANNED_BYTES_MAX; off += 6) {
+		if (off + 2 >= length)
 			break;
 #pragma unroll
-		for (int i = 0; i < 8; i++) {
+		for (int i = 0; i < 6; i++) {
 			found |= match_trigram(table, *(volatile u32 *)&tail[off + i]);
 			/* Interleaving the lookups would spill registers. */
 			BARRIER_VAR(found);
@@ -138,39 +137,44 @@ static __always_inline bool is_same_name(struct scratch *scratch, const void *na
 __noinline int skip_given_names(u64 dentry_ptr, u64 vfsmount_ptr, u64 end)
 {
 	struct scratch *scratch = get_scratch();
-	struct dentry *dentry = (void *)dentry_ptr;
-	struct mount *mount = (void *)(vfsmount_ptr - bpf_core_field_offset(struct mount, mnt));
-	struct dentry *mount_root = BPF_CORE_READ(mount, mnt.mnt_root);
+	/* Typed pointers save a cast per load, but can't be passed to global functions. */
+	struct dentry *dentry = rdonly_cast(dentry_ptr, bpf_core_type_id_kernel(struct dentry));
+	struct mount *mount = rdonly_cast(vfsmount_ptr - bpf_core_field_offset(struct mount, mnt),
+					  bpf_core_type_id_kernel(struct mount));
+	struct dentry *mount_root = mount->mnt.mnt_root;
 
 	if (!scratch)
 		return false;
 
 	for (int step = 0; step < FAST_STEPS_MAX; step++) {
-		const unsigned char *name;
 		struct dentry *parent;
 		u64 length, start;
-		void *head;
 		u8 *given;
 
 		if (dentry == mount_root) {
-			if (cross_mount(&dentry, &mount, &mount_root))
-				continue;
-			if (is_root_name(BPF_CORE_READ(dentry, d_name.name)))
-				return true;
-			break;
+			struct mount *parent_mount = mount->mnt_parent;
+
+			if (parent_mount == mount) {
+				if (is_root_name(dentry->d_name.name))
+					return true;
+				break;
+			}
+			dentry = mount->mnt_mountpoint;
+			mount = parent_mount;
+			mount_root = mount->mnt.mnt_root;
+			continue;
 		}
 
-		head = read_head(scratch, dentry);
-		length = HEAD_MEMBER(head, dentry, d_name.len);
-		name = HEAD_MEMBER(head, dentry, d_name.name);
-		parent = HEAD_MEMBER(head, dentry, d_parent);
+		length = dentry->d_name.len;
+		parent = dentry->d_parent;
 		start = end - length;
 		BARRIER_VAR(start);
 		if (start > SCANNED_BYTES_MAX || length >= INLINE_NAME_BYTES || parent == dentry)
 			break;
 
 		given = &scratch->bytes[FIXED_BYTES_MAX + start];
-		if ((given[-1] != '/' && start) || !is_same_name(scratch, name, given, length))
+		if ((given[-1] != '/' && start) ||
+		    !is_same_name(scratch, dentry->d_name.name, given, length))
 			break;
 		dentry = parent;
 		end = start - 1;

@@ -20,9 +20,8 @@ static __always_inline struct pt_regs *current_pt_regs(void)
 
 static __always_inline u32 syscall_nr(struct pt_regs *regs)
 {
-	u32 nr = regs->orig_ax;
-
-	return nr == (u32)-1 ? nr : nr & ~X32_SYSCALL_BIT;
+	/* -1, which means no syscall, stays out of range. */
+	return regs->orig_ax & ~X32_SYSCALL_BIT;
 }
 
 static __always_inline bool in_compat_syscall(void)

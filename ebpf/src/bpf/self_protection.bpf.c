@@ -472,7 +472,7 @@ static __always_inline int check_syscall(struct pt_regs *regs, long result)
 	bool compat;
 
 	compat = in_compat_syscall();
-	syscall = compat ? classify_compat(nr) : classify_native(nr);
+	syscall = classify_syscall(nr);
 	if (syscall == SYSCALL_OTHER || (syscall == SYSCALL_OPEN && result < 0))
 		return 0;
 

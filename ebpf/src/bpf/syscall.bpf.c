@@ -147,10 +147,10 @@ static __always_inline bool record_syscall(struct pt_regs *regs, u32 nr, long re
  * Returns whether the syscall could have accessed the agent. The handler's finding counts only for
  * a real open, because an attacker with root access could assign the handler to any syscall.
  */
-static __always_inline bool needs_tamper_check(u32 nr, bool opened_outside_proc)
+static __always_inline bool needs_tamper_check(enum watched_syscall syscall,
+					       bool opened_outside_proc)
 {
-	return opened_outside_proc ? classify_native(nr) != SYSCALL_OPEN
-				   : is_watched_in_any_abi(nr);
+	return syscall != SYSCALL_OTHER && !(syscall == SYSCALL_OPEN && opened_outside_proc);
 }
 
 /*
@@ -172,7 +172,7 @@ int BPF_PROG(on_sys_exit, struct pt_regs *regs, long result)
 	claim_event(TRACEPOINT_SYSCALL);
 	if (row)
 		WITHOUT_PREEMPTION(opened_outside_proc = record_syscall(regs, nr, result, row));
-	if (needs_tamper_check(nr, opened_outside_proc))
+	if (needs_tamper_check(classify_syscall(nr), opened_outside_proc))
 		bpf_tail_call(ctx, &self_protection, 0);
 	return 0;
 }

@@ -30,14 +30,6 @@
 #define HIERARCHIES_MAX 20
 #define CONTAINER_ID_LENGTH 64
 
-/*
- * An optimization barrier for use after a bounds check. Without it, clang may merge two comparisons
- * into a subtraction, or spill the value before the check and reload it afterward. Either one makes
- * verifiers before 6.8 lose track of the bound. Use 64-bit values: before 5.16, narrower values
- * lose their bounds when spilled.
- */
-#define BARRIER_VAR(value) asm volatile("" : "+r"(value))
-
 /* Packs a span into an integer, because global functions can only return scalars. */
 static __always_inline u32 pack_span(u32 start, u32 length, bool truncated)
 {
@@ -217,20 +209,6 @@ static __always_inline bool is_root_name(const unsigned char *name)
 	return first == '/';
 }
 
-/* Moves from a mount's root to its mount point. Returns false if there is no parent mount. */
-static __always_inline bool cross_mount(struct dentry **dentry, struct mount **mount,
-					struct dentry **mount_root)
-{
-	struct mount *child = *mount, *parent = BPF_CORE_READ(child, mnt_parent);
-
-	if (!parent || parent == child)
-		return false;
-	*dentry = BPF_CORE_READ(child, mnt_mountpoint);
-	*mount = parent;
-	*mount_root = BPF_CORE_READ(parent, mnt.mnt_root);
-	return true;
-}
-
 /*
  * Handles a path's topmost dentry. A real root is its own parent, is named "/" and is skipped.
  * Pipes, sockets, memfds and anonymous inodes are also their own parents, but they have a
@@ -256,9 +234,9 @@ static __always_inline void append_gap(struct scratch *scratch)
 {
 	u64 used = scratch->tail_bytes;
 
+	BARRIER_VAR(used);
 	if (used >= TAIL_BYTES_MAX)
 		return;
-	BARRIER_VAR(used);
 	scratch->bytes[FIXED_BYTES_MAX + used] = 0;
 	scratch->tail_bytes = used + 1;
 }
@@ -410,9 +388,16 @@ __noinline u32 append_path(u64 dentry_ptr, u64 vfsmount_ptr)
 		struct dentry *parent;
 		void *head;
 
+		/* At the root of a mount, continue at its mount point. */
 		if (dentry == mount_root) {
-			if (cross_mount(&dentry, &mount, &mount_root))
+			struct mount *parent_mount = BPF_CORE_READ(mount, mnt_parent);
+
+			if (parent_mount && parent_mount != mount) {
+				dentry = BPF_CORE_READ(mount, mnt_mountpoint);
+				mount = parent_mount;
+				mount_root = BPF_CORE_READ(mount, mnt.mnt_root);
 				continue;
+			}
 			name = BPF_CORE_READ(dentry, d_name.name);
 			truncated = !append_rootless_name(scratch, start, name);
 			break;

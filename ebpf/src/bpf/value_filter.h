@@ -95,8 +95,10 @@ static __always_inline u32 bit_test_input(struct scratch *scratch, s8 position)
 
 static __always_inline u32 match_errno(const struct value_filter *filter, s64 result)
 {
-	u64 error = result < 0 ? -result : 0;
+	u64 error = -result;
 
+	if (result >= 0)
+		return filter->by_errno[0];
 	return error < ERRNOS_MAX ? filter->by_errno[error] : ~0U;
 }
 

@@ -5,7 +5,7 @@
  */
 #pragma once
 
-#include "kernel.h"
+#include "registers.h"
 
 enum watched_syscall {
 	SYSCALL_OTHER,
@@ -22,94 +22,66 @@ enum watched_syscall {
 #define NR_OPENAT2 437
 #define NR_PIDFD_GETFD 438
 
-static __always_inline enum watched_syscall classify_native(u32 nr)
-{
-	switch (nr) {
-#if defined(__TARGET_ARCH_x86)
-	case 2: /* open */
-	case 85: /* creat */
-	case 257: /* openat */
-		return SYSCALL_OPEN;
-	case 101: /* ptrace */
-	case 521: /* ptrace in the x32 ABI */
-		return SYSCALL_PTRACE;
-	case 310: /* process_vm_readv */
-	case 539: /* process_vm_readv in the x32 ABI */
-		return SYSCALL_PROCESS_VM_READV;
-	case 311: /* process_vm_writev */
-	case 540: /* process_vm_writev in the x32 ABI */
-		return SYSCALL_PROCESS_VM_WRITEV;
-	case 321: /* bpf */
-		return SYSCALL_BPF;
-	case 302: /* prlimit64 */
-		return SYSCALL_PRLIMIT;
-#elif defined(__TARGET_ARCH_arm64)
-	case 56: /* openat */
-		return SYSCALL_OPEN;
-	case 117: /* ptrace */
-		return SYSCALL_PTRACE;
-	case 270: /* process_vm_readv */
-		return SYSCALL_PROCESS_VM_READV;
-	case 271: /* process_vm_writev */
-		return SYSCALL_PROCESS_VM_WRITEV;
-	case 280: /* bpf */
-		return SYSCALL_BPF;
-	case 261: /* prlimit64 */
-		return SYSCALL_PRLIMIT;
-#endif
-	case NR_OPENAT2:
-		return SYSCALL_OPEN;
-	case NR_PIDFD_GETFD:
-		return SYSCALL_PIDFD_GETFD;
-	default:
-		return SYSCALL_OTHER;
-	}
-}
+/* Must exceed the highest watched syscall number. */
+#define WATCHED_NR_MAX 544
 
-static __always_inline enum watched_syscall classify_compat(u32 nr)
-{
-	switch (nr) {
-	case 5: /* open */
-	case 8: /* creat */
-	case NR_OPENAT2:
-		return SYSCALL_OPEN;
-	case 26: /* ptrace */
-		return SYSCALL_PTRACE;
+static const u8 watched_native[WATCHED_NR_MAX] = {
 #if defined(__TARGET_ARCH_x86)
-	case 295: /* openat */
-		return SYSCALL_OPEN;
-	case 347: /* process_vm_readv */
-		return SYSCALL_PROCESS_VM_READV;
-	case 348: /* process_vm_writev */
-		return SYSCALL_PROCESS_VM_WRITEV;
-	case 357: /* bpf */
-		return SYSCALL_BPF;
-	case 340: /* prlimit64 */
-		return SYSCALL_PRLIMIT;
+	[2] = SYSCALL_OPEN,
+	[85] = SYSCALL_OPEN, /* creat */
+	[101] = SYSCALL_PTRACE,
+	[257] = SYSCALL_OPEN, /* openat */
+	[302] = SYSCALL_PRLIMIT,
+	[310] = SYSCALL_PROCESS_VM_READV,
+	[311] = SYSCALL_PROCESS_VM_WRITEV,
+	[321] = SYSCALL_BPF,
+	/* The x32 ABI. */
+	[521] = SYSCALL_PTRACE,
+	[539] = SYSCALL_PROCESS_VM_READV,
+	[540] = SYSCALL_PROCESS_VM_WRITEV,
 #elif defined(__TARGET_ARCH_arm64)
-	case 322: /* openat */
-		return SYSCALL_OPEN;
-	case 376: /* process_vm_readv */
-		return SYSCALL_PROCESS_VM_READV;
-	case 377: /* process_vm_writev */
-		return SYSCALL_PROCESS_VM_WRITEV;
-	case 386: /* bpf */
-		return SYSCALL_BPF;
-	case 369: /* prlimit64 */
-		return SYSCALL_PRLIMIT;
+	[56] = SYSCALL_OPEN, /* openat */
+	[117] = SYSCALL_PTRACE,
+	[261] = SYSCALL_PRLIMIT,
+	[270] = SYSCALL_PROCESS_VM_READV,
+	[271] = SYSCALL_PROCESS_VM_WRITEV,
+	[280] = SYSCALL_BPF,
 #endif
-	case NR_PIDFD_GETFD:
-		return SYSCALL_PIDFD_GETFD;
-	default:
-		return SYSCALL_OTHER;
-	}
-}
+	[NR_OPENAT2] = SYSCALL_OPEN,
+	[NR_PIDFD_GETFD] = SYSCALL_PIDFD_GETFD,
+};
 
-/*
- * Returns whether `nr` is a watched syscall in either the 64-bit or the 32-bit ABI. This cheap
- * check rules out most syscalls without reading the task to determine its ABI.
- */
-static __always_inline bool is_watched_in_any_abi(u32 nr)
+static const u8 watched_compat[WATCHED_NR_MAX] = {
+	[5] = SYSCALL_OPEN,
+	[8] = SYSCALL_OPEN, /* creat */
+	[26] = SYSCALL_PTRACE,
+#if defined(__TARGET_ARCH_x86)
+	[295] = SYSCALL_OPEN, /* openat */
+	[340] = SYSCALL_PRLIMIT,
+	[347] = SYSCALL_PROCESS_VM_READV,
+	[348] = SYSCALL_PROCESS_VM_WRITEV,
+	[357] = SYSCALL_BPF,
+#elif defined(__TARGET_ARCH_arm64)
+	[322] = SYSCALL_OPEN, /* openat */
+	[369] = SYSCALL_PRLIMIT,
+	[376] = SYSCALL_PROCESS_VM_READV,
+	[377] = SYSCALL_PROCESS_VM_WRITEV,
+	[386] = SYSCALL_BPF,
+#endif
+	[NR_OPENAT2] = SYSCALL_OPEN,
+	[NR_PIDFD_GETFD] = SYSCALL_PIDFD_GETFD,
+};
+
+/* Reads the task's ABI only if it matters, which it doesn't for most syscalls. */
+static __always_inline enum watched_syscall classify_syscall(u64 nr)
 {
-	return classify_native(nr) != SYSCALL_OTHER || classify_compat(nr) != SYSCALL_OTHER;
+	BARRIER_VAR(nr);
+	if (nr >= WATCHED_NR_MAX)
+		return SYSCALL_OTHER;
+
+	u8 native = watched_native[nr], compat = watched_compat[nr];
+
+	if (!(native | compat))
+		return SYSCALL_OTHER;
+	return in_compat_syscall() ? compat : native;
 }
