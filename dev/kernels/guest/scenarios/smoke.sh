@@ -10,6 +10,12 @@ reader=$(container_id a001)
 linker=$(container_id a002)
 create_container "$reader" "/system.slice/docker-$reader.scope" cat /etc/shadow
 create_container "$linker" "/system.slice/docker-$linker.scope" ln -s /etc/shadow /link
+# Like Docker's default profile, this seccomp filter rejects the attack. It must still be reported.
+loader=$(container_id a003)
+create_container "$loader" "/system.slice/docker-$loader.scope" insmod /etc/group
+config=$(jq '.linux.seccomp = {defaultAction: "SCMP_ACT_ALLOW",
+  syscalls: [{names: ["init_module", "finit_module"], action: "SCMP_ACT_ERRNO"}]}' "/containers/$loader/config.json")
+echo "$config" >"/containers/$loader/config.json"
 cp /usr/bin/true /dev/shm/dropped
 cp /usr/bin/true /root/backdoor
 touch /root/.bash_history
@@ -39,6 +45,10 @@ expect_alert "$shadow_rule" "${reader:0:12}" 'cat /etc/shadow'
 run_container "$reader"
 expect_alert 'Link to a sensitive file created' "${linker:0:12}" 'ln -s /etc/shadow /link'
 run_container "$linker"
+for _ in finit_module init_module; do
+  expect_alert 'Kernel module loaded from a container' "${loader:0:12}" 'insmod /etc/group'
+done
+runc run --bundle "/containers/$loader" "$loader" </dev/null &>/dev/null
 
 stop_and_check_alerts
 read -r cat_hash _ < <(sha256sum /usr/bin/cat)
