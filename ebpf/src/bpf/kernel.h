@@ -118,12 +118,22 @@ struct inode___plain_times {
 	struct timespec64 i_ctime;
 };
 
+union shortname_store {
+	unsigned long words[4];
+};
+
 struct dentry {
 	struct hlist_bl_node d_hash;
 	struct dentry *d_parent;
 	struct qstr d_name;
 	struct inode *d_inode;
 	struct hlist_node d_alias;
+	/* since 6.14 */
+	union shortname_store d_shortname;
+};
+
+struct dentry___name_array {
+	unsigned char d_iname[32];
 };
 
 struct dentry___named_union {
@@ -716,6 +726,20 @@ static __always_inline struct dentry *alias_to_dentry(struct hlist_node *alias)
 		return (void *)alias -
 		       bpf_core_field_offset(struct dentry___named_union, d_u.d_alias);
 	return (void *)alias - bpf_core_field_offset(struct dentry, d_alias);
+}
+
+/* Returns the offset of the buffer in which a dentry stores a short name. */
+static __always_inline u64 inline_name_offset(void)
+{
+	u64 offset;
+
+	/* The kernel rejects a program that loads a missing field's offset, even speculatively. */
+	if (bpf_core_field_exists(struct dentry, d_shortname)) {
+		offset = bpf_core_field_offset(struct dentry, d_shortname);
+		BARRIER_VAR(offset);
+		return offset;
+	}
+	return bpf_core_field_offset(struct dentry___name_array, d_iname);
 }
 
 /* Values from `enum pid_type`, stable since 4.19. */

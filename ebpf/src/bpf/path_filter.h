@@ -109,11 +109,9 @@ __noinline int match_tail_paths(u32 trigrams)
 
 #ifdef DIRECT_READS
 
-/* Compares a dentry's name, which must be shorter than INLINE_NAME_BYTES, with `given`. */
-static __always_inline bool is_same_name(struct scratch *scratch, const void *name, const u8 *given,
-					 u64 length)
+/* Compares an inline name, which is shorter than INLINE_NAME_BYTES, with `given`. */
+static __always_inline bool is_same_name(volatile u64 *words, const u8 *given, u64 length)
 {
-	volatile u64 *words = read_head(scratch, name);
 	u64 bits = length * 8;
 
 	BARRIER_VAR(bits);
@@ -142,6 +140,7 @@ __noinline int skip_given_names(u64 dentry_ptr, u64 vfsmount_ptr, u64 end)
 	struct mount *mount = rdonly_cast(vfsmount_ptr - bpf_core_field_offset(struct mount, mnt),
 					  bpf_core_type_id_kernel(struct mount));
 	struct dentry *mount_root = mount->mnt.mnt_root;
+	u64 name_offset = inline_name_offset();
 
 	if (!scratch)
 		return false;
@@ -174,7 +173,7 @@ __noinline int skip_given_names(u64 dentry_ptr, u64 vfsmount_ptr, u64 end)
 
 		given = &scratch->bytes[FIXED_BYTES_MAX + start];
 		if ((given[-1] != '/' && start) ||
-		    !is_same_name(scratch, dentry->d_name.name, given, length))
+		    !is_same_name((void *)dentry + name_offset, given, length))
 			break;
 		dentry = parent;
 		end = start - 1;

@@ -5,9 +5,9 @@ readonly second_cpu=/sys/devices/system/cpu/cpu1/online
 readonly cap_sys_admin=21
 
 has_dropped_sys_admin() {
-  local pid set
-  for pid in $(busybox pgrep -f tiercel); do
-    for set in $(sed -n 's/^CapPrm:\s*//p' "/proc/$pid"/task/*/status); do
+  local name set
+  for name in $(grep -l ^tiercel /proc/[0-9]*/comm); do
+    for set in $(sed -n 's/^CapPrm:\s*//p' "${name%/comm}"/task/*/status); do
       ((0x$set >> cap_sys_admin & 1)) && return 1
     done
   done
