@@ -412,7 +412,12 @@ impl Handler<DropCounts> for DetectActor {
             let reason = "the kernel skipped BPF programs because many tasks were preempted while running \
                  them on one CPU; look for a process that spawns many busy tasks, which may be an \
                  attempt to hide events";
-            components().warn("capture", reason, LOSS_WARNING_DURATION);
+            // This replaces the component's usual message, so repeat its advice.
+            let mut parts = vec![reason.to_owned()];
+            if let Some(subscription) = &self.subscription {
+                parts.extend(subscription.capabilities.get().notes);
+            }
+            components().warn("capture", &parts.join("; "), LOSS_WARNING_DURATION);
         }
 
         self.dropped = DroppedEvents::from_report(&report);

@@ -29,6 +29,8 @@ check "doctor passes" doctor
 start_agent
 # Linux 7.2 and later need the lossless hook.
 ! grep -q -w trace_call_bpf_faultable /sys/kernel/btf/vmlinux || check_syscall_hook
+! grep -q -w bpf_rdonly_cast /sys/kernel/btf/vmlinux ||
+  check "the kernel accepts the faster programs" grep -q direct_reads=true "$results.log"
 
 attack "$shadow_rule" cat /etc/shadow
 attack 'Link to a sensitive file created' ln -s /etc/shadow /root/link
