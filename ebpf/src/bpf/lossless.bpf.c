@@ -62,14 +62,16 @@ static __always_inline int handle_submit_event(struct trace_event_raw_io_uring_s
 
 static __always_inline int handle_complete_event(struct trace_event_raw_io_uring_complete *event)
 {
-	u64 request = (u64)BPF_CORE_READ(event, req);
-	s32 result = BPF_CORE_READ(event, res);
+	struct io_kiocb *request = BPF_CORE_READ(event, req);
 
+	/* The event's copy of the result comes from the completion queue, which the process can
+	 * edit. */
 	if (request)
-		return complete_request(request, result, COMPLETION_FINAL);
+		return complete_request((u64)request, BPF_CORE_READ(request, cqe.res),
+					COMPLETION_FINAL);
 	/* The intermediate results of a multishot request don't have a request pointer. */
 	return complete_request_by_id((u64)BPF_CORE_READ(event, ctx),
-				      BPF_CORE_READ(event, user_data), result);
+				      BPF_CORE_READ(event, user_data), BPF_CORE_READ(event, res));
 }
 
 /* Also runs for other tools' perf events, possibly in an interrupt, and ignores them. */

@@ -631,7 +631,7 @@ impl Hooks {
             .take_if(|hook| !hook.is_intact(&self.object, &open))
         {
             hook.detach(&self.object, &open);
-            self.lossless_error = Some(LosslessError::NotRunning);
+            self.lossless_error = Some(LosslessError::Detached);
         }
 
         let attached = open.attached_programs;

@@ -88,9 +88,12 @@ pub enum LosslessError {
     /// The kernel rejected a perf event or a program.
     #[error("use a kernel that supports perf events and fentry programs ({0})")]
     Unsupported(String),
-    /// The hook was detached, or the kernel doesn't call it.
+    /// The kernel accepted the hook but doesn't call it.
     #[error("check that kernel.ftrace_enabled is 1 and restart the agent")]
     NotRunning,
+    /// The hook stopped working after startup.
+    #[error("restart the agent, because its lossless hook was detached")]
+    Detached,
     /// The kernel didn't preempt programs at startup, when the hook could have been attached.
     #[error("restart the agent, because the kernel's preemption mode has changed")]
     ModeChanged,
@@ -218,7 +221,9 @@ impl LosslessHook {
     /// current BPF objects.
     pub(super) fn is_intact(&self, object: &Ebpf, open: &BpfObjects) -> bool {
         let ids: BTreeSet<u32> = self.perf_links.iter().map(|link| link.id).collect();
-        ids.is_subset(&open.links) && is_running(object)
+        ids.is_subset(&open.links)
+            && is_program_attached(object, PROGRAM, &open.attached_programs)
+            && is_running(object)
     }
 
     /// Detaches what is left of the hook. A link that another process has closed must not be closed
