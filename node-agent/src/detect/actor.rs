@@ -386,6 +386,7 @@ impl Handler<KernelEventBatch> for DetectActor {
         if let Some(CaptureSubscription { capabilities, .. }) = &self.subscription {
             for event in batch.extract_if(.., |event| event.is_probe()) {
                 capabilities.record_probe(&event);
+                self.detector.record_probe(now());
             }
         }
 

@@ -55,6 +55,10 @@ impl LimitReporter {
         }
     }
 
+    pub(super) fn advance_to(&mut self, time: Timestamp) {
+        self.latest_event_time = time;
+    }
+
     /// Returns the alerts that are due.
     pub(super) fn take_alerts(&mut self, context: &OutputContext) -> Vec<Alert> {
         let mut alerts = std::mem::take(&mut self.alerts);

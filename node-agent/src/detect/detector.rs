@@ -166,6 +166,11 @@ impl Detector {
         self.evaluate_ready()
     }
 
+    /// Lets rate limit windows close on a quiet host, where only the agent's probes arrive.
+    pub fn record_probe(&mut self, time: Timestamp) {
+        self.limits.advance_to(time);
+    }
+
     /// Returns whether any work is waiting for [`Self::tick`].
     pub fn needs_tick(&self) -> bool {
         self.pending_events.is_waiting()
