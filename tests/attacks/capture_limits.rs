@@ -354,6 +354,28 @@ for number in range(2, 66):
 }
 
 #[test]
+fn deleted_links_that_hide_the_source_of_a_mount_are_reported() {
+    let script = "
+os.mkdir('root')
+assert libc.mount(b'none', b'root', b'tmpfs', 0, None) == 0
+os.chroot('root')
+os.mknod('/original')
+os.mknod('/b')
+OPEN_TREE, MS_BIND = 428, 4096
+for _ in range(64):
+    os.link('/original', '/link')
+    assert libc.syscall(OPEN_TREE, -1, b'/link', 0) >= 0
+    os.unlink('/link')
+assert libc.mount(b'/original', b'/b', None, MS_BIND, None) == 0
+open('/b')";
+    let condition = "evt.type = openat and fd.filename = original";
+    let Some(alerts) = probe("deleted-links", condition, "%fd.name", script) else {
+        return;
+    };
+    assert_eq!(reported_limits(&alerts), ["original_path"]);
+}
+
+#[test]
 fn argument_that_is_unmapped_during_a_call_is_reported() {
     let setup = "
 def start(argument, call):

@@ -228,9 +228,10 @@ static __always_inline bool is_named_file(struct scratch *scratch, const struct 
 static __always_inline bool has_all_paths(struct scratch *scratch, const struct open_record *record)
 {
 	const struct file_object *file = &record->file;
+	u32 lengths = record->path.raw.length | record->path.directory.length | file->path.length |
+		      record->real_path.length;
 
-	if ((record->path.raw.length | record->path.directory.length | file->path.length) &
-	    SPAN_TRUNCATED)
+	if (lengths & SPAN_TRUNCATED)
 		return false;
 	if (!(file->flags & FILE_PRESENT))
 		return scratch->call.result < 0;
