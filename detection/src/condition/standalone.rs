@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::plan::NodeId;
 use super::syntax::ast::Expression;
 use super::{
     CompileError, Compiler, Link, Memo, Plan, Program, compile, lint_warnings, parse,
@@ -16,6 +17,7 @@ use crate::field::{FieldRef, Fields};
 pub struct Condition {
     pub(crate) program: Program,
     pub(crate) root: Link,
+    as_written: NodeId,
     memo: Memo,
     kinds: KindSet,
     warnings: Vec<String>,
@@ -37,14 +39,15 @@ impl Condition {
         let kinds = required_kinds(expression)?;
 
         let mut plan = Plan::default();
-        let root = compile(expression, &mut plan)?;
+        let as_written = compile(expression, &mut plan)?;
         let mut compiler = Compiler::new(Arc::new(plan), true);
         compiler.begin(None);
-        let root = compiler.add(root);
+        let root = compiler.add(as_written);
 
         Ok(Self {
             program: compiler.finish(),
             root,
+            as_written,
             memo: Memo::default(),
             kinds,
             warnings,
@@ -55,6 +58,12 @@ impl Condition {
     pub fn holds<F: Fields>(&mut self, fields: &F) -> bool {
         self.memo.begin(&self.program);
         self.program.holds(self.root, fields, &mut self.memo)
+    }
+
+    /// Returns whether unknown data could overturn a match.
+    pub fn rests_on_unknown_data<F: Fields>(&self, fields: &F) -> bool {
+        let plan = &self.program.plan;
+        plan.rests_on_unknown_data(self.as_written, fields)
     }
 
     /// Returns the distinct fields used in the condition.

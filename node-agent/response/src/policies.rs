@@ -215,6 +215,9 @@ impl Policies {
                 if !is_match {
                     continue;
                 }
+                if veto.is_none() && when.rests_on_unknown_data(&view) {
+                    veto = Some("the policy's condition depends on unknown data".to_owned());
+                }
             }
 
             if veto.is_none() && !compiled.rate_limiter.take(now()) {

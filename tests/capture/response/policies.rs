@@ -131,6 +131,30 @@ fn padding_prevents_a_kill_only_if_the_match_is_uncertain() {
 }
 
 #[test]
+fn policy_does_not_act_if_its_exemption_may_have_been_truncated() {
+    let rules = Scratch::new("response-when-padding-rules").unwrap();
+    let rule = "
+- rule: Alarm
+  desc: d
+  condition: evt.type = execve and proc.name = perl and proc.args contains alarm
+  output: o
+  priority: WARNING
+";
+    let Some(mut host) = Host::start("response-when-padding", |config| {
+        config["rules"]["files"] = json!([rules.write("rules.yaml", rule).unwrap()]);
+        config["response"]["policies"] = policy(&["kill"], "process");
+        config["response"]["policies"][0]["when"] = json!("not proc.args contains safe");
+    }) else {
+        return;
+    };
+
+    let exempt = host.spawn(&format!("{SUSPECT} {} safe", "x".repeat(4096)));
+    wait_for_record(&host.agent, "kill", "rejected", "depends on unknown data");
+    wait_for_exit(host.spawn(SUSPECT));
+    assert!(is_running(exempt));
+}
+
+#[test]
 fn kill_includes_detached_children() {
     if relaunch_outside_login() {
         return;
