@@ -354,6 +354,32 @@ for number in range(2, 66):
 }
 
 #[test]
+fn deleted_link_does_not_hide_its_target() {
+    let tmpfs = "assert libc.mount(b'none', b'root', b'tmpfs', 0, None) == 0";
+    let overlay = "run('mount -t tmpfs none root; mkdir root/l root/u root/w; \
+        mount -t overlay -o lowerdir=root/l,upperdir=root/u,workdir=root/w none root', shell=True)";
+    for mount in [tmpfs, overlay] {
+        let script = format!(
+            "
+os.mkdir('root')
+{mount}
+descriptors = os.open('/proc/self/fd', os.O_PATH)
+os.chroot('root')
+os.mknod('/original')
+os.link('/original', '/link')
+link = os.open('/link', os.O_PATH)
+os.unlink('/link')
+os.open(str(link), os.O_RDWR, dir_fd=descriptors)"
+        );
+        let condition = "evt.type = openat and evt.is_open_write = true and fd.filename = original";
+        let Some(alerts) = probe("deleted-link", condition, "%fd.name", &script) else {
+            return;
+        };
+        assert_eq!(probed("fd.name", &alerts).len(), 1, "{mount}");
+    }
+}
+
+#[test]
 fn deleted_links_that_hide_the_source_of_a_mount_are_reported() {
     let script = "
 os.mkdir('root')

@@ -59,16 +59,17 @@ static __always_inline void fill_opened_file(struct open_record *record, struct 
 					     struct file *file, bool is_partial)
 {
 	struct inode *inode = BPF_CORE_READ(file, f_inode);
+	struct dentry *dentry = BPF_CORE_READ(file, f_path.dentry);
 	u32 path;
 
 	if (!inode)
 		return;
 
 	scratch->mount = BPF_CORE_READ(file, f_path.mnt);
-	path = is_partial ? append_new_names(scratch, file, record->path.raw)
-			  : append_struct_path(&file->f_path);
+	path = is_partial ? append_new_names(scratch, dentry, record->path.raw)
+			  : append_path((u64)dentry, (u64)scratch->mount);
 	fill_inode(&record->file, scratch, path, inode, file);
-	if (may_be_aliased(scratch, &record->file))
+	if (may_be_aliased(scratch, &record->file, dentry))
 		record->real_path = to_span(append_real_path((u64)file));
 	scratch->call.opened_outside_proc = record->file.filesystem_magic != PROC_SUPER_MAGIC;
 }

@@ -185,12 +185,11 @@ __noinline int skip_given_names(u64 dentry_ptr, u64 vfsmount_ptr, u64 end)
 }
 
 /* Appends the components of an opened file's path that aren't in its path argument. */
-static __always_inline u32 append_new_names(struct scratch *scratch, struct file *file,
+static __always_inline u32 append_new_names(struct scratch *scratch, struct dentry *dentry,
 					    struct span argument)
 {
 	scratch->path_flags = 0;
-	if (skip_given_names((u64)BPF_CORE_READ(file, f_path.dentry), (u64)scratch->mount,
-			     argument.length))
+	if (skip_given_names((u64)dentry, (u64)scratch->mount, argument.length))
 		return 0;
 	return append_path((u64)scratch->walk.dentry,
 			   (u64)scratch->walk.mount + bpf_core_field_offset(struct mount, mnt));
@@ -200,7 +199,7 @@ static __always_inline u32 append_new_names(struct scratch *scratch, struct file
 #else
 /* With helper calls, comparing a name costs as much as copying it. */
 #define SKIPS_GIVEN_NAMES false
-#define append_new_names(scratch, file, argument) 0
+#define append_new_names(scratch, dentry, argument) 0
 #endif
 
 static __always_inline bool is_named_identity(const struct file_identity *identity)

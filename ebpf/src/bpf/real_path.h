@@ -21,6 +21,12 @@ static __always_inline struct vfsmount *root_mount(void)
 	return BPF_CORE_READ(current_task(), fs, root.mnt);
 }
 
+/* A deleted link no longer counts toward `links`, but can still be opened through /proc. */
+static __always_inline bool has_other_links(struct dentry *dentry, u32 links)
+{
+	return links > 1 || (links && d_unlinked(dentry));
+}
+
 /*
  * Returns an inode's oldest cached dentry, ignoring `exclude` and unlinked dentries. This is
  * usually the original name, because a hard link is newer than its target.
@@ -85,15 +91,16 @@ __noinline int append_relative_path(u64 dentry_ptr, u64 directory)
  * overlay's root inode. For any other file, appends nothing and returns `inode` unchanged. Returns
  * NULL if the path is incomplete.
  */
-static __always_inline struct inode *append_upper_link(struct inode *inode)
+static __always_inline struct inode *append_upper_link(struct file *file)
 {
+	struct inode *inode = BPF_CORE_READ(file, f_inode);
 	struct super_block *sb = BPF_CORE_READ(inode, i_sb);
 	struct ovl_layers layers = {};
 	struct dentry *upper;
 	u64 alias;
 
 	if (BPF_CORE_READ(sb, s_magic) != OVERLAYFS_SUPER_MAGIC ||
-	    BPF_CORE_READ(inode, i_nlink) < 2)
+	    !has_other_links(BPF_CORE_READ(file, f_path.dentry), BPF_CORE_READ(inode, i_nlink)))
 		return inode;
 
 	ovl_read_layers(&layers, inode);
@@ -123,7 +130,7 @@ __noinline u64 start_real_path(u64 file_ptr, u64 root_ptr)
 	if (!scratch)
 		return 0;
 
-	inode = append_upper_link(BPF_CORE_READ(file, f_inode));
+	inode = append_upper_link(file);
 	if (!inode)
 		return ALIAS_UNKNOWN;
 	inode = inode_on_fs(BPF_CORE_READ(root, mnt_sb), inode, is_write_only(file));
@@ -157,7 +164,8 @@ __noinline u32 append_real_path(u64 file_ptr)
 }
 
 /* Returns whether the opened file could have a different real path (rare). */
-static __always_inline bool may_be_aliased(struct scratch *scratch, const struct file_object *file)
+static __always_inline bool may_be_aliased(struct scratch *scratch, const struct file_object *file,
+					   struct dentry *dentry)
 {
 	struct vfsmount *root;
 
@@ -165,7 +173,7 @@ static __always_inline bool may_be_aliased(struct scratch *scratch, const struct
 		return false;
 	root = root_mount();
 	if (scratch->mount == root)
-		return file->links > 1;
+		return has_other_links(dentry, file->links);
 	return file->filesystem_magic == OVERLAYFS_SUPER_MAGIC ||
 	       scratch->sb == BPF_CORE_READ(root, mnt_sb);
 }
