@@ -7,7 +7,7 @@ use super::Engine;
 use super::tests::{context, event, open, process};
 use crate::condition::Memo;
 use crate::event::path::GAP;
-use crate::event::{Event, LINEAGE_DEPTH_MAX, Process, kinds};
+use crate::event::{Event, LINEAGE_DEPTH_MAX, Parameter, ParameterValue, Process, kinds};
 use crate::field::EventView;
 use crate::rule::{BUILTIN_DIRECTORY, LoadOptions, RuleFile, RuleSet};
 
@@ -70,6 +70,32 @@ fn padding_affects_only_tests_that_need_the_missing_arguments() {
             ),
         ],
     );
+}
+
+#[test]
+fn padding_is_unknown_in_distant_ancestors_and_parameters() {
+    let plain = || process("sh", "/bin/sh", &[]);
+    let padded = || process("sh", "/bin/sh", &[&"x".repeat(4096)]);
+
+    let mut descendant = event(kinds::EXECVE, plain(), &[]);
+    descendant.lineage = [plain(), padded()].map(Arc::new).into();
+    let mut exec = event(kinds::EXECVE, padded(), &["init"]);
+    exec.parameters.push(Parameter {
+        name: "args",
+        value: ParameterValue::Text("x".into()),
+    });
+
+    for (field, event, expected) in [
+        ("proc.acmdline", &descendant, Uncertain),
+        ("proc.acmdline[2]", &descendant, Uncertain),
+        ("proc.acmdline[1]", &descendant, Certain),
+        ("proc.aname", &descendant, Certain),
+        ("evt.arg.args", &exec, Uncertain),
+        ("evt.args", &exec, Uncertain),
+    ] {
+        let rule = format!("rule: r, condition: 'evt.type = execve and not {field} contains safe'");
+        assert_eq!(outcome("", &rule, event), expected, "{field}");
+    }
 }
 
 #[test]

@@ -42,7 +42,6 @@ impl FieldId {
     }
 }
 
-/// Checks the arguments and paths of only the process and its parent, to keep the cost constant.
 pub(super) fn has_gaps(event: &Event) -> bool {
     // Falco's captures have their own limits and placeholders.
     if event.capture_details.is_some() {
@@ -54,8 +53,8 @@ pub(super) fn has_gaps(event: &Event) -> bool {
         || event.truncated_path().is_some()
         || lineage_gap(event).is_some()
         || lacks_container_metadata(&event.process)
-        || event.lineage.first().is_some_and(|parent| {
-            parent.has_truncated_arguments() || path::is_truncated(&parent.exe_path)
+        || event.lineage.iter().any(|ancestor| {
+            ancestor.has_truncated_arguments() || path::is_truncated(&ancestor.exe_path)
         })
 }
 
@@ -71,22 +70,52 @@ pub(super) fn gap(view: EventView<'_>, field: &FieldRef) -> Option<Gap> {
             .then_some(Gap::TruncatedEnvironment);
     }
 
+    if matches!(
+        field.id,
+        FieldId::EvtArg | FieldId::EvtRawarg | FieldId::EvtArgs | FieldId::EvtInfo
+    ) {
+        return parameter_gap(view.event, field);
+    }
+
     let distance = match (described_process(field.id)?, &field.argument) {
         (Relative::Itself, _) => 0,
         (Relative::Parent, _) => 1,
         (Relative::Ancestor, Argument::Index(index)) => *index as usize,
-        (Relative::Ancestor, _) => return lineage_gap(view.event),
+        (Relative::Ancestor, _) => {
+            let mut processes = std::iter::once(&view.event.process).chain(&*view.event.lineage);
+            let truncation = processes.find_map(|process| argument_gap(field, process));
+            return truncation.or_else(|| lineage_gap(view.event));
+        }
     };
 
     match view.ancestor(distance) {
         None => lineage_gap(view.event),
         Some(process) if is_placeholder(process) => Some(Gap::UnknownProcess),
-        Some(process) => {
-            let is_truncated =
-                process.has_truncated_arguments() && reads_last_argument(field, process);
-            is_truncated.then_some(Gap::TruncatedArguments)
-        }
+        Some(process) => argument_gap(field, process),
     }
+}
+
+fn argument_gap(field: &FieldRef, process: &Process) -> Option<Gap> {
+    let is_truncated = process.has_truncated_arguments() && reads_last_argument(field, process);
+    is_truncated.then_some(Gap::TruncatedArguments)
+}
+
+/// Returns the gap in the `args` or `env` parameter of an exec or fork, if `field` reads it.
+fn parameter_gap(event: &Event, field: &FieldRef) -> Option<Gap> {
+    let mut parameters = event.parameters.iter().zip(0..);
+    parameters.find_map(|(parameter, position)| {
+        let is_selected = match &field.argument {
+            Argument::Key(name) => parameter.name == &**name,
+            Argument::Index(index) => *index == position,
+            Argument::None | Argument::Pattern(_) => true,
+        };
+        match parameter.name {
+            _ if !is_selected => None,
+            "args" if event.process.has_truncated_arguments() => Some(Gap::TruncatedArguments),
+            "env" if event.process.has_truncated_environment() => Some(Gap::TruncatedEnvironment),
+            _ => None,
+        }
+    })
 }
 
 enum Relative {
