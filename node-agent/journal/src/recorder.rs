@@ -3,11 +3,12 @@
 
 use std::hash::{BuildHasher as _, Hash};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, Thread};
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxSeededState;
 use tiercel_agent_enrich::Hashes;
 use tiercel_alert::{Alert, Priority, Text, Timestamp, TokenBucket};
@@ -102,24 +103,30 @@ impl Batch {
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     batch: Mutex<Batch>,
-    changed: Condvar,
+    /// Parks while it waits. A condition variable could hand the lock to a stalled thread, which
+    /// would block detection.
+    journal_thread: OnceLock<Thread>,
 }
 
 impl Queue {
-    /// Locks the queue to add work. A waiting journal thread wakes when the lock is released.
+    /// Locks the queue to add work.
     fn lock_and_wake(&self) -> MutexGuard<'_, Batch> {
         let batch = self.batch.lock();
-        self.changed.notify_one();
+        if batch.is_empty()
+            && let Some(thread) = self.journal_thread.get()
+        {
+            thread.unpark();
+        }
         batch
     }
 
-    /// Returns false if there is still no work after `timeout`.
+    /// Waits for up to `timeout`, and returns whether there is work.
     pub(super) fn wait_for_work(&self, timeout: Duration) -> bool {
-        let mut batch = self.batch.lock();
-        if batch.is_empty() {
-            self.changed.wait_for(&mut batch, timeout);
+        self.journal_thread.get_or_init(thread::current);
+        if self.batch.lock().is_empty() {
+            thread::park_timeout(timeout);
         }
-        !batch.is_empty()
+        !self.batch.lock().is_empty()
     }
 
     pub(super) fn take(&self) -> Batch {
