@@ -66,10 +66,14 @@ mount -t tmpfs tmpfs /var/lib/tiercel
 cat /usr/bin/{tiercel-agent,repeat,true,busybox} >/dev/null
 sync
 
+# Until the kernel's random number generator is seeded, execs and connects are much slower.
+head -c 1 /dev/random >/dev/null
+
 measure bare
 start_agent
 # The agent hashes each executable once. Keep that out of the results.
 repeat exec 20 >/dev/null
+for _ in {1..10}; do sleep_1s; done
 measure monitored
 
 metrics=$(agent_get /metrics)
