@@ -87,8 +87,9 @@ static __always_inline u32 append_str(struct scratch *scratch, u64 address, bool
 	target = &scratch->bytes[FIXED_BYTES_MAX + start];
 	copied = from_kernel ? bpf_probe_read_kernel_str(target, STRING_BYTES_MAX, (void *)address)
 			     : bpf_probe_read_user_str(target, STRING_BYTES_MAX, (void *)address);
+	/* For an empty string, older kernels return 0 instead of counting the terminator. */
 	if (copied <= 0)
-		return pack_span(start, 0, true);
+		return pack_span(start, 0, copied < 0);
 
 	/* The span excludes the NUL terminator. */
 	scratch->tail_bytes = start + copied;
