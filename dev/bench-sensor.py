@@ -30,6 +30,8 @@ from pathlib import Path
 
 WORKLOADS = ["redis", "nginx", "getppid", "open", "connect", "udp", "exec"]
 ON_WORKLOAD_CPU = ["taskset", "--cpu-list", str(max(os.sched_getaffinity(0)))]
+# Debian's default page. A fixed path keeps the kernel filter's verdict the same in every run.
+PAGE = "/index.nginx-debian.html"
 RUN_MS = 250
 REDIS_REQUESTS = 10_000
 IDLE_SECONDS = 10
@@ -58,7 +60,7 @@ events {}
 http {
     access_log off;
     sendfile on;
-    server { listen 127.0.0.1:%d; root .; }
+    server { listen 127.0.0.1:%d; root /var/www/html; }
 }
 """
 
@@ -130,11 +132,10 @@ def start_redis(servers):
 def start_nginx(servers):
     port = free_port()
     Path("nginx.conf").write_text(NGINX_CONFIG % port)
-    Path("page.html").write_text("x" * 1024)
     command = ["nginx", "-p", os.getcwd(), "-c", "nginx.conf"]
     server = servers.enter_context(running(ON_WORKLOAD_CPU + command))
-    wait_for_start(server, lambda: http_get(port, "/page.html"))
-    client = ON_WORKLOAD_CPU + ["wrk", "--threads=1", "--connections=16", f"http://127.0.0.1:{port}/page.html"]
+    wait_for_start(server, lambda: http_get(port, PAGE))
+    client = ON_WORKLOAD_CPU + ["wrk", "--threads=1", "--connections=16", f"http://127.0.0.1:{port}{PAGE}"]
 
     def run():
         # wrk accepts only whole seconds, but it also reports its results when interrupted.
@@ -150,7 +151,8 @@ def start_nginx(servers):
 
 
 def run_loop(operation):
-    _quartile, mean = output_of(ON_WORKLOAD_CPU + ["./repeat", operation, str(RUN_MS)]).split()
+    command = ["./repeat", operation, str(RUN_MS), f"/var/www/html{PAGE}"]
+    _quartile, mean = output_of(ON_WORKLOAD_CPU + command).split()
     return float(mean)
 
 

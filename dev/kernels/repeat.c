@@ -1,6 +1,6 @@
 // Repeats an operation, and prints the lower quartile and the mean of its duration in nanoseconds.
 //
-//   repeat OPERATION MILLISECONDS
+//   repeat OPERATION MILLISECONDS [FILE-TO-OPEN]
 //   repeat idle COUNT
 //
 // The second form starts idle processes, prints a line, and runs until standard input is closed.
@@ -44,9 +44,11 @@ static void call_getppid(void)
 	syscall(SYS_getppid);
 }
 
+static const char *path = LIBC_PATH;
+
 static void open_and_close(void)
 {
-	close(CHECK(open(LIBC_PATH, O_RDONLY)));
+	close(CHECK(open(path, O_RDONLY)));
 }
 
 static void fork_and_exec(void)
@@ -232,13 +234,15 @@ int main(int argc, char **argv)
 {
 	static double samples[SAMPLES_MAX];
 
-	if (argc != 3)
-		errx(2, "usage: repeat OPERATION MILLISECONDS | repeat idle COUNT");
+	if (argc < 3)
+		errx(2, "usage: repeat OPERATION MILLISECONDS [FILE-TO-OPEN] | repeat idle COUNT");
 	if (strcmp(argv[1], "idle") == 0)
 		return run_idle_processes(atoi(argv[2]));
 
 	const struct operation *operation = find_operation(argv[1]);
 	long duration_ns = atol(argv[2]) * 1000000;
+	if (argc > 3)
+		path = argv[3];
 
 	if (operation->set_up)
 		operation->set_up();
