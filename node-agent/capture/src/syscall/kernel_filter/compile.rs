@@ -8,6 +8,8 @@
 //!
 //! Tests that the tables can't express are omitted, which only lets more events through.
 
+use std::cmp::Reverse;
+
 use tiercel_detection::event::flags::{CHMOD_MODE, FILE_FLAGS, ppm_open_flags, ppm_ptrace_request};
 use tiercel_detection::event::{EventKind, FdKind, kinds};
 use tiercel_detection::kernel_filter::{
@@ -400,18 +402,25 @@ impl<'a> FilterBuilder<'a> {
 
     /// Restricts an alternative to paths that contain one of the trigram pairs. Does nothing if
     /// `pairs` is empty.
-    fn require_path(&mut self, alternative: u32, pairs: Vec<[Trigram; 2]>) {
+    fn require_path(&mut self, alternative: u32, mut pairs: Vec<[Trigram; 2]>) {
         if pairs.is_empty() {
             return;
         }
         self.path_alternatives |= alternative;
 
         // When two patterns share a bit, a path with one trigram from each also passes. Spread the
-        // patterns across the alternative's bits to reduce these false positives.
-        let bits = (0..BITS_MAX)
-            .map(|position| 1 << position)
-            .filter(|bit| bit & alternative != 0)
-            .cycle();
+        // patterns across the alternative's bits to reduce these false positives, and keep up to
+        // half of the bits for patterns with a common trigram, such as `/sh`.
+        pairs.sort_by_key(|pair| (Reverse(trigrams::commonness(*pair)), *pair));
+        pairs.dedup();
+        let common = pairs.partition_point(|pair| trigrams::commonness(*pair) > 0);
+        let bits = Vec::from_iter(
+            (0..BITS_MAX)
+                .map(|position| 1 << position)
+                .filter(|bit| bit & alternative != 0),
+        );
+        let (exclusive, shared) = bits.split_at(common.min(bits.len() / 2));
+        let bits = exclusive.iter().chain(shared.iter().cycle()).copied();
         for (pair, bit) in pairs.into_iter().zip(bits) {
             trigrams::add(&mut self.trigram_table, pair, bit);
         }

@@ -83,6 +83,11 @@ fn rarest(text: &[u8]) -> Option<[Trigram; 2]> {
     Some([first.try_into().ok()?, second.try_into().ok()?])
 }
 
+/// Returns how often either trigram's hash occurs in [`COMMON_PATHS`].
+pub(super) fn commonness(pair: [Trigram; 2]) -> usize {
+    pair.iter().map(|trigram| HASH_COUNTS[hash(*trigram)]).sum()
+}
+
 /// Returns how often a trigram's hash occurs in [`COMMON_PATHS`], and how often its bytes do.
 fn frequency(trigram: &[u8]) -> (usize, usize) {
     let occurrences = HASH_COUNTS[hash([trigram[0], trigram[1], trigram[2]])];
