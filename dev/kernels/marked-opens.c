@@ -23,6 +23,7 @@
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/syscall.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #define DELAY_US 3000
@@ -90,7 +91,7 @@ static void run_load(int number)
 }
 
 // Forks a child and waits for it to start. The child runs the load until its parent exits.
-static void spawn_loop(int number)
+static pid_t spawn_loop(int number)
 {
 	int started[2];
 	char byte;
@@ -110,6 +111,7 @@ static void spawn_loop(int number)
 	if (read(started[0], &byte, 1) != 0)
 		err(1, "failed to wait for child to start");
 	close(started[0]);
+	return child;
 }
 
 int main(int argc, char **argv)
@@ -124,9 +126,10 @@ int main(int argc, char **argv)
 	if (pipe(messages) != 0)
 		err(1, "failed to create a pipe");
 
+	pid_t children[loops + 1];
 	pin_to_current_cpu();
 	for (int loop = 0; loop < loops; loop++)
-		spawn_loop(loop);
+		children[loop] = spawn_loop(loop);
 
 	for (int number = 1; number <= count; number++) {
 		char path[256];
@@ -140,5 +143,11 @@ int main(int argc, char **argv)
 		else
 			open(path, O_RDONLY);
 	}
+
+	// A child that is still preempted in a BPF program could hide the scenario's next event.
+	for (int loop = 0; loop < loops; loop++)
+		kill(children[loop], SIGKILL);
+	while (wait(NULL) > 0)
+		continue;
 	return 0;
 }
