@@ -322,7 +322,7 @@
 
 # These are matched by executable, because their process names are truncated or inherited from a thread.
 - list: user_namespace_executables
-  items: [chrome, chromium, chromium-browser, firefox, firefox-bin, firefox-esr, systemd-dissect, systemd-homework, systemd-mountwork, systemd-nsresourcework]
+  items: [chrome, chromium, chromium-browser, firefox, firefox-bin, firefox-esr, systemd-dissect, systemd-executor, systemd-homework, systemd-mountwork, systemd-nsresourcework]
 
 - rule: User namespace created by unexpected program
   desc: >
@@ -352,6 +352,7 @@
       - {evt.type: clone, evt.arg.flags: CLONE_NEWNS|CLONE_NEWUSER, proc.name: podman, proc.exepath: /usr/bin/podman, container.id: host}
       - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: runc, proc.exepath: /usr/sbin/runc, container.id: host}
       - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: systemd, proc.exepath: /usr/lib/systemd/systemd, container.id: host}
+      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: "8", proc.exepath: /usr/lib/systemd/systemd-executor, container.id: host}
       - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: systemd-homewor, proc.exepath: /usr/lib/systemd/systemd-homework, container.id: host}
       - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: chromium-browse, proc.exepath: /usr/lib64/chromium-browser/chromium-browser, container.id: host}
       - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: forkserver, proc.exepath: /usr/lib/firefox-esr/firefox-esr, container.id: host}
