@@ -320,9 +320,10 @@
       - {evt.type: setns, proc.name: 'runc:[1:CHILD]', proc.exepath: /usr/bin/runc, container.id: host}
       - {evt.type: setns, proc.name: ip, proc.exepath: /usr/sbin/ip, container.id: host}
 
-# These are matched by executable, because their process names are truncated or inherited from a thread.
-- list: user_namespace_executables
-  items: [chrome, chromium, chromium-browser, firefox, firefox-bin, firefox-esr, systemd-dissect, systemd-executor, systemd-homework, systemd-mountwork, systemd-nsresourcework]
+# These are matched by executable, because their process names are truncated. They are trusted only for root,
+# because any user can run them with LD_PRELOAD.
+- list: systemd_namespace_helpers
+  items: [systemd-dissect, systemd-executor, systemd-homework, systemd-mountwork, systemd-nsresourcework]
 
 - rule: User namespace created by unexpected program
   desc: >
@@ -335,7 +336,7 @@
     evt.type in (unshare, clone, clone3) and succeeded and evt.arg.flags contains CLONE_NEWUSER
     and not is_container_runtime and not is_service_launcher
     and not (proc.name in (namespace_programs) and is_genuine and not in_container and not proc.name = unshare)
-    and not (basename(proc.exepath) in (user_namespace_executables) and run_from_system_directory and not in_container)
+    and not (basename(proc.exepath) in (systemd_namespace_helpers) and run_from_system_directory and user.uid = 0 and not in_container)
   output: User namespace created by unexpected program | flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_privilege_escalation, T1068, T1611]
@@ -346,15 +347,14 @@
       - {evt.type: unshare, evt.arg.flags: CLONE_NEWUSER, proc.name: exploit, proc.exepath: /tmp/exploit, container.id: host}
       - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: exploit, proc.exepath: /tmp/exploit, container.id: host}
       - {evt.type: clone3, evt.arg.flags: CLONE_NEWUSER, proc.name: firefox, proc.exepath: /tmp/firefox, container.id: host}
+      - {evt.type: unshare, evt.arg.flags: CLONE_NEWUSER, proc.name: systemd-dissect, proc.exepath: /usr/bin/systemd-dissect, user.uid: 1000, container.id: host}
     quiet:
       - {evt.type: clone, evt.arg.flags: CLONE_CHILD_CLEARTID|CLONE_CHILD_SETTID, proc.name: exploit, proc.exepath: /tmp/exploit, container.id: host}
       - {evt.type: clone, evt.arg.flags: CLONE_NEWNS|CLONE_NEWUSER, proc.name: bwrap, proc.exepath: /usr/bin/bwrap, container.id: host}
       - {evt.type: clone, evt.arg.flags: CLONE_NEWNS|CLONE_NEWUSER, proc.name: podman, proc.exepath: /usr/bin/podman, container.id: host}
       - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: runc, proc.exepath: /usr/sbin/runc, container.id: host}
       - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: systemd, proc.exepath: /usr/lib/systemd/systemd, container.id: host}
-      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: "8", proc.exepath: /usr/lib/systemd/systemd-executor, container.id: host}
-      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: systemd-homewor, proc.exepath: /usr/lib/systemd/systemd-homework, container.id: host}
-      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: chromium-browse, proc.exepath: /usr/lib64/chromium-browser/chromium-browser, container.id: host}
-      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: forkserver, proc.exepath: /usr/lib/firefox-esr/firefox-esr, container.id: host}
+      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: "8", proc.exepath: /usr/lib/systemd/systemd-executor, user.uid: 0, container.id: host}
+      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: systemd-homewor, proc.exepath: /usr/lib/systemd/systemd-homework, user.uid: 0, container.id: host}
       - {evt.type: unshare, evt.arg.flags: CLONE_NEWUSER|CLONE_NEWNS, proc.name: bwrap, proc.exepath: /usr/bin/bwrap, container.id: host}
       - {evt.type: unshare, evt.arg.flags: CLONE_NEWNS, proc.name: unshare, proc.exepath: /usr/bin/unshare, container.id: host}
