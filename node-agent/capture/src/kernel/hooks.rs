@@ -664,7 +664,7 @@ impl Hooks {
             .filter(|program| program.can_lose_events())
             .flat_map(|program| [program.typed, program.raw])
             .filter_map(|name| self.object.program(name)?.fd().ok())
-            .map(|program| skipped_runs(program.as_fd()))
+            .filter_map(|program| skipped_runs(program.as_fd()).ok())
             .sum()
     }
 
@@ -754,7 +754,7 @@ fn is_attached(object: &Ebpf, program: &Program, link: &Link, attached: &BTreeSe
     let name = match link {
         Link::Typed(_) => program.typed,
         Link::Raw(_) => program.raw,
-        // The program was never attached, so there is nothing to restore.
+        // Neither has a link to restore. `LosslessHook::is_intact` checks the lossless hook.
         Link::Lossless | Link::Missing(_) => return true,
     };
     standby::is_program_attached(object, name, attached)

@@ -87,7 +87,7 @@ fn spins_without_preemption(object: &mut Ebpf, btf: &Btf) -> anyhow::Result<bool
         .and_then(|competitor| competitor.join().expect("panics abort the process"));
     let skipped = skipped_runs(program.fd()?.as_fd());
     program.unload()?;
-    Ok(spun? >= SPIN_TIME && skipped == 0)
+    Ok(spun? >= SPIN_TIME && skipped? == 0)
 }
 
 /// Makes syscalls while another thread on the same CPU spins in the BPF program, and returns how
