@@ -66,7 +66,7 @@ chrt --other --pid 0 $$
 chrt --all-tasks --other --pid 0 "$agent"
 check "an agent that saw no preemption uses tp_btf" has_hook_state sys_exit tp_btf
 marked-opens /unmarked/ 300 8 idle
-check "the agent notices preemption" wait_until 30 grep -q 'now preempts' "$results.log"
+check "the agent notices preemption" wait_until 30 grep -q 'skipped a BPF program' "$results.log"
 check "the agent attaches standbys" wait_until 30 has_standbys
 check "the agent reports drops" wait_until 30 has_alerts 1 "$drop_rule"
 check "the agent asks for a restart" wait_until 30 eval 'agent_get /readyz | grep -q "preemption mode"'

@@ -536,10 +536,10 @@ impl Hooks {
             return false;
         }
 
-        tracing::warn!("the kernel now preempts BPF programs, attaching standby programs");
+        tracing::warn!("the kernel skipped a BPF program, attaching standby programs");
         self.is_preempting = true;
         if self.preemptible.syscall_tracepoints {
-            self.lossless_error = Some(LosslessError::ModeChanged);
+            self.lossless_error = Some(LosslessError::SkippedRun);
         }
         for slot in &mut self.slots {
             if slot.program.needs_standbys(self.preemptible) {
@@ -631,7 +631,7 @@ impl Hooks {
             .take_if(|hook| !hook.is_intact(&self.object, &open))
         {
             hook.detach(&self.object, &open);
-            self.lossless_error = Some(LosslessError::Detached);
+            self.lossless_error = Some(LosslessError::Stopped);
         }
 
         let attached = open.attached_programs;

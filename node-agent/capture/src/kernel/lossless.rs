@@ -92,11 +92,14 @@ pub enum LosslessError {
     #[error("check that kernel.ftrace_enabled is 1 and restart the agent")]
     NotRunning,
     /// The hook stopped working after startup.
-    #[error("restart the agent, because its lossless hook was detached")]
-    Detached,
+    #[error("restart the agent, because its lossless hook stopped working")]
+    Stopped,
     /// The kernel didn't preempt programs at startup, when the hook could have been attached.
-    #[error("restart the agent, because the kernel's preemption mode has changed")]
-    ModeChanged,
+    #[error(
+        "restart the agent: the kernel skipped a BPF program, so its preemption mode may have \
+         changed"
+    )]
+    SkippedRun,
 }
 
 impl From<ProgramError> for LosslessError {
