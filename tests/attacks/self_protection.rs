@@ -277,6 +277,16 @@ fn rules_and_self_protection_share_one_sys_exit_program() {
     // Without tracefs, the agent can't use the lossless hook, which is tested in `dev/kernels`.
     if missing_kernel_support().is_none() {
         mount_privately("tmpfs", "/sys/kernel/tracing");
+        // Hide any `preempt=none`, so that the result doesn't depend on how the host was booted.
+        let none = None::<&str>;
+        mount(
+            Some("/dev/null"),
+            "/proc/cmdline",
+            none,
+            MsFlags::MS_BIND,
+            none,
+        )
+        .unwrap();
     }
     let Some(setup) = Setup::without_journal(test) else {
         return;
@@ -286,10 +296,7 @@ fn rules_and_self_protection_share_one_sys_exit_program() {
     // programs, which record an event if the kernel skips the main program. Only kernels that can
     // preempt the program have the `trace_call_bpf_faultable` symbol.
     let symbols = std::fs::read_to_string("/proc/kallsyms").unwrap();
-    let command_line = std::fs::read_to_string("/proc/cmdline").unwrap();
-    let is_preemptible = symbols.contains(" trace_call_bpf_faultable\n")
-        && !command_line.contains("preempt=none")
-        && !command_line.contains("preempt=voluntary");
+    let is_preemptible = symbols.contains(" trace_call_bpf_faultable\n");
     let standbys = if is_preemptible { 3 } else { 0 };
 
     for (rules, need_syscalls) in [

@@ -8,17 +8,14 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use tiercel_tests::harness::{Scope, skip};
+use tiercel_tests::harness::{Scope, skip, wait_for};
 
 use crate::fleet::Fleet;
 
 const WAKEUPS_PER_SECOND_MAX: f64 = 20.0;
 
 /// Long enough to include every frequent job.
-const WINDOW: Duration = Duration::from_secs(10);
-
-/// Startup work or a busy disk can spoil a window, but a fast timer spoils all of them.
-const WINDOWS_MAX: usize = 4;
+const WINDOW: Duration = Duration::from_secs(20);
 
 #[test]
 fn idle_agent_rarely_wakes_up() {
@@ -43,17 +40,29 @@ fn idle_agent_rarely_wakes_up() {
     });
     let pid = node.agent.daemon().pid().to_string();
 
-    let mut rates = BTreeMap::new();
-    for _ in 0..WINDOWS_MAX {
-        rates = wakeups_per_second(&pid);
-        for name in ["capture", "journal", "self-protection", "tiercel-respond"] {
-            assert!(rates.contains_key(name), "`{name}` is not running");
-        }
-        if rates.values().sum::<f64>() <= WAKEUPS_PER_SECOND_MAX {
-            return;
-        }
+    let threads = ["capture", "journal", "self-protection", "tiercel-respond"];
+    wait_for("the agent's threads", Duration::from_secs(60), || {
+        let statuses = thread_statuses(&pid);
+        let names: Vec<_> = statuses
+            .values()
+            .map(|status| field(status, "Name:"))
+            .collect();
+        threads
+            .iter()
+            .all(|name| names.contains(name))
+            .then_some(())
+    })
+    .unwrap();
+
+    let rates = wakeups_per_second(&pid);
+
+    for name in threads {
+        assert!(rates.contains_key(name), "`{name}` has exited");
     }
-    panic!("too many wakeups per second: {rates:#.1?}");
+    assert!(
+        rates.values().sum::<f64>() <= WAKEUPS_PER_SECOND_MAX,
+        "too many wakeups per second: {rates:#.1?}"
+    );
 }
 
 /// Measures the voluntary context switches of a process and its descendants, by thread name.

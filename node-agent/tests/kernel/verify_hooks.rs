@@ -167,20 +167,27 @@ fn sys_enter_has_standbys_where_programs_can_be_preempted() {
     assert_eq!(links.len(), if preempts_syscall_programs() { 4 } else { 1 });
 }
 
+/// Returns whether the kernel was booted with a mode that doesn't preempt, and accepted it.
+fn is_preemption_disabled() -> bool {
+    let command_line = fs::read_to_string("/proc/cmdline").unwrap();
+    let version = fs::read_to_string("/proc/version").unwrap();
+    let log = std::process::Command::new("dmesg").output().unwrap().stdout;
+
+    (command_line.contains("preempt=none") || command_line.contains("preempt=voluntary"))
+        && version.contains("PREEMPT_DYNAMIC")
+        && !String::from_utf8_lossy(&log).contains("Dynamic Preempt: unsupported mode")
+}
+
 #[test]
 fn standbys_follow_the_preemption_mode() {
     hide_tracefs();
     let Some(workload) = Workload::start("paths") else {
         return;
     };
-    let command_line = fs::read_to_string("/proc/cmdline").unwrap();
-    let is_disabled = ["preempt=none", "preempt=voluntary"]
-        .iter()
-        .any(|mode| command_line.contains(mode));
 
     let _source = KernelSource::open(&workload.options()).unwrap();
 
-    let needs_standbys = preempts_syscall_programs() && !is_disabled;
+    let needs_standbys = preempts_syscall_programs() && !is_preemption_disabled();
     assert_eq!(sys_exit_links().len(), if needs_standbys { 4 } else { 1 });
 }
 
