@@ -231,11 +231,12 @@ class Agent:
         command, rule = TRIGGERS[trigger]
         alerts = self.process.stdout
         with subprocess.Popen(command):
-            while select.select([alerts], [], [], TIMEOUT_SECONDS)[0]:
+            if select.select([alerts], [], [], TIMEOUT_SECONDS)[0]:
                 received_at = time.time()
                 alert = json.loads(alerts.readline())
-                if alert["rule"] == rule:
-                    return (received_at - parse_timestamp(alert["time"])) * 1000
+                if alert["rule"] != rule:
+                    raise RuntimeError(f"unexpected alert: {alert['output']}")
+                return (received_at - parse_timestamp(alert["time"])) * 1000
         raise RuntimeError(f"the agent missed an {trigger} event")
 
 
@@ -414,6 +415,8 @@ def main():
             turns.rotate()
 
     print_table(arguments.agents)
+    if any(results.dropped_events for results in arguments.agents):
+        sys.exit("these results are invalid because an agent dropped events")
 
 
 if __name__ == "__main__":
