@@ -2,8 +2,8 @@
 # cost-baseline.txt. QEMU advances the clock by one nanosecond per instruction, so the results don't
 # depend on the host's speed.
 #
-# The lower quartile is the cost to the caller, unless the agent wakes up for nearly every operation,
-# as it can for execs. The mean includes the agent's own work, because there is only one CPU.
+# The lower quartile is the cost to the caller. The mean includes the agent's own work, because there
+# is only one CPU.
 
 readonly operations=(getppid open exec connect tcp udp io_uring)
 readonly duration_ms=160
@@ -21,6 +21,11 @@ measure() { # measure bare|monitored
     sleep_1s
     output=$(repeat "$operation" "$duration_ms") || abort "the $operation workload runs"
     read -r quartile mean <<<"$output"
+    if [ "$operation" = exec ]; then
+      # The agent can wake up for nearly every exec, so keep it off the CPU for the quartile.
+      output=$(chrt --fifo 1 repeat exec "$duration_ms") || abort "the real-time workload runs"
+      quartile=${output% *}
+    fi
     quartiles["$1-$operation"]=${quartile%.*}
     means["$1-$operation"]=${mean%.*}
   done
@@ -63,16 +68,18 @@ END
 # Avoid disk I/O from here on, because the clock jumps ahead whenever the CPU is idle.
 mount -t tmpfs tmpfs /results
 mount -t tmpfs tmpfs /var/lib/tiercel
-cat /usr/bin/{tiercel-agent,repeat,true,busybox} >/dev/null
+cat /usr/bin/{tiercel-agent,chrt,repeat,true,busybox} >/dev/null
 sync
 
 # Until the kernel's random number generator is seeded, execs and connects are much slower.
 head -c 1 /dev/random >/dev/null
+# The cost of an exec depends on how many page tables the address space needs.
+echo 0 >/proc/sys/kernel/randomize_va_space
 
 measure bare
 start_agent
 # The agent hashes each executable once. Keep that out of the results.
-repeat exec 20 >/dev/null
+chrt --fifo 1 repeat exec 20 >/dev/null
 for _ in {1..10}; do sleep_1s; done
 measure monitored
 
