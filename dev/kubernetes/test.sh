@@ -147,6 +147,22 @@ test_maintenance() {
   run_docs upgrading
 }
 
+test_rule_update() {
+  step 'update a mounted rule file without a tampering alert'
+  kubectl -n "$namespace" rollout status daemonset/tiercel-agent --timeout 3m
+  helm upgrade tiercel deploy/helm/tiercel -n "$namespace" --reuse-values \
+    --values <(sed 's/Shell in the shop/Shell in the store/' values.yaml)
+  kubectl -n "$namespace" annotate pods --selector app.kubernetes.io/component=agent refreshed=yes
+  expect list_contains rules 'Shell in the store'
+
+  # Alerts arrive in order, so any tampering alert would come before this one.
+  kubectl -n "$namespace" run updated --image "$(agent_image)" --restart Never --command -- \
+    sh -c "echo >/etc/shadow; cat /etc/shadow; sleep 5"
+  expect has_owner updated
+  ctl alerts list --rule 'Tiercel internal*' --output json >internal.json
+  ! grep -F 'agent files modified' internal.json || exit 1
+}
+
 doctor_reports() { { ctl cluster doctor || true; } | grep -F "$1"; }
 
 # Succeeds if `cluster doctor` doesn't print the given text. Other warnings are expected, because
@@ -337,6 +353,7 @@ in_existing_cluster() {
   test_owners
   test_lost_volume
   test_maintenance
+  test_rule_update
   test_missing_secret
   test_scrapers
 }
@@ -367,6 +384,7 @@ test_chart() {
   test_owners
   test_lost_volume
   test_maintenance
+  test_rule_update
   test_missing_secret
   test_scrapers
   test_privileges
