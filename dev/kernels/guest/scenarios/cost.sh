@@ -31,8 +31,8 @@ measure() { # measure bare|monitored
   done
 }
 
-check_cost() { # check_cost NAME ACTUAL BASELINE TOLERANCE-PERCENT
-  local limit=$(($3 + ${3#-} * $4 / 100 + tolerance_instructions))
+check_cost() { # check_cost NAME ACTUAL BASELINE TOLERANCE-PERCENT NOISE
+  local limit=$(($3 + ${3#-} * $4 / 100 + tolerance_instructions + $5))
   [ "$2" -le "$limit" ] || fail_check "baseline: the $1 is at most $limit (was $3, got $2)"
 }
 
@@ -43,11 +43,12 @@ report() { # report KERNEL VARIANT HOOK OPERATION
   local mean=$((${means["monitored-$4"]} - ${means["bare-$4"]}))
   print_row "$@" "$quartile" "$mean"
 
-  local row
+  # The operation's own cost varies slightly between runs. That matters only for an exec.
+  local row noise=$((${quartiles["bare-$4"]} / 100))
   while read -r -a row; do
     [ "${row[*]:0:4}" = "$*" ] || continue
-    check_cost "lower quartile for $4" "$quartile" "${row[4]}" "$quartile_tolerance_percent"
-    check_cost "mean for $4" "$mean" "${row[5]}" "$mean_tolerance_percent"
+    check_cost "lower quartile for $4" "$quartile" "${row[4]}" "$quartile_tolerance_percent" "$noise"
+    check_cost "mean for $4" "$mean" "${row[5]}" "$mean_tolerance_percent" "$noise"
     return
   done </guest/cost-baseline.txt
   fail_check "baseline: there is a row for $*"
