@@ -51,7 +51,11 @@ impl EntryBuilder {
             ..JournalEntry::default()
         };
 
-        let mask = |text: &str| mask_secrets(text, self.redactor.as_ref());
+        let redactor = self.redactor.as_ref();
+        let mask_path = |path: &str| {
+            let masked = redactor.and_then(|redactor| redactor.mask_path(path));
+            masked.unwrap_or_else(|| path.to_owned())
+        };
         let kind = match &observation.action {
             Action::Exit(status) => {
                 entry.set_kind(Kind::Exit);
@@ -59,13 +63,13 @@ impl EntryBuilder {
                 return entry;
             }
             Action::Exec => {
-                entry.exe_path = mask(&process.exe_path);
-                entry.script = process.script.as_deref().map(mask).unwrap_or_default();
+                entry.exe_path = mask_path(&process.exe_path);
+                entry.script = process.script.as_deref().map(mask_path).unwrap_or_default();
                 Kind::Exec
             }
             Action::Connect(server, domain) => {
                 entry.target = format_address(*server);
-                entry.resolution = domain.as_deref().map(mask).unwrap_or_default();
+                entry.resolution = domain.as_deref().map(mask_path).unwrap_or_default();
                 Kind::Connect
             }
             Action::Listen(local) => {
@@ -73,17 +77,17 @@ impl EntryBuilder {
                 Kind::Listen
             }
             Action::Resolve(name, addresses) => {
-                entry.target = mask(name);
+                entry.target = mask_path(name);
                 entry.resolution =
                     Vec::from_iter(addresses.iter().map(ToString::to_string)).join(" ");
                 Kind::Dns
             }
             Action::Write(path) => {
-                entry.target = mask(path);
+                entry.target = mask_path(path);
                 Kind::Write
             }
             Action::ReadSecret(path) => {
-                entry.target = mask(path);
+                entry.target = mask_path(path);
                 Kind::ReadSecret
             }
         };
@@ -91,7 +95,7 @@ impl EntryBuilder {
         entry.set_kind(kind);
         entry.parent_pid = u32::try_from(process.parent_pid).unwrap_or_default();
         entry.user = user_name(process);
-        entry.command_line = mask(&process.command_line);
+        entry.command_line = mask_secrets(&process.command_line, redactor);
 
         // Truncate after masking, because a truncated secret might not be recognized.
         entry.truncate(TEXT_BYTES_MAX);
