@@ -658,7 +658,8 @@ mod tests {
             format!("xoxb-{random}"),
             format!("eyJ{random}.eyJ{random}.{random}"),
         ] {
-            assert_eq!(masked(&format!("deploy {token} now")), "deploy *** now");
+            let expected = format!("deploy ***[{}-bytes] now", token.len());
+            assert_eq!(masked(&format!("deploy {token} now")), expected);
         }
     }
 
@@ -673,7 +674,8 @@ mod tests {
             ("echo AGE-SECRET-KEY-@@", format!("PQ-{}", "1QZ".repeat(20))),
         ] {
             let text = template.replace("@@", &secret);
-            assert_eq!(masked(&text), template.replace("@@", MASK));
+            let mask = format!("***[{}-bytes]", secret.len());
+            assert_eq!(masked(&text), template.replace("@@", &mask));
         }
     }
 

@@ -93,6 +93,6 @@ mod tests {
     fn secrets_are_redacted() {
         let (Secret(secret), _) = new_secret("ada");
         let masked = Redactor::default().mask(&secret);
-        assert_eq!(masked.as_deref(), Some("ada.tiercel-***"));
+        assert_eq!(masked.as_deref(), Some("ada.tiercel-***[32-bytes]"));
     }
 }
