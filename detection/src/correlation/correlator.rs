@@ -53,6 +53,16 @@ pub(crate) struct Match {
     pub(crate) duration_ns: u64,
 }
 
+impl Match {
+    /// Returns whether any step rests on unknown data.
+    pub(crate) fn is_uncertain(&self) -> bool {
+        let incomplete = incomplete_field();
+        self.steps
+            .iter()
+            .any(|step| step.values.contains(&incomplete))
+    }
+}
+
 /// A report that unexpired entries were removed to stay within the memory limit.
 #[derive(Debug)]
 pub(crate) struct Eviction {
@@ -319,7 +329,12 @@ impl State {
         // Unordered correlations can't use `proc.akey`, so accept any key.
         let mut keyed_hits: SmallVec<[_; 2]> = SmallVec::new();
         for hit in hits {
-            if let Some(key) = self.key(hit.step, &views[hit.path_index], |_, _| true) {
+            let fields = &views[hit.path_index];
+            if let Some(key) = self.key(hit.step, fields, |_, _| true)
+                && self
+                    .step_filled_by_same_rule(key, fields, now)
+                    .is_none_or(|step| step == hit.step)
+            {
                 keyed_hits.push((*hit, key));
             }
         }
@@ -351,6 +366,22 @@ impl State {
             })
             .collect();
         Some(self.complete(hit, steps, now - started_at))
+    }
+
+    /// Finds an earlier alert from this alert's rule. A repeat isn't independent evidence, so it
+    /// must not fill a second step.
+    fn step_filled_by_same_rule<F: Fields>(&self, key: u128, alert: &F, now: u64) -> Option<usize> {
+        if !self.correlation.matches_alerts {
+            return None;
+        }
+
+        let rule = stored_value(alert, &FieldRef::plain(FieldId::AlertRule));
+        (0..self.correlation.steps.len()).find(|step| {
+            self.store.get(slot(key, *step)).is_some_and(|entry| {
+                now - entry.time_ns <= self.within_ns
+                    && matches!(&entry.content, Content::Steps(steps) if steps[0].values[0].1 == rule)
+            })
+        })
     }
 
     fn complete(&mut self, hit: Hit, steps: Vec<StepEvent>, duration_ns: u64) -> Match {

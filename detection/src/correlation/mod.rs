@@ -34,6 +34,9 @@ pub struct Correlation {
     /// The maximum time between the first and last event, inclusive.
     pub(crate) within: Duration,
     pub(crate) is_ordered: bool,
+    /// Whether the steps match alerts instead of events. If so, each step's first stored field is
+    /// `alert.rule`.
+    pub(crate) matches_alerts: bool,
     pub(crate) steps: Vec<Step>,
 }
 
@@ -63,6 +66,8 @@ pub struct Hit {
     pub(crate) path_index: usize,
     /// Whether the match rests on unknown data.
     pub(crate) is_uncertain: bool,
+    /// If the step matched an alert, the index of the rule that raised it.
+    pub(crate) alerting_rule: Option<usize>,
 }
 
 impl Correlation {

@@ -522,3 +522,64 @@ fn sequences_match_eql() {
     // Make sure that the whole file was checked.
     assert_eq!((cases.lines().count(), alert_count), (600, 1_828));
 }
+
+/// Rules `A` and `B`, and a correlation `CD`, for correlations of alerts to match.
+const ALERTING_RULES: &str = "
+- {rule: A, desc: d, output: o, priority: NOTICE, tags: [x, y], condition: a}
+- {rule: B, desc: d, output: o, priority: ERROR, tags: [y], condition: b}
+- {correlation: CD, desc: d, output: o, priority: NOTICE, within: 10s, by: [], steps: [{condition: c}, {condition: d}]}
+";
+
+fn alert_correlation(first: &str, second: &str) -> String {
+    let steps = format!("[{{condition: '{first}'}}, {{condition: '{second}'}}]");
+    correlation(&format!("by: [], ordered: false, steps: {steps}")) + ALERTING_RULES
+}
+
+#[test]
+fn alert_steps_need_different_rules_and_events() {
+    let any = "alert.rule exists";
+    for (first, second, script, expected) in [
+        (any, any, "a1 b2", "A+B"),
+        (any, any, "a1 a2 a3", ""),
+        (any, any, "a1 b12", ""),
+        (any, any, "a1 a9 b12", "A+B"),
+        (any, any, "c1 d2 a3", "CD+A"),
+        (any, any, "c1 ad2", ""),
+        (any, any, "a1 b2 a3", "A+B"),
+        ("alert.priority = Error", any, "a1 b2", "B+A"),
+        ("alert.tags intersects (x)", any, "b1 c2 d3", ""),
+        ("alert.tags intersects (x)", any, "b1 a2", "A+B"),
+        (any, "alert.rule = B and proc.pid = 2", "a1 b2", ""),
+    ] {
+        let mut engine = engine(&alert_correlation(first, second));
+        let alerts = script
+            .split(' ')
+            .flat_map(|word| evaluate(&mut engine, &event(word)));
+        let reasons = alerts.filter_map(|alert| {
+            let rule = |step| alert.text(&format!("step{step}.alert.rule"));
+            Some(format!("{}+{}", rule(1)?, rule(2)?))
+        });
+        assert_eq!(Vec::from_iter(reasons).join(" "), expected, "{script}");
+    }
+}
+
+#[test]
+fn incomplete_alert_makes_its_correlation_incomplete() {
+    let mut engine = engine(&alert_correlation("alert.rule = A", "alert.rule = B"));
+    let mut incomplete = event("a1");
+    incomplete["evt.is_incomplete"] = true.into();
+
+    evaluate(&mut engine, &incomplete);
+    let alerts = evaluate(&mut engine, &event("b2"));
+    assert!(alerts[1].field("evt.is_incomplete").is_some());
+}
+
+#[test]
+fn alert_steps_capture_no_events_and_cannot_mix_with_event_steps() {
+    let engine = engine(&alert_correlation("alert.rule = A", "alert.rule = B"));
+    assert_eq!(engine.rules().required_kinds().len(), 1);
+
+    let mixed = files(&alert_correlation("alert.rule = A", "b"));
+    let (_, report) = RuleSet::load(&mixed, &LoadOptions::default());
+    assert!(report.to_string().contains("in every step"), "{report}");
+}

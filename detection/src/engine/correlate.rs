@@ -1,8 +1,10 @@
 //! Creates the engine's correlator and turns its matches and evictions into alerts.
 
+use smallvec::SmallVec;
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 
 use super::alert::{RuleCounter, build_alert};
+use super::alert_steps::{AlertView, add_alert_hits};
 use crate::correlation::{
     COUNT_FIELD, Correlator, DURATION_FIELD, Eviction, Hit, Match, STEPS_FIELD,
 };
@@ -25,8 +27,69 @@ pub(super) fn new_correlator(rules: &RuleSet, include: impl Fn(usize) -> bool) -
     )
 }
 
+/// Feeds one event's hits to the correlator, and returns the resulting alerts and evictions.
+///
+/// Correlations of events go first, so that correlations of alerts see their alerts too. Alerts from
+/// that second round aren't correlated again.
+pub(super) fn correlate_hits<F: Fields>(
+    correlator: &mut Correlator,
+    hits: &[Hit],
+    views: &[F],
+    rules: &RuleSet,
+    context: &OutputContext,
+    counters: &mut [RuleCounter],
+) -> (Vec<Alert>, Vec<Eviction>) {
+    let (event_hits, mut alert_hits): (SmallVec<[Hit; 8]>, _) = hits
+        .iter()
+        .copied()
+        .partition(|hit| hit.alerting_rule.is_none());
+
+    let (matches, mut evictions) = correlator.correlate(&event_hits, views);
+    for completed in &matches {
+        let Hit {
+            rule_index,
+            path_index,
+            ..
+        } = completed.hit;
+        add_alert_hits(
+            rules,
+            rule_index,
+            &views[path_index],
+            path_index,
+            completed.is_uncertain(),
+            &mut alert_hits,
+        );
+    }
+    let mut alerts = Vec::from_iter(match_alerts(matches, views, rules, context, counters));
+    if alert_hits.is_empty() {
+        return (alerts, evictions);
+    }
+
+    // An event can raise several alerts, so point each hit at a view of its own.
+    alert_hits.sort_by_key(|hit| (hit.rule_index, hit.step));
+    let mut alert_views = Vec::new();
+    for (index, hit) in alert_hits.iter_mut().enumerate() {
+        alert_views.push(AlertView {
+            rule: &rules.rules()[hit.alerting_rule.expect("the hit matched an alert")],
+            event: &views[hit.path_index],
+        });
+        hit.path_index = index;
+    }
+
+    let (matches, more_evictions) = correlator.correlate(&alert_hits, &alert_views);
+    alerts.extend(match_alerts(
+        matches,
+        &alert_views,
+        rules,
+        context,
+        counters,
+    ));
+    evictions.extend(more_evictions);
+    (alerts, evictions)
+}
+
 /// Builds an alert for each match and updates the rule counters.
-pub(super) fn match_alerts<F: Fields>(
+fn match_alerts<F: Fields>(
     matches: Vec<Match>,
     views: &[F],
     rules: &RuleSet,

@@ -1,6 +1,7 @@
 //! The rule engine, which evaluates events and produces alerts.
 
 mod alert;
+mod alert_steps;
 mod correlate;
 
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use tiercel_alert::{Alert, Text, Timestamp};
 
 use self::alert::build_alert;
 pub use self::alert::{RuleCounter, add_context};
+use self::alert_steps::add_alert_hits;
 use crate::condition::{Memo, Program, with_deep_stack};
 use crate::correlation::{CorrelationCounters, Correlator, Hit};
 use crate::event::{AuditEvent, Event, EventSource};
@@ -165,11 +167,12 @@ impl Engine {
 
         let since_boot_ns = event.time.0.saturating_sub(event.context.boot_offset_ns);
         correlator.advance(EventSource::Syscall, since_boot_ns);
-        let (matches, evictions) = correlator.correlate(hits, &views);
+        let (raised, evictions) =
+            correlate::correlate_hits(correlator, hits, &views, rules, context, counters);
 
         // Only correlation alerts get the event's context. Eviction alerts are unrelated to the
         // process that caused this event.
-        for mut alert in correlate::match_alerts(matches, &views, rules, context, counters) {
+        for mut alert in raised {
             add_context(&mut alert, event, context);
             alerts.push(alert);
         }
@@ -231,10 +234,9 @@ impl Engine {
             .evaluate(fields, 0, alerts);
 
         let views = std::slice::from_ref(fields);
-        let (matches, evictions) = correlator.correlate(&scratch.hits, views);
-        alerts.extend(correlate::match_alerts(
-            matches, views, rules, context, counters,
-        ));
+        let (raised, evictions) =
+            correlate::correlate_hits(correlator, &scratch.hits, views, rules, context, counters);
+        alerts.extend(raised);
         alerts.extend(correlate::eviction_alerts(evictions, fields, context));
     }
 
@@ -326,6 +328,7 @@ impl Engine {
                     step,
                     path_index: 0,
                     is_uncertain: false,
+                    alerting_rule: None,
                 });
             }
 
@@ -428,6 +431,7 @@ impl<'a> Evaluation<'a> {
                         step,
                         path_index,
                         is_uncertain,
+                        alerting_rule: None,
                     });
                 }
             } else if !fired.contains(&rule_index) {
@@ -440,6 +444,14 @@ impl<'a> Evaluation<'a> {
                 fired.push(rule_index);
                 self.counters[rule_index].matches += 1;
                 alerts.push(new_alert);
+                add_alert_hits(
+                    self.rules,
+                    rule_index,
+                    fields,
+                    path_index,
+                    is_uncertain,
+                    hits,
+                );
             }
 
             // A built-in rule's uncertain match must not hide one that can trigger a response.

@@ -34,6 +34,14 @@ impl FieldId {
         ) || self.field().name.starts_with("proc.std")
     }
 
+    /// Returns whether the field is set only for a correlation step that matches alerts.
+    pub fn describes_alert(self) -> bool {
+        matches!(
+            self,
+            Self::AlertPriority | Self::AlertRule | Self::AlertTags
+        )
+    }
+
     /// Returns the field's catalog entry.
     pub fn field(self) -> &'static Field {
         &FIELDS[self as usize]
@@ -90,6 +98,9 @@ fields! {
     AlertLabel "alert.label": Internal Text "CHARBUF" Required [HIDDEN CONDITION_ONLY] "internal: alert label as a string";
     AlertLabelNumber "alert.label_number": Internal Double "DOUBLE" Required [HIDDEN CONDITION_ONLY] "internal: alert label as a number";
     AlertNumber "alert.number": Internal Double "DOUBLE" Required [HIDDEN CONDITION_ONLY] "internal: alert property as a number";
+    AlertPriority "alert.priority": Event Text "CHARBUF" None [] "in a correlation step, the alert's priority, capitalized: Notice, Warning, ...";
+    AlertRule "alert.rule": Event Text "CHARBUF" None [] "in a correlation step, the name of the rule that raised the alert";
+    AlertTags "alert.tags": Event Text "CHARBUF" None [LIST] "in a correlation step, the tags of the rule that raised the alert";
     AlertText "alert.text": Internal Text "CHARBUF" Required [HIDDEN CONDITION_ONLY] "internal: alert property as a string";
     ContainerCniJson "container.cni.json": Container Text "CHARBUF" None [NOT_LIVE] "CNI plugin result as JSON";
     ContainerDuration "container.duration": Container RelativeTime "RELTIME" None [] "nanoseconds since container.start_ts";
@@ -463,6 +474,7 @@ fields! {
          user's active SSH logins, sorted and separated by a comma and a space";
     OriginEntry "origin.entry": Origin Text "CHARBUF" None [] "entry point through which a service launched the process: `CGI program NAME`, `program \
          NAME` or `command COMMAND`";
+    OriginKey "origin.key": Origin Text "CHARBUF" None [] "opaque ID of the login, job, service or container, for use in a correlation's `by`";
     OriginKind "origin.kind": Origin Text "CHARBUF" None [] "origin type: login, job or service";
     OriginName "origin.name": Origin Text "CHARBUF" None [] "unit name for a service; command or timer unit for a job; `tmux`, `screen` or `systemd \
          --user` for processes running under those programs; console or session name for a login \

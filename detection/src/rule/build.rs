@@ -57,6 +57,7 @@ struct ResolvedCondition {
     expression: Expression,
     compiled: CompiledCondition,
     fields: Vec<FieldRef>,
+    matches_alerts: bool,
 }
 
 impl Builder {
@@ -251,16 +252,22 @@ impl Builder {
         let mut fields = Vec::new();
         self.plan
             .visit_fields(root, &mut |field| fields.push(field.clone()));
+        let matches_alerts = fields.iter().any(|field| field.id.describes_alert());
         let compiled = CompiledCondition {
             root,
             as_written,
-            kinds,
+            kinds: if matches_alerts {
+                KindSet::EMPTY
+            } else {
+                kinds
+            },
             reads_file_name: fields.iter().any(depends_on_file_name),
         };
         Ok(ResolvedCondition {
             expression,
             compiled,
             fields,
+            matches_alerts,
         })
     }
 
@@ -272,6 +279,7 @@ impl Builder {
         conditions: &[(ResolvedCondition, SourceText)],
         options: &LoadOptions,
     ) -> Result<Rule, Problem> {
+        let matches_alerts = check_alert_steps(item, conditions)?;
         let (output, format) = self.compile_output(item, source, options)?;
         let extra_fields = parse_extra_fields(item, source, options)?;
 
@@ -283,7 +291,7 @@ impl Builder {
             .iter()
             .map(|(condition, _)| condition.expression.to_string())
             .collect();
-        let correlation = correlation(item, source, &canonical_conditions, &format);
+        let correlation = correlation(item, source, &canonical_conditions, &format, matches_alerts);
 
         // Collect the output fields and the correlation key fields.
         let mut used_fields = format.fields();
@@ -516,6 +524,24 @@ fn sorted_tags(item: &RuleItem) -> Arc<[Text]> {
     tags.into()
 }
 
+/// Returns whether the item is a correlation of alerts. Fails if it uses `alert.*` fields otherwise.
+fn check_alert_steps(
+    item: &RuleItem,
+    conditions: &[(ResolvedCondition, SourceText)],
+) -> Result<bool, Problem> {
+    let alert_steps = conditions
+        .iter()
+        .filter(|(condition, _)| condition.matches_alerts);
+    match alert_steps.count() {
+        0 => Ok(false),
+        count if count == conditions.len() && item.correlation.is_some() => Ok(true),
+        _ => {
+            let message = "alert fields require a correlation that tests one in every step";
+            Err(Problem::new(Code::CompileCondition, 0, message))
+        }
+    }
+}
+
 /// Builds the item's correlation, if it has one. `conditions` holds each step's canonical
 /// condition.
 fn correlation(
@@ -523,6 +549,7 @@ fn correlation(
     source: EventSource,
     conditions: &[String],
     format: &Format,
+    matches_alerts: bool,
 ) -> Option<Correlation> {
     let definition = item.correlation.as_ref()?;
     let mut steps: Vec<_> = definition
@@ -533,6 +560,14 @@ fn correlation(
             ..step
         })
         .collect();
+
+    if matches_alerts {
+        for (index, step) in steps.iter_mut().enumerate() {
+            let name = format!("step{}.alert.rule", index + 1);
+            step.stored_fields
+                .push((name.into(), FieldRef::plain(FieldId::AlertRule)));
+        }
+    }
 
     // Each step stores the fields that the output references as `%stepN.field`.
     for name in format.variable_names().collect::<BTreeSet<_>>() {
@@ -548,6 +583,7 @@ fn correlation(
         source,
         within: definition.within,
         is_ordered: definition.is_ordered,
+        matches_alerts,
         steps,
     })
 }

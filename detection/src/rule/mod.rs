@@ -108,8 +108,12 @@ impl RuleSet {
             rules_loaded: rules.len(),
             rules_enabled: rules.iter().filter(|rule| rule.enabled).count(),
         };
+        let alert_correlations = (0..rules.len())
+            .filter(|index| rules[*index].enabled && rules[*index].matches_alerts())
+            .collect();
         let rules = Self {
             rules,
+            alert_correlations,
             matching: options.matching,
             correlation_memory: options.correlation_memory,
             plan: Arc::new(builder.plan),

@@ -91,6 +91,13 @@ impl Rule {
         !later.is_builtin || self.priority.is_at_least(later.priority) || supersedes_general_rule
     }
 
+    /// Returns whether this is a correlation whose steps match alerts instead of events.
+    pub fn matches_alerts(&self) -> bool {
+        self.correlation
+            .as_ref()
+            .is_some_and(|correlation| correlation.matches_alerts)
+    }
+
     /// Returns the output format.
     pub(crate) fn format(&self) -> &Format {
         &self.format
@@ -143,6 +150,8 @@ impl std::fmt::Display for ExampleFailure {
 #[derive(Debug, Clone, Default)]
 pub struct RuleSet {
     pub(super) rules: Vec<Rule>,
+    /// The indexes of the enabled correlations that match alerts.
+    pub(crate) alert_correlations: Vec<usize>,
     pub(super) matching: Matching,
     pub(crate) correlation_memory: usize,
     pub(super) plan: Arc<Plan>,

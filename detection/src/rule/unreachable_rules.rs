@@ -43,7 +43,7 @@ pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
     let fallback_entries = &rules_by_event.group(None).entries;
     let mut results = Vec::new();
     for (index, rule) in rules.rules().iter().enumerate() {
-        if !rule.enabled {
+        if !rule.enabled || rule.matches_alerts() {
             continue;
         }
         let entry = fallback_entries.iter().find(|entry| entry.rule == index);

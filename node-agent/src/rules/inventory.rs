@@ -210,6 +210,8 @@ fn inactive_reason(
         Some(InactiveReason::Disabled)
     } else if *rule.source == *EventSource::KubernetesAudit.name() {
         (!with_audit).then_some(InactiveReason::NoSource)
+    } else if rule.matches_alerts() {
+        None
     } else {
         captured_kinds?
             .intersection(rule.kinds)

@@ -171,6 +171,7 @@ impl Fields for EventView<'_> {
             Class::Event => generic::value(*self, field),
             Class::Process => process::value(*self, field),
             Class::User | Class::Group => process::account_value(*self, field.id),
+            Class::Origin if field.id == FieldId::OriginKey => Some(origin::key(self.event)),
             Class::Origin => {
                 let open_logins = self.event.context.open_logins.as_deref();
                 origin_value(&self.event.process, open_logins, field.id)

@@ -2,7 +2,7 @@
 
 use super::super::{FieldId, Value};
 use crate::event::cgroup::is_managed_by_user;
-use crate::event::{Origin, Process, User};
+use crate::event::{Event, Origin, Process, User};
 
 /// Extracts an `origin.*` field. For processes in a shared session such as tmux, `origin.address`
 /// is `open_logins`; see [`EventContext::open_logins`](crate::event::EventContext::open_logins).
@@ -32,6 +32,27 @@ pub fn origin_value<'a>(
         FieldId::OriginEntry => Some(Value::text(origin.entry()?)),
         _ => None,
     }
+}
+
+/// Returns `origin.key`. It omits a shared session's addresses, which change as the user logs in and
+/// out.
+pub(super) fn key(event: &Event) -> Value<'static> {
+    let process = &event.process;
+    let container = process.container.as_ref();
+    let container = container.filter(|_| !is_managed_by_user(&process.cgroup));
+
+    Value::owned(match (container, process.origin.as_deref()) {
+        (Some(container), _) => container.full_id.to_string(),
+        (None, Some(origin)) => format!(
+            "{}:{}:{}",
+            origin.kind(),
+            origin.user().map_or(0, |user| user.id),
+            address(origin, None)
+                .or(origin.name().map(|name| &**name))
+                .unwrap_or_default()
+        ),
+        (None, None) => event.tree().to_string(),
+    })
 }
 
 /// Returns the origin's username, falling back to the UID.
