@@ -1,0 +1,115 @@
+# Correlations that add up one origin's alerts. They select alerts by priority and ATT&CK tag, so they also cover custom
+# rules and Falco's rules. Each step needs a different rule and a different event.
+#
+# Routine administration spans as many tactics as an attack does, so every first step requires an alert that isn't
+# routine administration. Otherwise, an administrator whose work is silenced would still page.
+
+# Code or commands came from outside: a service was taken over, a download was run, or an install script misbehaved.
+# Below Error, tool transfer (T1105) includes ordinary package installs.
+- macro: alert_shows_foothold
+  condition: >
+    (alert.tags intersects (mitre_initial_access, mitre_command_and_control)
+     or (alert.priority = Error and alert.tags intersects (T1105)))
+
+- macro: alert_shows_persistence
+  condition: (alert.tags intersects (mitre_persistence))
+
+- macro: alert_shows_theft_or_spread
+  condition: >
+    (alert.tags intersects (mitre_credential_access, mitre_collection, mitre_exfiltration, mitre_lateral_movement)
+     and not alert_shows_persistence)
+
+# Scheduled jobs, SSH keys, web shells, PAM and sudo. Binaries, service units and shell startup files aren't listed,
+# because downloaded installers routinely add them.
+- macro: alert_shows_backdoor
+  condition: (alert.tags intersects (T1053.003, T1098.004, T1505.003, T1556.003, T1548.003) and not alert_shows_foothold)
+
+# Destroyed data, cleared logs or history, and disabled security tools.
+- macro: alert_shows_damage
+  condition: (alert.tags intersects (mitre_impact, T1070.002, T1070.003, T1562.001))
+
+# Falco's incubating and sandbox rules need tuning, and match routine work until they get it.
+- macro: alert_is_evidence
+  condition: (not alert.priority in (Informational, Debug) and not alert.tags intersects (maturity_incubating, maturity_sandbox))
+
+- macro: alert_is_weak_signal
+  condition: >
+    (alert.priority = Notice and alert_is_evidence
+     and (alert_shows_foothold or alert_shows_persistence or alert_shows_theft_or_spread or alert_shows_damage
+          or alert.tags intersects (mitre_discovery, mitre_privilege_escalation, mitre_defense_evasion)))
+
+- correlation: Multi-stage attack
+  desc: >
+    One login, job, service or container raised an error for running code from outside, and also installed a backdoor,
+    took secrets, moved to another host or did damage.
+    False positives: an administrator who runs a downloaded program and edits a crontab within the same hour.
+    What to do: review the two alerts that this one names. Unless you can explain both, isolate the origin.
+  within: 1h
+  by: [origin.key]
+  ordered: false
+  steps:
+    - condition: alert_is_evidence and alert.priority = Error and alert_shows_foothold
+    - condition: alert_is_evidence and (alert_shows_backdoor or alert_shows_theft_or_spread or alert_shows_damage)
+  output: "Multi-stage attack: %step1.alert.rule + %step2.alert.rule"
+  priority: CRITICAL
+  tags: [host, container, escalation]
+  examples:
+    fires:
+      - - {origin.key: a, alert.rule: Download, alert.priority: Error, alert.tags: [T1105]}
+        - {origin.key: a, alert.rule: Cron, alert.priority: Notice, alert.tags: [mitre_persistence, T1053.003]}
+    quiet:
+      - - {origin.key: a, alert.rule: Download, alert.priority: Error, alert.tags: [T1105]}
+        - {origin.key: b, alert.rule: Cron, alert.priority: Notice, alert.tags: [mitre_persistence, T1053.003]}
+      - - {origin.key: a, alert.rule: Download, alert.priority: Error, alert.tags: [T1105]}
+        - {origin.key: a, alert.rule: Unit, alert.priority: Warning, alert.tags: [mitre_persistence, T1543.002]}
+
+- correlation: Foothold with theft and persistence
+  desc: >
+    One login, job, service or container raised a warning for running code from outside, took secrets or moved to
+    another host, and set up persistence. Together, these are the stages of an intrusion.
+    False positives: an administrator who runs a downloaded installer and reads a secret within the same hour.
+    What to do: review the three alerts that this one names. Unless you can explain them, isolate the origin and rotate
+    its secrets.
+  within: 1h
+  by: [origin.key]
+  ordered: false
+  steps:
+    - condition: alert_is_evidence and alert.priority = Warning and alert_shows_foothold
+    - condition: alert_is_evidence and alert_shows_theft_or_spread
+    - condition: alert_is_evidence and alert_shows_persistence
+  output: "Foothold with theft and persistence: %step1.alert.rule + %step2.alert.rule + %step3.alert.rule"
+  priority: CRITICAL
+  tags: [host, container, escalation]
+  examples:
+    fires:
+      - - {origin.key: a, alert.rule: Keys, alert.priority: Warning, alert.tags: [mitre_credential_access]}
+        - {origin.key: a, alert.rule: Script, alert.priority: Warning, alert.tags: [mitre_initial_access]}
+        - {origin.key: a, alert.rule: Profile, alert.priority: Notice, alert.tags: [mitre_persistence]}
+    quiet:
+      - - {origin.key: a, alert.rule: Keys, alert.priority: Warning, alert.tags: [mitre_credential_access]}
+        - {origin.key: a, alert.rule: Sudo, alert.priority: Warning, alert.tags: [mitre_persistence, mitre_privilege_escalation]}
+        - {origin.key: a, alert.rule: Cron, alert.priority: Warning, alert.tags: [mitre_persistence, mitre_execution]}
+
+- correlation: Multiple suspicious actions
+  desc: >
+    One login, job, service or container raised notices from three different rules. Each is common on its own, but they
+    rarely occur together.
+    False positives: troubleshooting with debuggers and network tools.
+    What to do: review the three alerts that this one names, and ask the origin's owner about them.
+  within: 15m
+  by: [origin.key]
+  ordered: false
+  steps:
+    - condition: alert_is_weak_signal and not alert_shows_persistence
+    - condition: alert_is_weak_signal
+    - condition: alert_is_weak_signal
+  output: "Multiple suspicious actions: %step1.alert.rule + %step2.alert.rule + %step3.alert.rule"
+  priority: WARNING
+  tags: [host, container, escalation]
+  examples:
+    fires:
+      - - {repeat: 3, origin.key: a, alert.rule: Rule $n, alert.priority: Notice, alert.tags: [mitre_discovery]}
+    quiet:
+      - - {repeat: 3, origin.key: a, alert.rule: Rule, alert.priority: Notice, alert.tags: [mitre_discovery]}
+      - - {repeat: 3, origin.key: a, alert.rule: Rule $n, alert.priority: Notice, alert.tags: [mitre_persistence]}
+      - - {repeat: 3, origin.key: a, alert.rule: Rule $n, alert.priority: Notice, alert.tags: [mitre_discovery, maturity_sandbox]}
