@@ -35,6 +35,7 @@ pub(crate) async fn fields(request: Parts) -> Result<Cacheable<rest::Fields>, Ap
         FieldFlags::NEVER_SET,
     ];
     let fields = FieldId::all()
+        .filter(|id| !id.describes_alert())
         .map(FieldId::field)
         .filter(|field| !unusable.iter().any(|flag| field.flags.has(*flag)));
     let fields = fields.map(|field| rest::Field {
