@@ -16,7 +16,7 @@ from pathlib import Path
 
 import yaml
 
-from host import HERE, RuleSet, boot, is_detection
+from host import HERE, RuleSet, boot, combined_rules, is_detection, notifies
 
 # Only the tests at this commit have been reviewed. Any other commit could run arbitrary code.
 COMMIT = "9f85cf3e54b0cbdd6c702375c555273913eff442"
@@ -31,13 +31,28 @@ class Outcome:
     output: str
     alerts: dict
 
+    def detections(self, rule_set):
+        return [alert for alert in self.alerts[rule_set.name] if is_detection(alert) and not is_login_noise(alert)]
+
     def matched_rules(self, rule_set):
-        alerts = filter(is_detection, self.alerts[rule_set.name])
-        return sorted({alert["rule"] for alert in alerts if not is_login_noise(alert)})
+        return sorted({alert["rule"] for alert in self.detections(rule_set)})
+
+    def is_relevant(self, alert):
+        """Returns whether an alert reports the technique itself rather than a side effect."""
+        return any(rule in self.test.get("relevant_rules", []) for rule in [alert["rule"], *combined_rules(alert)])
 
     def is_detected(self, rule_set):
-        """Returns whether a rule matched the technique itself rather than a side effect."""
-        return any(rule in self.test.get("relevant_rules", []) for rule in self.matched_rules(rule_set))
+        return any(map(self.is_relevant, self.detections(rule_set)))
+
+    def is_notified(self, rule_set):
+        return any(self.is_relevant(alert) and notifies(alert) for alert in self.detections(rule_set))
+
+    def verdict(self, rule_set):
+        if self.is_notified(rule_set):
+            return "NOTIFIED"
+        if self.is_detected(rule_set):
+            return "detected"
+        return "other" if self.detections(rule_set) else "-"
 
 
 def is_login_noise(alert):
@@ -89,11 +104,7 @@ def run(test, atomics, rule_sets):
 
 
 def print_outcome(outcome, rule_sets, is_verbose):
-    verdicts = []
-    for rule_set in rule_sets:
-        fallback = "other" if outcome.matched_rules(rule_set) else "-"
-        verdicts.append("DETECTED" if outcome.is_detected(rule_set) else fallback)
-
+    verdicts = map(outcome.verdict, rule_sets)
     label = outcome.test["label"] if outcome.has_effect else "NO EFFECT"
     print(f"{outcome.test['id']:14} {label:15}", *(f"{verdict:14}" for verdict in verdicts), flush=True)
     if is_verbose:
@@ -108,10 +119,13 @@ def print_scores(outcomes, rule_sets):
     benign_looking = [outcome for outcome in outcomes if outcome.test["label"] != "alert"]
 
     for rule_set in rule_sets:
+        notified = [outcome for outcome in attacks if outcome.is_notified(rule_set)]
+        quiet = [outcome.test["id"] for outcome in attacks if outcome.verdict(rule_set) == "detected"]
         missed = [outcome.test["id"] for outcome in attacks if not outcome.is_detected(rule_set)]
         reported = [outcome.test["id"] for outcome in benign_looking if outcome.matched_rules(rule_set)]
         print(f"\n{rule_set.name}")
-        print(f"  detects {len(attacks) - len(missed)} of {len(attacks)} attacks")
+        print(f"  notifies a person of {len(notified)} of {len(attacks)} attacks")
+        print(f"  detects {len(quiet)} more without notifying: {' '.join(quiet)}")
         print(f"  misses: {' '.join(missed)}")
         print(f"  reports {len(reported)} of {len(benign_looking)} benign-looking tests: {' '.join(reported)}")
 

@@ -28,6 +28,9 @@ GATEWAY = "10.77.0.1"
 START_TIMEOUT_SECONDS = 120
 SCRIPT_TIMEOUT_SECONDS = 300
 
+# The priorities that the default route sends to a person.
+NOTIFYING_PRIORITIES = ["Warning", "Error", "Critical", "Alert", "Emergency"]
+
 
 @dataclass
 class RuleSet:
@@ -127,6 +130,15 @@ def is_from_test(alert):
 def is_detection(alert):
     """Returns whether an alert comes from a rule or a policy, rather than from the agent itself."""
     return alert["source"] in ("syscall", "response")
+
+
+def notifies(alert):
+    return alert["priority"] in NOTIFYING_PRIORITIES
+
+
+def combined_rules(alert):
+    """Returns the rules whose alerts added up to this alert, if any."""
+    return [rule for name, rule in alert["output_fields"].items() if name.endswith(".alert.rule")]
 
 
 @contextlib.contextmanager
