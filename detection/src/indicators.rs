@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use ipnet::IpNet;
 use tiercel_alert::Text;
@@ -19,6 +19,16 @@ const SHA256_DIGITS: usize = 64;
 /// Maximum length of a DNS name.
 const NAME_BYTES_MAX: usize = 253;
 
+/// Private and reserved networks. Firewall feeds list them because they must not appear on the
+/// internet, but a host connects to them all the time.
+static RESERVED_NETWORKS: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
+    "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.168.0.0/16 \
+     198.18.0.0/15 224.0.0.0/3 ::/80 fc00::/6"
+        .split_whitespace()
+        .map(|network| network.parse().expect("the reserved networks are valid"))
+        .collect()
+});
+
 /// An error parsing an indicator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidIndicator {
@@ -28,6 +38,10 @@ pub enum InvalidIndicator {
     UnsupportedHash,
     #[error("network matches every address; use a longer prefix")]
     MatchesEverything,
+    #[error("network includes private or reserved addresses; list those individually")]
+    ReservedNetwork,
+    #[error("unsupported address range; use CIDR notation, such as 192.0.2.0/24")]
+    UnsupportedRange,
 }
 
 /// An indicator list, indexed for lookups.
@@ -78,7 +92,7 @@ impl IndicatorListBuilder {
     ///
     /// The indicator is the first word, so `sha256sum` output works as is. Many feeds use the
     /// `/etc/hosts` format instead, where the indicators follow a placeholder address such as
-    /// `0.0.0.0`.
+    /// `0.0.0.0`. A line can also give the first and last address of a network.
     ///
     /// # Errors
     /// Returns an error if the line contains an invalid indicator.
@@ -93,7 +107,10 @@ impl IndicatorListBuilder {
         let mut names = words.peekable();
         let without_interface = first.split('%').next().unwrap_or(first);
         if !without_interface.parse().is_ok_and(is_placeholder) || names.peek().is_none() {
-            return self.add(first);
+            return match parse_range(line)? {
+                Some(network) => self.add(&network.to_string()),
+                None => self.add(first),
+            };
         }
 
         // Skip the local entries at the top of a hosts file.
@@ -146,6 +163,43 @@ fn is_placeholder(address: IpAddr) -> bool {
     is_special || address.is_loopback() || address.is_unspecified()
 }
 
+/// Parses a line that starts with the first and last address of a network. Rejects anything else
+/// that looks like a range, because matching only its first address would go unnoticed.
+fn parse_range(line: &str) -> Result<Option<IpNet>, InvalidIndicator> {
+    let line = line.split('#').next().unwrap_or(line).replace("[.]", ".");
+    let mut words = line
+        .split(|character: char| character.is_whitespace() || "-–,;\u{feff}".contains(character))
+        .filter(|word| !["", "..", "to", "mask", "netmask"].contains(word));
+    let (Some(Ok(first)), Some(second)) = (words.next().map(str::parse), words.next()) else {
+        return Ok(None);
+    };
+    let network_at_first = |length| {
+        let network = IpNet::new(first, length).ok()?;
+        (network.network() == first).then_some(network)
+    };
+
+    // Two addresses that don't delimit a network could be unrelated.
+    if let Ok(last) = second.parse::<IpAddr>() {
+        let mut networks = (0..=128).filter_map(network_at_first);
+        let network = networks.find(|network| network.broadcast() == last);
+        return network.map(Some).ok_or(InvalidIndicator::UnsupportedRange);
+    }
+
+    // Some feeds put a score after the address, so not every number is a prefix length.
+    let number = second.parse::<u8>().ok();
+    let is_prefix_length = number
+        .and_then(network_at_first)
+        .is_some_and(|network| network.broadcast() != first);
+    let is_last_octet = number.is_some() && line.contains(&format!(" - {second}"));
+    let is_mistyped_address =
+        second.matches('.').count() == 3 && !second.contains(char::is_alphabetic);
+    let has_slash = second.trim_end_matches(char::is_numeric) == "/";
+    if is_prefix_length || is_last_octet || is_mistyped_address || has_slash {
+        return Err(InvalidIndicator::UnsupportedRange);
+    }
+    Ok(None)
+}
+
 /// Parses a lowercase indicator.
 fn parse(word: &str) -> Result<Indicator<'_>, InvalidIndicator> {
     if let Ok(address) = word.parse::<IpAddr>() {
@@ -154,6 +208,13 @@ fn parse(word: &str) -> Result<Indicator<'_>, InvalidIndicator> {
     if let Ok(network) = word.parse::<IpNet>() {
         if network.prefix_len() == 0 {
             return Err(InvalidIndicator::MatchesEverything);
+        }
+        if network.prefix_len() == network.max_prefix_len() {
+            return Ok(Indicator::Network(network.addr().to_canonical().into()));
+        }
+        let overlaps = |other: &IpNet| other.contains(&network) || network.contains(other);
+        if RESERVED_NETWORKS.iter().any(overlaps) {
+            return Err(InvalidIndicator::ReservedNetwork);
         }
         return Ok(Indicator::Network(network.trunc()));
     }
@@ -326,6 +387,68 @@ mod tests {
         ] {
             let actual = list.find_address(address.parse().unwrap());
             assert_eq!(actual.as_deref(), entry, "{address}");
+        }
+    }
+
+    #[test]
+    fn range_matches_all_of_its_addresses() {
+        for separator in ["\t", "-", " - ", " to ", ",", ";"] {
+            let list = list(&format!("192.0.2.64{separator}192.0.2.127\t26"));
+            for host in 0..=255 {
+                let entry = list.find_address([192, 0, 2, host].into());
+                assert_eq!(entry.is_some(), (64..=127).contains(&host), "{separator}");
+            }
+        }
+
+        let entry = list("2001:db8:: 2001:db8::ff").find_address("2001:db8::7".parse().unwrap());
+        assert_eq!(entry.as_deref(), Some("2001:db8::/120"));
+    }
+
+    #[test]
+    fn rejects_ranges_that_would_match_partially() {
+        for rest in [
+            "192.0.2.9",
+            "192.0.1.0",
+            "192.0.2.256",
+            "::1",
+            "255.255.255.0",
+            "24",
+            "/24",
+            "- 9",
+        ] {
+            let result = IndicatorListBuilder::default().add_line(&format!("192.0.2.0 {rest}"));
+            assert_eq!(result, Err(InvalidIndicator::UnsupportedRange), "{rest}");
+        }
+    }
+
+    #[test]
+    fn rejects_private_and_reserved_networks() {
+        for line in [
+            "10.1.0.0/16",
+            "127.0.0.0/8",
+            "192.0.0.0/2",
+            "172.16.0.0 172.31.255.255",
+            "fd00::/8",
+            "fe80::/10",
+            "::ffff:192.0.2.0/120",
+        ] {
+            let result = IndicatorListBuilder::default().add_line(line);
+            assert_eq!(result, Err(InvalidIndicator::ReservedNetwork), "{line}");
+        }
+    }
+
+    #[test]
+    fn accepts_one_private_address_with_annotations() {
+        for rest in [
+            "",
+            "/32",
+            "\t8",
+            " - infected",
+            " 2026-01-31",
+            " # 10.1.2.9",
+        ] {
+            let entry = list(&format!("10.1.2.4{rest}")).find_address([10, 1, 2, 4].into());
+            assert_eq!(entry.as_deref(), Some("10.1.2.4"), "{rest}");
         }
     }
 
