@@ -4,6 +4,13 @@
 - macro: expected_indicator
   condition: (never_true)
 
+# A scheduled job updates a feed, as described in docs/tasks/indicators.md. Links and other renames aren't covered,
+# because they could affect the agent's other files or disable a list.
+- macro: feed_written_by_job
+  condition: >
+    (is_root_job and fs.path.written startswith /etc/tiercel/indicators.d/
+     and (file_opened_for_writing or fs.path.removed startswith /etc/tiercel/indicators.d/.))
+
 - rule: Program matching a threat indicator started
   desc: >
     A program or script was started, and its SHA-256 hash is on a threat indicator list.

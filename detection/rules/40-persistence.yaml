@@ -531,7 +531,7 @@
     dynamic loader take precedence. Image builds and most writes by container entrypoints aren't reported.
     What to do: compare the file with its last known good version.
   condition: >
-    file_written_or_replaced and fs.path.written startswith /etc/
+    file_written_or_replaced and fs.path.written startswith /etc/ and not feed_written_by_job
     and not (proc.name in (expected_etc_writers) and is_genuine)
     and not (moved_into_place and proc.name in (ln, mv, sed, openssl) and proc.pname in (expected_etc_writers))
     and not (proc.name in (account_tools) and is_genuine) and not is_useradd_named_adduser

@@ -112,7 +112,7 @@
     What to do: check whether the agent is still running. Earlier alerts are stored on the aggregator.
   condition: >
     ((signal_sent_on_host and evt.arg.pid = tiercel-agent and evt.arg.sig in (SIGKILL, SIGSTOP, SIGSEGV, SIGABRT))
-     or (file_written_or_replaced and fs.path.written pmatch (/etc/tiercel, /var/lib/tiercel))
+     or (file_written_or_replaced and fs.path.written pmatch (/etc/tiercel, /var/lib/tiercel) and not feed_written_by_job)
      or (file_removed and fs.path.removed pmatch (/etc/tiercel, /var/lib/tiercel)))
     and not proc.name in (tiercel-agent, tiercel-certs, tiercel-aggrega)
     and not run_by_trusted_automation
@@ -129,7 +129,11 @@
       - {evt.type: mknodat, fs.path.written: /var/lib/tiercel/x, proc.name: mkfifo}
       - {evt.type: truncate, fs.path.written: /var/lib/tiercel/x, proc.name: python3}
       - {evt.type: unlinkat, fs.path.removed: /etc/tiercel/rules.d/own.yaml, proc.name: rm}
+      - {evt.type: unlinkat, fs.path.removed: /etc/tiercel/indicators.d/a.txt, origin.kind: job, origin.user: root}
+      - {evt.type: renameat2, fs.path.removed: /etc/tiercel/agent.yaml, fs.path.written: /etc/tiercel/indicators.d/a.txt, origin.kind: job, origin.user: root}
+      - {evt.type: linkat, fs.path.linked: /etc/tiercel/agent.yaml, fs.path.written: /etc/tiercel/indicators.d/a.txt, origin.kind: job, origin.user: root}
     quiet:
+      - {evt.type: renameat2, fs.path.removed: /etc/tiercel/indicators.d/.a, fs.path.written: /etc/tiercel/indicators.d/a.txt, origin.kind: job, origin.user: root}
       - {evt.type: kill, evt.arg.pid: tiercel-agent, evt.arg.sig: SIGHUP, proc.name: systemctl}
       - {evt.type: kill, evt.arg.pid: nginx, evt.arg.sig: SIGKILL, proc.name: bash}
 
