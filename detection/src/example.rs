@@ -1,7 +1,7 @@
 //! Events written as field maps, such as `{"evt.type": "openat", "proc.name": "cat"}`.
 //!
 //! Field maps are used by rule examples, the `rules eval` command and tests. Only the listed fields
-//! are set; none are derived from other fields.
+//! are set, except that `proc.real_name` defaults to `proc.name`.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -136,6 +136,12 @@ impl FieldMap {
                 }
                 map.set(field, value)?;
             }
+        }
+
+        if let Some(name) = map.values.get(&FieldRef::parse("proc.name")?).cloned() {
+            map.values
+                .entry(FieldRef::parse("proc.real_name")?)
+                .or_insert(name);
         }
         Ok(map)
     }

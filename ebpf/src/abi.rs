@@ -261,7 +261,8 @@ structures! {
         descriptors: Descriptors,
         /// `i_generation` of the executable.
         exe_generation: u32,
-        padding: u32,
+        /// Empty unless the executable is a hard link or a bind mount.
+        exe_original_name: Span,
     }
 
     /// Creation of a process or thread.
@@ -622,6 +623,12 @@ pub const EXEC_WRITABLE: u32 = 1;
 pub const EXEC_FROM_MEMFD: u32 = 2;
 /// [`ExecRecord::flags`]: the exec gained privileges through setuid, setgid or file capabilities.
 pub const EXEC_PRIVILEGED: u32 = 4;
+/// [`ExecRecord::flags`]: only root can write to the executable and its directories.
+pub const EXEC_ROOT_OWNED: u32 = 8;
+/// [`ExecRecord::flags`]: an unprivileged user may have mounted the executable.
+pub const EXEC_USER_MOUNT: u32 = 16;
+/// [`ExecRecord::flags`]: the executable is outside the process's mount namespace.
+pub const EXEC_DETACHED: u32 = 32;
 
 /// The class for rare records that must not be lost.
 pub const CLASS_CRITICAL: u8 = 0;

@@ -131,6 +131,7 @@ fn field_cost(field: &FieldRef) -> f64 {
         | FieldId::ProcAexe
         | FieldId::ProcAexepath
         | FieldId::ProcAprogram
+        | FieldId::ProcTrustedLineage
         | FieldId::ProcAcmdline => 15.0,
         _ => 3.0,
     }

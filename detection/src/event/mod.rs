@@ -18,6 +18,7 @@ mod origin;
 mod parameter;
 pub mod path;
 mod process;
+mod real_name;
 mod schema;
 mod script;
 mod source;

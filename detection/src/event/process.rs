@@ -220,6 +220,14 @@ pub struct Process {
     pub command_line: Text,
     /// The script that the process runs (`proc.script`).
     pub script: Option<Text>,
+    /// The name of the program that really runs (`proc.real_name`).
+    pub real_name: Text,
+    /// Whether the executable and any script are installed software (`proc.is_installed`).
+    pub is_installed: bool,
+    /// The program, if it's installed and started with privileges (`proc.trusted_program`).
+    pub trusted_program: Option<Text>,
+    /// `trusted_program` as of the first exec since the process was forked.
+    pub first_trusted_program: Option<Text>,
     /// The number of captured execs since the process was forked (`proc.exec_count`).
     pub exec_count: u32,
     /// Environment as `KEY=value` pairs (`proc.env`), truncated to 4096 bytes.
@@ -263,6 +271,8 @@ pub struct Process {
     /// Start time of the PID namespace's init process (`proc.pidns_init_start_ts`); zero if
     /// unknown.
     pub pid_namespace_started_at: Timestamp,
+    /// Like `pid_namespace_started_at`, but ignores namespaces created inside the container.
+    pub container_started_at: Timestamp,
     /// Inode number of the PID namespace.
     pub pid_namespace: u32,
     /// Inode number of the mount namespace.
@@ -304,6 +314,7 @@ impl Process {
             group_id: -1,
             virtual_group_id: -1,
             name: unknown.clone(),
+            real_name: unknown.clone(),
             exe: unknown.clone(),
             command_line: unknown,
             ..Self::default()

@@ -151,8 +151,7 @@ impl Process {
 
 impl Interpreter {
     fn from_name(program: &str) -> Option<&'static Self> {
-        let name = program
-            .trim_end_matches(|character: char| character.is_ascii_digit() || character == '.');
+        let name = without_version(program);
         INTERPRETERS
             .iter()
             .find(|interpreter| interpreter.names.contains(&name))
@@ -214,7 +213,16 @@ impl Interpreter {
     }
 }
 
-fn file_name(path: &str) -> &str {
+/// Returns an interpreter's name without its version suffix.
+pub(super) fn interpreter_name(program: &str) -> Option<&str> {
+    Interpreter::from_name(program).map(|_| without_version(program))
+}
+
+fn without_version(program: &str) -> &str {
+    program.trim_end_matches(|character: char| character.is_ascii_digit() || character == '.')
+}
+
+pub(super) fn file_name(path: &str) -> &str {
     path.rsplit_once('/').map_or(path, |(_, name)| name)
 }
 

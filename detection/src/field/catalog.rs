@@ -133,6 +133,7 @@ fields! {
     ContainerStartTs "container.start_ts": Container AbsoluteTime "ABSTIME" None [] "start time of the PID namespace's init process, in nanoseconds since the epoch";
     ContainerType "container.type": Container Text "CHARBUF" None [] "container engine (docker, podman, cri-o, containerd, lxc, ...), or `host` outside a \
          container";
+    ContainerUptime "container.uptime": Container RelativeTime "RELTIME" None [] "like container.duration, but a process can't reset it by creating a PID namespace";
     DnsAddresses "dns.addresses": Dns Text "CHARBUF" None [LIST] "IPv4 and IPv6 addresses in the answer, including those reached through a CNAME";
     DnsDomain "dns.domain": Dns Text "CHARBUF" None [] "last two labels of dns.name, or the last three under a suffix such as co.uk";
     DnsIsRepeated "dns.is_repeated": Dns Bool "BOOL" None [] "whether another process queried the same name in the previous 10 seconds, as happens \
@@ -527,6 +528,8 @@ fields! {
     ProcIsExeUpperLayer "proc.is_exe_upper_layer": Process Bool "BOOL" None [] "whether the executable is in the upper overlay layer, meaning that it is not part of the \
          image";
     ProcIsExeWritable "proc.is_exe_writable": Process Bool "BOOL" None [] "whether the process's user can write to the executable";
+    ProcIsInstalled "proc.is_installed": Process Bool "BOOL" None [] "whether the executable and any script are installed: on the host, only root can write to them and \
+         their directories; in a container, they are unmodified files from the image";
     ProcIsPgidLeader "proc.is_pgid_leader": Process Bool "BOOL" None [] "whether the process is a process group leader, based on host PIDs";
     ProcIsSidLeader "proc.is_sid_leader": Process Bool "BOOL" None [] "whether the process is a session leader";
     ProcIsVpgidLeader "proc.is_vpgid_leader": Process Bool "BOOL" None [] "whether the process is a process group leader";
@@ -556,6 +559,8 @@ fields! {
     ProcProgram "proc.program": Process Text "CHARBUF" None [] "proc.script if run by a system-installed shell or interpreter, otherwise proc.exepath; \
          note that environment variables can make a shell run other code before the script";
     ProcPvpid "proc.pvpid": Process Signed "INT64" None [] "parent's PID in its own PID namespace";
+    ProcRealName "proc.real_name": Process Text "CHARBUF" None [] "name of the executable, applet or installed script, regardless of links and argv[0]; at most 15 bytes, \
+         and without an interpreter's version";
     ProcScript "proc.script": Process Text "CHARBUF" None [] "absolute path of the script being run through a shebang, a shell or interpreter \
          argument, or stdin; excludes piped, sourced and imported scripts";
     ProcScriptSha256 "proc.script.sha256": Process Text "CHARBUF" None [ON_DEMAND] "SHA-256 hash of proc.script in lowercase hex; the event is held briefly while the hash \
@@ -572,6 +577,10 @@ fields! {
     ProcStdoutType "proc.stdout.type": Process Text "CHARBUF" None [ON_DEMAND] "type of stdout as of the last exec or dup; read on demand only if neither was captured";
     ProcTree "proc.tree": Process Text "CHARBUF" None [] "proc.key of the process tree's root: a service, a job started by a service, a login or a \
          container command";
+    ProcTrustedLineage "proc.trusted_lineage": Process Text "CHARBUF" None [NO_FIELD_COMPARISON NO_TRANSFORM] "matches the current or first proc.trusted_program of the \
+         process or any ancestor";
+    ProcTrustedProgram "proc.trusted_program": Process Text "CHARBUF" None [] "proc.program, if it is installed and was either started by root or gained privileges, as a \
+         setuid program does";
     ProcTty "proc.tty": Process Unsigned "UINT32" None [] "device number of the controlling terminal, 0 if there is none";
     ProcVmrss "proc.vmrss": Process Unsigned "UINT64" None [ON_DEMAND] "resident memory in kB";
     ProcVmsize "proc.vmsize": Process Unsigned "UINT64" None [ON_DEMAND] "virtual memory in kB";

@@ -131,7 +131,10 @@ impl FieldRef {
         let matches_any_ancestor = self.argument == Argument::None
             && field.name.starts_with("proc.a")
             && self.id != FieldId::ProcArgs;
-        let is_multivalued = self.is_list() || matches_any_ancestor || self.id.is_hostname();
+        let is_multivalued = self.is_list()
+            || matches_any_ancestor
+            || self.id == FieldId::ProcTrustedLineage
+            || self.id.is_hostname();
         !is_multivalued
             && !field.flags.has(FieldFlags::CONDITION_ONLY)
             && field.kind != FieldType::Network

@@ -1,14 +1,13 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /* Successful and failed execs. */
 #include "descriptors.h"
+#include "ownership.h"
+#include "real_path.h"
 
 #define NR_EXECVE 59
 #define CAP_DAC_OVERRIDE 1
 /* Enough for a binary search of NGROUPS_MAX groups. */
 #define GROUP_SEARCH_STEPS 16
-#define S_IWUSR 0200
-#define S_IWGRP 0020
-#define S_IWOTH 0002
 
 static __always_inline bool in_group(const struct cred *cred, u32 gid)
 {
@@ -107,6 +106,22 @@ static __always_inline bool is_memfd(struct file *file)
 	       name[4] == 'd' && name[5] == ':';
 }
 
+/* If the current executable is a hard link or a bind mount, appends its original name. */
+__noinline u32 append_original_exe_name(void)
+{
+	struct file *file = BPF_CORE_READ(current_task(), mm, exe_file);
+	struct dentry *dentry = BPF_CORE_READ(file, f_path.dentry);
+	struct inode *inode = BPF_CORE_READ(file, f_inode);
+
+	if (has_other_links(dentry, BPF_CORE_READ(inode, i_nlink)))
+		dentry = (void *)oldest_alias((u64)inode, 0);
+	else if (!is_mounted_file(file))
+		return 0;
+	if ((u64)dentry <= ALIAS_UNKNOWN)
+		return 0;
+	return append_kernel_str((u64)BPF_CORE_READ(dentry, d_name.name));
+}
+
 static __always_inline void fill_executable(struct exec_record *record, struct task_struct *task)
 {
 	struct file *file = BPF_CORE_READ(task, mm, exe_file);
@@ -116,6 +131,8 @@ static __always_inline void fill_executable(struct exec_record *record, struct t
 	record->exe_generation = inode_generation((u64)inode);
 	record->exe_changed_ns = inode_ctime_ns(inode);
 	record->exe_modified_ns = inode_mtime_ns(inode);
+	record->exe_original_name = to_span(append_original_exe_name());
+	record->flags |= exe_location_flags((u64)task);
 
 	if (may_write((u64)BPF_CORE_READ(task, cred), (u64)inode))
 		record->flags |= EXEC_WRITABLE;

@@ -74,6 +74,7 @@ struct super_block {
 	u32 s_dev;
 	unsigned long s_magic;
 	struct dentry *s_root;
+	struct user_namespace *s_user_ns;
 };
 
 typedef struct {
@@ -156,6 +157,7 @@ struct mount {
 	struct mount *mnt_parent;
 	struct dentry *mnt_mountpoint;
 	struct vfsmount mnt;
+	struct mnt_namespace *mnt_ns;
 };
 
 struct path {
@@ -218,11 +220,13 @@ struct pid_namespace {
 };
 
 struct user_namespace {
+	int level;
 	struct ns_common ns;
 };
 
 struct mnt_namespace {
 	struct ns_common ns;
+	struct user_namespace *user_ns;
 };
 
 struct net {
@@ -768,5 +772,9 @@ static __always_inline u64 convert_open_flags(u64 flags)
 #define S_IFMT 0170000
 #define S_ISUID 04000
 #define S_ISGID 02000
+#define S_ISVTX 01000
+#define S_IWUSR 0200
+#define S_IWGRP 0020
+#define S_IWOTH 0002
 #define S_IFREG 0100000
 #define S_IFSOCK 0140000

@@ -163,6 +163,10 @@ struct inherited_descriptor {
 #define EXEC_FROM_MEMFD 2
 /* The file granted privileges: setuid, setgid or capabilities. */
 #define EXEC_PRIVILEGED 4
+/* At most one of these three is set. See ownership.h. */
+#define EXEC_ROOT_OWNED 8
+#define EXEC_USER_MOUNT 16
+#define EXEC_DETACHED 32
 
 struct exec_record {
 	struct record_header header;
@@ -178,7 +182,7 @@ struct exec_record {
 	struct span inherited;
 	struct descriptors descriptors;
 	u32 exe_generation;
-	u32 padding;
+	struct span exe_original_name;
 };
 
 struct fork_record {

@@ -180,6 +180,25 @@ pub struct Exec {
     /// number.
     #[serde(deserialize_with = "or_default")]
     pub exe_generation: u32,
+    #[serde(deserialize_with = "or_default")]
+    pub exe_location: ExeLocation,
+    /// The executable's original filename if it's a hard link or a bind mount; otherwise empty.
+    #[serde(deserialize_with = "or_default")]
+    pub exe_original_name: Text,
+}
+
+/// Where an executable is, which determines who could have put it there.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ExeLocation {
+    /// Only root can write to the file and its directories.
+    RootOwned,
+    /// On a mount that an unprivileged user may have made, with FUSE or in a user namespace.
+    UserMount,
+    /// Outside the process's mount namespace, like a memfd.
+    Detached,
+    /// Anywhere else.
+    #[default]
+    Other,
 }
 
 /// Type information for a file descriptor other than the standard streams.

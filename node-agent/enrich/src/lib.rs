@@ -47,8 +47,8 @@ pub use dns::DnsCounts;
 pub use enricher::{Corrections, Counters, Enricher, Options};
 pub use host::recording::{HostRecorder, HostRecording, HostResponse, HostResponseLog};
 pub use host::{
-    Account, AccountTables, Host, HostChange, RunningProcess, RunningProcesses, ScannedProcess,
-    Snapshot,
+    Account, AccountTables, Host, HostChange, Ownership, RunningProcess, RunningProcesses,
+    ScannedProcess, Snapshot,
 };
 pub use linux_host::LinuxHost;
 pub use linux_host::cgroups::select as select_cgroup;
@@ -64,6 +64,7 @@ pub const LOOKUPS: &[&dyn AnyLookup] = &[
     &linux_host::accounts::HOST_ACCOUNTS,
     &linux_host::resolv_conf::SERVERS,
     &linux_host::resolve::RESOLVE,
+    &linux_host::ownership::OWNERSHIP,
     &linux_host::scan::SUMMARY,
     &linux_host::scan::PROCESS,
     &linux_host::units::HAS_UNIT,

@@ -172,6 +172,7 @@ fn is_single_string(field: &FieldRef) -> bool {
                 | FieldId::ProcAexe
                 | FieldId::ProcAexepath
                 | FieldId::ProcAprogram
+                | FieldId::ProcTrustedLineage
                 | FieldId::ProcAcmdline,
             Argument::None
         )

@@ -22,6 +22,12 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
                 view.event.time.0.saturating_sub(started_at),
             ));
         }
+        FieldId::ContainerUptime => {
+            let started_at = view.event.process.container_started_at.0;
+            return Some(Value::Unsigned(
+                view.event.time.0.saturating_sub(started_at),
+            ));
+        }
         _ => {}
     }
     match &view.event.process.container {

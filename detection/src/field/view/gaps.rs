@@ -131,6 +131,7 @@ enum Relative {
 fn described_process(id: FieldId) -> Option<Relative> {
     Some(match id {
         FieldId::ProcName
+        | FieldId::ProcRealName
         | FieldId::ProcExe
         | FieldId::ProcExepath
         | FieldId::ProcProgram
@@ -178,7 +179,10 @@ fn reads_last_argument(field: &FieldRef, process: &Process) -> bool {
             !id.is_resolved_path()
                 && !matches!(
                     id,
-                    FieldId::ProcName | FieldId::ProcPname | FieldId::ProcAname
+                    FieldId::ProcName
+                        | FieldId::ProcRealName
+                        | FieldId::ProcPname
+                        | FieldId::ProcAname
                 )
         }
     }

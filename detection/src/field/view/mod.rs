@@ -66,6 +66,7 @@ impl<'a> EventView<'a> {
         )]
         Some(match id {
             FieldId::ProcName => Value::text(&process.name),
+            FieldId::ProcRealName => Value::text(&process.real_name),
             FieldId::ProcExe => Value::text(&process.exe),
             FieldId::ProcExepath => Value::text(&process.exe_path),
             FieldId::ProcCmdline => Value::text(&process.command_line),
@@ -138,6 +139,9 @@ impl<'a> EventView<'a> {
             ) => self.process_and_ancestors().skip(1).any(|ancestor| {
                 process::ancestor_value(ancestor, field.id).is_some_and(|value| test(&value))
             }),
+            (FieldId::ProcTrustedLineage, _) => {
+                process::trusted_lineage(*self).any(|program| test(&program))
+            }
             // `proc.akey` covers the process and all its ancestors, including exited ones.
             (FieldId::ProcAkey, _) if !self.is_missing_process(Class::Process) => {
                 std::iter::once(self.event.process.key)

@@ -66,6 +66,10 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcEnv => environment(process, &field.argument)?,
         FieldId::ProcScript => Value::text(process.script.as_deref()?),
         FieldId::ProcProgram => Value::text(process.program()),
+        FieldId::ProcRealName => Value::text(&process.real_name),
+        FieldId::ProcIsInstalled => Value::Bool(process.is_installed),
+        FieldId::ProcTrustedProgram => Value::text(process.trusted_program.as_deref()?),
+        FieldId::ProcTrustedLineage => trusted_lineage(view).next()?,
         FieldId::ProcExecCount => Value::Unsigned(process.exec_count.into()),
         FieldId::ProcCwd => Value::text(&process.cwd),
         // The login shell is the oldest process in the lineage whose name ends in `sh`.
@@ -381,6 +385,17 @@ pub(super) fn fork_chain(view: EventView<'_>) -> impl Iterator<Item = ProcessKey
         .iter()
         .copied()
         .chain(current.map(|process| process.key))
+}
+
+pub(super) fn trusted_lineage(view: EventView<'_>) -> impl Iterator<Item = Value<'_>> {
+    view.process_and_ancestors()
+        .flat_map(|process| {
+            let current = process.trusted_program.as_deref();
+            let first = process.first_trusted_program.as_deref();
+            [current, first.filter(|_| first != current)]
+        })
+        .flatten()
+        .map(Value::text)
 }
 
 fn known_id(id: i64) -> Option<i64> {

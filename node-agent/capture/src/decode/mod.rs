@@ -12,8 +12,8 @@ use tiercel_ebpf::abi;
 use self::tail::{Tail, is_truncated};
 use self::text::empty;
 use super::kernel_event::{
-    CgroupChange, Class, Dns, Dup, EntryPoint, Exec, Exit, Fork, KernelEvent, KernelEventData,
-    Network, Open, PathCall, PathChange, Scalar,
+    CgroupChange, Class, Dns, Dup, EntryPoint, ExeLocation, Exec, Exit, Fork, KernelEvent,
+    KernelEventData, Network, Open, PathCall, PathChange, Scalar,
 };
 use crate::syscall::syscall_kind;
 
@@ -121,7 +121,18 @@ fn exec(bytes: &[u8]) -> Option<KernelEventData> {
         descriptors: tail.descriptors(&record.descriptors),
         inherited_descriptors: tail.inherited_descriptors(record.inherited),
         exe_generation: record.exe_generation,
+        exe_location: exe_location(record.flags),
+        exe_original_name: tail.text(record.exe_original_name),
     })))
+}
+
+fn exe_location(flags: u32) -> ExeLocation {
+    match flags & (abi::EXEC_ROOT_OWNED | abi::EXEC_USER_MOUNT | abi::EXEC_DETACHED) {
+        abi::EXEC_ROOT_OWNED => ExeLocation::RootOwned,
+        abi::EXEC_USER_MOUNT => ExeLocation::UserMount,
+        abi::EXEC_DETACHED => ExeLocation::Detached,
+        _ => ExeLocation::Other,
+    }
 }
 
 fn fork(bytes: &[u8]) -> Option<KernelEventData> {

@@ -6,6 +6,7 @@ mod dns;
 mod names;
 mod open_logins;
 mod process_lookup;
+mod program;
 mod resync;
 mod state_update;
 
@@ -17,6 +18,7 @@ use ipnet::IpNet;
 use rustc_hash::FxHashMap;
 use tiercel_agent_capture::Scope;
 use tiercel_agent_capture::kernel_event::{EntryPoint, Fork, KernelEvent, KernelEventData};
+use tiercel_agent_host::helper;
 use tiercel_agent_host::host_files::{INITIAL_PID_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE};
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{
@@ -196,6 +198,7 @@ impl Enricher {
             for scanned in chain.into_iter().rev() {
                 // Event time is 0 until the first event is handled.
                 let now_ns = 0;
+                helper::reset_budget();
                 enricher.add_scanned(scanned, now_ns);
             }
         }

@@ -132,6 +132,7 @@ impl Enricher {
         let in_scope = self.is_scope_root(id) || self.processes.in_scope(parent);
         self.processes.insert(process, id, parent, in_scope, now_ns);
         self.open_logins.add(id, &self.processes);
+        self.identify_scanned_program(id, scanned);
 
         let [permitted, ..] = scanned.capabilities;
         let privileges =

@@ -250,6 +250,7 @@ impl Enricher {
             origin::update_after_exec(known, &previous_program, self.host.as_mut());
         });
         self.open_logins.add(id, &self.processes);
+        self.identify_scanned_program(id, scanned);
     }
 
     /// Updates each process's parent to match `running`. Skips parents that have exited since the

@@ -142,6 +142,7 @@ impl Enricher {
         self.open_logins.add(id, &self.processes);
 
         self.resolve_script(id);
+        self.identify_executed_program(id, exec);
     }
 
     /// Returns the privileges that a process could legitimately hold at `boot_ns`. They're unknown
@@ -238,6 +239,7 @@ impl Enricher {
         process.descend_from(&creator_process);
         origin::inherit(&mut process, &creator_process);
         process.exec_count = 0;
+        process.first_trusted_program = None;
 
         // With `CLONE_PARENT`, which runc uses to enter a container, the parent isn't the creator.
         // If the child's `tree_scope` differs from its parent's, for example because they're in

@@ -112,6 +112,17 @@ pub struct RunningProcesses {
     pub processes: Vec<RunningProcess>,
 }
 
+/// Who owns a path, and which file is there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ownership {
+    /// Whether only root can write to each part of the path that exists.
+    pub root_owned: bool,
+    /// `None` if the file doesn't exist.
+    pub inode: Option<u64>,
+    /// The file's ctime, in nanoseconds since the Unix epoch.
+    pub changed_ns: Option<u64>,
+}
+
 /// An entry in `/etc/passwd` or `/etc/group`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
@@ -203,6 +214,11 @@ pub trait Host: Send + std::fmt::Debug {
 
     /// Resolves a path, following symlinks, as seen by the first of `pids` that is still running.
     fn resolve(&mut self, _pids: &[u32], _path: &str) -> Option<NamedFile> {
+        None
+    }
+
+    /// Checks who owns a path, as seen by the first of `pids` that is still running.
+    fn ownership(&mut self, _pids: &[u32], _path: &str) -> Option<Ownership> {
         None
     }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_agent_host::host_files::NamedFile;
 use tiercel_alert::Text;
 
-use super::{AccountTables, Host, HostChange, ScannedProcess};
+use super::{AccountTables, Host, HostChange, Ownership, ScannedProcess};
 use crate::containers::{ContainerCandidate, ContainerUpdate, RuntimeContainer};
 
 /// A recorded [`Host`] response, along with the request if replay needs it.
@@ -40,6 +40,8 @@ pub enum HostResponse {
     HasUnit(Text, bool),
     /// A response from [`Host::resolvers`].
     Resolvers(Vec<u32>, Option<Vec<IpAddr>>),
+    /// A response from [`Host::ownership`].
+    Ownership(Text, Option<Ownership>),
 }
 
 /// Wraps a host and records its responses.
@@ -127,6 +129,13 @@ impl Host for HostRecorder {
         found
     }
 
+    fn ownership(&mut self, pids: &[u32], path: &str) -> Option<Ownership> {
+        let found = self.host.ownership(pids, path);
+        self.responses
+            .add(HostResponse::Ownership(path.into(), found));
+        found
+    }
+
     fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile> {
         let found = self.host.named_files(paths, until_ns);
         self.responses.add(HostResponse::NamedFiles(found.clone()));
@@ -170,6 +179,7 @@ pub struct HostRecording {
     containers: FxHashMap<ContainerCandidate, VecDeque<Option<RuntimeContainer>>>,
     named_files: VecDeque<Vec<NamedFile>>,
     resolved: FxHashMap<Text, VecDeque<Option<NamedFile>>>,
+    ownerships: FxHashMap<Text, VecDeque<Option<Ownership>>>,
     host_changes: VecDeque<Option<HostChange>>,
     container_requests: FxHashMap<Text, VecDeque<bool>>,
     container_updates: VecDeque<Vec<ContainerUpdate>>,
@@ -201,6 +211,9 @@ impl HostRecording {
             HostResponse::NamedFiles(found) => self.named_files.push_back(found),
             HostResponse::Resolved(path, found) => {
                 self.resolved.entry(path).or_default().push_back(found)
+            }
+            HostResponse::Ownership(path, found) => {
+                self.ownerships.entry(path).or_default().push_back(found)
             }
             HostResponse::HostChange(found) => self.host_changes.push_back(found),
             HostResponse::ContainerRequested(id, requested) => self
@@ -255,6 +268,10 @@ impl Host for HostRecording {
 
     fn resolve(&mut self, _pids: &[u32], path: &str) -> Option<NamedFile> {
         self.resolved.get_mut(path)?.pop_front()?
+    }
+
+    fn ownership(&mut self, _pids: &[u32], path: &str) -> Option<Ownership> {
+        self.ownerships.get_mut(path)?.pop_front()?
     }
 
     fn named_files(&mut self, _paths: &[Text], _until_ns: Option<u64>) -> Vec<NamedFile> {

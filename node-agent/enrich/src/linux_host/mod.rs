@@ -5,6 +5,7 @@
 
 pub(super) mod accounts;
 pub(super) mod cgroups;
+pub(super) mod ownership;
 pub(super) mod resolv_conf;
 pub(super) mod resolve;
 pub(super) mod scan;
@@ -30,7 +31,8 @@ use tiercel_detection::event::KubernetesObject;
 use super::accounts::files::AccountId;
 use super::accounts::name_service::NameService;
 use super::host::{
-    AccountTables, Host, HostChange, RunningProcess, RunningProcesses, ScannedProcess, Snapshot,
+    AccountTables, Host, HostChange, Ownership, RunningProcess, RunningProcesses, ScannedProcess,
+    Snapshot,
 };
 use super::lookup::LookupBudget;
 use super::on_demand::REMOTE_ADDRESS;
@@ -277,6 +279,20 @@ impl Host for LinuxHost {
 
         let request = (pid, path.to_owned());
         self.look_up(&resolve::RESOLVE, mount_namespace(pid), request)?
+    }
+
+    fn ownership(&mut self, pids: &[u32], path: &str) -> Option<Ownership> {
+        let (pid, found) = ownership::try_cached(pids, path)?;
+        if found.is_some() {
+            return found;
+        }
+
+        let request = (pid, path.to_owned());
+        // As in `process`, a worker must not inspect the agent.
+        if pid == own_host_pid() {
+            return (ownership::OWNERSHIP.run)(request);
+        }
+        self.look_up(&ownership::OWNERSHIP, mount_namespace(pid), request)?
     }
 
     fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {

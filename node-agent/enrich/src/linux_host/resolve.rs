@@ -44,7 +44,7 @@ pub(super) fn try_cached(pids: &[u32], path: &str) -> Option<(u32, Option<NamedF
     Some((pid, file))
 }
 
-fn open_root(pid: u32) -> Option<OwnedFd> {
+pub(super) fn open_root(pid: u32) -> Option<OwnedFd> {
     open(
         host_proc().join(format!("{pid}/root")),
         PATH_ONLY,
@@ -53,7 +53,11 @@ fn open_root(pid: u32) -> Option<OwnedFd> {
     .ok()
 }
 
-fn open_in_root(root: &OwnedFd, path: &str, flags: ResolveFlags) -> Result<OwnedFd, Errno> {
+pub(super) fn open_in_root(
+    root: &OwnedFd,
+    path: &str,
+    flags: ResolveFlags,
+) -> Result<OwnedFd, Errno> {
     openat2(
         root,
         path,

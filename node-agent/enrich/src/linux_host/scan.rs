@@ -256,7 +256,7 @@ fn to_unsigned(id: i32) -> u32 {
     u32::try_from(id).unwrap_or(0)
 }
 
-fn nanoseconds(time: StatxTimestamp) -> u64 {
+pub(super) fn nanoseconds(time: StatxTimestamp) -> u64 {
     let whole_seconds_ns = time.tv_sec.saturating_mul(1_000_000_000);
     u64::try_from(whole_seconds_ns.saturating_add(time.tv_nsec.into())).unwrap_or(0)
 }

@@ -129,8 +129,21 @@ impl CaptureState {
             login_user: self.accounts.user(container_id, thread.login_uid),
             ..thread.process.clone()
         };
-        Process {
+        let process = Process {
             script: process.find_script(""),
+            ..process
+        };
+
+        // Falco doesn't record who owns an executable.
+        let is_root = process.user.id == 0;
+        let is_installed = !process.exe_upper_layer
+            && !process.exe_from_memfd
+            && (is_root || !process.exe_writable);
+        Process {
+            real_name: process.real_name_for(&process.exe_path),
+            is_installed,
+            trusted_program: (is_installed && is_root).then(|| process.program().into()),
+            container_started_at: process.pid_namespace_started_at,
             ..process
         }
     }

@@ -1,0 +1,225 @@
+//! Identifies the program that a process runs, and decides whether it's installed software.
+//!
+//! On the host, a file is installed if only root could have put it there. In a container, where an
+//! attacker may be root, it must be part of the image.
+
+use std::sync::Arc;
+
+use tiercel_agent_capture::kernel_event::{ExeLocation, Exec};
+use tiercel_agent_host::host_files::USER_NAMESPACE;
+use tiercel_alert::{Text, Timestamp};
+use tiercel_detection::event::{INIT_PID, Process, path};
+
+use super::Enricher;
+use crate::host::{Ownership, ScannedProcess};
+use crate::parameters::pids_sharing_mounts;
+use crate::process::ProcessInstance;
+
+/// Programs that execute a private copy of themselves, so that a container can't overwrite them.
+const SELF_COPYING_PROGRAMS: [&str; 7] = [
+    "runc",
+    "crun",
+    "crio",
+    "dockerd",
+    "buildah",
+    "podman",
+    "lxc-attach",
+];
+
+/// What an exec event or `/proc` says about an executable.
+struct Executable<'a> {
+    location: ExeLocation,
+    grants_privileges: bool,
+    original_name: Option<&'a str>,
+}
+
+impl Enricher {
+    /// Identifies a process's new program. Until then, it keeps the previous program's identity.
+    pub(super) fn identify_executed_program(&mut self, id: ProcessInstance, exec: &Exec) {
+        if exec.exe_location == ExeLocation::Detached && self.may_run_own_copy(id) {
+            return;
+        }
+
+        let executable = Executable {
+            location: exec.exe_location,
+            grants_privileges: exec.exe_privileged,
+            original_name: Some(&*exec.exe_original_name).filter(|name| !name.is_empty()),
+        };
+        self.identify_program(id, &executable);
+    }
+
+    pub(super) fn identify_scanned_program(&mut self, id: ProcessInstance, scan: &ScannedProcess) {
+        let Some(process) = self.processes.get(id).cloned() else {
+            return;
+        };
+
+        // An upgrade may have replaced or removed the file since root started it.
+        let is_root_owned = self
+            .ownership(id, &process, &scan.exe_path)
+            .is_some_and(|found| {
+                found.root_owned && (found.inode == Some(scan.exe_inode) || is_host_root(&process))
+            });
+        let host_namespaces = self.containers.host_namespaces();
+        let location = if process.exe_from_memfd {
+            ExeLocation::Detached
+        } else if scan.namespaces[USER_NAMESPACE] != host_namespaces[USER_NAMESPACE] {
+            ExeLocation::UserMount
+        } else if is_root_owned {
+            ExeLocation::RootOwned
+        } else {
+            ExeLocation::Other
+        };
+
+        let executable = Executable {
+            location,
+            grants_privileges: false,
+            original_name: None,
+        };
+        self.identify_program(id, &executable);
+    }
+
+    /// Returns false for a runtime's last exec, which starts a program that the container chose.
+    fn may_run_own_copy(&self, id: ProcessInstance) -> bool {
+        self.parent_in_same_container(id).is_some()
+            && self.processes.get(id).is_some_and(|process| {
+                process.is_installed && SELF_COPYING_PROGRAMS.contains(&&*process.real_name)
+            })
+    }
+
+    fn identify_program(&mut self, id: ProcessInstance, executable: &Executable<'_>) {
+        let Some(process) = self.processes.get(id).cloned() else {
+            return;
+        };
+        let container_started_at = self
+            .parent_in_same_container(id)
+            .map_or(process.pid_namespace_started_at, |parent| {
+                parent.container_started_at
+            });
+
+        let is_exe_installed =
+            is_exe_installed(&process, executable.location, container_started_at);
+        // An installed hard link's own name is the right one, as in a BusyBox image.
+        let exe = executable
+            .original_name
+            .filter(|_| !is_exe_installed)
+            .unwrap_or(&process.exe_path);
+        let loaded = self.loaded_program(id, &process, exe);
+        let is_installed = is_exe_installed
+            && loaded.is_none()
+            && self.is_script_installed(id, &process, container_started_at);
+
+        // Anyone can name a script, so one that isn't installed goes by its interpreter's name.
+        let file = if is_installed {
+            process.program()
+        } else {
+            loaded.as_deref().unwrap_or(exe)
+        };
+        let real_name = process.real_name_for(file);
+
+        // Any user can make an unprivileged program run other code, for example with `LD_PRELOAD`.
+        let is_privileged = process.user.id == 0 || executable.grants_privileges;
+        let trusted_program = (is_installed && is_privileged).then(|| {
+            let script = process.script.as_ref().filter(|script| ***script == *file);
+            script.unwrap_or(&process.exe_path).clone()
+        });
+
+        // Holding a reference would make `update` copy the process.
+        drop(process);
+        self.processes.update(id, |process| {
+            process.container_started_at = container_started_at;
+            process.is_installed = is_installed;
+            process.real_name = real_name;
+            if process.exec_count <= 1 {
+                process.first_trusted_program.clone_from(&trusted_program);
+            }
+            process.trusted_program = trusted_program;
+        });
+    }
+
+    /// Also returns true if there is no script.
+    fn is_script_installed(
+        &mut self,
+        id: ProcessInstance,
+        process: &Arc<Process>,
+        container_started_at: Timestamp,
+    ) -> bool {
+        let Some(script) = &process.script else {
+            return true;
+        };
+        self.ownership(id, process, script).is_some_and(|found| {
+            if process.container.is_some() {
+                found
+                    .changed_ns
+                    .is_some_and(|ns| ns < container_started_at.0)
+            } else {
+                // Package managers delete some scripts as soon as they have run.
+                found.root_owned && (found.inode.is_some() || is_host_root(process))
+            }
+        })
+    }
+
+    /// If `exe` is the dynamic loader, returns the path of the program that it runs.
+    fn loaded_program(
+        &mut self,
+        id: ProcessInstance,
+        process: &Arc<Process>,
+        exe: &str,
+    ) -> Option<Text> {
+        let program = path::absolute(&process.cwd, process.loaded_command(exe)?.first()?);
+        let pids = pids_sharing_mounts(process, &self.processes.lineage(id));
+        let file = self.host.resolve(&pids, &program);
+        Some(file.map_or_else(|| program.into(), |file| file.path))
+    }
+
+    fn ownership(
+        &mut self,
+        id: ProcessInstance,
+        process: &Arc<Process>,
+        path: &str,
+    ) -> Option<Ownership> {
+        // Paths such as `/dev/fd/3` would refer to the agent's own files.
+        if !path.starts_with('/') || path.starts_with("/dev/") || path.starts_with("/proc/") {
+            return None;
+        }
+
+        let mut pids = pids_sharing_mounts(process, &self.processes.lineage(id));
+        if is_host_root(process) {
+            // A short-lived service's private mount namespace may already be gone.
+            pids.push(INIT_PID);
+        }
+        self.host.ownership(&pids, path)
+    }
+
+    /// Two host processes count as being in the same container.
+    fn parent_in_same_container(&self, id: ProcessInstance) -> Option<&Arc<Process>> {
+        let parent = self.processes.get(self.processes.parent_of(id)?)?;
+        (container_id(parent) == container_id(self.processes.get(id)?)).then_some(parent)
+    }
+}
+
+fn is_exe_installed(
+    process: &Process,
+    location: ExeLocation,
+    container_started_at: Timestamp,
+) -> bool {
+    match location {
+        ExeLocation::Detached | ExeLocation::UserMount => false,
+        ExeLocation::RootOwned | ExeLocation::Other if process.container.is_none() => {
+            location == ExeLocation::RootOwned
+        }
+        // Not every storage driver has layers. Writing, renaming or linking a file sets its ctime.
+        ExeLocation::RootOwned => {
+            process.exe_lower_layer
+                || (!process.exe_upper_layer && process.exe_changed_at.0 < container_started_at.0)
+        }
+        ExeLocation::Other => process.exe_lower_layer,
+    }
+}
+
+fn is_host_root(process: &Process) -> bool {
+    process.user.id == 0 && process.container.is_none()
+}
+
+fn container_id(process: &Process) -> Option<&Text> {
+    Some(&process.container.as_ref()?.full_id)
+}
