@@ -16,7 +16,7 @@ use tiercel_history::{ClickHouseOptions, Retention};
 use tiercel_http_client::{HttpOptions, OptionError, is_confidential, read_secret};
 use tiercel_notify::{Receivers, check_label, read_matchers};
 use tiercel_raft::{BackupRecipients, Member, MemberId, check_address};
-use tiercel_state::{Access, GroupBy, InhibitRule, Policy, Route, Router, TimeInterval};
+use tiercel_state::{Access, Audience, GroupBy, InhibitRule, Policy, Route, Router, TimeInterval};
 use tiercel_tls::ClientRole;
 
 use crate::raw::{
@@ -639,16 +639,25 @@ fn route(
             interval_ms: milliseconds(settings.group_interval),
             repeat_interval_ms: milliseconds(settings.repeat_interval),
         }),
-        // By default, human-facing receivers get one thread per incident group.
-        is_for_people: settings.thread_by_incident.unwrap_or_else(|| {
-            definitions
-                .receiver_names
-                .receivers
-                .is_human_facing(&settings.receiver)
-        }),
+        audience: audience(
+            definitions.receiver_names.receivers,
+            &settings.receiver,
+            settings.thread_by_incident,
+        ),
         receiver: settings.receiver,
         continue_matching: raw.r#continue,
         children,
+    }
+}
+
+/// By default, human-facing receivers get one thread per incident group.
+fn audience(receivers: &Receivers, name: &str, thread_by_incident: Option<bool>) -> Audience {
+    if !thread_by_incident.unwrap_or_else(|| receivers.is_human_facing(name)) {
+        Audience::Integrations
+    } else if receivers.can_raise_priority(name) {
+        Audience::EscalatingPager
+    } else {
+        Audience::People
     }
 }
 

@@ -1,4 +1,4 @@
-about: "Triggers a PagerDuty incident, which is acknowledged and resolved along with the Tiercel incidents. Later findings in the same incident group are added to it unless they are more severe. For EU accounts, set `url` to https://events.eu.pagerduty.com/v2/enqueue."
+about: "Triggers a PagerDuty incident, which is acknowledged and resolved along with the Tiercel incidents. Later findings in the same incident group are added to it. A more severe finding raises its severity in the first five minutes, and triggers a new incident after that. For EU accounts, set `url` to https://events.eu.pagerduty.com/v2/enqueue."
 api: https://developer.pagerduty.com/docs/send-alert-event
 human_facing: true
 options:

@@ -142,6 +142,14 @@ pub enum Audience {
     People,
     /// Integrations get every finding.
     Integrations,
+    /// Like `People`, but through a pager that can raise the priority of an open page.
+    EscalatingPager,
+}
+
+impl Audience {
+    pub(crate) fn is_human(self) -> bool {
+        self != Self::Integrations
+    }
 }
 
 impl Target {

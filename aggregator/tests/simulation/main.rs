@@ -192,7 +192,7 @@ fn route() -> Route {
         ..child("chat")
     };
     let phone = Route {
-        is_for_people: true,
+        audience: tiercel_state::Audience::People,
         ..child(RECEIVER_WITH_THREADS)
     };
     Route::root(

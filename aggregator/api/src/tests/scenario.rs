@@ -56,7 +56,7 @@ impl Scenario {
             });
 
         let config = SharedConfig::from(Route {
-            is_for_people: true,
+            audience: tiercel_state::Audience::People,
             ..Route::root(PAGER.into(), Vec::new())
         });
         Self {

@@ -103,6 +103,13 @@ impl Receivers {
             .is_some_and(|(_, is_human_facing)| *is_human_facing)
     }
 
+    /// Whether a more severe notification with the same key makes an open page more urgent. This
+    /// holds for PagerDuty (<https://support.pagerduty.com/main/docs/dynamic-notifications>), whereas
+    /// Opsgenie, for example, only counts the repeat.
+    pub fn can_raise_priority(&self, name: &str) -> bool {
+        self.kind(name) == "pagerduty"
+    }
+
     /// Returns a receiver's type, such as `webhook`.
     pub fn kind(&self, name: &str) -> &'static str {
         self.kinds.get(name).map_or("", |(kind, _)| kind)

@@ -9,7 +9,7 @@ use tiercel_proto::AlertId;
 use crate::delivery::digest::{CountKey, Digest, DigestEntry, RemovedFindings};
 use crate::suppress::silences::Silences;
 use crate::triage::incidents::Incidents;
-use crate::{Audience, Effect, NotificationId, State, UnixMillis};
+use crate::{Effect, NotificationId, State, UnixMillis};
 
 impl State {
     /// Cancels findings that are now silenced, whether they're waiting in a conversation or already
@@ -99,7 +99,7 @@ impl State {
             .conversations
             .receivers_mut()
             .flat_map(|(_, receiver)| receiver.conversations.values_mut())
-            .filter(|conversation| conversation.subject.audience == Audience::People);
+            .filter(|conversation| conversation.subject.audience.is_human());
 
         for conversation in conversations {
             let Some(waiting) = &mut conversation.waiting else {

@@ -56,8 +56,14 @@ impl State {
         let mut content = self.content(outbox_entry)?;
         match (&mut content, message) {
             // An edited message shows the total alert count, not the count since the last
-            // notification.
-            (Content::Finding(finding), Some(message)) if edited.is_some() => {
+            // notification. A more severe finding doesn't inherit that count.
+            (Content::Finding(finding), Some(message))
+                if edited.is_some()
+                    && !outbox_entry
+                        .digest
+                        .priority
+                        .is_above(message.digest.priority) =>
+            {
                 let alerts = message.current_alert_count(&self.incidents);
                 finding.duplicates = alerts.saturating_sub(message.initial_alert_count);
             }

@@ -412,7 +412,7 @@ fn has_spread(triaged: &TriagedAlert<'_>, incident: &Incident, audience: Audienc
         // bounded location list. Otherwise, a CronJob that creates a pod for each run would trigger
         // replies forever.
         Novelty::NewLocation => {
-            audience == Audience::People
+            audience.is_human()
                 && (triaged.reopened_incident || incident.has_location(triaged.alert))
         }
         Novelty::NewFinding | Novelty::Repeat => false,

@@ -42,9 +42,18 @@ impl State {
             .and_then(|key| Some((key, self.conversations.message(receiver, key)?)))
             .filter(|(_, message)| self.is_delivered_or_pending(message));
 
+        let pending_priority = lead.and_then(|(key, message)| {
+            self.outbox
+                .entries_for(receiver, key)
+                .filter(|(_, entry)| entry.purpose == Purpose::Repeat && entry.is_blocking())
+                .map(|(_, entry)| entry.digest.priority.most_severe(message.digest.priority))
+                .min()
+        });
+
         ConversationView {
             subject,
             lead,
+            pending_priority,
             is_quiet,
             incidents: &self.incidents,
             now: self.now,

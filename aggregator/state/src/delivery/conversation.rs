@@ -41,6 +41,9 @@ const REPLY_REPEAT_MS: u64 = 4 * HOUR_MS;
 const INCIDENT_GROUP_QUIET_MS: u64 = HOUR_MS;
 /// The age at which a message stops getting follow-ups, because it has scrolled out of view.
 const THREAD_AGE_MS_MAX: u64 = 24 * HOUR_MS;
+/// How long a more severe finding updates a page instead of paging again. Someone may have
+/// acknowledged an older page without the cluster knowing, and would then miss the update.
+const PAGE_RAISE_AGE_MS_MAX: u64 = 300_000;
 
 /// A conversation's topic and timing settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,15 +142,17 @@ impl Subject {
     ) -> Self {
         match (&target.group, target.audience) {
             (Some(grouping), audience) => Self::group(grouping, audience, policy),
-            (None, Audience::People) => Self::incident_group(incident_group, policy),
+            (None, Audience::People | Audience::EscalatingPager) => {
+                Self::incident_group(incident_group, target.audience, policy)
+            }
             (None, Audience::Integrations) => Self::activity(entry, policy.dedup_window_ms),
         }
     }
 
-    fn incident_group(key: IncidentGroupKey, policy: &Policy) -> Self {
+    fn incident_group(key: IncidentGroupKey, audience: Audience, policy: &Policy) -> Self {
         Self {
             key: SubjectKey::IncidentGroup(key),
-            audience: Audience::People,
+            audience,
             labels: Vec::new(),
             wait_ms: WAIT_MS,
             interval_ms: INTERVAL_MS,
@@ -267,6 +272,8 @@ pub(crate) struct ConversationView<'a> {
     pub(crate) subject: &'a SubjectKey,
     /// The message that later findings follow up on, if it's delivered or pending.
     pub(crate) lead: Option<(MessageKey, &'a Message)>,
+    /// The priority that the lead will have once its pending repeats are delivered, if it has any.
+    pub(crate) pending_priority: Option<Priority>,
     /// Whether the conversation [is quiet](Conversation::is_quiet). A quiet conversation has a lead
     /// only while its last notification is pending.
     pub(crate) is_quiet: bool,
@@ -317,6 +324,9 @@ impl ConversationView<'_> {
             {
                 return (Purpose::Reply, key);
             }
+            if subject.audience == Audience::EscalatingPager && lead.can_be_raised(self.now) {
+                return (Purpose::Repeat, key);
+            }
         }
 
         let key = subject.message_key(digest);
@@ -329,7 +339,8 @@ impl ConversationView<'_> {
 
     /// Returns whether a finding needs its own message, since replies don't page anyone.
     fn needs_new_message(&self, lead: &Message, incident: AlertId, priority: Priority) -> bool {
-        if priority.is_above(lead.digest.priority) || lead.is_old(self.now) {
+        let lead_priority = self.pending_priority.unwrap_or(lead.digest.priority);
+        if priority.is_above(lead_priority) || lead.is_old(self.now) {
             return true;
         }
 
@@ -382,6 +393,10 @@ impl Message {
             .single()
             .is_some_and(|shown| shown.is_same(entry) && !entry.priority.is_above(shown.priority));
         is_same && !self.is_old(now)
+    }
+
+    fn can_be_raised(&self, now: UnixMillis) -> bool {
+        !self.is_decided && now.since_ms(self.posted_at) < PAGE_RAISE_AGE_MS_MAX
     }
 
     fn is_old(&self, now: UnixMillis) -> bool {

@@ -67,8 +67,9 @@ pub(crate) struct OutboxEntry {
 pub(crate) enum Purpose {
     /// Posts a new message, which may page someone.
     Post,
-    /// Reports that the message's finding has occurred again. The message is edited if the receiver
-    /// supports that, and otherwise sent again.
+    /// Reports that the message's finding has occurred again, or replaces a page's finding with a
+    /// more severe one. The message is edited if the receiver supports that, and otherwise sent
+    /// again.
     Repeat,
     /// Replies to the message.
     Reply,

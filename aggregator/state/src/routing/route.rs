@@ -35,8 +35,7 @@ pub struct Route {
     pub receiver: Text,
     /// How findings are grouped, or `None` to use the receiver's default grouping.
     pub group_by: Option<GroupBy>,
-    /// Whether the receiver is read by people, who get one thread per incident group.
-    pub is_for_people: bool,
+    pub audience: Audience,
     /// `continue`: whether to keep evaluating siblings after this route matches.
     pub continue_matching: bool,
     /// Child routes in evaluation order.
@@ -91,7 +90,7 @@ impl Route {
             mute_time_intervals: Vec::new(),
             receiver,
             group_by: None,
-            is_for_people: false,
+            audience: Audience::Integrations,
             continue_matching: false,
             children,
         }
@@ -240,15 +239,10 @@ impl Route {
             .group_by
             .as_ref()
             .map(|group_by| Arc::new(self.grouping(group_by, alert)));
-        let audience = if self.is_for_people {
-            Audience::People
-        } else {
-            Audience::Integrations
-        };
 
         Target {
             receiver: self.receiver.clone(),
-            audience,
+            audience: self.audience,
             group,
         }
     }

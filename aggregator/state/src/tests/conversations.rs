@@ -50,6 +50,7 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
         select(vec!["", "", "", "^", "_"]),
         select(vec![
             "pager",
+            "pagerduty",
             "slack,pager",
             "inbox,hook",
             "chat,slack",

@@ -522,7 +522,8 @@ pub(crate) fn alert_from(node: &str, rule: &str) -> StoredAlert {
 /// Returns the target for a receiver named in a script. `chat` has a single group with a
 /// `group_wait` of 10 seconds, a `group_interval` of 1 minute and a `repeat_interval` of 10
 /// minutes. `desk` is the same but has no `group_wait`. `pager`, `slack` and `inbox` are read by
-/// people, and all other receivers are integrations.
+/// people, `pagerduty` can also raise a page's priority, and all other receivers are
+/// integrations.
 fn target(receiver: &str) -> Target {
     let wait_ms = match receiver {
         "chat" => 10_000,
@@ -530,6 +531,12 @@ fn target(receiver: &str) -> Target {
         "pager" | "slack" | "inbox" => {
             return Target {
                 audience: Audience::People,
+                ..Target::ungrouped(receiver)
+            };
+        }
+        "pagerduty" => {
+            return Target {
+                audience: Audience::EscalatingPager,
                 ..Target::ungrouped(receiver)
             };
         }
@@ -672,7 +679,7 @@ fn reference_for(notification: &Notification) -> Option<tiercel_alert::Text> {
         "slack" | "hook" => {
             Some(existing.unwrap_or_else(|| format!("m{}", notification.id).into()))
         }
-        "pager" | "chat" => Some("".into()),
+        "pager" | "pagerduty" | "chat" => Some("".into()),
         _ => None,
     }
 }

@@ -256,3 +256,47 @@ fn group_resolves_with_its_last_finding_without_masking_later_ones() {
         );
     }
 }
+
+/// Runs a script, and returns how many pending notifications there are and how many pages they are
+/// for.
+fn pending_notifications_and_pages(script: &[&str]) -> (usize, usize) {
+    let mut state = State::default();
+    for line in script {
+        run_line(&mut state, line, &mut String::new());
+        assert_eq!(state.imbalance(), 0, "after `{line}`");
+    }
+    let keys = state.outbox.iter().map(|(_, entry)| entry.message);
+    (
+        state.outbox.len(),
+        std::collections::BTreeSet::from_iter(keys).len(),
+    )
+}
+
+#[test]
+fn more_severe_finding_raises_a_recent_page_once() {
+    let script = [
+        "0s direct s/a@pagerduty",
+        "9s direct s/b^@pagerduty s/c^@pagerduty",
+    ];
+    assert_eq!(pending_notifications_and_pages(&script), (2, 1));
+}
+
+#[test]
+fn more_severe_finding_pages_again_if_an_update_could_go_unnoticed() {
+    let scripts: [&[&str]; 3] = [
+        &["0s direct s/a@pager", "9s direct s/b^@pager"],
+        &["0s direct s/a@pagerduty", "300s direct s/b^@pagerduty"],
+        &[
+            "0s direct s/a@pagerduty",
+            "5s acknowledge s",
+            "9s direct s/b^@pagerduty",
+        ],
+    ];
+    for script in scripts {
+        assert_eq!(
+            pending_notifications_and_pages(script),
+            (2, 2),
+            "{script:?}"
+        );
+    }
+}
