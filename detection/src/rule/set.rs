@@ -82,13 +82,9 @@ impl Rule {
     /// [`Matching::First`].
     ///
     /// `later` is hidden unless it's a built-in rule with a higher priority than this rule, so a
-    /// notice never hides a reverse shell. Between two built-in rules, `later` must also have a
-    /// priority of at least Error to fire. This lets a specific rule such as "Scheduled job
-    /// changed" hide a general one such as "File written under /etc".
+    /// notice never hides a reverse shell.
     pub(crate) fn hides(&self, later: &Self) -> bool {
-        let supersedes_general_rule =
-            self.is_builtin && !later.priority.is_at_least(Priority::Error);
-        !later.is_builtin || self.priority.is_at_least(later.priority) || supersedes_general_rule
+        !later.is_builtin || self.priority.is_at_least(later.priority)
     }
 
     /// Returns whether this is a correlation whose steps match alerts instead of events.
