@@ -37,13 +37,24 @@
     rpm, dnf, dnf5, yum, microdnf, packagekitd, rpm-ostree, zypper, apk, pacman, emerge, snapd, flatpak, flatpak-system-
     ]
 
-# Package manager paths. Their child processes are allowed to modify the system.
+# Package managers whose child processes may modify the system. For apt and dpkg, see debian_package_scripts.
 - list: package_manager_programs
   items: [
-    /usr/bin/apt, /usr/bin/apt-get, /usr/bin/aptitude, /usr/bin/dpkg, /usr/bin/rpm, /bin/rpm, /usr/bin/dnf5, /usr/bin/microdnf, /usr/libexec/packagekitd, /usr/bin/rpm-ostree, /usr/bin/zypper,
-    /sbin/apk, /usr/bin/apk, /usr/bin/pacman, /usr/lib/snapd/snapd, /usr/libexec/snapd/snapd, /usr/bin/flatpak, /usr/libexec/flatpak-system-helper,
-    /usr/bin/unattended-upgrade, /usr/bin/dnf, /usr/bin/dnf-3, /usr/bin/dnf4, /usr/bin/dnf-automatic, /usr/bin/yum, /usr/bin/emerge,
+    /usr/bin/rpm, /bin/rpm, /usr/bin/dnf5, /usr/bin/microdnf, /usr/libexec/packagekitd, /usr/bin/rpm-ostree, /usr/bin/zypper,
+    /sbin/apk, /usr/bin/apk, /usr/bin/pacman, /usr/lib/snapd/snapd, /usr/libexec/snapd/snapd, /usr/libexec/flatpak-system-helper,
+    /usr/bin/dnf, /usr/bin/dnf-3, /usr/bin/dnf4, /usr/bin/dnf-automatic, /usr/bin/yum, /usr/bin/emerge,
     /bin/dnf, /bin/dnf-3, /bin/dnf4, /bin/yum
+    ]
+
+- list: debian_package_managers
+  items: [/usr/bin/apt, /usr/bin/apt-get, /usr/bin/aptitude, /usr/bin/dpkg, /usr/bin/unattended-upgrade]
+
+# Maintainer scripts and installed hooks. apt and dpkg also run any command that an option, a variable or a private
+# configuration file names, so their other children aren't trusted.
+- list: debian_package_scripts
+  items: [
+    /var/lib/dpkg/info, /var/lib/dpkg/tmp.ci, /etc/apt, /usr/sbin/dpkg-preconfigure, /usr/lib/needrestart, /usr/lib/update-notifier,
+    /usr/bin/apt-listchanges, /usr/bin/debsums, /usr/bin/etckeeper, /usr/share/rkhunter/scripts
     ]
 
 - list: configuration_managers
@@ -56,17 +67,17 @@
     /usr/bin/chef-client, /opt/chef, /opt/cinc, /usr/bin/salt-minion, /usr/bin/salt-call, /opt/saltstack, /usr/sbin/cf-agent, /var/cfengine/bin, /usr/bin/cloud-init
     ]
 
+# Runtimes that do part of their work inside the container that they're starting.
+- list: low_level_runtimes
+  items: [runc, buildkit-runc, crun, youki, lxc-start, lxc-attach, systemd-nspawn]
+
 # runc renames itself twice while entering a container. The bracketed names are those stages.
 - list: container_runtimes
   items: [
-    dockerd, docker, docker-proxy, docker-init, containerd, containerd-shim, ctr, nerdctl, buildkitd, buildkit-runc,
-    runc, '"runc:[0:PARENT]"', '"runc:[1:CHILD]"', '"runc:[2:INIT]"', crun, youki, conmon, conmonrs, crio, podman, buildah, kubelet, k3s, k3s-server, k3s-agent,
-    cri-dockerd, lxc-start, lxd, incusd, systemd-nspawn
+    dockerd, docker, docker-proxy, docker-init, containerd, containerd-shim, ctr, nerdctl, buildkitd, low_level_runtimes,
+    '"runc:[0:PARENT]"', '"runc:[1:CHILD]"', '"runc:[2:INIT]"', conmon, conmonrs, crio, podman, buildah, kubelet, k3s, k3s-server, k3s-agent,
+    cri-dockerd, lxd, incusd
     ]
-
-# Container engines re-execute themselves as "exe" to unpack images and set up networking.
-- list: container_engine_programs
-  items: [/usr/bin/podman, /usr/bin/buildah, /usr/bin/dockerd, /usr/sbin/dockerd, /usr/bin/crio, /usr/local/bin/k3s]
 
 - list: image_builders
   items: [/usr/bin/buildah, /usr/bin/podman, /usr/bin/dockerd, /usr/sbin/dockerd, /usr/bin/buildkitd, /usr/local/bin/buildkitd]
@@ -79,6 +90,13 @@
 
 - list: login_programs
   items: [login, su, sudo, doas, pkexec, sshd, sshd-session, sshd-auth, gdm-session-wor, lightdm, sddm-helper, systemd, systemd-logind, systemd-user-ru, '"(systemd)"', polkitd, polkit-agent-he, accounts-daemon, runuser, newgrp, sg, cron, crond, atd, unix_chkpwd, vsftpd, dovecot, auth, saslauthd, sssd, sssd_pam, samba, smbd, xrdp-sesman, screen, tmux, vlock, swaylock, i3lock]
+
+# Programs that copy, unpack or prune whole directory trees.
+- list: file_tree_tools
+  items: [cp, mv, rm, rsync, rsnapshot, rdiff-backup, rclone, tar, bsdtar, cpio, unzip, unsquashfs, git, restic, borg, duplicity, podman, buildah, skopeo, umoci]
+
+- list: boot_image_builders
+  items: [/usr/sbin/mkinitramfs, /usr/sbin/update-initramfs, /usr/bin/dracut, /usr/sbin/grub-mkconfig, /usr/sbin/grub2-mkconfig, /usr/sbin/dkms]
 
 - list: debuggers
   items: [gdb, gdbserver, lldb, lldb-server, strace, ltrace, rr, dlv, perf, valgrind, sysdig, bpftrace, uftrace, apport, systemd-coredum, abrt-hook-ccpp, criu, drkonqi, crashpad_handle, jmap, jstack, py-spy, rbspy]
@@ -117,10 +135,6 @@
 - list: non_network_programs
   items: [ls, cat, cp, mv, rm, ln, chmod, chown, mkdir, touch, dd, df, du, ps, top, id, whoami, uname, date, sleep, sort, head, tail, wc, cut, tr, sed, awk, mawk, gawk, grep, egrep, find, xargs, tee, base64, md5sum, sha1sum, sha256sum, gzip, gunzip, bzip2, xz, zstd, tar, cpio, strings, file, stat, env, true, "false"]
 
-# Executables that are invoked through links with different names.
-- list: multi_call_programs
-  items: [kmod, udevadm, newgrp, vipw, systemd, systemd-executor, xtables-nft-multi, xtables-legacy-multi, mariadbd]
-
 - list: systemd_programs
   items: [
     /usr/lib/systemd/systemd, /lib/systemd/systemd,
@@ -158,6 +172,9 @@
     /x86_64-bottlerocket-linux-gnu/sys-root/usr, /aarch64-bottlerocket-linux-gnu/sys-root/usr, /run/wrappers, /oem/bin, /var/usrlocal, /var/lib/snapd/snap,
     /var/lib/rancher/k3s/data, /var/lib/rancher/rke2/data, /var/lib/k0s/bin, /var/lib/minikube/binaries
     ]
+
+- list: root_owned_directories
+  items: [/etc, /usr, /boot, /root, /var/log, binary_directories, library_directories]
 
 # A path that is too deep to resolve has <cut> after its mount point. It counts if it could be in one of the others.
 - list: temp_directories
@@ -289,29 +306,29 @@
      or (not in_container and user.uid = 0 and proc.exepath pmatch (/home/kubernetes/bin)))
 
 - macro: is_shell
-  condition: (proc.name in (shells) or (proc.name in (busybox, toybox) and proc.args[0] in (shells)))
+  condition: (proc.name in (shells) or proc.real_name in (shells))
 
 - macro: is_interpreter
   condition: >
-    (proc.name in (interpreters) or proc.exepath glob '/usr/*bin/python*' or proc.exepath glob '/usr/*bin/perl*' or proc.exepath glob '/usr/*bin/ruby*' or proc.exepath glob '/usr/*bin/php*' or proc.exepath glob '/usr/*bin/node*'
+    (proc.name in (interpreters) or proc.real_name in (interpreters)
+     or proc.exepath glob '/usr/*bin/python*' or proc.exepath glob '/usr/*bin/perl*' or proc.exepath glob '/usr/*bin/ruby*' or proc.exepath glob '/usr/*bin/php*' or proc.exepath glob '/usr/*bin/node*'
      or proc.exepath startswith /usr/libexec/platform-python)
 
 # For example, `python3 -c`, `perl -e` or `php -r`.
 - macro: runs_inline_code
   condition: (is_interpreter and proc.args regex '(-[^ ]+ )*-[a-zA-Z]*[cer] .*' and not proc.script exists)
 
-# The script's path must be the interpreter's first argument, or follow a single option.
-- macro: is_system_script
-  condition: >
-    ((is_interpreter or proc.exepath in (/bin/sh, /bin/dash, /bin/bash, /usr/bin/sh, /usr/bin/dash, /usr/bin/bash))
-     and proc.args contains val(proc.name) and not proc.args[0] contains /../
-     and (proc.args startswith /usr/ or proc.args startswith /opt/ or proc.args startswith /bin/ or proc.args startswith /sbin/ or proc.args startswith /etc/
-          or proc.args glob '-? /usr/*' or proc.args glob '-?? /usr/*' or proc.args glob '-??? /usr/*'))
+# Use this with proc.real_name to exempt a program from a rule about something that already requires privileges.
+- macro: is_system_program
+  condition: (proc.is_installed = true and run_from_system_directory and (not proc.script exists or proc.script pmatch (system_program_directories, /etc)))
 
-# A process name is trusted only if the executable or script really has that name and is in a system directory. This
-# rejects a link named "passwd" that points to cat, and a script named "passwd" in /tmp.
+# Use this instead if any user could trigger the rule, because any user can make a system program run other code, for
+# example with LD_PRELOAD.
+- macro: is_trusted_program
+  condition: (is_system_program and proc.trusted_program exists)
+
 - macro: is_genuine
-  condition: (run_from_system_directory and (proc.exepath contains val(proc.name) or basename(proc.exepath) in (multi_call_programs) or is_system_script))
+  condition: (is_system_program and proc.name = val(proc.real_name))
 
 # A shell or interpreter that was given neither a script nor inline code.
 - macro: runs_code_from_stdin
@@ -319,57 +336,72 @@
     (((is_shell or basename(proc.exepath) in (shells)) and proc.args regex '([a-z]*sh( |$))?(([-+][a-bd-z]*|--[a-z]+|pipefail|/dev/stdin)( |$))*((-[a-z]*s|/dev/stdin)( .*)?)?')
      or (is_interpreter and proc.args regex '(-[BEISiuw]+( |$))*((-|/dev/stdin)( .*)?)?'))
 
-# Pagers are excluded because they let the user run any command. Script paths are trusted only for root processes,
-# because any user can make a shell run other code before the script, for example with BASH_ENV.
+- macro: is_package_manager
+  condition: (proc.real_name in (package_managers) and is_trusted_program)
+
+# Pagers are excluded because they let the user run any command. In a container, a new package's scripts aren't part of
+# the image. They can be trusted anyway, because starting the package manager there raises a warning of its own.
 - macro: run_by_package_manager
   condition: >
-    ((proc.name in (package_managers) and is_genuine)
-     or ((proc.aexepath in (package_manager_programs) or (user.uid = 0 and proc.aprogram in (package_manager_programs)))
-         and not proc.aname in (less, more, pager)))
+    ((is_package_manager
+      or proc.trusted_lineage in (package_manager_programs)
+      or (proc.trusted_lineage in (debian_package_managers) and proc.trusted_lineage pmatch (debian_package_scripts))
+      or (in_container and proc.trusted_lineage = /usr/bin/dpkg and (proc.program pmatch (/var/lib/dpkg) or proc.aprogram pmatch (/var/lib/dpkg))))
+     and not proc.aname in (less, more, pager))
 
 # Configuration management tools run arbitrary commands, so they're trusted in services and scheduled jobs but not in
-# login sessions.
+# login sessions or containers.
 - macro: run_by_configuration_manager
   condition: >
-    ((proc.program pmatch (configuration_manager_programs) or proc.aprogram pmatch (configuration_manager_programs))
-     and user.uid = 0 and not origin.kind = login)
+    (proc.trusted_lineage pmatch (configuration_manager_programs) and user.uid = 0 and not origin.kind = login and not in_container)
 
-# is_genuine doesn't work here, because runtimes are installed in many different directories and runc executes a copy of
-# itself.
+# Any user can run code as a rootless container tool, so these tools are trusted only to set up namespaces and to touch
+# images. A file in one of root's directories must be in an image, because the user can't access the real one.
+- macro: is_rootless_container_setup
+  condition: >
+    (user.uid != 0
+     and (evt.type in (mount, move_mount, open_tree, setns, unshare, clone, clone3, prctl)
+          or (thread.cap_effective contains CAP_DAC_OVERRIDE
+              and (fs.path.name pmatch (root_owned_directories) or fs.path.written pmatch (root_owned_directories)
+                   or fs.path.name contains /share/containers/storage/ or fs.path.written contains /share/containers/storage/))))
+
+# proc.exepath doesn't identify a runtime that has executed a private copy of itself.
 - macro: is_container_runtime
   condition: >
-    ((proc.name in (container_runtimes) or proc.name startswith 'runc:[' or proc.exepath startswith '/memfd:runc_cloned:' or (proc.name = exe and proc.exepath in (container_engine_programs)))
-     and not is_interpreter and not basename(proc.exepath) in (shells, non_network_programs) and not proc.exepath pmatch (temp_directories))
+    (proc.real_name in (container_runtimes) and proc.is_installed = true
+     and (proc.trusted_program pmatch (system_program_directories, host_program_directories, /home/kubernetes/bin) or is_rootless_container_setup)
+     and (not in_container or proc.real_name in (low_level_runtimes) or container.privileged = true))
 
 # systemd 255 and later sets up each service in systemd-executor, whose process name starts out as a file descriptor
 # number.
 - macro: is_service_launcher
   condition: >
     (proc.exepath in (systemd_executor_programs)
-     and not proc.is_exe_upper_layer = true and proc.aname = systemd
+     and proc.is_installed = true and proc.aname = systemd
      and proc.pexepath in (systemd_programs, systemd_executor_programs))
 
 # Unlike other containers, an image build step has no monitor process between it and the engine. Docker's classic
 # builder is the exception, and is recognized by the unnamed image that each step runs from.
 - macro: run_by_image_builder
   condition: >
-    ((proc.aexepath in (image_builders) and not proc.aname in (conmon, conmonrs, containerd-shim))
+    (((proc.trusted_lineage in (image_builders) or (proc.aexepath in (image_builders) and is_rootless_container_setup))
+      and not proc.aname in (conmon, conmonrs, containerd-shim))
      or (container.type = docker and container.image startswith 'sha256:' and not k8s.pod.name exists and not container.labels contains com.docker.compose))
 
 # A container's entrypoint and its children, for the first 15 seconds. Commands run with "exec" don't match, because
-# they're in a different session. A process that fakes a container start by creating namespaces gives itself away by
-# having CAP_SYS_ADMIN in them.
+# they're in a different session. Neither does a user who fakes a container by creating namespaces, and so has
+# CAP_SYS_ADMIN in them.
 - macro: container_is_starting
   condition: >
-    (in_container and container.duration < 15000000000 and proc.sid = 1 and proc.tty = 0 and not proc.aname in (web_servers)
+    (in_container and container.uptime < 15000000000 and proc.sid = 1 and proc.tty = 0 and not proc.aname in (web_servers)
      and (container.privileged = true or not thread.cap_effective contains CAP_SYS_ADMIN))
 
 - macro: run_by_web_server
   condition: (proc.pname in (web_servers) or proc.pname startswith php-fpm)
 
-# A web server's child process, other than a worker. On Debian, PHP-FPM's process name has a version suffix.
+# A web server's child process, other than a worker.
 - macro: is_web_server_helper
-  condition: (run_by_web_server and not proc.name in (web_servers) and not (proc.name startswith php-fpm and is_genuine))
+  condition: (run_by_web_server and not (proc.real_name in (web_servers) and proc.is_installed = true) and not proc.exec_count = 0)
 
 - macro: has_web_server_ancestor
   condition: >
@@ -379,8 +411,23 @@
 - macro: run_by_database_server
   condition: (proc.pname in (database_servers))
 
+- macro: home_dotfile_changed
+  condition: >
+    (fs.path.written regex '(/proc/.*|(/[^/]+){0,2}|/var/(lib|spool|www)/[^/]+|/[^/]+/home/[^/]+)/[.].*'
+     or fs.path.removed regex '(/proc/.*|(/[^/]+){0,2}|/var/(lib|spool|www)/[^/]+|/[^/]+/home/[^/]+)/[.].*'
+     or fs.path.written startswith concat(user.homedir, '/.') or fs.path.removed startswith concat(user.homedir, '/.'))
+
+# Containers are excluded, because they can have the host's live files mounted anywhere.
+- macro: is_file_tree_tool
+  condition: (proc.real_name in (file_tree_tools) and is_system_program and not in_container)
+
+# A dotfile in a backup, a checkout or an unpacked image, where nothing reads it.
+- macro: dotfile_copy_changed
+  condition: >
+    (is_file_tree_tool and (fs.path.written contains /. or fs.path.removed contains /.) and not fs.path.written pmatch (/etc) and not home_dotfile_changed)
+
 - macro: is_service_account
   condition: (user.name in (service_accounts))
 
 - macro: is_agent
-  condition: (proc.name = tiercel-agent)
+  condition: (proc.real_name = tiercel-agent and proc.trusted_program exists)

@@ -19,8 +19,7 @@
 - list: backup_and_audit_jobs
   items: []
 
-# Paths of programs and scripts that may read secrets no matter who runs them. This covers their child processes too.
-# Scripts are trusted only when they run as root.
+# Paths of programs and scripts that may read secrets when root runs them. This covers their child processes too.
 - list: backup_and_audit_programs
   items: []
 
@@ -38,10 +37,13 @@
 
 - macro: is_backup_or_audit
   condition: >
-    (proc.exepath in (backup_and_audit_programs) or proc.aexepath in (backup_and_audit_programs)
-     or (user.uid = 0 and (proc.program in (backup_and_audit_programs) or proc.aprogram in (backup_and_audit_programs)))
+    (proc.trusted_lineage in (backup_and_audit_programs)
      or (origin.name in (backup_and_audit_jobs) and (is_root_job or origin.kind = service))
-     or (is_root_job and (proc.program in (scheduled_audit_programs) or proc.aprogram in (scheduled_audit_programs))))
+     or (is_root_job and proc.trusted_lineage in (scheduled_audit_programs)))
 
 - macro: run_by_trusted_automation
   condition: (run_by_package_manager or run_by_configuration_manager or is_declared_automation)
+
+# A change made by trusted automation, or to an image instead of the live system.
+- macro: is_managed_change
+  condition: (run_by_trusted_automation or is_container_runtime or run_by_image_builder)

@@ -80,13 +80,13 @@
   desc: >
     A process mounted a filesystem inside a running container, which requires a capability that most containers don't
     have. Attackers do this to reach the host's disks, cgroup files or /proc.
-    False positives: storage drivers, image builders, and containers that run systemd.
+    False positives: storage drivers, image builders, and sandboxes such as bubblewrap.
     What to do: check the device and the mount point. A block device or cgroup filesystem suggests an escape attempt.
     Newer tools use move_mount, in which case the device and mount point appear only in the command line.
   condition: >
     evt.type in (mount, move_mount) and succeeded and in_container
     and not is_container_runtime
-    and not (proc.name in (systemd, bwrap) and is_genuine) and not is_service_launcher
+    and not (proc.real_name = systemd and is_trusted_program) and not is_service_launcher
   output: File system mounted in a container | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [container, filesystem, mitre_privilege_escalation, T1611]
@@ -96,7 +96,7 @@
       - {evt.type: mount, evt.arg.dev: cgroup, evt.arg.dir: /tmp/c, evt.arg.type: cgroup, proc.name: mount, container.id: 0123456789ab}
       - {evt.type: move_mount, proc.name: mount, proc.cmdline: mount /dev/vda1 /mnt, container.id: 0123456789ab}
     quiet:
-      - {evt.type: mount, evt.arg.dev: overlay, evt.arg.dir: /, evt.arg.type: overlay, proc.name: 'runc:[2:INIT]', container.id: 0123456789ab}
+      - {evt.type: mount, evt.arg.dev: overlay, evt.arg.dir: /, evt.arg.type: overlay, proc.name: 'runc:[2:INIT]', container.id: 0123456789ab, proc.is_installed: true, proc.real_name: runc, proc.trusted_program: /usr/bin/runc}
       - {evt.type: mount, evt.failed: true, evt.arg.dev: /dev/vda1, evt.arg.dir: /mnt, evt.arg.type: ext4, proc.name: mount, container.id: 0123456789ab}
       - {evt.type: mount, evt.arg.dev: /dev/vdb1, evt.arg.dir: /mnt, evt.arg.type: ext4, proc.name: mount, container.id: host}
 
@@ -113,7 +113,7 @@
     and (evt.arg.dir glob '/proc/[0-9]*' or evt.arg.dev in (secret_files) or evt.arg.dir in (secret_files) or evt.arg.dev in (account_files) or evt.arg.dir in (account_files)
          or evt.arg.dir in (/etc/ld.so.preload, /etc/ld.so.cache, /etc/pam.d) or evt.arg.dir pmatch (/etc/tiercel, /var/lib/tiercel))
     and not is_container_runtime
-    and not (proc.name in (systemd, snap-confine, bwrap) and is_genuine) and not is_service_launcher
+    and not (proc.real_name in (systemd, snap-confine, bwrap) and is_system_program) and not is_service_launcher
   output: Sensitive path exposed or masked by a mount | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_credential_access, T1564, T1003.008]
@@ -123,7 +123,7 @@
       - {evt.type: mount, evt.arg.dev: /tmp/mine, evt.arg.dir: /etc/passwd, evt.arg.flags: BIND, proc.name: mount}
     quiet:
       - {evt.type: mount, evt.arg.dev: /srv/a, evt.arg.dir: /srv/b, evt.arg.flags: BIND, proc.name: mount}
-      - {evt.type: mount, evt.arg.dev: /var/lib/docker/containers/1/hosts, evt.arg.dir: /etc/passwd, proc.name: runc}
+      - {evt.type: mount, evt.arg.dev: /var/lib/docker/containers/1/hosts, evt.arg.dir: /etc/passwd, proc.name: runc, proc.is_installed: true, proc.trusted_program: /usr/bin/runc}
 
 - rule: Host disk or memory opened in a container
   desc: >
@@ -176,7 +176,7 @@
   condition: >
     evt.type = connect and succeeded and fd.typechar = 'u'
     and (fd.name contains docker.sock or fd.name contains containerd.sock or fd.name contains crio.sock or fd.name contains podman.sock)
-    and (in_container or is_shell or is_interpreter or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.exepath pmatch (temp_directories))
+    and (in_container or is_shell or is_interpreter or proc.real_name in (file_transfer_tools) or proc.real_name in (relay_tools) or proc.exepath pmatch (temp_directories))
     and not is_container_runtime
   output: Container runtime socket used by unexpected program | socket=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -246,7 +246,26 @@
       - {evt.type: execve, proc.name: x, proc.exepath: /tmp/x, proc.is_exe_upper_layer: true, container.id: 0123456789ab}
     quiet:
       - {evt.type: execve, proc.name: nginx, proc.exepath: /usr/sbin/nginx, proc.is_exe_upper_layer: false, container.id: 0123456789ab}
-      - {evt.type: execve, proc.name: preinst, proc.exepath: /var/lib/dpkg/tmp.ci/preinst, proc.is_exe_upper_layer: true, proc.aexepath: /usr/bin/dpkg, container.id: 0123456789ab}
+      - {evt.type: execve, proc.name: preinst, proc.exepath: /var/lib/dpkg/tmp.ci/preinst, proc.is_exe_upper_layer: true, proc.trusted_lineage: [/var/lib/dpkg/info/a.postinst, /usr/bin/dpkg], container.id: 0123456789ab}
+
+- rule: Package manager run by root in a running container
+  desc: >
+    Root started a package manager after the container had finished starting. Attackers install the tools that the image
+    lacks. Other rules trust package managers and their scripts, so this may be the only alert.
+    False positives: build containers, and operators installing a debugging tool. Add an exception for their images.
+    What to do: check which packages were installed, where they came from, and what their scripts did.
+  condition: >
+    program_started and in_container and is_package_manager
+    and not proc.aprogram in (package_manager_programs, debian_package_managers)
+    and not container_is_starting and not run_by_image_builder
+  output: Package manager run by root in a running container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: WARNING
+  tags: [container, process, mitre_execution, T1105]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: apk, proc.exepath: /sbin/apk, proc.is_installed: true, proc.trusted_program: /sbin/apk, container.id: 0123456789ab}
+    quiet:
+      - {evt.type: execve, proc.name: apk, proc.exepath: /sbin/apk, proc.is_installed: true, container.id: 0123456789ab}
 
 - rule: Package manager run in a container
   desc: >
@@ -254,7 +273,7 @@
     image. Attackers install compilers and network tools that the image lacks.
     False positives: build containers.
     What to do: check which packages were installed and which of their programs were run.
-  condition: program_started and in_container and proc.name in (package_managers) and not proc.pname in (package_managers) and not run_by_image_builder
+  condition: program_started and in_container and proc.real_name in (package_managers) and not proc.pname in (package_managers) and not run_by_image_builder
   output: Package manager run in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_execution, mitre_persistence, T1105]
@@ -274,9 +293,9 @@
     What to do: review the parent's command line. The decoded payload usually runs as the parent's next child process.
   condition: >
     program_started and in_container
-    and ((proc.name in (base64, base32, basenc) and (proc.args startswith -d or proc.args contains ' -d' or proc.args startswith -D or proc.args contains --decode or proc.args startswith -i))
-         or (proc.name = xxd and proc.args contains -r)
-         or (proc.name = openssl and (proc.args contains 'base64 -d' or proc.args contains 'enc -d'))
+    and ((proc.real_name in (base64, base32, basenc) and (proc.args startswith -d or proc.args contains ' -d' or proc.args startswith -D or proc.args contains --decode or proc.args startswith -i))
+         or (proc.real_name = xxd and proc.args contains -r)
+         or (proc.real_name = openssl and (proc.args contains 'base64 -d' or proc.args contains 'enc -d'))
          or (is_shell and proc.args contains 'base64 -d'))
   output: Payload decoded in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
@@ -291,7 +310,7 @@
       - {evt.type: execve, proc.name: base64, proc.args: -d, container.id: host}
 
 - list: namespace_programs
-  items: [systemd, systemd-udevd, systemd-machine, systemd-network, systemctl, machinectl, ip, lsns, lxc-attach, lxc-info, lxcfs, bwrap, flatpak, snap-confine, snap-update-ns, chrome, chromium, firefox, rootlesskit, slirp4netns, pasta, fuse-overlayfs, newuidmap, newgidmap, calico-node, cilium-agent, flanneld, multus, weaver, aws-k8s-agent, cnitool, bridge, host-local, portmap, loopback, dhcp, unshare]
+  items: [systemd, systemd-udevd, udevadm, systemd-machine, systemd-network, systemctl, machinectl, ip, lsns, lxc-attach, lxc-info, lxcfs, bwrap, flatpak, snap-confine, snap-update-ns, chrome, chromium, firefox, rootlesskit, slirp4netns, pasta, passt, passt.avx2, fuse-overlayfs, newuidmap, newgidmap, calico-node, cilium-agent, flanneld, multus, weaver, aws-k8s-agent, cnitool, bridge, host-local, portmap, loopback, dhcp, unshare]
 
 - rule: Namespace entered by unexpected program
   desc: >
@@ -303,8 +322,8 @@
   condition: >
     evt.type = setns
     and not is_container_runtime
-    and not (proc.name = nsenter and not in_container)
-    and not (proc.name in (namespace_programs) and is_genuine)
+    and not (proc.real_name = nsenter and not in_container)
+    and not (proc.real_name in (namespace_programs) and is_system_program)
     and not is_service_launcher
     and not is_agent
   output: Namespace entered by unexpected program | type=%evt.arg.nstype result=%evt.res user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -317,13 +336,11 @@
       - {evt.type: setns, proc.name: python3, proc.exepath: /usr/bin/python3.11, container.id: host}
     quiet:
       - {evt.type: setns, proc.name: nsenter, proc.exepath: /usr/bin/nsenter, container.id: host}
-      - {evt.type: setns, proc.name: 'runc:[1:CHILD]', proc.exepath: /usr/bin/runc, container.id: host}
-      - {evt.type: setns, proc.name: ip, proc.exepath: /usr/sbin/ip, container.id: host}
+      - {evt.type: setns, proc.name: 'runc:[1:CHILD]', proc.exepath: /usr/bin/runc, container.id: host, proc.is_installed: true, proc.real_name: runc, proc.trusted_program: /usr/bin/runc}
+      - {evt.type: setns, proc.name: ip, proc.exepath: /usr/sbin/ip, container.id: host, proc.is_installed: true}
 
-# These are matched by executable, because their process names are truncated. They are trusted only for root,
-# because any user can run them with LD_PRELOAD.
 - list: systemd_namespace_helpers
-  items: [systemd-dissect, systemd-executor, systemd-homework, systemd-mountwork, systemd-nsresourcework]
+  items: [systemd-dissect, systemd-executo, systemd-homewor, systemd-mountwo, systemd-nsresou]
 
 - rule: User namespace created by unexpected program
   desc: >
@@ -335,8 +352,8 @@
   condition: >
     evt.type in (unshare, clone, clone3) and succeeded and evt.arg.flags contains CLONE_NEWUSER
     and not is_container_runtime and not is_service_launcher
-    and not (proc.name in (namespace_programs) and is_genuine and not in_container and not proc.name = unshare)
-    and not (basename(proc.exepath) in (systemd_namespace_helpers) and run_from_system_directory and user.uid = 0 and not in_container)
+    and not (proc.real_name in (namespace_programs) and is_system_program and not in_container and not proc.real_name = unshare)
+    and not (proc.real_name in (systemd_namespace_helpers) and is_trusted_program and not in_container)
   output: User namespace created by unexpected program | flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_privilege_escalation, T1068, T1611]
@@ -350,11 +367,11 @@
       - {evt.type: unshare, evt.arg.flags: CLONE_NEWUSER, proc.name: systemd-dissect, proc.exepath: /usr/bin/systemd-dissect, user.uid: 1000, container.id: host}
     quiet:
       - {evt.type: clone, evt.arg.flags: CLONE_CHILD_CLEARTID|CLONE_CHILD_SETTID, proc.name: exploit, proc.exepath: /tmp/exploit, container.id: host}
-      - {evt.type: clone, evt.arg.flags: CLONE_NEWNS|CLONE_NEWUSER, proc.name: bwrap, proc.exepath: /usr/bin/bwrap, container.id: host}
-      - {evt.type: clone, evt.arg.flags: CLONE_NEWNS|CLONE_NEWUSER, proc.name: podman, proc.exepath: /usr/bin/podman, container.id: host}
-      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: runc, proc.exepath: /usr/sbin/runc, container.id: host}
-      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: systemd, proc.exepath: /usr/lib/systemd/systemd, container.id: host}
-      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: "8", proc.exepath: /usr/lib/systemd/systemd-executor, user.uid: 0, container.id: host}
-      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: systemd-homewor, proc.exepath: /usr/lib/systemd/systemd-homework, user.uid: 0, container.id: host}
-      - {evt.type: unshare, evt.arg.flags: CLONE_NEWUSER|CLONE_NEWNS, proc.name: bwrap, proc.exepath: /usr/bin/bwrap, container.id: host}
+      - {evt.type: clone, evt.arg.flags: CLONE_NEWNS|CLONE_NEWUSER, proc.name: bwrap, proc.exepath: /usr/bin/bwrap, container.id: host, proc.is_installed: true}
+      - {evt.type: clone, evt.arg.flags: CLONE_NEWNS|CLONE_NEWUSER, proc.name: podman, proc.exepath: /usr/bin/podman, container.id: host, proc.is_installed: true, proc.trusted_program: /usr/bin/podman}
+      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: runc, proc.exepath: /usr/sbin/runc, container.id: host, proc.is_installed: true, proc.trusted_program: /usr/bin/runc}
+      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: systemd, proc.exepath: /usr/lib/systemd/systemd, container.id: host, proc.is_installed: true}
+      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.real_name: systemd-executo, proc.exepath: /usr/lib/systemd/systemd-executor, user.uid: 0, container.id: host, proc.is_installed: true, proc.trusted_program: /usr/lib/systemd/systemd-executor}
+      - {evt.type: clone, evt.arg.flags: CLONE_NEWUSER, proc.name: systemd-homewor, proc.exepath: /usr/lib/systemd/systemd-homework, user.uid: 0, container.id: host, proc.is_installed: true, proc.trusted_program: /usr/lib/systemd/systemd-homework}
+      - {evt.type: unshare, evt.arg.flags: CLONE_NEWUSER|CLONE_NEWNS, proc.name: bwrap, proc.exepath: /usr/bin/bwrap, container.id: host, proc.is_installed: true}
       - {evt.type: unshare, evt.arg.flags: CLONE_NEWNS, proc.name: unshare, proc.exepath: /usr/bin/unshare, container.id: host}

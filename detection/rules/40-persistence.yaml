@@ -9,8 +9,8 @@
   condition: >
     ((file_written_or_replaced and (fs.path.written glob '*/.ssh/authorized_keys*' or fs.path.written pmatch (/etc/ssh/authorized_keys, /etc/ssh/authorized_keys.d)))
      or (moved_into_place and fs.path.written endswith /.ssh))
-    and not run_by_trusted_automation
-    and not (proc.name in (google_guest_ag, waagent, amazon-ssm-agen, cloud-init) and is_genuine)
+    and not is_managed_change and not dotfile_copy_changed
+    and not (proc.real_name in (google_guest_ag, waagent, amazon-ssm-agen, cloud-init) and is_trusted_program)
   output: SSH authorized keys changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1098.004]
@@ -25,7 +25,10 @@
       - {evt.type: mknodat, fs.path.written: /home/ann/.ssh/authorized_keys, proc.name: mkfifo}
       - {evt.type: truncate, fs.path.written: /home/ann/.ssh/authorized_keys, proc.name: python3}
       - {evt.type: renameat2, fs.path.written: /home/ann/.ssh, proc.name: mv}
+      - {evt.type: rename, fs.path.written: /home/ann/.ssh/authorized_keys, proc.name: rsync, proc.exepath: /usr/bin/rsync, proc.is_installed: true}
+      - {evt.type: rename, fs.path.written: /var/lib/postgresql/.ssh/authorized_keys, proc.name: rsync, proc.exepath: /usr/bin/rsync, proc.is_installed: true}
     quiet:
+      - {evt.type: rename, fs.path.written: /srv/backup/home/ann/.ssh/authorized_keys, proc.name: rsync, proc.exepath: /usr/bin/rsync, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.ssh/authorized_keys, proc.name: sshd}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.ssh/known_hosts, proc.name: ssh}
 
@@ -38,11 +41,11 @@
   condition: >
     ((file_written_or_replaced and fs.path.written pmatch (cron_paths))
      or (moved_into_place and fs.path.written = /var/spool)
-     or (program_started and proc.name = systemd-run and proc.args contains anyof (--on-calendar, --on-boot, --on-unit-)))
-    and not run_by_trusted_automation
-    and not (proc.name in (cron, crond, anacron, atd) and is_genuine)
+     or (program_started and proc.real_name = systemd-run and proc.args contains anyof (--on-calendar, --on-boot, --on-unit-)))
+    and not is_managed_change
+    and not (proc.real_name in (cron, crond, anacron, atd) and is_system_program)
   output: Scheduled job changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_execution, T1053.002, T1053.003, T1053.006]
   overlaps: [Schedule Cron Jobs]
   examples:
@@ -56,8 +59,8 @@
       - {evt.type: truncate, fs.path.written: /etc/cron.d/update, proc.name: python3}
       - {evt.type: renameat2, fs.path.written: /var/spool, proc.name: mv}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/spool/anacron/cron.daily, proc.name: anacron, proc.exepath: /usr/sbin/anacron}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/cron.d/php.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/spool/anacron/cron.daily, proc.name: anacron, proc.exepath: /usr/sbin/anacron, proc.is_installed: true}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/cron.d/php.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/cron.d/php, proc.name: cat}
 
 - rule: Package manager hook changed
@@ -66,41 +69,42 @@
     False positives: administrators configuring a proxy or mirror.
     What to do: look for Pre-Invoke, Post-Invoke or executable code in the file.
   condition: >
-    file_written_or_replaced and fs.path.written pmatch (/etc/apt/apt.conf, /etc/apt/apt.conf.d, /etc/dpkg/dpkg.cfg.d, /etc/dnf/plugins, /etc/yum/pluginconf.d, /usr/lib/yum-plugins, /etc/apk/commit_hooks.d, /etc/pacman.d/hooks)
-    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder and not container_is_starting
+    file_written_or_replaced and fs.path.written pmatch (/etc/apt/apt.conf, /etc/apt/apt.conf.d, /etc/dpkg/dpkg.cfg.d, /var/lib/dpkg/info, /var/lib/dpkg/tmp.ci, /etc/dnf/plugins, /etc/yum/pluginconf.d, /usr/lib/yum-plugins, /etc/apk/commit_hooks.d, /etc/pacman.d/hooks)
+    and not (proc.real_name = tar and proc.trusted_lineage = /usr/bin/dpkg-deb)
+    and not is_managed_change and not container_is_starting
   output: Package manager hook changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1546.016]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/apt/apt.conf.d/99x, proc.name: tee}
       - {evt.type: renameat2, fs.path.written: /etc/apk/commit_hooks.d/x, proc.name: mv}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/apt/apt.conf.d/20auto.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/apt/apt.conf.d/20auto.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/apt/sources.list, proc.name: tee}
 
 - rule: Boot file changed
   desc: >
     A kernel, kernel module, initramfs or boot loader configuration was modified outside of a package installation. Boot
     code runs before any security controls do.
-    False positives: administrators running update-grub or update-initramfs.
+    False positives: administrators editing the boot loader configuration.
     What to do: verify the file against its package before the next reboot.
   condition: >
     file_written_or_replaced
     and (fs.path.written pmatch (/boot, /efi, /etc/grub.d, /etc/default/grub, /etc/initramfs-tools, /etc/dracut.conf.d, /usr/lib/dracut/modules.d)
-         or (fs.path.written pmatch (/lib/modules, /usr/lib/modules) and fs.path.written contains .ko and not proc.aname = dkms))
-    and not (proc.name in (grub-editenv, grub2-editenv, bootctl, fwupd) and is_genuine)
-    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
+         or (fs.path.written pmatch (/lib/modules, /usr/lib/modules) and fs.path.written contains .ko))
+    and not (proc.real_name in (grub-editenv, grub2-editenv, bootctl, fwupd) and is_system_program)
+    and not proc.trusted_lineage in (boot_image_builders) and not is_managed_change
   output: Boot file changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1542]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /boot/grub/grub.cfg, proc.name: tee}
       - {evt.type: renameat2, fs.path.written: /boot/initrd.img, proc.name: mv}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /boot/vmlinuz-6.1.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /boot/grub/grubenv, proc.name: grub-editenv, proc.exepath: /usr/bin/grub-editenv}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /boot/vmlinuz-6.1.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /boot/grub/grubenv, proc.name: grub-editenv, proc.exepath: /usr/bin/grub-editenv, proc.is_installed: true}
 
 - rule: Autostart entry changed
   desc: >
@@ -109,9 +113,9 @@
     What to do: check the entry's Exec line.
   condition: >
     file_written_or_replaced and (fs.path.written contains /.config/autostart/ or fs.path.written pmatch (/etc/xdg/autostart))
-    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
+    and not is_managed_change and not dotfile_copy_changed
   output: Autostart entry changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1547.013]
   examples:
     fires:
@@ -119,7 +123,7 @@
       - {evt.type: renameat2, fs.path.written: /etc/xdg/autostart/x.desktop, proc.name: mv}
     quiet:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.config/user-dirs.dirs, proc.name: tee}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/xdg/autostart/a.desktop.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/xdg/autostart/a.desktop.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
 
 - rule: Root certificate added
   desc: >
@@ -129,18 +133,18 @@
     What to do: check the certificate's subject and fingerprint.
   condition: >
     file_written_or_replaced and (fs.path.written pmatch (/usr/local/share/ca-certificates, /usr/share/ca-certificates, /etc/pki/ca-trust/source, /etc/pki/trust/anchors)
-                        or (fs.path.written = /etc/ssl/certs/ca-certificates.crt and not proc.pname = update-ca-certi and not proc.name = update-ca-certi))
-    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder and not container_is_starting
+                        or (fs.path.written = /etc/ssl/certs/ca-certificates.crt and not proc.trusted_lineage = /usr/sbin/update-ca-certificates))
+    and not is_managed_change and not container_is_starting
   output: Root certificate added | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1553.004]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/local/share/ca-certificates/x.crt, proc.name: tee}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: tee}
     quiet:
-      - {evt.type: renameat2, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: mv, proc.pname: update-ca-certi}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/share/ca-certificates/a.crt.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: renameat2, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: mv, proc.pname: update-ca-certi, proc.trusted_lineage: /usr/sbin/update-ca-certificates}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/share/ca-certificates/a.crt.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
 
 - rule: Service unit or startup script changed
   desc: >
@@ -152,8 +156,9 @@
   condition: >
     ((file_written_or_replaced and (fs.path.written pmatch (unit_directories) or fs.path.written glob '*/.config/systemd/user/*'))
      or (moved_into_place and (fs.path.written in (/etc/systemd, /lib/systemd, /usr/lib/systemd) or fs.path.written endswith /.config/systemd or fs.path.written endswith /.config/systemd/user)))
-    and not run_by_trusted_automation
-    and not (proc.name in (systemd, systemctl, snapd, netplan, '(sd-executor)', deb-systemd-hel) and is_genuine and not fs.path.linked pmatch (temp_directories, /home))
+    and not is_managed_change and not dotfile_copy_changed
+    and not (proc.real_name in (systemd, systemctl, snapd, netplan, deb-systemd-hel) and (is_trusted_program or (is_system_program and symbolic_link_created))
+             and not fs.path.linked pmatch (temp_directories, /home))
   output: Service unit or startup script changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1543.002, T1037.004, T1546.017]
@@ -168,7 +173,7 @@
       - {evt.type: truncate, fs.path.written: /etc/systemd/system/x.service, proc.name: python3}
       - {evt.type: renameat2, fs.path.written: /home/ann/.config/systemd, proc.name: mv}
     quiet:
-      - {evt.type: symlinkat, fs.path.written: /etc/systemd/system/multi-user.target.wants/ssh.service, proc.name: systemctl, proc.exepath: /usr/bin/systemctl}
+      - {evt.type: symlinkat, fs.path.written: /etc/systemd/system/multi-user.target.wants/ssh.service, proc.name: systemctl, proc.exepath: /usr/bin/systemctl, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/systemd/system/kworker.service, proc.name: systemd}
 
 - rule: Dynamic loader preload file changed
@@ -205,11 +210,10 @@
   condition: >
     ((file_written_or_replaced and (basename(fs.path.written) in (user_shell_startup_files) or fs.path.written pmatch (global_shell_startup_files) or fs.path.written endswith /.ssh/rc))
      or (moved_into_place and fs.path.written endswith /.config/fish))
-    and not run_by_trusted_automation
-    and not is_container_runtime
-    and not (proc.name in (account_tools, mkhomedir_helpe) and is_genuine)
+    and not is_managed_change and not dotfile_copy_changed
+    and not (proc.real_name in (account_tools, mkhomedir_helpe) and is_trusted_program)
   output: Shell startup file changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1546.004]
   overlaps: [Modify Shell Configuration File]
   examples:
@@ -224,7 +228,7 @@
       - {evt.type: renameat2, fs.path.written: /home/ann/.config/fish, proc.name: mv}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bashrc, proc.name: bash}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ben/.bashrc, proc.name: useradd, proc.exepath: /usr/sbin/useradd}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ben/.bashrc, proc.name: useradd, proc.exepath: /usr/sbin/useradd, proc.is_installed: true, proc.trusted_program: /usr/sbin/useradd}
 
 - rule: Python startup file changed
   desc: >
@@ -235,8 +239,9 @@
   condition: >
     file_written_or_replaced
     and (basename(fs.path.written) in (sitecustomize.py, usercustomize.py)
-         or (fs.path.written glob '*-packages/*.pth' and not is_interpreter and not proc.name in (pip, pip3, uv, conda, mamba, micromamba, tar, rsync)))
-    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
+         or (fs.path.written glob '*-packages/*.pth' and not is_interpreter and not proc.real_name in (pip, pip3, uv, conda, mamba, micromamba, tar, rsync)))
+    and not (is_file_tree_tool and (is_backup_or_audit or fs.path.written regex '/.+/(etc|usr/lib)/python.*'))
+    and not is_managed_change
   output: Python startup file changed | file=%fs.path.written syscall=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1546.018]
@@ -255,8 +260,8 @@
   condition: >
     file_written_or_replaced and fs.path.written pmatch (library_directories) and (fs.path.written endswith .so or fs.path.written contains .so.)
     and not fs.path.written contains anyof (-packages/, /node_modules/, /gems/, /php/)
-    and not (proc.name startswith ldconfig and is_genuine)
-    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
+    and not (proc.real_name startswith ldconfig and is_system_program)
+    and not is_managed_change
   output: System library changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
   tags: [host, container, filesystem, mitre_persistence, mitre_credential_access, T1554, T1574, T1556.003]
@@ -275,9 +280,7 @@
     What to do: verify the file against its package (debsums, rpm -V), and save a copy of it.
   condition: >
     (file_written_or_replaced or (evt.type in (mkdir, mkdirat) and succeeded)) and fs.path.written pmatch (binary_directories)
-    and not run_by_trusted_automation
-    and not is_container_runtime
-    and not run_by_image_builder
+    and not is_managed_change
   output: System binary added or changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1554, T1543, T1036.005]
@@ -293,7 +296,7 @@
       - {evt.type: truncate, fs.path.written: /usr/bin/ssh, proc.name: python3}
       - {evt.type: creat, fd.typechar: f, fs.path.written: /usr/bin/ssh, proc.name: tar}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/bin/ssh.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/bin/ssh.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /usr/bin/ssh, proc.name: cp, proc.exepath: /usr/bin/cp}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/bindings/x, proc.name: cp, proc.exepath: /usr/bin/cp}
 
@@ -305,9 +308,7 @@
     What to do: check whether another file has taken its place.
   condition: >
     (file_removed or file_renamed or (evt.type = rmdir and succeeded)) and fs.path.removed pmatch (binary_directories)
-    and not run_by_trusted_automation
-    and not is_container_runtime
-    and not run_by_image_builder
+    and not is_managed_change
   output: System binary removed or renamed | file=%fs.path.removed renamed_to=%fs.path.written user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_persistence, T1036.003, T1070.004]
@@ -317,7 +318,7 @@
       - {evt.type: unlinkat, fs.path.removed: /usr/bin/chattr, proc.name: rm, proc.exepath: /usr/bin/rm}
       - {evt.type: rename, fs.path.removed: /usr/bin/ps, fs.path.written: /usr/bin/ps.original, proc.name: mv, proc.exepath: /usr/bin/mv}
     quiet:
-      - {evt.type: unlinkat, fs.path.removed: /usr/bin/perl.dpkg-tmp, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: unlinkat, fs.path.removed: /usr/bin/perl.dpkg-tmp, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
       - {evt.type: unlinkat, fs.path.removed: /tmp/usr/bin/x, proc.name: rm, proc.exepath: /usr/bin/rm}
 
 - rule: Authentication configuration changed
@@ -329,9 +330,8 @@
   condition: >
     ((file_written_or_replaced and (fs.path.written pmatch (/etc/pam.d, /etc/pam.conf, /etc/security, /etc/ssh/sshd_config, /etc/ssh/sshd_config.d, /etc/nsswitch.conf)))
      or (moved_into_place and fs.path.written = /etc/ssh))
-    and not run_by_trusted_automation
-    and not (proc.name in (pam-auth-update, authselect, authconfig) and is_genuine)
-    and not is_container_runtime
+    and not is_managed_change
+    and not (proc.real_name in (pam-auth-update, authselect, authconfig) and is_system_program)
   output: Authentication configuration changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_credential_access, mitre_defense_evasion, T1556.003, T1098]
@@ -346,7 +346,7 @@
       - {evt.type: renameat2, fs.path.written: /etc/ssh, proc.name: mv}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/pam.d/sshd, proc.name: sshd}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/pam.d/sshd.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/pam.d/sshd.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
 
 - rule: Sudo policy changed
   desc: >
@@ -356,8 +356,8 @@
     What to do: look for NOPASSWD entries and for changed defaults such as timestamp_timeout.
   condition: >
     file_written_or_replaced and (fs.path.written in (/etc/sudoers, /etc/doas.conf) or fs.path.written pmatch (/etc/sudoers.d))
-    and not (proc.name = visudo and (proc.args startswith -c or proc.args startswith --check))
-    and not run_by_trusted_automation and not is_container_runtime
+    and not (proc.real_name = visudo and is_system_program and (proc.args startswith -c or proc.args startswith --check))
+    and not is_managed_change
   output: Sudo policy changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_privilege_escalation, T1548.003]
@@ -366,14 +366,10 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/sudoers.d/x, proc.name: tee}
       - {evt.type: rename, fs.path.written: /etc/sudoers, proc.name: visudo}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/sudoers.d/README.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
-
-# On Red Hat systems, adduser is a link to useradd.
-- macro: is_useradd_named_adduser
-  condition: (proc.name = adduser and proc.exepath = /usr/sbin/useradd)
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/sudoers.d/README.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
 
 - macro: account_tool_started
-  condition: (program_started and (is_useradd_named_adduser or proc.name in (useradd, usermod, newusers, gpasswd, chsh, passwd)) and user.uid = 0)
+  condition: (program_started and proc.real_name in (useradd, usermod, newusers, gpasswd, chsh, passwd) and user.uid = 0)
 
 - rule: Additional UID 0 account created
   desc: >
@@ -381,7 +377,7 @@
     False positives: organizations that give each administrator a UID 0 account.
     What to do: lock the account and review its logins. To list all UID 0 accounts, run: awk -F: '$3 == 0' /etc/passwd
   condition: >
-    account_tool_started and proc.name in (useradd, adduser, usermod) and proc.args regex '(.* )?(-[a-zA-Z]*u ?|--uid[ =])0+( .*)?'
+    account_tool_started and proc.real_name in (useradd, usermod) and proc.args regex '(.* )?(-[a-zA-Z]*u ?|--uid[ =])0+( .*)?'
     and not run_by_image_builder
   output: Additional UID 0 account created | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
@@ -402,9 +398,9 @@
   condition: >
     account_tool_started
     and (proc.args regex '(.* )?(-[a-zA-Z]*[gG] ?|--(gid|groups)[ =])([^ ]*,)?(0|root|sudo|wheel|admin|docker|lxd|disk|shadow)([, ].*)?'
-         or (proc.name = gpasswd and proc.args regex '(-[aM]|--add) .* (root|sudo|wheel|admin|docker|lxd|disk|shadow)')
-         or (proc.name in (usermod, chsh, passwd) and proc.args regex '(.* )?(daemon|bin|sys|games|mail|news|www-data|nginx|apache|tomcat|mysql|postgres|redis|sshd|nobody|ftp)'
-             and (proc.args regex '(.* )?(-[sp]|--shell|--password).*' or proc.name = passwd) and not proc.args regex '.*(nologin|/false|^-[lS]|--lock|--status).*'))
+         or (proc.real_name = gpasswd and proc.args regex '(-[aM]|--add) .* (root|sudo|wheel|admin|docker|lxd|disk|shadow)')
+         or (proc.real_name in (usermod, chsh, passwd) and proc.args regex '(.* )?(daemon|bin|sys|games|mail|news|www-data|nginx|apache|tomcat|mysql|postgres|redis|sshd|nobody|ftp)'
+             and (proc.args regex '(.* )?(-[sp]|--shell|--password).*' or proc.real_name = passwd) and not proc.args regex '.*(nologin|/false|^-[lS]|--lock|--status).*'))
     and not run_by_trusted_automation and not run_by_image_builder and not container_is_starting
   output: Account granted privileges or login access | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -425,7 +421,7 @@
     False positives: administrators onboarding a colleague.
     What to do: confirm with the login user that they meant to create the account.
   condition: >
-    account_tool_started and proc.name in (useradd, adduser, newusers)
+    account_tool_started and proc.real_name in (useradd, newusers)
     and not proc.args regex '(.* )?(-D|--defaults|--help)( .*)?|.*(nologin|/false).*'
     and not (proc.args regex '(.* )?(-r|--system) .*' and not proc.args regex '.*/[a-z]*sh( .*)?')
     and not run_by_trusted_automation and not run_by_image_builder and not container_is_starting
@@ -448,8 +444,8 @@
     What to do: find the affected account in the system log, and contact its owner.
   condition: >
     program_started and user.uid = 0 and origin.kind = login
-    and (proc.name in (chpasswd, newusers) or (proc.name = passwd and proc.stdin.type = pipe and not proc.args regex '(.* )?(-[delSuxniw]|--(status|lock|expire)).*')
-         or (proc.name = usermod and proc.args regex '(.* )?(-p|--password)[ =].*'))
+    and (proc.real_name in (chpasswd, newusers) or (proc.real_name = passwd and proc.stdin.type = pipe and not proc.args regex '(.* )?(-[delSuxniw]|--(status|lock|expire)).*')
+         or (proc.real_name = usermod and proc.args regex '(.* )?(-p|--password)[ =].*'))
     and not run_by_trusted_automation and not run_by_image_builder
   output: Password set non-interactively | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
@@ -472,7 +468,7 @@
     What to do: read the file, and search the access log for its name.
   condition: >
     file_written_or_replaced and fs.path.written pmatch (web_roots) and fs.path.written regex '.*[.](php[0-9]?|phtml|phar|jspx?|cgi)'
-    and (is_shell or proc.name in (cat, tee, base64, download_tools, database_servers)
+    and (is_shell or proc.real_name in (cat, tee, base64, download_tools, database_servers)
          or (has_web_server_ancestor and fs.path.written icontains anyof (/upload, /images/, /media/) and not fs.path.written endswith /index.php))
     and not run_by_trusted_automation and not run_by_image_builder and not container_is_starting
   output: Script written to a web root | file=%fs.path.written user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
@@ -493,10 +489,8 @@
     What to do: look for UID 0 accounts and changed passwords.
   condition: >
     file_written_or_replaced and fs.path.written in (account_files) and not fs.path.written = /etc/sudoers
-    and not ((proc.name in (account_tools) or proc.name in (systemd-sysuser, systemd-firstbo, sssd, sudo, cloud-init)) and is_genuine)
-    and not is_useradd_named_adduser
-    and not run_by_trusted_automation and not run_by_image_builder
-    and not is_container_runtime
+    and not (proc.real_name in (account_tools, systemd-firstbo, sssd, sudo, cloud-init) and is_system_program)
+    and not is_managed_change
   output: Account database changed by unexpected program | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_persistence, mitre_privilege_escalation, T1136.001]
@@ -510,15 +504,15 @@
       - {evt.type: mknodat, fs.path.written: /etc/shadow, proc.name: mkfifo}
       - {evt.type: truncate, fs.path.written: /etc/shadow, proc.name: python3}
     quiet:
-      - {evt.type: rename, fs.path.removed: /etc/passwd+, fs.path.written: /etc/passwd, proc.name: usermod, proc.exepath: /usr/sbin/usermod}
+      - {evt.type: rename, fs.path.removed: /etc/passwd+, fs.path.written: /etc/passwd, proc.name: usermod, proc.exepath: /usr/sbin/usermod, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/passwd, proc.name: id, proc.exepath: /usr/bin/id}
 
 - list: expected_etc_writers
   items: [
     systemd, systemd-network, systemd-resolve, systemd-timedat, systemd-hostnam, systemd-localed, systemd-machine, systemd-tmpfile, systemd-sysuser, systemd-firstbo, systemd-update-, systemctl,
-    NetworkManager, nm-dispatcher, dhclient, dhclient-script, dhcpcd, resolvconf, openresolv, netplan, ifup, ifdown, wpa_supplicant, nmcli, wicked,
-    ldconfig, update-ca-certi, update-ca-trust, trust, locale-gen, update-locale, update-rc.d, update-grub, grub-mkconfig, dracut, update-initramf, ssh-keygen, certbot, acme.sh,
-    mandb, cupsd, cups-browsed, chronyd, ntpd, lvm, lvmetad, dmeventd, blkid, mdadm, multipathd, postfix, postmap, newaliases, postalias, google_guest_ag, waagent, amazon-ssm-agen, tuned, firewalld, ufw,
+    NetworkManager, nm-dispatcher, dhclient, dhclient-script, dhcpcd, resolvconf, resolvectl, openresolv, netplan, netplan.script, ifup, ifdown, wpa_supplicant, nmcli, wicked,
+    ldconfig, ldconfig.real, update-ca-certi, update-ca-trust, trust, locale-gen, update-locale, update-rc.d, update-grub, grub-mkconfig, dracut, update-initramf, ssh-keygen, certbot, acme.sh,
+    mandb, cupsd, cups-browsed, chronyd, ntpd, lvm, lvmetad, dmeventd, blkid, mdadm, multipathd, postfix, postmap, postalias, google_guest_ag, waagent, amazon-ssm-agen, tuned, firewalld, ufw,
     iptables-save, etckeeper, tiercel-certs
     ]
 
@@ -532,16 +526,13 @@
     What to do: compare the file with its last known good version.
   condition: >
     file_written_or_replaced and fs.path.written startswith /etc/ and not feed_written_by_job
-    and not (proc.name in (expected_etc_writers) and is_genuine)
-    and not (moved_into_place and proc.name in (ln, mv, sed, openssl) and proc.pname in (expected_etc_writers))
-    and not (proc.name in (account_tools) and is_genuine) and not is_useradd_named_adduser
+    and not (proc.real_name in (expected_etc_writers, account_tools, tiercel-agent) and is_system_program)
+    and not (moved_into_place and proc.real_name in (ln, mv, sed, openssl) and proc.pname in (expected_etc_writers)
+             and (proc.trusted_lineage = /usr/sbin/update-ca-certificates or (is_trusted_program and not in_container and proc.aprogram[1] pmatch (system_program_directories))))
     and not (is_backup_or_audit and (fs.path.written pmatch (/etc/.git) or fs.path.written startswith /etc/.etckeeper or fs.path.written = /etc/.gitignore))
-    and not run_by_trusted_automation
-    and not is_container_runtime
-    and not is_agent
-    and not (proc.exepath = /usr/bin/tiercel-aggregator and fs.path.written pmatch (/etc/tiercel/certs, /etc/tiercel/admin, /etc/tiercel/aggregator.yaml))
+    and not is_managed_change
+    and not (proc.exepath = /usr/bin/tiercel-aggregator and is_system_program and fs.path.written pmatch (/etc/tiercel/certs, /etc/tiercel/admin, /etc/tiercel/aggregator.yaml))
     and not is_service_launcher
-    and not run_by_image_builder
     and not (container_is_starting and not fs.path.written pmatch (/etc/ssh, /etc/pam.d, /etc/security) and not fs.path.written glob '/etc/ld[.-]*')
   output: File written under /etc | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -557,15 +548,15 @@
       - {evt.type: symlinkat, fs.path.written: /etc/hosts, proc.name: ln}
       - {evt.type: mknodat, fs.path.written: /etc/hosts, proc.name: mkfifo}
       - {evt.type: truncate, fs.path.written: /etc/hosts, proc.name: python3}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.duration: 60000000000, proc.sid: 1, proc.tty: 0}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.duration: 1000000, proc.sid: 14, proc.tty: 0}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.uptime: 60000000000, proc.sid: 1, proc.tty: 0}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.uptime: 1000000, proc.sid: 14, proc.tty: 0}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/.pwd.lock, proc.name: systemd-executo, proc.exepath: /usr/lib/systemd/systemd-executor, proc.pexepath: /usr/bin/bash}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.duration: 1000000, proc.sid: 1, proc.tty: 0}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, proc.aexepath: /usr/bin/buildah}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/.pwd.lock, proc.name: '9', proc.exepath: /usr/lib/systemd/systemd-executor, proc.pexepath: /usr/lib/systemd/systemd, proc.aname: systemd}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /usr/sbin/dhclient}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/tiercel/certs/member.key, proc.exepath: /usr/bin/tiercel-aggregator}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: bash, proc.exepath: /usr/bin/bash, proc.aexepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.uptime: 1000000, proc.sid: 1, proc.tty: 0}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, proc.trusted_lineage: /usr/bin/buildah}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/.pwd.lock, proc.name: '9', proc.exepath: /usr/lib/systemd/systemd-executor, proc.pexepath: /usr/lib/systemd/systemd, proc.aname: systemd, proc.is_installed: true}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /usr/sbin/dhclient, proc.is_installed: true}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/tiercel/certs/member.key, proc.exepath: /usr/bin/tiercel-aggregator, proc.is_installed: true}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: bash, proc.exepath: /usr/bin/bash, proc.trusted_lineage: [/var/lib/dpkg/info/a.postinst, /usr/bin/dpkg]}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}
-      - {evt.type: renameat, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: mv, proc.pname: update-ca-certi}
+      - {evt.type: renameat, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: mv, proc.pname: update-ca-certi, proc.trusted_lineage: /usr/sbin/update-ca-certificates}

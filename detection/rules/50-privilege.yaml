@@ -10,7 +10,7 @@
     evt.type in (setuid, setreuid, setresuid) and succeeded and user.uid = 0
     and user.loginuid > 0
     and (not run_from_system_directory or is_interpreter or is_shell)
-    and not proc.pname in (sudo, su, doas, pkexec)
+    and not (basename(proc.pexepath) in (sudo, su, doas, pkexec) and proc.pexepath pmatch (system_program_directories, host_program_directories))
     and not run_by_trusted_automation
   output: Escalation to root by unexpected program | to=%evt.arg.uid effective=%evt.arg.euid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
@@ -35,8 +35,8 @@
     ((evt.type in (chmod, fchmod, fchmodat, fchmodat2, mknod, mknodat) and evt.arg.mode contains S_ISUID)
      or (((evt.type in (open, openat, openat2) and evt.is_open_create = true) or evt.type = creat) and evt.arg.mode glob '0[4-7]???'))
     and succeeded
-    and not run_by_trusted_automation
-    and not is_container_runtime
+    and not is_managed_change
+    and not (is_file_tree_tool and is_backup_or_audit)
   output: Setuid bit set on a file | file=%evt.arg.filename created=%fs.path.written descriptor=%fd.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, users, mitre_privilege_escalation, mitre_persistence, T1548.001]
@@ -49,7 +49,7 @@
       - {evt.type: fchmodat2, evt.arg.mode: S_IXUSR|S_ISUID, proc.name: x}
     quiet:
       - {evt.type: fchmodat, evt.arg.filename: /tmp/sh, evt.arg.mode: S_IXOTH|S_IROTH|S_IXUSR, proc.name: chmod}
-      - {evt.type: fchmod, evt.arg.mode: S_ISUID|S_IXUSR, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: fchmod, evt.arg.mode: S_ISUID|S_IXUSR, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_create: true, evt.arg.mode: '0755', proc.name: x}
 
 - rule: Setgid bit set on a file
@@ -60,9 +60,9 @@
     What to do: if the path is a program, clear the bit and find out who has run it.
   condition: >
     evt.type in (chmod, fchmod, fchmodat, fchmodat2) and succeeded and evt.arg.mode contains S_ISGID
-    and (is_interpreter or not run_from_system_directory or (proc.name = chmod and not proc.args regex '(.* )?(-[a-z]*R|--recursive).*'))
+    and (is_interpreter or not run_from_system_directory or (proc.real_name = chmod and not proc.args regex '(.* )?(-[a-z]*R|--recursive).*'))
     and not origin.kind in (service, job)
-    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder and not container_is_starting
+    and not is_managed_change and not container_is_starting
   output: Setgid bit set on a file | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, users, mitre_privilege_escalation, T1548.001]
@@ -81,8 +81,8 @@
     What to do: list the capabilities with getcap. If they aren't needed, remove them with setcap -r.
   condition: >
     evt.type in (setxattr, lsetxattr, fsetxattr, setxattrat) and succeeded and evt.arg.name = security.capability
-    and not (proc.name = setcap and proc.args regex 'cap_net_bind_service[=+][+eip]+ [^ ]+')
-    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
+    and not (proc.real_name = setcap and is_system_program and proc.args regex 'cap_net_bind_service[=+][+eip]+ [^ ]+')
+    and not is_managed_change
   output: Capabilities set on a file | file=%fs.path.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, users, mitre_privilege_escalation, mitre_persistence, T1548.001]
@@ -100,11 +100,11 @@
     What to do: identify the login user, and check whether any programs that the search found were run afterward.
   condition: >
     program_started
-    and ((proc.name = find and proc.args regex '.*-perm [-/+]?(0?[246][0-7]{3}|[aug]*[=+]s)([, ].*)?') or (proc.name = getcap and proc.args startswith -r))
-    and not proc.aprogram glob '/usr/lib*/postfix/*postfix-script'
+    and ((proc.real_name = find and proc.args regex '.*-perm [-/+]?(0?[246][0-7]{3}|[aug]*[=+]s)([, ].*)?') or (proc.real_name = getcap and proc.args startswith -r))
+    and not proc.trusted_lineage glob '/usr/lib*/postfix/*postfix-script'
     and not run_by_trusted_automation and not is_backup_or_audit
   output: Search for privileged programs | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, process, mitre_discovery, mitre_privilege_escalation, T1083, T1548.001]
   examples:
     fires:
@@ -140,7 +140,7 @@
     /proc/modules, it's hiding itself.
   condition: >
     evt.type in (init_module, finit_module) and succeeded and not in_container
-    and not (proc.name in (modprobe, kmod, systemd, systemd-udevd, systemd-modules, '(udev-worker)', udevd, dracut, dkms, weak-modules) and is_genuine)
+    and not (proc.real_name in (modprobe, kmod, systemd, systemd-udevd, systemd-modules, udevadm, udevd, dracut, dkms, weak-modules) and is_system_program)
     and not run_by_trusted_automation
   output: Kernel module loaded by unexpected program | descriptor=%fd.name arguments=%evt.arg.uargs user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -150,7 +150,7 @@
       - {evt.type: finit_module, proc.name: insmod, proc.exepath: /usr/bin/kmod, container.id: host}
       - {evt.type: init_module, proc.name: modprobe, proc.exepath: /tmp/modprobe, container.id: host}
     quiet:
-      - {evt.type: finit_module, proc.name: modprobe, proc.exepath: /usr/bin/kmod, container.id: host}
+      - {evt.type: finit_module, proc.name: modprobe, proc.exepath: /usr/bin/kmod, container.id: host, proc.is_installed: true}
       - {evt.type: finit_module, evt.failed: true, proc.name: insmod, proc.exepath: /usr/bin/kmod, container.id: host}
 
 - rule: Kernel helper file written by unexpected program
@@ -161,7 +161,7 @@
     What to do: read the file, and inspect the program that it names.
   condition: >
     file_opened_for_writing and not in_container and fd.name in (kernel_helper_files)
-    and not (proc.name in (systemd, systemd-sysctl, systemd-coredum, systemd-binfmt, systemd-executo, sysctl, apport, abrt-install-cc, kdumpctl, update-binfmts) and is_genuine)
+    and not (proc.real_name in (systemd, systemd-sysctl, systemd-coredum, systemd-binfmt, systemd-executo, sysctl, apport, abrt-install-cc, kdumpctl, update-binfmts) and is_system_program)
     and not run_by_trusted_automation
     and not is_container_runtime
   output: Kernel helper file written by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -171,7 +171,7 @@
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /proc/sys/kernel/core_pattern, proc.name: bash, proc.exepath: /usr/bin/bash, container.id: host}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /proc/sys/kernel/core_pattern, proc.name: systemd-sysctl, proc.exepath: /usr/lib/systemd/systemd-sysctl, container.id: host}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /proc/sys/kernel/core_pattern, proc.name: systemd-sysctl, proc.exepath: /usr/lib/systemd/systemd-sysctl, container.id: host, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/sys/kernel/core_pattern, proc.name: cat, proc.exepath: /usr/bin/cat, container.id: host}
 
 - rule: Program started with unexplained privileges
@@ -207,7 +207,7 @@
     What to do: run "bpftool prog show" to see the program, its type and the process using it.
   condition: >
     evt.type = bpf and succeeded and evt.arg.cmd contains BPF_PROG_LOAD
-    and not (proc.name in (bpf_programs) and (is_genuine or is_agent))
+    and not (proc.real_name in (bpf_programs) and (is_system_program or is_agent))
     and not is_container_runtime
   output: BPF program loaded by unexpected program | command=%evt.arg.cmd user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
@@ -218,7 +218,7 @@
       - {evt.type: bpf, evt.arg.cmd: BPF_PROG_LOAD, proc.name: kswapd1, proc.exepath: /var/tmp/kswapd1}
     quiet:
       - {evt.type: bpf, evt.arg.cmd: BPF_MAP_CREATE, proc.name: kswapd1, proc.exepath: /var/tmp/kswapd1}
-      - {evt.type: bpf, evt.arg.cmd: BPF_PROG_LOAD, proc.name: systemd, proc.exepath: /usr/lib/systemd/systemd}
+      - {evt.type: bpf, evt.arg.cmd: BPF_PROG_LOAD, proc.name: systemd, proc.exepath: /usr/lib/systemd/systemd, proc.is_installed: true}
 
 - rule: Process traced by unexpected program
   desc: >
@@ -230,7 +230,7 @@
     evt.type = ptrace and succeeded
     and (evt.arg.request contains PTRACE_ATTACH or evt.arg.request contains PTRACE_SEIZE or evt.arg.request contains PTRACE_POKETEXT or evt.arg.request contains PTRACE_POKEDATA
          or evt.arg.request contains PTRACE_POKEUSR or evt.arg.request contains PTRACE_SETREGS or evt.arg.request contains PTRACE_SETREGSET)
-    and not (proc.name in (debuggers) and is_genuine)
+    and not (proc.real_name in (debuggers) and is_system_program)
   output: Process traced by unexpected program | request=%evt.arg.request target=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, mitre_defense_evasion, mitre_credential_access, T1055.008]
@@ -240,7 +240,7 @@
       - {evt.type: ptrace, evt.arg.request: PTRACE_ATTACH, evt.arg.pid: sshd, proc.name: python3, proc.exepath: /usr/bin/python3.11}
       - {evt.type: ptrace, evt.arg.request: PTRACE_SEIZE, proc.name: gdb, proc.exepath: /tmp/gdb}
     quiet:
-      - {evt.type: ptrace, evt.arg.request: PTRACE_ATTACH, proc.name: gdb, proc.exepath: /usr/bin/gdb}
+      - {evt.type: ptrace, evt.arg.request: PTRACE_ATTACH, proc.name: gdb, proc.exepath: /usr/bin/gdb, proc.is_installed: true}
       - {evt.type: ptrace, evt.arg.request: PTRACE_TRACEME, proc.name: python3, proc.exepath: /usr/bin/python3.11}
 
 - rule: Debugger attached to a running process
@@ -251,7 +251,7 @@
     What to do: check who is logged in and whether a memory dump was written. If in doubt, treat the target's secrets as
     compromised.
   condition: >
-    evt.type = ptrace and succeeded and proc.name in (gdb, gdbserver, lldb-server, strace, ltrace)
+    evt.type = ptrace and succeeded and proc.real_name in (gdb, gdbserver, lldb-server, strace, ltrace)
     and (evt.arg.request contains PTRACE_ATTACH or (evt.arg.request contains PTRACE_SEIZE and proc.args regex '(.* )?(-[a-z]*p|--attach).*'))
   output: Debugger attached to a running process | target=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
@@ -271,7 +271,7 @@
     What to do: dump the target process's memory before it exits.
   condition: >
     ((evt.type = process_vm_writev and succeeded) or (file_opened_for_writing and fd.name glob '/proc/[0-9]*/mem'))
-    and not (proc.name in (debuggers) and is_genuine)
+    and not (proc.real_name in (debuggers) and is_system_program)
     and not (is_container_runtime and not in_container)
   output: Process memory injection | target=%evt.arg.pid file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -281,7 +281,7 @@
       - {evt.type: process_vm_writev, proc.name: inject, proc.exepath: /tmp/inject}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /proc/812/mem, proc.name: dd, proc.exepath: /usr/bin/dd}
     quiet:
-      - {evt.type: process_vm_writev, proc.name: gdb, proc.exepath: /usr/bin/gdb}
+      - {evt.type: process_vm_writev, proc.name: gdb, proc.exepath: /usr/bin/gdb, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/812/mem, proc.name: gdb, proc.exepath: /usr/bin/gdb}
 
 - rule: File descriptor copied from another process
@@ -292,8 +292,8 @@
     What to do: inspect the descriptor in the calling process's /proc/PID/fd, and terminate any affected sessions.
   condition: >
     evt.type = pidfd_getfd and succeeded
-    and not (proc.name in (debuggers) and is_genuine)
-    and not (proc.name in (systemd, systemd-executo) and is_genuine)
+    and not (proc.real_name in (debuggers) and is_system_program)
+    and not (proc.real_name in (systemd, systemd-executo) and is_trusted_program)
     and not is_container_runtime
   output: File descriptor copied from another process | number=%evt.arg.target_fd user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -302,8 +302,31 @@
     fires:
       - {evt.type: pidfd_getfd, proc.name: take, proc.exepath: /home/ann/take}
     quiet:
-      - {evt.type: pidfd_getfd, proc.name: criu, proc.exepath: /usr/sbin/criu}
+      - {evt.type: pidfd_getfd, proc.name: criu, proc.exepath: /usr/sbin/criu, proc.is_installed: true}
       - {evt.type: pidfd_getfd, evt.failed: true, proc.name: take, proc.exepath: /home/ann/take}
+
+- list: rare_socket_families
+  items: [AF_ALG, AF_RDS, AF_TIPC, AF_RXRPC, AF_NFC, AF_CAIF, AF_PHONET, AF_ISDN, AF_IRDA, AF_ECONET, AF_ATMPVC, AF_ATMSVC, AF_PPPOX, AF_LLC, AF_KEY]
+
+- rule: Socket type associated with kernel exploits opened
+  desc: >
+    A process asked for a socket in a family that servers rarely use, such as AF_ALG, AF_RDS or AF_TIPC. Exploits use
+    these to reach vulnerable kernel code, which the kernel loads on demand. Failed attempts are reported too.
+    False positives: IPsec, disk encryption and FIPS tools that run unprivileged or in a container.
+    What to do: check whether the process or its children became root, and block the kernel module if nothing needs it.
+  condition: >
+    evt.type = socket and evt.arg.domain in (rare_socket_families)
+    and not (is_trusted_program and not is_interpreter and not in_container) and not is_managed_change
+  output: Socket type associated with kernel exploits opened | domain=%evt.arg.domain result=%evt.res user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: WARNING
+  tags: [host, container, network, mitre_privilege_escalation, T1068]
+  examples:
+    fires:
+      - {evt.type: socket, evt.arg.domain: AF_ALG, proc.name: python3}
+      - {evt.type: socket, evt.arg.domain: AF_RDS, evt.failed: true, proc.name: exploit}
+    quiet:
+      - {evt.type: socket, evt.arg.domain: AF_NETLINK, proc.name: python3}
+      - {evt.type: socket, evt.arg.domain: AF_ALG, proc.name: cryptsetup, proc.exepath: /usr/sbin/cryptsetup, proc.is_installed: true, proc.trusted_program: /usr/sbin/cryptsetup}
 
 - rule: Unprivileged use of userfaultfd
   desc: >
@@ -314,7 +337,7 @@
     enabled.
   condition: >
     evt.type = userfaultfd and succeeded and user.uid != 0
-    and not (proc.name in (qemu-system-x86, qemu-kvm, firecracker, cloud-hyperviso, criu, java) and is_genuine)
+    and not (proc.real_name in (qemu-system-x86, qemu-kvm, firecracker, cloud-hyperviso, criu, java) and is_system_program)
   output: Unprivileged use of userfaultfd | flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, T1068]
@@ -324,7 +347,7 @@
       - {evt.type: userfaultfd, user.uid: 1000, proc.name: poc, proc.exepath: /home/ann/poc}
     quiet:
       - {evt.type: userfaultfd, user.uid: 0, proc.name: poc, proc.exepath: /root/poc}
-      - {evt.type: userfaultfd, user.uid: 107, proc.name: qemu-system-x86, proc.exepath: /usr/bin/qemu-system-x86_64}
+      - {evt.type: userfaultfd, user.uid: 107, proc.name: qemu-system-x86, proc.exepath: /usr/bin/qemu-system-x86_64, proc.is_installed: true}
 
 - list: io_uring_programs
   items: [

@@ -20,11 +20,11 @@
      or (file_overwritten and fs.path.written pmatch (web_logs) and origin.kind = login)
      or (file_removed and fs.path.removed pmatch (web_logs) and fs.path.removed endswith log and origin.kind = login)
      or (file_opened_for_writing and fd.name pmatch (login_and_audit_logs) and not evt.arg.flags contains O_APPEND
-         and (is_interpreter or proc.name in (dd, shred) or proc.exepath pmatch (temp_directories)))
-     or (program_started and proc.name = journalctl and (proc.args contains --vacuum or proc.args contains --rotate) and proc.tty != 0))
-    and not (proc.name in (log_managers) and is_genuine and not proc.name = journalctl)
-    and not proc.aexepath in (/usr/sbin/logrotate, /usr/bin/logrotate)
-    and not run_by_trusted_automation
+         and (is_interpreter or proc.real_name in (dd, shred) or proc.exepath pmatch (temp_directories)))
+     or (program_started and proc.real_name = journalctl and (proc.args contains --vacuum or proc.args contains --rotate) and proc.tty != 0))
+    and not (proc.real_name in (log_managers) and is_system_program and not proc.real_name = journalctl)
+    and not (proc.trusted_lineage in (/usr/sbin/logrotate, /usr/bin/logrotate) and not in_container)
+    and not is_managed_change
   output: Login or audit log cleared | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.002]
@@ -39,22 +39,22 @@
     quiet:
       - {evt.type: unlinkat, fs.path.removed: /var/log/nginx/access.log.9.gz, proc.name: rm, origin.kind: login}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/auth.log, evt.arg.flags: O_APPEND|O_CREAT|O_WRONLY, proc.name: logger, proc.exepath: /usr/bin/logger}
-      - {evt.type: rename, fs.path.removed: /var/log/auth.log, fs.path.written: /var/log/auth.log.1, proc.name: logrotate, proc.exepath: /usr/sbin/logrotate}
+      - {evt.type: rename, fs.path.removed: /var/log/auth.log, fs.path.written: /var/log/auth.log.1, proc.name: logrotate, proc.exepath: /usr/sbin/logrotate, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/shop.log, evt.arg.flags: O_TRUNC|O_CREAT|O_WRONLY, proc.name: shop, proc.exepath: /opt/shop/shop}
 
 - rule: Shell history cleared
   desc: >
     A shell history file was truncated, deleted, renamed or replaced with a link. Attackers do this to hide the commands
     that they ran. A shell creating or appending to its history isn't reported.
-    False positives: cleanup steps in image builds.
+    False positives: scripts that prepare a machine image.
     What to do: use other alerts from the same login session to reconstruct which commands were run.
   condition: >
     ((((file_opened_for_writing and evt.arg.flags contains O_TRUNC) or symbolic_link_created or (evt.type = truncate and succeeded)) and fs.path.written glob '*/.*_history')
      or (file_overwritten and basename(fs.path.written) in (.bash_history, .zsh_history))
      or (evt.type = ftruncate and succeeded and fd.filename in (.bash_history, .zsh_history))
      or ((file_removed or file_renamed) and (fs.path.removed glob '*/.*_history' or fs.path.removed endswith /fish_history)))
-    and not (is_shell and run_from_system_directory and not evt.arg.flags contains O_TRUNC)
-    and not evt.is_open_create = true
+    and not (proc.real_name in (shells) and is_system_program and not evt.arg.flags contains O_TRUNC)
+    and not evt.is_open_create = true and not dotfile_copy_changed and not is_container_runtime and not run_by_image_builder
   output: Shell history cleared | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.003]
@@ -77,10 +77,10 @@
     What to do: stop the process immediately. Check whether the host can reach your backups.
   condition: >
     program_started
-    and (proc.name in (shred, wipe, srm, sfill, scrub, blkdiscard, wipefs)
-         or (proc.name startswith mkfs and proc.args contains /dev/)
-         or (proc.name = dd and (proc.args contains 'of=/dev/sd' or proc.args contains 'of=/dev/nvme' or proc.args contains 'of=/dev/vd' or proc.args contains 'of=/dev/mapper'))
-         or (proc.name = rm and proc.args glob '-*r*'
+    and (proc.real_name in (shred, wipe, srm, sfill, scrub, blkdiscard, wipefs)
+         or ((proc.real_name startswith mkfs or proc.real_name = mke2fs) and proc.args contains /dev/)
+         or (proc.real_name = dd and (proc.args contains 'of=/dev/sd' or proc.args contains 'of=/dev/nvme' or proc.args contains 'of=/dev/vd' or proc.args contains 'of=/dev/mapper'))
+         or (proc.real_name = rm and proc.args glob '-*r*'
              and (proc.args contains --no-preserve-root
                   or proc.args regex '.* /([*]|(etc|home|boot|srv|var|var/(log|www|backups|lib/(mysql|postgresql|mongodb)))/?)?')))
     and not run_by_trusted_automation
@@ -114,7 +114,7 @@
     ((signal_sent_on_host and evt.arg.pid = tiercel-agent and evt.arg.sig in (SIGKILL, SIGSTOP, SIGSEGV, SIGABRT))
      or (file_written_or_replaced and fs.path.written pmatch (/etc/tiercel, /var/lib/tiercel) and not feed_written_by_job)
      or (file_removed and fs.path.removed pmatch (/etc/tiercel, /var/lib/tiercel)))
-    and not proc.name in (tiercel-agent, tiercel-certs, tiercel-aggrega)
+    and not (proc.real_name in (tiercel-agent, tiercel-certs, tiercel-aggrega) and is_system_program)
     and not run_by_trusted_automation
   output: Agent process or files tampered with | signal=%evt.arg.sig file=%fs.path.written descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
@@ -138,7 +138,7 @@
       - {evt.type: kill, evt.arg.pid: nginx, evt.arg.sig: SIGKILL, proc.name: bash}
 
 - list: trusted_names
-  items: [container_runtimes, dnf, yum, emerge, configuration_managers, logrotate, inetd, xinetd, tcpserver]
+  items: [container_runtimes, low_level_runtimes, dnf, yum, emerge, configuration_managers, logrotate, inetd, xinetd, tcpserver]
 
 - rule: Process masquerading as a trusted program
   desc: >
@@ -148,11 +148,10 @@
     False positives: installers that run these tools from a temporary directory.
     What to do: inspect the executable, and review everything that the process and its children did.
   condition: >
-    ((evt.type = prctl and succeeded and evt.arg.arg2_str in (trusted_names) and not is_container_runtime and not proc.pname in (container_runtimes)
-      and not (proc.name in (trusted_names) and is_genuine))
+    ((evt.type = prctl and succeeded and evt.arg.arg2_str in (trusted_names) and not (proc.real_name in (trusted_names) and proc.is_installed = true))
      or (evt.type = prctl and succeeded and evt.arg.arg2_str regex '[[]?(kworker|kthreadd|ksoftirqd|kswapd|migration/|rcu_).*|sshd|crond?'
          and (is_interpreter or not run_from_system_directory))
-     or (program_started and proc.name in (trusted_names) and not is_genuine
+     or (program_started and proc.name in (trusted_names) and not (proc.real_name in (trusted_names) and is_system_program)
          and (proc.exepath pmatch (temp_directories) or evt.arg.filename pmatch (temp_directories) or proc.script pmatch (temp_directories)
               or basename(proc.exepath) in (shells, non_network_programs))))
   output: Process masquerading as a trusted program | name=%evt.arg.arg2_str user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -164,7 +163,7 @@
       - {evt.type: execve, proc.name: ansible, proc.exepath: /tmp/ansible}
       - {evt.type: execve, proc.name: yum, proc.exepath: /usr/bin/bash, proc.args: -c id}
     quiet:
-      - {evt.type: prctl, evt.arg.arg2_str: 'runc:[2:INIT]', proc.name: '6', proc.pname: runc}
+      - {evt.type: prctl, evt.arg.arg2_str: 'runc:[2:INIT]', proc.name: '6', proc.real_name: runc, proc.is_installed: true}
       - {evt.type: prctl, evt.arg.arg2_str: worker, proc.name: python3}
       - {evt.type: execve, proc.name: dnf, proc.exepath: /usr/bin/python3.11, proc.args: /usr/bin/dnf update}
 
@@ -176,7 +175,7 @@
     What to do: save a copy of the executable.
   condition: >
     evt.type = ptrace and succeeded and evt.arg.request contains PTRACE_TRACEME
-    and not proc.name in (debuggers) and not proc.pname in (debuggers)
+    and not proc.real_name in (debuggers) and not proc.pname in (debuggers)
   output: Debugger evasion via ptrace | request=%evt.arg.request user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1622]
@@ -214,8 +213,8 @@
     What to do: read /proc/PID/cmdline if the process is still running, and check its child processes.
   condition: >
     program_started and proc.is_args_truncated = true
-    and (is_shell or proc.name in (relay_tools, find, grep, egrep, fgrep, rg) or proc.exepath pmatch (temp_directories)
-         or proc.name in (account_tools, auditctl, dd, getcap, iptables, ip6tables, ufw))
+    and (is_shell or proc.real_name in (relay_tools, find, grep, egrep, fgrep, rg) or proc.exepath pmatch (temp_directories)
+         or proc.real_name in (account_tools, auditctl, dd, getcap, iptables, ip6tables, ufw))
     and not proc.pname in (make, gmake, ninja, xargs, find) and not proc.aname[2] in (make, gmake, ninja)
     and not run_by_trusted_automation
   output: Command line too long to inspect | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -237,10 +236,10 @@
     What to do: inspect the file with ls -l and lsattr, and check who has modified it since the alert.
   condition: >
     ((evt.type in (chmod, fchmod, fchmodat) and evt.arg.mode contains S_IWOTH and not evt.arg.mode contains S_ISVTX and fs.path.name pmatch (/etc, /boot, binary_directories))
-      or (program_started and proc.name = chattr and proc.args regex '(.* )?[-+=][A-Za-z]*[ia].*'))
-    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
+      or (program_started and proc.real_name = chattr and proc.args regex '(.* )?[-+=][A-Za-z]*[ia].*'))
+    and not is_managed_change
   output: System file permissions or attributes changed | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1222.002]
   examples:
     fires:
@@ -266,10 +265,10 @@
          or (proc.program pmatch (temp_directories) and (proc.name in (cron, crond, sshd, systemd, init, rsyslogd, dbus-daemon, kthreadd) or proc.name startswith kworker))
          or proc.exe glob '[[]k*]')
     and not proc.program startswith /tmp/.mount_ and not proc.program startswith /tmp/.tmp
-    and not (proc.program startswith /etc/.git/hooks/ and proc.aprogram = /usr/bin/etckeeper)
+    and not (proc.program startswith /etc/.git/hooks/ and proc.trusted_lineage = /usr/bin/etckeeper)
     and not run_by_trusted_automation
   output: Hidden program started | path=%proc.program user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, process, mitre_defense_evasion, T1564.001, T1036.005, T1036.006, T1036.007]
   examples:
     fires:
@@ -288,8 +287,8 @@
     What to do: use the command line to locate the copy, and check its permissions.
   condition: >
     file_opened_for_reading and fd.name in (/bin/sh, /bin/bash, /bin/dash, /bin/zsh, /usr/bin/sh, /usr/bin/bash, /usr/bin/dash, /usr/bin/zsh)
-    and proc.name in (cp, install, dd, cat) and not proc.aname in (mkinitramfs, dracut)
-    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
+    and proc.real_name in (cp, install, dd, cat) and not proc.trusted_lineage in (boot_image_builders)
+    and not is_managed_change
   output: Shell copied | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1036.003]
@@ -308,9 +307,9 @@
   condition: >
     file_opened_for_reading and fd.name pmatch (/tmp, /var/tmp, /dev/shm) and fd.name contains .so
     and evt.arg.flags contains O_CLOEXEC and not evt.arg.flags contains O_NONBLOCK and not evt.arg.flags contains O_NOFOLLOW
-    and proc.name in (non_network_programs, shells, login_programs, account_tools, ssh, ssh-keygen, ssh-agent, openssl)
+    and proc.real_name in (non_network_programs, shells, login_programs, account_tools, ssh, ssh-keygen, ssh-agent, openssl)
     and fd.name regex '.*[.]so([.][0-9]+)*'
-    and not run_by_trusted_automation and not proc.aname in (mkinitramfs, dracut)
+    and not run_by_trusted_automation and not proc.trusted_lineage in (boot_image_builders)
   output: Library loaded from a temporary directory | library=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_persistence, T1574.006]
@@ -344,8 +343,12 @@
 # HUP, USR1 and USR2 are excluded, because log rotation sends them to services.
 - macro: service_stopped
   condition: >
-    (program_started and proc.name in (systemctl, service, rc-service) and proc.args regex '(.* )?(stop|disable|mask|kill)( .*)?'
+    (program_started and proc.real_name in (systemctl, service, rc-service) and proc.args regex '(.* )?(stop|disable|mask|kill)( .*)?'
      and not proc.args regex 'kill (-s |--signal[ =])(SIG)?(HUP|USR1|USR2)( --kill-whom?=main)? [^ ]+')
+
+# A system unit's own commands, as opposed to the programs that its daemon runs.
+- macro: run_by_system_unit
+  condition: (origin.kind = service and user.uid = 0 and not origin.entry exists and not in_container)
 
 - rule: Firewall disabled
   desc: >
@@ -355,14 +358,15 @@
     What to do: review the current firewall rules, and look for new listening ports.
   condition: >
     program_started
-    and ((proc.name in (iptables, ip6tables, iptables-nft, iptables-legacy, nft)
+    and ((proc.real_name in (iptables, nft)
           and proc.args regex '(.* )?(-F|--flush|flush ruleset|(-F|--flush) (INPUT|OUTPUT)|(-P|--policy) INPUT ACCEPT)( -.*)?')
-         or (proc.name = ufw and proc.args regex '(.* )?(disable|reset|logging off|default allow( incoming)?)')
+         or (proc.real_name = ufw and proc.args regex '(.* )?(disable|reset|logging off|default allow( incoming)?)')
          or (service_stopped and proc.args regex '(.* )?(firewalld|ufw|nftables|iptables)([.]service)?( .*)?'))
-    and not proc.pname = systemd and not proc.aname in (firewalld, ufw, ufw-init, netfilter-persi)
-    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
+    and not (proc.real_name in (iptables, nft) and proc.trusted_lineage in (/usr/sbin/firewalld, /usr/sbin/ufw, /usr/sbin/netfilter-persistent))
+    and not run_by_system_unit and not container_is_starting
+    and not is_managed_change
   output: Firewall disabled | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, network, mitre_defense_evasion, T1562.004]
   examples:
     fires:
@@ -373,14 +377,14 @@
     quiet:
       - {evt.type: execve, proc.name: iptables, proc.args: -F DOCKER-USER}
       - {evt.type: execve, proc.name: systemctl, proc.args: stop nginx}
-      - {evt.type: execve, proc.name: nft, proc.args: flush ruleset, proc.pname: systemd}
+      - {evt.type: execve, proc.name: nft, proc.args: flush ruleset, origin.kind: service, user.uid: 0}
 
 - list: security_services
   items: [rsyslogd, syslog-ng, syslogd, systemd-journal, auditd, falco, osqueryd, wazuh-agentd, falcon-sensor, auditbeat, filebeat, clamd]
 
 - macro: security_package_removed
   condition: >
-    (program_started and origin.kind = login and proc.name in (apt, apt-get, dnf, yum, zypper)
+    (program_started and origin.kind = login and proc.real_name in (apt, apt-get, dnf, yum, zypper)
      and proc.args regex '(.* )?(remove|purge|erase) (.* )?(auditd?|rsyslog|apparmor|fail2ban|tiercel-agent|falco|osquery|wazuh-agent)( .*)?')
 
 - rule: Logging or security service stopped
@@ -393,10 +397,10 @@
   condition: >
     ((service_stopped
       and proc.args regex '(.* )?(r?syslog(-ng|d)?|systemd-journald|auditd|apparmor|fail2ban|tiercel-agent|falco[a-z-]*|osqueryd|wazuh-agent|[a-z]+beat|elastic-agent|clamav-[a-z]+|cbdaemon)([.][a-z]+)?( .*)?')
-     or (program_started and proc.name = auditctl and proc.args regex '(.* )?(-e ?0|-D)( .*)?' and not proc.pname in (augenrules, systemd))
-     or (program_started and proc.name in (aa-teardown, aa-disable))
+     or (program_started and proc.real_name = auditctl and proc.args regex '(.* )?(-e ?0|-D)( .*)?' and not run_by_system_unit and not proc.trusted_lineage = /usr/sbin/augenrules)
+     or (program_started and proc.real_name in (aa-teardown, aa-disable))
      or (signal_sent_on_host and evt.arg.pid in (security_services) and evt.arg.sig in (SIGKILL, SIGSTOP, SIGTERM)
-         and origin.kind = login and not proc.name in (security_services))
+         and origin.kind = login and not (proc.real_name in (security_services) and is_system_program))
      or security_package_removed)
     and not is_declared_automation and not run_by_configuration_manager and (security_package_removed or not run_by_package_manager)
     and not is_container_runtime and not run_by_image_builder
@@ -424,16 +428,16 @@
     file_opened_for_writing
     and fd.name in (/sys/fs/selinux/enforce, /sys/kernel/security/apparmor/.remove, /proc/sys/kernel/randomize_va_space, /proc/sys/kernel/yama/ptrace_scope,
                     /proc/sys/kernel/kptr_restrict, /proc/sys/vm/mmap_min_addr, /proc/sys/fs/suid_dumpable, /proc/sys/fs/protected_symlinks, /proc/sys/fs/protected_hardlinks)
-    and not (proc.name in (systemd, systemd-sysctl, apport, apparmor_parser) and is_genuine) and not (proc.name = sysctl and proc.args regex '(-[a-z] )*(-p|--system|--load).*')
+    and not (proc.real_name in (systemd, systemd-sysctl, apport, apparmor_parser) and is_system_program) and not (proc.real_name = sysctl and is_system_program and proc.args regex '(-[a-z] )*(-p|--system|--load).*')
     and not run_by_trusted_automation and not is_container_runtime
   output: Kernel security setting changed | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1562.001]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /proc/sys/kernel/randomize_va_space, proc.name: sysctl, proc.args: -w kernel.randomize_va_space=0}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /proc/sys/kernel/kptr_restrict, proc.name: sysctl, proc.args: --system}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /proc/sys/kernel/kptr_restrict, proc.name: sysctl, proc.args: --system, proc.exepath: /usr/sbin/sysctl, proc.is_installed: true}
 
 - rule: File timestamp forged
   desc: >
@@ -444,12 +448,12 @@
   condition: >
     evt.type in (utime, utimes, futimesat, utimensat) and succeeded and evt.arg.times = given
     and (((fs.path.name pmatch (binary_directories, library_directories, login_and_audit_logs, /etc, /boot) or fs.path.name contains /.ssh/)
-          and (is_interpreter or not run_from_system_directory or (proc.name in (touch, busybox) and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')))
-         or (proc.name = touch and fs.path.name pmatch (/var/log, /usr/local/lib) and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')
-         or (proc.name = touch and origin.kind = login and proc.args regex '(.* )?(-[acm]*r ?|--reference[ =])/(s?bin|usr|lib|etc)/.*'))
-    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
+          and (proc.real_name in (interpreters) or not run_from_system_directory or (proc.real_name = touch and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')))
+         or (proc.real_name = touch and fs.path.name pmatch (/var/log, /usr/local/lib) and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')
+         or (proc.real_name = touch and origin.kind = login and proc.args regex '(.* )?(-[acm]*r ?|--reference[ =])/(s?bin|usr|lib|etc)/.*'))
+    and not is_managed_change and not container_is_starting
   output: File timestamp forged | file=%fs.path.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.006]
   examples:
     fires:

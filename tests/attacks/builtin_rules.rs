@@ -101,7 +101,7 @@ fn process_names_fit_in_15_bytes() {
 
     // Collect the names that `proc.name`, `proc.pname` and `proc.aname` are compared against,
     // expanding lists.
-    let comparison_regex = Regex::new(r"proc\.a?p?name in \(([^)]*)\)").unwrap();
+    let comparison_regex = Regex::new(r"proc\.(?:a|p|real_)?name in \(([^)]*)\)").unwrap();
     let mut names: Vec<&str> = Vec::new();
     for captures in comparison_regex.captures_iter(&text) {
         for word in captures.get(1).unwrap().as_str().split(',').map(str::trim) {

@@ -67,6 +67,11 @@ pub(super) const STEPS: &[AttackStep] = &[
         "cp /bin/true $T/apk; $T/apk add gcc",
     ),
     step(
+        "package-manager-as-root",
+        "Package manager run by root in a running container",
+        "setsid --wait dpkg --version > /dev/null",
+    ),
+    step(
         "enter",
         "Namespace entered by unexpected program",
         "nsenter -t $$ -u true",
@@ -126,6 +131,7 @@ pub(super) const PROGRAMS: &[&str] = &[
     "bash",
     "cat",
     "cp",
+    "dpkg",
     "head",
     "ln",
     "mkdir",
@@ -133,6 +139,7 @@ pub(super) const PROGRAMS: &[&str] = &[
     "pivot_root",
     "nsenter",
     "python3",
+    "setsid",
     "sleep",
     "touch",
     "true",

@@ -207,6 +207,11 @@ pub(super) const STEPS: &[AttackStep] = &[
          \"import ctypes, os; ctypes.CDLL(None).syscall(282 if 'aarch64' in os.uname() else 323, 1)\"",
     ),
     step(
+        "crypto-socket",
+        "Socket type associated with kernel exploits opened",
+        "python3 -c 'import ctypes, socket; ctypes.CDLL(None).socket(socket.AF_ALG, -1, 0)'",
+    ),
+    step(
         "io-uring",
         "io_uring created by unexpected program",
         "cp /usr/bin/python3 $T/ring; $T/ring -c \"import ctypes; ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120))\"",
