@@ -30,7 +30,7 @@ use std::sync::Arc;
 pub(crate) use analysis::contradiction::{find_contradiction, requirements};
 pub(crate) use analysis::dependencies::{DependencyTarget, dependencies, hostnames};
 pub use analysis::event_kinds::required_kinds;
-pub(crate) use analysis::kernel_prefilter::kernel_prefilter;
+pub(crate) use analysis::kernel_prefilter::{kernel_prefilter, successful_calls};
 pub(crate) use analysis::lint::{LintWarningKind, impossible_event_types, lint_warnings};
 pub(crate) use analysis::necessary_tests::{NecessaryTests, NecessaryTestsCache};
 pub(crate) use analysis::unavailable_fields::{reject_unavailable_fields, unavailable_field_hint};

@@ -35,6 +35,50 @@ pub struct EventContext {
     /// Source addresses of the user's open login sessions (`origin.address`). Only set if the
     /// process runs under tmux or a similar program.
     pub open_logins: Option<Text>,
+    /// The download that the event causes to run (`proc.download.*`).
+    pub download: Option<Box<Download>>,
+}
+
+/// A process that received content from the network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Downloader {
+    pub name: Text,
+    pub command_line: Text,
+    /// Whether the process had connected to a public address.
+    pub is_public: bool,
+}
+
+/// Downloaded content that is being run as code.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Download {
+    pub downloader: Downloader,
+    pub channel: DownloadChannel,
+}
+
+/// How downloaded content reached the process that runs it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DownloadChannel {
+    File(Text),
+    Pipe,
+    /// A shell's command substitution, as in `sh -c "$(curl URL)"`.
+    Substitution,
+}
+
+impl DownloadChannel {
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::File(_) => "file",
+            Self::Pipe => "pipe",
+            Self::Substitution => "substitution",
+        }
+    }
+
+    pub fn path(&self) -> Option<&Text> {
+        match self {
+            Self::File(path) => Some(path),
+            Self::Pipe | Self::Substitution => None,
+        }
+    }
 }
 
 /// Resource usage of a process.

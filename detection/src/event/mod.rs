@@ -30,24 +30,37 @@ use tiercel_alert::{Text, Timestamp};
 
 pub use audit_event::AuditEvent;
 pub use capture_details::{CaptureDetails, PolledFd};
-pub use context::{EventContext, HashedFile, HostState, IndicatorMatch, Resources};
+pub use context::{
+    Download, DownloadChannel, Downloader, EventContext, HashedFile, HostState, IndicatorMatch,
+    Resources,
+};
 pub use dns::{DnsMessage, DnsPacket};
 pub use fd::{Endpoint, FdKind, FileDescriptor, L4Protocol, Role, Socket};
 pub use kind::{EventKind, kinds};
 pub use kind_set::KindSet;
-pub use origin::{Launcher, Origin, SshConnection};
+pub use origin::{Launcher, Origin, Server, ServerRole, SshConnection};
 pub use parameter::{FlagTable, Parameter, ParameterValue, Parameters};
 pub use process::{
     Capabilities, Container, Descriptors, INIT_PID, KubernetesObject, LINEAGE_DEPTH_MAX, Mount,
     NANOSECONDS_PER_TICK, Process, ProcessKey, User,
 };
 pub use schema::{ParameterType, Schema};
+pub use script::{CodeSource, evaluated_commands};
 pub use source::EventSource;
 pub use syscall_numbers::kind_for_syscall;
 
 /// The syscalls that create a process or thread.
 pub(crate) const FORK_KINDS: [EventKind; 4] =
     [kinds::CLONE, kinds::CLONE3, kinds::FORK, kinds::VFORK];
+
+/// The syscalls that give an existing file a new name.
+pub const NEW_NAME_KINDS: [EventKind; 5] = [
+    kinds::RENAME,
+    kinds::RENAMEAT,
+    kinds::RENAMEAT2,
+    kinds::LINK,
+    kinds::LINKAT,
+];
 
 /// The kernel interface that the process used (`evt.via`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

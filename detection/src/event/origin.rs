@@ -1,4 +1,4 @@
-//! Process origins: the login, scheduled job or service behind a process.
+//! Process origins: the login, scheduled job or service behind a process, and its network server.
 //!
 //! These are plain data types. The agent assigns origins in `enrich/origin`.
 
@@ -101,6 +101,38 @@ impl Origin {
             | Self::LocalLogin { .. }
             | Self::SharedSession { .. }
             | Self::Job { .. } => None,
+        }
+    }
+}
+
+/// The nearest process that accepts connections, among a process and those that it descends from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Server {
+    /// The server's script or executable.
+    pub program: Text,
+    pub role: ServerRole,
+    /// Set while the server's only socket is a local one, and it hasn't forked as an unprivileged
+    /// user. That is how a FastCGI server starts out, but also how system daemons stay.
+    pub is_tentative: bool,
+}
+
+/// How a process relates to its [`Server`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServerRole {
+    /// The server itself, or one of its workers.
+    Server,
+    /// A program that the server ran, directly or through other commands.
+    Command,
+    /// A program that an installed script ran, such as a step of a monitoring plugin.
+    ScriptStep,
+}
+
+impl ServerRole {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Server => "server",
+            Self::Command => "command",
+            Self::ScriptStep => "script_step",
         }
     }
 }

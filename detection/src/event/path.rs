@@ -95,6 +95,11 @@ pub fn with_trailing_slash(directory: &str) -> String {
     }
 }
 
+/// Returns whether the path is in `/dev`, but not in one of its temporary directories.
+pub fn is_device(path: &str) -> bool {
+    path.starts_with("/dev/") && !path.starts_with("/dev/shm/") && !path.starts_with("/dev/mqueue/")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tiercel_alert::{ProcessSummary, Text, Timestamp};
 
 use super::fd::FdKind;
-use super::origin::{Launcher, Origin};
+use super::origin::{Launcher, Origin, Server};
 
 /// Length of a clock tick in `/proc`.
 pub const NANOSECONDS_PER_TICK: u64 = 10_000_000;
@@ -296,6 +296,8 @@ pub struct Process {
     pub origin: Option<Arc<Origin>>,
     /// Set if the process starts services, jobs or logins, each with its own origin.
     pub launcher: Option<Launcher>,
+    /// The network server that the process is, or descends from.
+    pub server: Option<Server>,
 }
 
 impl Process {
@@ -332,6 +334,13 @@ impl Process {
     pub fn has_truncated_environment(&self) -> bool {
         let bytes: usize = self.environment.iter().map(|pair| pair.len() + 1).sum();
         bytes >= ARGUMENT_BYTES_MAX
+    }
+
+    /// Returns the server that rules see (`proc.server.*`).
+    pub fn confirmed_server(&self) -> Option<&Server> {
+        self.server
+            .as_ref()
+            .filter(|server| !server.is_tentative || self.user.id != 0)
     }
 
     /// Returns the root of this process's tree (`proc.tree`).

@@ -88,7 +88,99 @@ const STDIN_PATHS: [&str; 4] = ["-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0
 /// Directories where only root can install interpreters.
 const SYSTEM_DIRECTORIES: [&str; 5] = ["/usr/", "/bin/", "/sbin/", "/opt/", "/nix/store/"];
 
+/// Programs that run the command in their arguments.
+const WRAPPERS: [&str; 6] = ["sudo", "doas", "env", "nohup", "setsid", "xargs"];
+
+/// Shell syntax that runs the output of the command that follows.
+const EVALUATIONS: [&str; 6] = [
+    "eval \"$(",
+    "eval $(",
+    "eval \"`",
+    "eval `",
+    "source <(",
+    ". <(",
+];
+
+/// Where a shell or interpreter gets its code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CodeSource<'a> {
+    /// A path, as given in the arguments.
+    File(&'a str),
+    Stdin,
+    /// An argument, as with `sh -c`.
+    Inline,
+}
+
+/// Returns the commands whose output the shell code runs, such as `curl` in `eval "$(curl URL)"`.
+pub fn evaluated_commands(code: &str) -> Vec<Text> {
+    let lines = code
+        .lines()
+        .filter(|line| !line.trim_start().starts_with('#'));
+    lines
+        .flat_map(|line| {
+            EVALUATIONS
+                .iter()
+                .flat_map(move |syntax| line.split(*syntax).skip(1))
+        })
+        .filter_map(|command| command.split_whitespace().next().map(Text::from))
+        .collect()
+}
+
 impl Process {
+    pub fn is_interpreter(&self) -> bool {
+        self.interpreter().is_some()
+    }
+
+    pub fn is_shell(&self) -> bool {
+        self.interpreter()
+            .is_some_and(|interpreter| interpreter.names == SHELLS)
+    }
+
+    /// Returns `None` unless the process is an interpreter, or a wrapper that is starting one.
+    pub fn code_source(&self) -> Option<CodeSource<'_>> {
+        let mut arguments = self.arguments.iter().map(|argument| &**argument).peekable();
+        // Skip an applet's name, as in `busybox sh`.
+        arguments.next_if_eq(&&*self.real_name);
+        let interpreter = if WRAPPERS.contains(&&*self.real_name) {
+            while let Some(option) =
+                arguments.next_if(|word| word.starts_with('-') || word.contains('='))
+            {
+                arguments.next_if(|_| option == "-u");
+            }
+            Interpreter::from_name(file_name(arguments.next()?))?
+        } else {
+            self.interpreter()?
+        };
+
+        match interpreter.script(arguments.clone()) {
+            Some(script) if STDIN_PATHS.contains(&script) => Some(CodeSource::Stdin),
+            Some(script) => Some(CodeSource::File(script)),
+            None => {
+                arguments
+                    .find(|word| word.starts_with('-') && word.ends_with(['c', 'e', 'E', 'r']))?;
+                // If the code is missing, `xargs` supplies it.
+                let runs_stdin = arguments.next().is_none_or(|code| {
+                    (code.contains("exec") || code.contains("eval"))
+                        && (code.contains("stdin") || code.contains("STDIN"))
+                });
+                Some(if runs_stdin {
+                    CodeSource::Stdin
+                } else {
+                    CodeSource::Inline
+                })
+            }
+        }
+    }
+
+    fn interpreter(&self) -> Option<&'static Interpreter> {
+        match file_name(&self.exe_path) {
+            "busybox" if self.script.is_some() => Interpreter::from_name("sh"),
+            name => {
+                Interpreter::from_name(&self.real_name).or_else(|| Interpreter::from_name(name))
+            }
+        }
+    }
+
     /// Returns the script path if the process is running a script, or the executable path
     /// otherwise.
     ///
@@ -130,10 +222,8 @@ impl Process {
 
         // A script on standard input has a path only if it is redirected from a file.
         let (kind, name) = self.descriptors.as_ref()?.stdio[0].as_ref()?;
-        let is_device = name.starts_with("/dev/")
-            && !name.starts_with("/dev/shm/")
-            && !name.starts_with("/dev/mqueue/");
-        (matches!(kind, FdKind::File | FdKind::Memfd) && !is_device).then(|| name.clone())
+        (matches!(kind, FdKind::File | FdKind::Memfd) && !path::is_device(name))
+            .then(|| name.clone())
     }
 
     /// Returns the argument that names the script, or `-` if the script is on standard input.

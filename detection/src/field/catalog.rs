@@ -32,6 +32,15 @@ impl FieldId {
             self,
             Self::FdTypes | Self::ProcScript | Self::ProcScriptSha256 | Self::ProcProgram
         ) || self.field().name.starts_with("proc.std")
+            || self.describes_download()
+    }
+
+    pub fn describes_download(self) -> bool {
+        self.field().name.starts_with("proc.download.")
+    }
+
+    pub fn describes_server(self) -> bool {
+        self.field().name.starts_with("proc.server.")
     }
 
     /// Returns whether the field is set only for a correlation step that matches alerts.
@@ -501,6 +510,11 @@ fields! {
     ProcCommandline "proc.commandline": Process Text "CHARBUF" None [] "all arguments including argv[0], separated by spaces (CommandLine in Sigma)";
     ProcCwd "proc.cwd": Process Text "CHARBUF" None [] "current directory with a trailing slash";
     ProcDirectory "proc.directory": Process Text "CHARBUF" None [] "current directory without a trailing slash";
+    ProcDownloadChannel "proc.download.channel": Process Text "CHARBUF" None [] "if the event causes downloaded content to run, how it was passed on: file, pipe or substitution";
+    ProcDownloadCmdline "proc.download.cmdline": Process Text "CHARBUF" None [] "command line of the process that downloaded the content, at most 512 bytes";
+    ProcDownloadIsPublic "proc.download.is_public": Process Bool "BOOL" None [] "whether the process that downloaded the content had connected to a public address";
+    ProcDownloadName "proc.download.name": Process Text "CHARBUF" None [] "proc.real_name of the process that downloaded the content";
+    ProcDownloadPath "proc.download.path": Process Text "CHARBUF" None [] "path of the downloaded executable or script";
     ProcDuration "proc.duration": Process RelativeTime "RELTIME" None [] "nanoseconds since the process started";
     ProcEnv "proc.env": Process Text "CHARBUF" Optional [] "all environment variables, or the one with the given name";
     ProcExe "proc.exe": Process Text "CHARBUF" None [] "first command-line argument (argv[0])";
@@ -565,6 +579,9 @@ fields! {
          argument, or stdin; excludes piped, sourced and imported scripts";
     ProcScriptSha256 "proc.script.sha256": Process Text "CHARBUF" None [ON_DEMAND] "SHA-256 hash of proc.script in lowercase hex; the event is held briefly while the hash \
          is computed";
+    ProcServerProgram "proc.server.program": Process Text "CHARBUF" None [] "proc.program of the network server that the process is, or descends from";
+    ProcServerRole "proc.server.role": Process Text "CHARBUF" None [] "server for a network server and its workers, script_step for what an installed script runs below \
+         it, and command for its other descendants";
     ProcSid "proc.sid": Process Signed "INT64" None [] "session ID in the process's PID namespace";
     ProcSidExe "proc.sid.exe": Process Text "CHARBUF" None [] "session leader's argv[0]";
     ProcSidExepath "proc.sid.exepath": Process Text "CHARBUF" None [] "session leader's executable path";

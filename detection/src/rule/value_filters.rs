@@ -4,20 +4,43 @@ use std::sync::Arc;
 
 use super::set::{Rule, RuleSet};
 use crate::condition::Compiler;
-use crate::condition::kernel_prefilter;
-use crate::event::{EventKind, FORK_KINDS};
+use crate::condition::{kernel_prefilter, successful_calls};
+use crate::event::{EventKind, FORK_KINDS, KindSet, NEW_NAME_KINDS, kinds};
+use crate::field::{FieldId, access};
 use crate::kernel_filter::{KernelTest, KindFilter, Terms, ValueFilters};
 
+const OPEN_KINDS: [EventKind; 3] = [kinds::OPEN, kinds::OPENAT, kinds::OPENAT2];
+
 impl RuleSet {
+    /// Returns the event kinds from which the agent derives the `proc.server.*` and
+    /// `proc.download.*` fields, if the rules use them.
+    pub fn provenance_kinds(&self) -> KindSet {
+        let mut required = Vec::new();
+        if self.uses_field(FieldId::describes_server) {
+            required.push(kinds::LISTEN);
+        }
+        if self.uses_field(FieldId::describes_download) {
+            required.extend([kinds::CONNECT, kinds::CREAT]);
+            required.extend(OPEN_KINDS);
+            required.extend(NEW_NAME_KINDS);
+        }
+        required.into_iter().collect()
+    }
+
     /// Returns the kernel filter for each event kind. The filters are conservative: they reject an
     /// event only if no enabled rule could match it. If the event involves a file with several
     /// names, such as a symlink and its target, the event passes if a rule could match any of them.
     pub fn value_filters(&self) -> ValueFilters {
         let mut compiler = Compiler::new(Arc::clone(self.plan()), false);
         let mut filters = Vec::new();
+        let provenance_kinds = self.provenance_kinds();
         for kind in EventKind::all() {
             compiler.begin(Some(kind));
-            let mut terms = Terms::none();
+            let mut terms = if provenance_kinds.contains(kind) {
+                provenance_prefilter(kind)
+            } else {
+                Terms::none()
+            };
             for rule in self.rules().iter().filter(|rule| rule.enabled) {
                 terms = terms.or(rule.prefilter(kind, &mut compiler));
             }
@@ -64,4 +87,17 @@ impl Rule {
         }
         terms
     }
+}
+
+/// Of the opens, provenance needs only successful ones for writing.
+fn provenance_prefilter(kind: EventKind) -> Terms {
+    if !OPEN_KINDS.contains(&kind) {
+        return Terms::all();
+    }
+    let writes = KernelTest::Bits {
+        parameter: "flags",
+        table: None,
+        mask: access::WRITE,
+    };
+    Terms::test(writes).and(&successful_calls())
 }

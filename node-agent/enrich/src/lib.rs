@@ -16,6 +16,8 @@
 //!   container runtimes and Kubernetes.
 //! - `origin` determines which login, scheduled job or service is behind each process. Alerts
 //!   report the result in their `origin.*` fields.
+//! - `provenance` determines which network server each process descends from, and whether it runs
+//!   downloaded content.
 //! - `accounts` resolves user and group names.
 //! - `dns` maps IP addresses to the hostnames that processes resolved.
 //! - `on_demand` lazily reads data that few rules need, such as executable hashes.
@@ -34,6 +36,7 @@ mod on_demand;
 mod origin;
 mod parameters;
 mod process;
+mod provenance;
 mod recent;
 mod sockets;
 #[cfg(test)]
@@ -54,6 +57,7 @@ pub use linux_host::LinuxHost;
 pub use linux_host::cgroups::select as select_cgroup;
 pub use metrics::EnrichMetrics;
 pub use on_demand::{Hashes, OnDemandState, Sha256, ip_sockets, is_running};
+pub use sockets::Listener;
 
 /// All lookups that worker processes can run. Workers dispatch on the lookup's name.
 pub const LOOKUPS: &[&dyn AnyLookup] = &[
@@ -62,6 +66,8 @@ pub const LOOKUPS: &[&dyn AnyLookup] = &[
     &linux_host::accounts::CONTAINER_ACCOUNTS,
     &linux_host::accounts::ROOTFS_ACCOUNTS,
     &linux_host::accounts::HOST_ACCOUNTS,
+    &linux_host::contents::COPIED_PROGRAM,
+    &linux_host::contents::EVALUATED_COMMANDS,
     &linux_host::resolv_conf::SERVERS,
     &linux_host::resolve::RESOLVE,
     &linux_host::ownership::OWNERSHIP,
@@ -72,6 +78,7 @@ pub const LOOKUPS: &[&dyn AnyLookup] = &[
     &on_demand::DESCRIPTOR,
     &on_demand::FD_COUNT,
     &on_demand::FD_KINDS,
+    &on_demand::LISTENER,
     &on_demand::REMOTE_ADDRESS,
     &on_demand::RESOURCES,
     &on_demand::hashes::file::HASH_FILE,

@@ -29,6 +29,7 @@ pub struct EnrichMetrics {
     /// In the same order as [`DNS_KINDS`].
     dns_packets: [Counter; 4],
     dns_names_evicted: Counter,
+    downloads_evicted: Counter,
 }
 
 impl Default for EnrichMetrics {
@@ -94,6 +95,10 @@ impl Default for EnrichMetrics {
                      resolver and are not used to map addresses to names.";
                 counter_with("tiercel_agent_dns_packets_total", description, &[("kind", kind)])
             }),
+            downloads_evicted: counter(
+                "tiercel_agent_downloads_evicted_total",
+                "Downloaded files and pipes forgotten early because the table was full.",
+            ),
             dns_names_evicted: counter(
                 "tiercel_agent_dns_names_evicted_total",
                 "DNS names evicted because a cache was full.",
@@ -125,6 +130,8 @@ impl EnrichMetrics {
             counter.absolute(count);
         }
         self.dns_names_evicted.absolute(dns.names_evicted);
+        self.downloads_evicted
+            .absolute(enricher.downloads_evicted());
 
         self.containers.set(counters.containers as f64);
         let (table, lookups) = enricher.container_counts();

@@ -8,9 +8,12 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 
 use rustc_hash::FxHashMap;
-use tiercel_agent_capture::kernel_event::{Address, SocketObject};
+use serde::{Deserialize, Serialize};
+use tiercel_agent_capture::kernel_event::{Address, Network, SocketObject};
 use tiercel_alert::Text;
-use tiercel_detection::event::{Endpoint, FdKind, FileDescriptor, L4Protocol, Role, Socket};
+use tiercel_detection::event::{
+    Endpoint, FdKind, FileDescriptor, L4Protocol, Role, Socket, kind_for_syscall, kinds,
+};
 
 /// Maximum number of tracked sockets; the oldest is evicted first.
 const SOCKETS_MAX: usize = 65_536;
@@ -25,7 +28,7 @@ const AF_INET6: u16 = 10;
 const AF_NETLINK: u16 = 16;
 
 /// Socket types from `socket.h`.
-const SOCK_STREAM: u16 = 1;
+pub(super) const SOCK_STREAM: u16 = 1;
 const SOCK_DGRAM: u16 = 2;
 const SOCK_RAW: u16 = 3;
 
@@ -228,6 +231,35 @@ fn unspecified_like(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(_) => IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED),
         IpAddr::V6(_) => IpAddr::V6(std::net::Ipv6Addr::UNSPECIFIED),
+    }
+}
+
+/// The kind of socket that a process accepts connections on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Listener {
+    /// A Unix socket or an ephemeral loopback port. Applications behind a web server use these,
+    /// but so do build tools, editors and system daemons.
+    Local,
+    Network,
+}
+
+impl Listener {
+    pub(crate) fn for_ip(address: IpAddr, port: u16) -> Self {
+        if address.to_canonical().is_loopback() && port >= FIRST_EPHEMERAL_PORT {
+            Self::Local
+        } else {
+            Self::Network
+        }
+    }
+
+    pub(crate) fn from_call(call: &Network) -> Option<Self> {
+        if call.result < 0 || kind_for_syscall(call.syscall) != Some(kinds::LISTEN) {
+            return None;
+        }
+        match call.socket.as_ref()?.local {
+            Some(Address::Ip(address, port)) => Some(Self::for_ip(address, port)),
+            _ => Some(Self::Local),
+        }
     }
 }
 

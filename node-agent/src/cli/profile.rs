@@ -88,6 +88,7 @@ fn read_tcap(path: &Path, profiler: &mut Profiler) -> anyhow::Result<()> {
     enricher.set_event_kinds(profiler.engine.rules().required_kinds());
     enricher.set_required_fork_flags(profiler.engine.rules().required_fork_flags());
     enricher.set_paths(profiler.engine.rules().literal_paths());
+    enricher.configure_provenance(|fields| profiler.engine.rules().uses_field(fields));
 
     let mut batch = Vec::new();
     loop {

@@ -25,6 +25,7 @@ pub(super) struct LimitReporter {
     alerts: Vec<Alert>,
     latest_event_time: Timestamp,
     processes_evicted: u64,
+    downloads_evicted: u64,
 }
 
 impl LimitReporter {
@@ -52,6 +53,13 @@ impl LimitReporter {
         if processes_evicted > self.processes_evicted {
             self.processes_evicted = processes_evicted;
             self.report(Limit::Processes, event, context);
+        }
+    }
+
+    #[inline]
+    pub(super) fn check_downloads(&mut self, event: &Event, evicted: u64, context: &OutputContext) {
+        if evicted > std::mem::replace(&mut self.downloads_evicted, evicted) {
+            self.report(Limit::Downloads, event, context);
         }
     }
 
@@ -132,6 +140,7 @@ enum Limit {
     Cgroup,
     Ancestors,
     Processes,
+    Downloads,
     UnreadableArgument,
     Arguments,
     Environment,
@@ -171,7 +180,9 @@ impl Limit {
 
     fn priority(self) -> Priority {
         match self {
-            Self::Path | Self::Cgroup | Self::Ancestors | Self::Processes => Priority::Warning,
+            Self::Path | Self::Cgroup | Self::Ancestors | Self::Processes | Self::Downloads => {
+                Priority::Warning
+            }
             // The kernel occasionally migrates or swaps out a page during a call.
             Self::UnreadableArgument => Priority::Notice,
             Self::Arguments | Self::Environment | Self::OriginalPath | Self::DnsQueries => {
@@ -191,6 +202,7 @@ impl Limit {
             Self::Cgroup => ("cgroup", "is in a cgroup that is too deep"),
             Self::Ancestors => ("ancestors", "has too many ancestors"),
             Self::Processes => ("processes", "ran while the process table was full"),
+            Self::Downloads => ("downloads", "ran while the download table was full"),
             Self::UnreadableArgument => ("unreadable_argument", "passed an unreadable argument"),
             Self::Arguments => ("arguments", "has a command line that is too long"),
             Self::Environment => ("environment", "has an environment that is too large"),

@@ -160,6 +160,11 @@ impl Detector {
                 let evicted = self.enricher.processes_evicted();
                 self.limits
                     .check(&event, &kernel_event.data, evicted, &self.context);
+                self.limits.check_downloads(
+                    &event,
+                    self.enricher.downloads_evicted(),
+                    &self.context,
+                );
                 self.evaluate_or_delay(event);
             }
         }
@@ -399,6 +404,7 @@ fn configure_enricher(enricher: &mut Enricher, rules: &RuleSet) {
     enricher.set_required_fork_flags(rules.required_fork_flags());
     enricher.set_reads_environment(reads_environment(rules));
     enricher.set_paths(rules.literal_paths());
+    enricher.configure_provenance(|fields| rules.uses_field(fields));
     enricher.set_path_resolution(rules.uses_field(FieldId::is_changed_path));
     let reads_on_demand = rules.uses_field(|field| field.field().flags.has(FieldFlags::ON_DEMAND));
     enricher.configure_host_state(reads_on_demand, rules.hostnames());

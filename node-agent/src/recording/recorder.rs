@@ -88,6 +88,7 @@ impl Recorder {
             Options::for_scope(&self.scope),
         );
         enricher.set_paths(self.paths);
+        enricher.configure_provenance(|_| true);
 
         let mut batch = Vec::new();
         loop {

@@ -58,6 +58,11 @@ pub(crate) fn kernel_prefilter(program: &Program, kind: EventKind, link: Link) -
     }
 }
 
+/// Returns the same terms as `not evt.failed = true`, so that the two merge.
+pub(crate) fn successful_calls() -> Terms {
+    range_test(Quantity::Result, matching_results(|result| result >= 0))
+}
+
 /// Lowers a single predicate or its negation.
 fn lower_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Terms {
     let Source::Field(field) = &predicate.source else {

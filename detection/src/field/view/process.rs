@@ -19,6 +19,7 @@ const ENVIRONMENT_BYTES_MAX: usize = 4096;
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let process = &*view.event.process;
     let parent = || view.ancestor(1);
+    let download = || view.event.context.download.as_deref();
 
     Some(match field.id {
         FieldId::ProcName => Value::text(&process.name),
@@ -70,6 +71,13 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcIsInstalled => Value::Bool(process.is_installed),
         FieldId::ProcTrustedProgram => Value::text(process.trusted_program.as_deref()?),
         FieldId::ProcTrustedLineage => trusted_lineage(view).next()?,
+        FieldId::ProcServerProgram => Value::text(&process.confirmed_server()?.program),
+        FieldId::ProcServerRole => Value::text(process.confirmed_server()?.role.name()),
+        FieldId::ProcDownloadChannel => Value::text(download()?.channel.name()),
+        FieldId::ProcDownloadPath => Value::text(download()?.channel.path()?),
+        FieldId::ProcDownloadName => Value::text(&download()?.downloader.name),
+        FieldId::ProcDownloadCmdline => Value::text(&download()?.downloader.command_line),
+        FieldId::ProcDownloadIsPublic => Value::Bool(download()?.downloader.is_public),
         FieldId::ProcExecCount => Value::Unsigned(process.exec_count.into()),
         FieldId::ProcCwd => Value::text(&process.cwd),
         // The login shell is the oldest process in the lineage whose name ends in `sh`.

@@ -78,7 +78,10 @@ impl RequiredSyscalls {
     /// Like [`Self::for_rules`], but also captures every call for the `unfiltered` event types.
     pub fn for_rules_and_kinds(rules: &RuleSet, unfiltered: KindSet) -> Self {
         let capture_stdio = rules.uses_field(FieldId::depends_on_stdio);
-        let mut required = rules.required_kinds().union(unfiltered);
+        let mut required = rules
+            .required_kinds()
+            .union(rules.provenance_kinds())
+            .union(unfiltered);
         if capture_stdio {
             // The dup calls can replace a standard stream.
             for call in CALLS

@@ -7,6 +7,7 @@ mod names;
 mod open_logins;
 mod process_lookup;
 mod program;
+mod provenance;
 mod resync;
 mod state_update;
 
@@ -38,8 +39,11 @@ use crate::lookup::LookupBudget;
 use crate::on_demand::OnDemandState;
 use crate::parameters::{self, EventPayload, ParameterContext};
 use crate::process::{ProcessInstance, ProcessTable};
+use crate::provenance::Downloads;
+use crate::recent::RecentMap;
 use crate::sockets::SocketTable;
 use open_logins::OpenLogins;
+use provenance::ExecutableVersion;
 use resync::Resync;
 
 pub use counters::Counters;
@@ -134,6 +138,10 @@ pub struct Enricher {
     sockets: SocketTable,
     observed_names: ObservedNames,
     open_logins: OpenLogins,
+    tracks_servers: bool,
+    downloads: Option<Downloads>,
+    /// Caches which program, if any, each executable is a copy of.
+    copies: Option<RecentMap<ExecutableVersion, Option<Text>, 1024>>,
     host: Box<dyn Host>,
     options: Options,
     boot_offset_ns: u64,
@@ -168,6 +176,9 @@ impl Enricher {
                 options.extra_resolvers.clone(),
             ),
             open_logins: OpenLogins::default(),
+            tracks_servers: false,
+            downloads: None,
+            copies: None,
             host,
             options,
             boot_offset_ns: snapshot.boot_offset_ns,
@@ -345,10 +356,14 @@ impl Enricher {
         self.update_state(id, kernel_event);
 
         let dns = self.observe_dns(id, kernel_event);
+        let download = self.downloads.as_mut().and_then(|downloads| {
+            downloads.observe(kernel_event, &self.processes, self.host.as_mut())
+        });
 
         let mut event = self.build_event(id, kernel_event, dns);
         if let Some(event) = &mut event {
             self.resolve_missing_names(id, event, kernel_event.boot_ns);
+            event.context.download = download.map(Box::new);
 
             // The event may be missing names if any of its host lookups timed out.
             event.context.is_incomplete = self.host.timeouts() > timeouts_before;
@@ -488,6 +503,7 @@ impl Enricher {
             boot_offset_ns: self.boot_offset_ns,
             is_incomplete: false,
             open_logins: self.open_logins.shared_session_addresses(process),
+            download: None,
         }
     }
 

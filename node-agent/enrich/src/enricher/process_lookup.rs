@@ -133,6 +133,7 @@ impl Enricher {
         self.processes.insert(process, id, parent, in_scope, now_ns);
         self.open_logins.add(id, &self.processes);
         self.identify_scanned_program(id, scanned);
+        self.find_scanned_server(id);
 
         let [permitted, ..] = scanned.capabilities;
         let privileges =

@@ -12,6 +12,7 @@ use tiercel_detection::event::{INIT_PID, Process, path};
 
 use super::Enricher;
 use crate::host::{Ownership, ScannedProcess};
+use crate::origin::is_system_binary;
 use crate::parameters::pids_sharing_mounts;
 use crate::process::ProcessInstance;
 
@@ -98,10 +99,13 @@ impl Enricher {
 
         let is_exe_installed =
             is_exe_installed(&process, executable.location, container_started_at);
+        let may_be_copy = !is_exe_installed || !is_system_binary(&process.exe_path);
+        let copied = may_be_copy.then(|| self.copied_program(&process)).flatten();
         // An installed hard link's own name is the right one, as in a BusyBox image.
         let exe = executable
             .original_name
             .filter(|_| !is_exe_installed)
+            .or(copied.as_deref())
             .unwrap_or(&process.exe_path);
         let loaded = self.loaded_program(id, &process, exe);
         let is_installed = is_exe_installed
@@ -109,7 +113,7 @@ impl Enricher {
             && self.is_script_installed(id, &process, container_started_at);
 
         // Anyone can name a script, so one that isn't installed goes by its interpreter's name.
-        let file = if is_installed {
+        let file = if is_installed && copied.is_none() {
             process.program()
         } else {
             loaded.as_deref().unwrap_or(exe)

@@ -245,6 +245,7 @@ impl Enricher {
                 inherited_tree: previous.inherited_tree,
                 origin: previous.origin,
                 launcher: previous.launcher,
+                server: previous.server,
                 ..process
             };
             origin::update_after_exec(known, &previous_program, self.host.as_mut());

@@ -17,6 +17,7 @@ use crate::parameters;
 use crate::process::ProcessInstance;
 use crate::process::privileges::Privileges;
 use crate::process::process_attributes::{self, AccountNames};
+use crate::provenance::servers;
 
 impl Enricher {
     /// Applies the effects of an event from process `id`, such as a new process, program, user or
@@ -37,6 +38,7 @@ impl Enricher {
             // server. Those credentials may be stale, so don't copy them to the process.
             KernelEventData::Dns(_) => return,
             KernelEventData::Fork(fork) => self.handle_fork(id, fork, kernel_event.boot_ns),
+            KernelEventData::Network(call) => self.detect_new_server(id, call),
             KernelEventData::Path(call) if call.result >= 0 => self.change_directory(id, call),
             KernelEventData::Dup(Dup {
                 descriptors: Some(open),
@@ -45,7 +47,6 @@ impl Enricher {
             KernelEventData::Exec(_)
             | KernelEventData::Exit(_)
             | KernelEventData::Open(_)
-            | KernelEventData::Network(_)
             | KernelEventData::Path(_)
             | KernelEventData::Dup(_)
             | KernelEventData::PathChange(_)
@@ -97,6 +98,7 @@ impl Enricher {
             let known_parent = self.processes.get(parent).map(AsRef::as_ref);
             if let Some(parent) = known_parent {
                 process.descend_from(parent);
+                servers::inherit(&mut process, parent);
                 process.exe_path = parent.exe_path.clone();
             }
             origin::adopt(&mut process, known_parent);
@@ -119,6 +121,7 @@ impl Enricher {
             .get(id)
             .is_some_and(|process| process.origin.is_none());
         let adoptive_parent = self.processes.get(parent).filter(|_| needs_origin).cloned();
+        let possible_server = self.possible_server(id);
 
         let boot_offset_ns = self.boot_offset_ns;
         self.processes.update(id, |process| {
@@ -143,6 +146,10 @@ impl Enricher {
 
         self.resolve_script(id);
         self.identify_executed_program(id, exec);
+        if let Some(previous) = possible_server {
+            self.processes
+                .update(id, |process| servers::update_after_exec(process, &previous));
+        }
     }
 
     /// Returns the privileges that a process could legitimately hold at `boot_ns`. They're unknown
@@ -238,6 +245,7 @@ impl Enricher {
         process.exited_ancestors = Arc::default();
         process.descend_from(&creator_process);
         origin::inherit(&mut process, &creator_process);
+        servers::inherit(&mut process, &creator_process);
         process.exec_count = 0;
         process.first_trusted_program = None;
 

@@ -17,6 +17,7 @@ use tiercel_alert::Text;
 use tiercel_detection::event::KubernetesObject;
 
 use crate::containers::{ContainerCandidate, ContainerUpdate, LookupCounts, RuntimeContainer};
+use crate::sockets::Listener;
 
 /// The host's state when capture starts.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -220,6 +221,21 @@ pub trait Host: Send + std::fmt::Debug {
     /// Checks who owns a path, as seen by the first of `pids` that is still running.
     fn ownership(&mut self, _pids: &[u32], _path: &str) -> Option<Ownership> {
         None
+    }
+
+    /// Returns the most exposed kind of socket that a process is listening on.
+    fn listener(&mut self, _pid: u32) -> Option<Listener> {
+        None
+    }
+
+    /// Returns the name of the system program that the file at `path` is a copy of.
+    fn copied_program(&mut self, _pids: &[u32], _path: &Text) -> Option<Text> {
+        None
+    }
+
+    /// Returns the commands whose output a shell script runs with `eval` or `source`.
+    fn evaluated_commands(&mut self, _pids: &[u32], _script: &Text) -> Vec<Text> {
+        Vec::new()
     }
 
     /// Returns the client address for an SSH server process, if it has a connection.

@@ -12,6 +12,7 @@ use tiercel_alert::Text;
 
 use super::{AccountTables, Host, HostChange, Ownership, ScannedProcess};
 use crate::containers::{ContainerCandidate, ContainerUpdate, RuntimeContainer};
+use crate::sockets::Listener;
 
 /// A recorded [`Host`] response, along with the request if replay needs it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +43,12 @@ pub enum HostResponse {
     Resolvers(Vec<u32>, Option<Vec<IpAddr>>),
     /// A response from [`Host::ownership`].
     Ownership(Text, Option<Ownership>),
+    /// A response from [`Host::listener`].
+    Listener(u32, Option<Listener>),
+    /// A response from [`Host::copied_program`].
+    CopiedProgram(Text, Option<Text>),
+    /// A response from [`Host::evaluated_commands`].
+    EvaluatedCommands(Text, Vec<Text>),
 }
 
 /// Wraps a host and records its responses.
@@ -142,6 +149,28 @@ impl Host for HostRecorder {
         found
     }
 
+    fn listener(&mut self, pid: u32) -> Option<Listener> {
+        let found = self.host.listener(pid);
+        self.responses.add(HostResponse::Listener(pid, found));
+        found
+    }
+
+    fn copied_program(&mut self, pids: &[u32], path: &Text) -> Option<Text> {
+        let found = self.host.copied_program(pids, path);
+        self.responses
+            .add(HostResponse::CopiedProgram(path.clone(), found.clone()));
+        found
+    }
+
+    fn evaluated_commands(&mut self, pids: &[u32], script: &Text) -> Vec<Text> {
+        let found = self.host.evaluated_commands(pids, script);
+        self.responses.add(HostResponse::EvaluatedCommands(
+            script.clone(),
+            found.clone(),
+        ));
+        found
+    }
+
     fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {
         let found = self.host.ssh_client(pid);
         self.responses.add(HostResponse::SshClient(pid, found));
@@ -183,6 +212,9 @@ pub struct HostRecording {
     host_changes: VecDeque<Option<HostChange>>,
     container_requests: FxHashMap<Text, VecDeque<bool>>,
     container_updates: VecDeque<Vec<ContainerUpdate>>,
+    listeners: FxHashMap<u32, VecDeque<Option<Listener>>>,
+    copied_programs: FxHashMap<Text, VecDeque<Option<Text>>>,
+    evaluated_commands: FxHashMap<Text, VecDeque<Vec<Text>>>,
     ssh_clients: FxHashMap<u32, VecDeque<Option<IpAddr>>>,
     units: FxHashMap<Text, VecDeque<bool>>,
     resolvers: FxHashMap<Vec<u32>, VecDeque<Option<Vec<IpAddr>>>>,
@@ -222,6 +254,19 @@ impl HostRecording {
                 .or_default()
                 .push_back(requested),
             HostResponse::ContainerUpdates(updates) => self.container_updates.push_back(updates),
+            HostResponse::Listener(pid, found) => {
+                self.listeners.entry(pid).or_default().push_back(found)
+            }
+            HostResponse::CopiedProgram(path, found) => self
+                .copied_programs
+                .entry(path)
+                .or_default()
+                .push_back(found),
+            HostResponse::EvaluatedCommands(script, found) => self
+                .evaluated_commands
+                .entry(script)
+                .or_default()
+                .push_back(found),
             HostResponse::SshClient(pid, found) => {
                 self.ssh_clients.entry(pid).or_default().push_back(found)
             }
@@ -276,6 +321,21 @@ impl Host for HostRecording {
 
     fn named_files(&mut self, _paths: &[Text], _until_ns: Option<u64>) -> Vec<NamedFile> {
         self.named_files.pop_front().unwrap_or_default()
+    }
+
+    fn listener(&mut self, pid: u32) -> Option<Listener> {
+        self.listeners.get_mut(&pid)?.pop_front()?
+    }
+
+    fn copied_program(&mut self, _pids: &[u32], path: &Text) -> Option<Text> {
+        self.copied_programs.get_mut(path)?.pop_front()?
+    }
+
+    fn evaluated_commands(&mut self, _pids: &[u32], script: &Text) -> Vec<Text> {
+        self.evaluated_commands
+            .get_mut(script)
+            .and_then(VecDeque::pop_front)
+            .unwrap_or_default()
     }
 
     fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {

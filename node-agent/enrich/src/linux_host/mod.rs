@@ -5,6 +5,7 @@
 
 pub(super) mod accounts;
 pub(super) mod cgroups;
+pub(super) mod contents;
 pub(super) mod ownership;
 pub(super) mod resolv_conf;
 pub(super) mod resolve;
@@ -35,8 +36,9 @@ use super::host::{
     Snapshot,
 };
 use super::lookup::LookupBudget;
-use super::on_demand::REMOTE_ADDRESS;
+use super::on_demand::{LISTENER, REMOTE_ADDRESS};
 use super::process::boot_ns_to_ticks;
+use super::sockets::Listener;
 use crate::containers::{
     self, ContainerCandidate, ContainerUpdate, LookupCounts, Lookups, RuntimeContainer,
 };
@@ -293,6 +295,31 @@ impl Host for LinuxHost {
             return (ownership::OWNERSHIP.run)(request);
         }
         self.look_up(&ownership::OWNERSHIP, mount_namespace(pid), request)?
+    }
+
+    fn listener(&mut self, pid: u32) -> Option<Listener> {
+        // The agent's status port doesn't make its outputs and workers a server's commands.
+        if pid == own_host_pid() {
+            return None;
+        }
+        self.look_up(&LISTENER, pid, pid)?
+    }
+
+    fn copied_program(&mut self, pids: &[u32], path: &Text) -> Option<Text> {
+        let subject = mount_namespace(*pids.last()?);
+        self.look_up(
+            &contents::COPIED_PROGRAM,
+            subject,
+            (pids.to_vec(), path.clone()),
+        )?
+    }
+
+    fn evaluated_commands(&mut self, pids: &[u32], script: &Text) -> Vec<Text> {
+        let subject = pids.last().map_or(0, |pid| mount_namespace(*pid));
+        let request = (pids.to_vec(), script.clone());
+        self.look_up(&contents::EVALUATED_COMMANDS, subject, request)
+            .flatten()
+            .unwrap_or_default()
     }
 
     fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {

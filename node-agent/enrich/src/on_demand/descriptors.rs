@@ -1,5 +1,6 @@
 //! Reads a process's file descriptors from its `/proc/PID` directory.
 
+use std::collections::HashMap;
 use std::fs;
 use std::net::IpAddr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -10,6 +11,7 @@ use tiercel_detection::event::FdKind;
 
 use super::sockets;
 use crate::parameters::anonymous_kind;
+use crate::sockets::Listener;
 
 /// Maximum number of file descriptors to inspect. Matches Falco.
 const DESCRIPTORS_MAX: usize = 4096;
@@ -98,6 +100,24 @@ pub(super) fn ip_sockets(directory: &Path) -> Vec<String> {
     // A socket that is neither bound nor connected has no name.
     names.retain(|name| !name.is_empty());
     names
+}
+
+/// Returns the most exposed kind of socket that the process is listening on.
+pub(super) fn listener(directory: &Path) -> Option<Listener> {
+    let entries = fs::read_dir(directory.join("fd")).ok()?;
+    let numbers = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+
+    let mut tables = HashMap::new();
+    let listeners = numbers.take(DESCRIPTORS_MAX).filter_map(|number| {
+        let target = read_target(directory, number)?;
+        let inode: u64 = socket_inode(&target)?.parse().ok()?;
+        let kind = classify(directory, number, &target);
+        let table = tables
+            .entry(kind.name())
+            .or_insert_with(|| sockets::listeners(directory, kind));
+        table.as_ref()?.get(&inode).copied()
+    });
+    listeners.max()
 }
 
 fn socket_inode(target: &str) -> Option<&str> {

@@ -24,6 +24,7 @@ use tiercel_detection::event::{
 use tiercel_detection::indicators::Indicators;
 
 use super::process::boot_ns_to_ticks;
+use super::sockets::Listener;
 use names::Hostnames;
 
 pub use hashes::{Hashes, Sha256};
@@ -56,6 +57,13 @@ pub(super) const REMOTE_ADDRESS: Lookup<u32, Option<IpAddr>> = Lookup {
         descriptors::remote_address(
             &tiercel_agent_host::host_files::host_proc().join(pid.to_string()),
         )
+    },
+};
+
+pub(super) const LISTENER: Lookup<u32, Option<Listener>> = Lookup {
+    name: "listener",
+    run: |pid| {
+        descriptors::listener(&tiercel_agent_host::host_files::host_proc().join(pid.to_string()))
     },
 };
 

@@ -1,5 +1,6 @@
 //! Looks up socket types and names in `/proc`.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::{IpAddr, SocketAddr};
@@ -8,6 +9,8 @@ use std::path::Path;
 use procfs::net::{TcpNetEntries, TcpNetEntry, TcpState};
 use procfs::{FromBufReadSI as _, current_system_info};
 use tiercel_detection::event::FdKind;
+
+use crate::sockets::Listener;
 
 /// How much of a socket table, such as `/proc/PID/net/tcp`, to read. This covers about 28,000
 /// connections; sockets past that point are left unnamed.
@@ -21,6 +24,12 @@ const UNIX_INODE_COLUMN: usize = 6;
 
 /// `TCP_LISTEN`, as it appears in the socket tables.
 const LISTENING: &str = "0A";
+
+/// `__SO_ACCEPTCON`, as it appears in the Unix socket table.
+const UNIX_LISTENING: &str = "00010000";
+
+/// The column that holds either of the two.
+const LISTENING_COLUMN: usize = 3;
 
 /// Determines a socket's type from its protocol name, without reading a socket table.
 pub(super) fn kind(fd_path: &Path) -> FdKind {
@@ -65,6 +74,36 @@ pub(super) fn remote_address(directory: &Path, kind: FdKind, inode: &str) -> Opt
     let table = if kind == FdKind::Ipv6 { "tcp6" } else { "tcp" };
     let (entry, _) = ip_entry(&directory.join("net").join(table), inode)?;
     (entry.state == TcpState::Established).then(|| entry.remote_address.ip())
+}
+
+/// Returns the listening sockets of one type, by inode.
+pub(super) fn listeners(directory: &Path, kind: FdKind) -> Option<HashMap<u64, Listener>> {
+    let has_state =
+        |line: &str, state: &str| line.split_whitespace().nth(LISTENING_COLUMN) == Some(state);
+    if kind == FdKind::Unix {
+        let inodes = lines(&directory.join("net/unix"))?
+            .filter(|line| has_state(line, UNIX_LISTENING))
+            .filter_map(|line| {
+                line.split_whitespace()
+                    .nth(UNIX_INODE_COLUMN)?
+                    .parse::<u64>()
+                    .ok()
+            });
+        return Some(inodes.map(|inode| (inode, Listener::Local)).collect());
+    }
+
+    // The kernel lists listening sockets first.
+    let table = if kind == FdKind::Ipv6 { "tcp6" } else { "tcp" };
+    let mut lines = lines(&directory.join("net").join(table))?;
+    let mut rows = vec![lines.next()?];
+    rows.extend(lines.take_while(|line| has_state(line, LISTENING)));
+    let entries =
+        TcpNetEntries::from_buf_read(rows.join("\n").as_bytes(), current_system_info()).ok()?;
+    let listeners = entries.0.iter().map(|entry| {
+        let address = entry.local_address;
+        (entry.inode, Listener::for_ip(address.ip(), address.port()))
+    });
+    Some(listeners.collect())
 }
 
 /// Finds a socket by inode in a table such as `/proc/PID/net/tcp`. Also returns the table's

@@ -25,6 +25,7 @@ use tiercel_detection::event::{INIT_PID, Launcher, Origin, Process, SshConnectio
 
 use super::host::Host;
 pub(super) use names::address_list;
+pub(super) use programs::is_system_binary;
 
 const ROOT_UID: u32 = 0;
 
@@ -178,6 +179,15 @@ pub(super) fn record_ssh_client(process: &mut Process, exec: &Exec) {
 }
 
 fn set_origin(process: &mut Process, origin: Origin) {
+    // Only the host's root may leave a server behind. Any user can start a shared session.
+    if process.container.is_none()
+        && !matches!(
+            origin,
+            Origin::Service { .. } | Origin::SharedSession { .. }
+        )
+    {
+        process.server = None;
+    }
     process.origin = Some(Arc::new(origin));
 }
 

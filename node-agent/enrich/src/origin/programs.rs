@@ -10,7 +10,7 @@ pub(super) fn file_name(path: &str) -> &str {
     path.rsplit_once('/').map_or(path, |(_, name)| name)
 }
 
-pub(super) fn is_system_binary(exe_path: &str) -> bool {
+pub(crate) fn is_system_binary(exe_path: &str) -> bool {
     SYSTEM_DIRECTORIES
         .iter()
         .any(|directory| exe_path.starts_with(directory))

@@ -28,6 +28,7 @@ pub(super) fn memory_size(process: &Process) -> usize {
     let text_bytes: usize = strings
         .into_iter()
         .chain(&process.script)
+        .chain(process.server.as_ref().map(|server| &server.program))
         .chain(&process.trusted_program)
         .chain(&process.first_trusted_program)
         .chain(origin.and_then(Origin::name))

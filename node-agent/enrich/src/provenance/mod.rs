@@ -1,0 +1,8 @@
+//! Tracks how processes are exposed to the network: which server they descend from, and whether
+//! they run downloaded content.
+
+mod downloads;
+mod marks;
+pub(super) mod servers;
+
+pub(super) use downloads::Downloads;
