@@ -15,6 +15,7 @@ mod host;
 mod hung_mount;
 mod nested;
 mod outputs;
+mod programs;
 mod progress;
 mod rules;
 mod scan;
