@@ -147,9 +147,9 @@
     /x86_64-bottlerocket-linux-gnu/sys-root/usr/lib/systemd/systemd-executor, /aarch64-bottlerocket-linux-gnu/sys-root/usr/lib/systemd/systemd-executor
     ]
 
-# Accounts that run services and never log in interactively.
-- list: service_accounts
-  items: [daemon, bin, sys, mail, news, uucp, proxy, www-data, nginx, apache, http, httpd, tomcat, jetty, wildfly, mysql, mariadb, postgres, mongodb, mongod, redis, memcache, memcached, rabbitmq, elasticsearch, kafka, zookeeper, etcd, grafana, prometheus, jenkins, gitlab-runner, git, postfix, dovecot, exim, Debian-exim, named, bind, unbound, dnsmasq, ntp, _chrony, chrony, sshd, nobody, ftp, squid, haproxy]
+# Build servers run arbitrary commands by design, so the rules about services don't apply to their accounts.
+- list: build_accounts
+  items: [jenkins, gitlab-runner, buildbot]
 
 # ---------------------------------------------------------------------------------------------------------------------
 # Directories and files
@@ -287,6 +287,9 @@
 - macro: connection_opened
   condition: (evt.type = connect and fd.typechar in ('4', '6') and (evt.rawres >= 0 or evt.res = EINPROGRESS))
 
+- macro: public_connection_opened
+  condition: (connection_opened and not fd.sport = 53 and not fd.sip = "0.0.0.0" and not fd.snet in (private_networks, expected_outbound_networks))
+
 # With TCP Fast Open, the first send establishes the connection.
 - macro: address_changed
   condition: (evt.type in (sendto, sendmsg, sendmmsg) and fd.typechar in ('4', '6') and fd.name_changed = true and (evt.rawres >= 0 or evt.res = EINPROGRESS))
@@ -317,6 +320,15 @@
 # For example, `python3 -c`, `perl -e` or `php -r`.
 - macro: runs_inline_code
   condition: (is_interpreter and proc.args regex '(-[^ ]+ )*-[a-zA-Z]*[cer] .*' and not proc.script exists)
+
+# Attackers run these first, to find out whether an exploit worked.
+- macro: is_identity_check
+  condition: (proc.real_name = whoami or (proc.real_name = id and proc.args in ('', -a, id)))
+
+- macro: is_upload_command
+  condition: >
+    ((proc.real_name in (curl, wget) and proc.args regex '(.* )?(-[a-zA-Z]*T|--upload-file|--post-file|--body-file|[^ ]*@[-/.]|(-[a-zA-Z]*[dF]|--data[a-z-]*|--form|--json) ?([^ =]*=)?[@<]).*')
+     or (proc.real_name in (relay_tools) and proc.stdin.type in (pipe, file) and not proc.stdin.name startswith /dev/))
 
 # Use this with proc.real_name to exempt a program from a rule about something that already requires privileges.
 - macro: is_system_program
@@ -393,23 +405,12 @@
 # CAP_SYS_ADMIN in them.
 - macro: container_is_starting
   condition: >
-    (in_container and container.uptime < 15000000000 and proc.sid = 1 and proc.tty = 0 and not proc.aname in (web_servers)
+    (in_container and container.uptime < 15000000000 and proc.sid = 1 and proc.tty = 0 and not proc.server.role in (command, script_step)
      and (container.privileged = true or not thread.cap_effective contains CAP_SYS_ADMIN))
 
-- macro: run_by_web_server
-  condition: (proc.pname in (web_servers) or proc.pname startswith php-fpm)
-
-# A web server's child process, other than a worker.
-- macro: is_web_server_helper
-  condition: (run_by_web_server and not (proc.real_name in (web_servers) and proc.is_installed = true) and not proc.exec_count = 0)
-
-- macro: has_web_server_ancestor
-  condition: >
-    (proc.aname in (web_servers) or proc.aname startswith php-fpm or proc.aname in (fcgiwrap, php-cgi)
-     or (proc.aname = java and user.name in (tomcat, jetty, wildfly, www-data)))
-
-- macro: run_by_database_server
-  condition: (proc.pname in (database_servers))
+# In a container, root can take any account name.
+- macro: is_build_account
+  condition: (user.name in (build_accounts) and not in_container)
 
 - macro: home_dotfile_changed
   condition: >
@@ -426,8 +427,9 @@
   condition: >
     (is_file_tree_tool and (fs.path.written contains /. or fs.path.removed contains /.) and not fs.path.written pmatch (/etc) and not home_dotfile_changed)
 
+# A system account that can't log in.
 - macro: is_service_account
-  condition: (user.name in (service_accounts))
+  condition: (user.uid != 0 and (user.uid < 1000 or user.uid = 65534) and basename(user.shell) in (nologin, "false") and not is_build_account)
 
 - macro: is_agent
   condition: (proc.real_name = tiercel-agent and proc.trusted_program exists)

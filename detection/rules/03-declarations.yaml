@@ -47,3 +47,11 @@
 # A change made by trusted automation, or to an image instead of the live system.
 - macro: is_managed_change
   condition: (run_by_trusted_automation or is_container_runtime or run_by_image_builder)
+
+# A process that accepts connections, or any of its descendants.
+- macro: in_network_service
+  condition: (proc.server.role exists and not is_build_account and not is_declared_automation)
+
+# Injected commands run this way. The steps of an installed script, such as a monitoring plugin, don't.
+- macro: is_service_command
+  condition: (proc.server.role = command and in_network_service)

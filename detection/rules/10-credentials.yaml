@@ -3,14 +3,14 @@
 # Debian's PostgreSQL tools are written in Perl, which reads /etc/shadow whenever root looks up an account.
 - macro: is_account_reader
   condition: >
-    (is_service_launcher or (proc.program glob '/usr/bin/pg_*cluster*' and fd.name = /etc/shadow) or is_genuine
-     and (proc.name in (account_tools) or proc.name in (login_programs) or proc.name in (package_managers)
-          or proc.name in (systemd-tmpfile, systemd-userdbd, systemd-userwor, systemd-cryptse, nscd, nslcd, osqueryd, unhide, in.proftpd, proftpd, cockpit-session)))
+    (is_service_launcher or (proc.program glob '/usr/bin/pg_*cluster*' and fd.name = /etc/shadow) or is_system_program
+     and (proc.real_name in (account_tools, login_programs, package_managers)
+          or proc.real_name in (systemd-tmpfile, systemd-userdbd, systemd-userwor, systemd-cryptse, nscd, nslcd, osqueryd, unhide, in.proftpd, proftpd, cockpit-session)))
 
 - macro: is_key_reader
   condition: >
-    (is_genuine and fd.name pmatch (key_directories)
-     and (proc.name in (key_readers) or proc.name in (web_servers) or proc.name in (database_servers) or proc.name startswith php-fpm))
+    (is_system_program and fd.name pmatch (key_directories)
+     and (proc.real_name in (key_readers, web_servers, database_servers)))
 
 - rule: Sensitive file read by unexpected program
   desc: >
@@ -23,8 +23,8 @@
     password hash in it as compromised.
   condition: >
     file_opened_for_reading
-    and (fd.name in (secret_files) or fd.name pmatch (secret_directories) or (fd.name glob '/etc/tiercel/*.key' and not (proc.name startswith tiercel and is_genuine))
-         or (fd.name glob '/etc/ssh/ssh_host_*_key' and not (proc.name in (ssh-keygen, ssh-keysign) and is_genuine)))
+    and (fd.name in (secret_files) or fd.name pmatch (secret_directories) or (fd.name glob '/etc/tiercel/*.key' and not (proc.real_name startswith tiercel and is_system_program))
+         or (fd.name glob '/etc/ssh/ssh_host_*_key' and not (proc.real_name in (ssh-keygen, ssh-keysign) and is_system_program)))
     and not is_account_reader
     and not is_key_reader
     and not run_by_trusted_automation and not is_backup_or_audit
@@ -63,11 +63,42 @@
     (fd.name glob '*/.ssh/id_*' or fd.name glob '*/.aws/credentials' or fd.name glob '*/.config/gcloud/*credentials*' or fd.name glob '*/.azure/*Token*'
      or fd.name glob '*/.kube/config' or fd.name glob '*/.docker/config.json' or fd.name glob '*/.git-credentials' or fd.name glob '*/.gnupg/private-keys*'
      or fd.name glob '*/.pgpass' or fd.name glob '*/.my.cnf' or fd.name glob '*/.netrc' or fd.name glob '*/.oci/*' or fd.name glob '*/.vault-token'
-     or fd.name glob '*/.mozilla/*/logins.json' or fd.name glob '*/.mozilla/*/key4.db' or fd.name glob '*/.*/Login Data')
+     or fd.name glob '*/.mozilla/*/logins.json' or fd.name glob '*/.mozilla/*/key4.db' or fd.name glob '*/.*/Login Data'
+     or fd.name glob '*/.pypirc' or fd.name glob '*/.cargo/credentials*' or fd.name glob '*/.gem/credentials' or fd.name glob '*/.config/gh/hosts.yml')
 
 # The "/." check is only an optimization. It lets most events skip the glob matches.
 - macro: user_credential_file
   condition: ((user_credential_dotfile and fd.name contains /.) or fd.name in (/etc/kubernetes/admin.conf, /etc/rancher/k3s/k3s.yaml))
+
+# Most HTTP clients read .netrc on their own.
+- macro: user_credential_read
+  condition: (file_opened_for_reading and user_credential_file and not fd.name endswith .pub and not fd.name endswith /.netrc)
+
+# Ordinary builds and startup scripts read these too.
+- macro: application_secret_read
+  condition: (file_opened_for_reading and (fd.name endswith /.env or fd.name endswith /.npmrc or fd.name endswith /wp-config.php))
+
+- list: file_readers
+  items: [non_network_programs, download_tools, relay_tools, zip, 7z, xxd, od]
+
+- rule: Secrets read by a network service's command
+  desc: >
+    A service that accepts connections ran a file utility or download tool, which read keys, credentials or the
+    application's secrets. A service reads its own secrets directly, so an attacker probably chose the command.
+    False positives: backups and deployments that are started through a web interface.
+    What to do: rotate the secrets in the file, and find the request in the service's log.
+  condition: >
+    (user_credential_read or application_secret_read) and is_service_command and proc.real_name in (file_readers)
+    and not run_by_trusted_automation and not is_backup_or_audit
+  output: Secrets read by a network service's command | file=%fd.name server=%proc.server.program user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: CRITICAL
+  tags: [host, container, filesystem, mitre_initial_access, mitre_credential_access, T1190, T1552.001]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /srv/shop/.env, proc.name: cat, proc.server.role: command}
+    quiet:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /srv/shop/.env, proc.name: php, proc.server.role: command}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /srv/shop/.env, proc.name: cat}
 
 - rule: User keys or cloud credentials read by unexpected program
   desc: >
@@ -78,10 +109,10 @@
     credentials.
   condition: >
     file_opened_for_reading and user_credential_file
-    and (proc.name in (non_network_programs) or proc.name in (shells) or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.exepath pmatch (temp_directories)
-         or proc.name in (sftp-server, zip, 7z, xxd, od))
+    and (proc.real_name in (non_network_programs, shells, file_transfer_tools, relay_tools) or proc.exepath pmatch (temp_directories)
+         or proc.real_name in (sftp-server, zip, 7z, xxd, od))
     and not fd.name endswith .pub
-    and not (fd.nameraw endswith /.netrc and proc.name in (download_tools) and is_genuine and not proc.args contains anyof (.netrc, '.{', '.['))
+    and not (fd.nameraw endswith /.netrc and proc.real_name in (download_tools) and is_system_program and not proc.args contains anyof (.netrc, '.{', '.['))
     and not run_by_trusted_automation and not is_backup_or_audit
   output: User keys or cloud credentials read by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -111,13 +142,13 @@
     found.
   condition: >
     program_started
-    and ((proc.name in (find, fd, fdfind, locate, plocate, mlocate)
+    and ((proc.real_name in (find, fd, fdfind, locate, plocate, mlocate)
           and (proc.args contains anyof (credential_search_terms) or proc.args regex '(.*[ /*])?[.](ssh|gnupg|aws|azure|oci|kube|docker)([ /*].*)?')
           and not (proc.args regex '.*-exec ch(mod|own) [^{]*[{][}] [;+]' and not proc.args regex '.*-exec.*-exec.*'))
-         or (proc.name in (grep, egrep, fgrep, rg, ag, ack)
+         or (proc.real_name in (grep, egrep, fgrep, rg, ag, ack)
              and (proc.args contains 'BEGIN RSA PRIVATE' or proc.args contains 'BEGIN OPENSSH PRIVATE' or proc.args contains 'BEGIN PRIVATE' or proc.args contains 'BEGIN EC PRIVATE'
                   or proc.args contains aws_secret_access_key
-                  or ((proc.name in (rg, ag, ack) or proc.args regex '(.* )?(-[a-zA-Z]*[rR]|--recursive).*')
+                  or ((proc.real_name in (rg, ag, ack) or proc.args regex '(.* )?(-[a-zA-Z]*[rR]|--recursive).*')
                       and proc.args regex '.* /((etc|home|root|var|var/www|opt|srv)/?)?( .*)?' and proc.args icontains anyof (passw, secret, token)))))
     and not run_by_trusted_automation and not is_backup_or_audit
   output: Search for keys or passwords | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -149,9 +180,9 @@
     (hard_link_created or symbolic_link_created)
     and (fs.path.linked in (secret_files) or fs.path.linked pmatch (secret_directories) or fs.path.linked in (/, /etc, /root, binary_directories, cron_paths) or fs.path.linked endswith /.ssh)
     and not run_by_trusted_automation
-    and not (proc.name in (account_tools) and is_genuine and fs.path.written startswith /etc/)
-    and not (proc.name = systemd-tmpfile and is_genuine)
-    and not (proc.program glob '/*/certbot' and is_genuine and fs.path.written pmatch (/etc/letsencrypt))
+    and not (proc.real_name in (account_tools) and is_system_program and fs.path.written startswith /etc/)
+    and not (proc.real_name = systemd-tmpfile and is_system_program)
+    and not (proc.program glob '/*/certbot' and is_system_program and fs.path.written pmatch (/etc/letsencrypt))
     and not is_container_runtime
   output: Link to a sensitive file created | target=%fs.path.linked link=%fs.path.written syscall=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -175,9 +206,9 @@
   condition: >
     ((file_opened_for_reading and ((fd.name endswith /mem and not evt.is_open_write = true) or fd.name endswith /environ) and fd.name regex '/proc/[0-9].*')
      or (evt.type = process_vm_readv and succeeded and not in_container))
-    and (proc.name in (non_network_programs) or is_shell or is_interpreter or proc.exepath pmatch (temp_directories) or (fd.name endswith /mem and not run_from_system_directory))
+    and (proc.real_name in (non_network_programs) or is_shell or is_interpreter or proc.exepath pmatch (temp_directories) or (fd.name endswith /mem and not run_from_system_directory))
     and not run_by_trusted_automation and not is_backup_or_audit and not (proc.program = /usr/sbin/needrestart and user.uid = 0)
-    and not proc.name in (ps, top)
+    and not (proc.real_name in (ps, top) and is_system_program)
   output: Process memory or environment read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1003.007, T1552.007]
@@ -198,10 +229,10 @@
     What to do: check whose history was read and where the output went.
   condition: >
     file_opened_for_reading and fd.name endswith _history and fd.filename in (.bash_history, .zsh_history, .sh_history)
-    and (proc.name in (non_network_programs, file_transfer_tools, relay_tools, logger, rg) or proc.exepath pmatch (temp_directories))
+    and (proc.real_name in (non_network_programs, file_transfer_tools, relay_tools, logger, rg) or proc.exepath pmatch (temp_directories))
     and not run_by_trusted_automation and not is_backup_or_audit
   output: Shell history read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1552.003]
   examples:
     fires:
@@ -237,7 +268,7 @@
   condition: >
     file_opened_for_reading
     and fd.name glob '*/secrets/kubernetes.io/serviceaccount/*token'
-    and (proc.name in (non_network_programs) or is_shell or proc.name in (file_transfer_tools))
+    and (proc.real_name in (non_network_programs) or is_shell or proc.real_name in (file_transfer_tools))
   output: Kubernetes service account token read by a shell utility | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [container, k8s, filesystem, mitre_credential_access, T1552.001, T1528]
@@ -257,7 +288,7 @@
   condition: >
     file_opened_for_reading
     and (fd.name startswith /dev/input/event or fd.name startswith /dev/vcs or fd.name startswith /dev/fb or fd.name glob '/dev/snd/pcmC*c')
-    and (is_shell or is_interpreter or proc.name in (non_network_programs) or is_service_account or not run_from_system_directory)
+    and (is_shell or is_interpreter or proc.real_name in (non_network_programs) or is_service_account or not run_from_system_directory)
     and not is_container_runtime
   output: Keyboard, screen or microphone accessed by unexpected program | device=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE

@@ -469,16 +469,16 @@
   condition: >
     file_written_or_replaced and fs.path.written pmatch (web_roots) and fs.path.written regex '.*[.](php[0-9]?|phtml|phar|jspx?|cgi)'
     and (is_shell or proc.real_name in (cat, tee, base64, download_tools, database_servers)
-         or (has_web_server_ancestor and fs.path.written icontains anyof (/upload, /images/, /media/) and not fs.path.written endswith /index.php))
+         or (in_network_service and fs.path.written icontains anyof (/upload, /images/, /media/) and not fs.path.written endswith /index.php))
     and not run_by_trusted_automation and not run_by_image_builder and not container_is_starting
   output: Script written to a web root | file=%fs.path.written user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1505.003]
   examples:
     fires:
-      - {evt.type: rename, fs.path.written: /var/www/shop/uploads/a.php, proc.name: php-fpm8.4, proc.aname: php-fpm8.4}
+      - {evt.type: rename, fs.path.written: /var/www/shop/uploads/a.php, proc.name: php-fpm8.4, proc.server.role: server}
     quiet:
-      - {evt.type: rename, fs.path.written: /var/www/shop/cache/page.php, proc.name: php-fpm8.4, proc.aname: php-fpm8.4}
+      - {evt.type: rename, fs.path.written: /var/www/shop/cache/page.php, proc.name: php-fpm8.4, proc.server.role: server}
       - {evt.type: rename, fs.path.written: /var/www/shop/cart.php, proc.name: rsync}
 
 - rule: Account database changed by unexpected program

@@ -26,13 +26,15 @@
 # Processes whose connections to public addresses are monitored. To use the rule as an allowlist, override this macro
 # with (in_container), or with (succeeded) to cover every process.
 - macro: is_egress_monitored
-  condition: (is_shell or proc.name in (non_network_programs) or proc.exepath pmatch (temp_directories) or is_web_server_helper or (run_by_database_server and not proc.name in (database_servers)))
+  condition: >
+    (is_shell or proc.real_name in (non_network_programs) or proc.exepath pmatch (temp_directories)
+     or (is_service_command and (proc.real_name in (relay_tools) or runs_inline_code or is_upload_command or proc.args rcontains '://[0-9.]{7}')))
 
 - rule: Unexpected outbound connection
   desc: >
-    A shell, file utility, program in a temporary directory, or child of a web or database server connected to a public
-    address. These processes don't normally use the network, so this may be data exfiltration or command-and-control
-    traffic.
+    A shell, file utility or program in a temporary directory connected to a public address, or a network service did so
+    through a relay tool, inline code, a file upload or a URL without a hostname. This may be data exfiltration or
+    command-and-control traffic.
     False positives: custom agents, and scripts that use the shell's network redirection. Add their destinations to
     expected_outbound_networks, or add an exception. The is_egress_monitored macro defines which processes are
     monitored.
@@ -64,7 +66,7 @@
     What to do: check the command line and the user. Don't connect to the port.
   condition: >
     evt.type = listen and succeeded and fd.typechar in ('4', '6')
-    and (is_interpreter or is_shell or proc.name in (relay_tools) or proc.exepath pmatch (temp_directories))
+    and (is_interpreter or is_shell or proc.real_name in (relay_tools) or proc.exepath pmatch (temp_directories))
     and not fd.sip in ("127.0.0.1", "::1")
     and not fd.sport in (expected_interpreter_ports)
   output: Interpreter listening on an unusual port | socket=%fd.name port=%fd.sport user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -81,15 +83,15 @@
 
 - rule: Cloud metadata service contacted by unexpected program
   desc: >
-    A shell, containerized interpreter, file transfer or relay tool, web server child process or program in a temporary
-    directory connected to the cloud metadata service, which issues the instance's credentials. Attackers query it
-    directly or through server-side request forgery (SSRF).
+    A shell, containerized interpreter, file transfer or relay tool, network service's inline code or program in a
+    temporary directory connected to the cloud metadata service, which issues the instance's credentials. Attackers
+    query it directly or through server-side request forgery (SSRF).
     False positives: startup scripts, and cloud agents written in Python.
     What to do: review the instance's role, and check whether its credentials are being used from other addresses.
   condition: >
     (connection_opened or address_changed)
     and fd.sip in (cloud_metadata_addresses)
-    and (is_shell or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.exepath pmatch (temp_directories) or run_by_web_server
+    and (is_shell or proc.real_name in (file_transfer_tools, relay_tools) or proc.exepath pmatch (temp_directories) or (is_service_command and runs_inline_code)
          or (in_container and is_interpreter))
     and not run_by_configuration_manager
   output: Cloud metadata service contacted by unexpected program | connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -108,7 +110,7 @@
     A network scanner, sniffer or spoofing tool was started. Attackers use these tools to map the network.
     False positives: network administrators and scheduled scans.
     What to do: identify the login user, and confirm that the scan was planned.
-  condition: program_started and proc.name in (network_reconnaissance_tools) and not run_by_trusted_automation
+  condition: program_started and proc.real_name in (network_reconnaissance_tools) and not run_by_trusted_automation
   output: Network reconnaissance tool started | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, network, process, mitre_discovery, mitre_credential_access, T1046, T1040]
@@ -146,20 +148,21 @@
 
 - rule: SSH connection from a service account
   desc: >
-    A service account connected to an SSH port. Attackers use stolen keys to move laterally.
+    A service account, or a network service's command, connected to an SSH port. Attackers use stolen keys to move
+    laterally.
     False positives: replication, backups and deployments over SSH.
     What to do: review the logins on the destination host, and find out which key was used.
   condition: >
-    connection_opened and fd.sport = 22 and is_service_account and not user.name in (jenkins, git, gitlab-runner)
+    connection_opened and fd.sport = 22 and (is_service_account or is_service_command)
   output: SSH connection from a service account | connection=%fd.name domain=%fd.sip.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_lateral_movement, T1021.004]
   examples:
     fires:
-      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, fd.sport: 22, user.name: www-data}
+      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, fd.sport: 22, user.uid: 33, user.shell: /bin/false}
     quiet:
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, fd.sport: 22, user.name: ann}
-      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, fd.sport: 443, user.name: www-data}
+      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, fd.sport: 443, user.uid: 33, user.shell: /bin/false}
 
 - rule: SSH agent used by another account
   desc: >
@@ -175,7 +178,7 @@
   tags: [host, container, network, mitre_lateral_movement, T1563.001]
   examples:
     fires:
-      - {evt.type: connect, fd.typechar: u, fd.name: 'ffff1->ffff2 /tmp/ssh-Xa1/agent.812', user.name: www-data}
+      - {evt.type: connect, fd.typechar: u, fd.name: 'ffff1->ffff2 /tmp/ssh-Xa1/agent.812', user.uid: 33, user.shell: /bin/false}
       - {evt.type: connect, fd.typechar: u, fd.name: 'ffff1->ffff2 /tmp/ssh-Xa1/agent.812', user.uid: 0, user.loginuid: -1}
     quiet:
       - {evt.type: connect, fd.typechar: u, fd.name: 'ffff1->ffff2 /tmp/ssh-Xa1/agent.812', user.uid: 0, user.loginuid: 0}
@@ -183,13 +186,13 @@
 - rule: Network tunnel opened
   desc: >
     SSH was started with a reverse tunnel, SOCKS proxy or tunnel device; a tunneling tool was run from a login session,
-    scheduled job or web server; or a program in a temporary directory opened a tunnel device. A tunnel can let
+    scheduled job or network service; or a program in a temporary directory opened a tunnel device. A tunnel can let
     outsiders reach the network behind the firewall.
     False positives: administrators and remote support.
     What to do: find out who owns the remote end, and kill the process.
   condition: >
-    ((program_started and proc.name in (ssh, autossh) and proc.args regex '(.* )?-[46ACNTfgnqv]*[RDw] ?[][0-9*a-z.:]*[0-9].*')
-      or (program_started and proc.name in (chisel, frpc, ngrok, gost, gs-netcat, iodine, tmate, cloudflared) and (origin.kind in (login, job) or has_web_server_ancestor))
+    ((program_started and proc.real_name in (ssh, autossh) and proc.args regex '(.* )?-[46ACNTfgnqv]*[RDw] ?[][0-9*a-z.:]*[0-9].*')
+      or (program_started and proc.real_name in (chisel, frpc, ngrok, gost, gs-netcat, iodine, tmate, cloudflared) and (origin.kind in (login, job) or is_service_command))
       or (file_opened_for_writing and fd.name = /dev/net/tun and proc.exepath pmatch (temp_directories)))
     and not run_by_trusted_automation
   output: Network tunnel opened | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
@@ -209,7 +212,7 @@
 - list: anonymous_services
   items: [
     pastebin.com, paste.ee, dpaste.com, termbin.com, 0x0.st, transfer.sh, temp.sh, //file.io, gofile.io, bashupload.com, catbox.moe,
-    webhook.site, api.telegram.org
+    webhook.site
     ]
 
 - rule: Data transfer via an anonymous web service
@@ -217,13 +220,13 @@
     A file transfer or relay tool was pointed at a service where anyone can upload and download data. Attackers stage
     commands and stolen files on these services because firewalls allow them. The rule matches the service's name only
     in the command line.
-    False positives: users sharing a log, and scripts that send chat notifications.
+    False positives: users sharing a log.
     What to do: check what was uploaded or downloaded, and investigate the parent process.
   condition: >
-    program_started and (proc.name in (file_transfer_tools) or proc.name in (relay_tools))
+    program_started and (proc.real_name in (file_transfer_tools, relay_tools))
     and proc.args icontains anyof (anonymous_services)
   output: Data transfer via an anonymous web service | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, network, mitre_exfiltration, mitre_command_and_control, T1567, T1102]
   examples:
     fires:
@@ -239,13 +242,13 @@
     False positives: backups that another host pulls over SSH.
     What to do: check the login's source address, and assume that whoever controls it has the secrets in the directory.
   condition: >
-    program_started and proc.name in (tar, cpio, zip) and origin.kind = login and proc.stdout.type in (pipe, unix, ipv4, ipv6)
-    and ((proc.name = zip and proc.args regex '(-[^ ]+ )*- .*')
-         or (proc.name in (tar, cpio) and proc.args regex '(.* )?(-?[a-z]*c[a-z]*|--create)( .*)?' and not proc.args regex '(.* )?(-?[a-z]*f |--file[ =])[^-].*'))
+    program_started and proc.real_name in (tar, cpio, zip) and origin.kind = login and proc.stdout.type in (pipe, unix, ipv4, ipv6)
+    and ((proc.real_name = zip and proc.args regex '(-[^ ]+ )*- .*')
+         or (proc.real_name in (tar, cpio) and proc.args regex '(.* )?(-?[a-z]*c[a-z]*|--create)( .*)?' and not proc.args regex '(.* )?(-?[a-z]*f |--file[ =])[^-].*'))
     and (proc.args regex '.* ((/|-C / )(etc|root|home)|/home/[^/ ]+|/etc/ssh|[^ ]*[.](ssh|aws|kube|gnupg)[^ ]*)/?( .*)?' or proc.cwd in (/etc/, /root/.ssh/))
     and not run_by_trusted_automation and not is_backup_or_audit
   output: Sensitive directory archived to a pipe or socket | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, network, mitre_exfiltration, mitre_collection, T1048, T1560.001]
   examples:
     fires:
@@ -262,7 +265,7 @@
     False positives: scripts that send a file to a printer or metrics collector.
     What to do: note the remote address, and check the command line to see which file was sent.
   condition: >
-    program_started and proc.stdout.type in (ipv4, ipv6) and proc.name in (cat, dd, tar, gzip, xz, zstd, base64, head, tail)
+    program_started and proc.stdout.type in (ipv4, ipv6) and proc.real_name in (cat, dd, tar, gzip, xz, zstd, base64, head, tail)
     and ((proc.args != '' and not proc.args contains /dev/null) or (proc.stdin.type = file and not proc.stdin.name startswith /dev/))
     and not is_socket_activated and not run_by_trusted_automation and not is_backup_or_audit
   output: File contents redirected to a network connection | connection=%proc.stdout.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]

@@ -11,11 +11,11 @@
   items: [/usr/lib/systemd/systemd-resolved, /lib/systemd/systemd-resolved, /usr/sbin/nscd]
 
 # A resolver forwards another process's query, which the rules have already evaluated. Resolvers started from a login
-# session or by a web server aren't trusted, because anyone could have started them.
+# session or by a network service aren't trusted, because anyone could have started them.
 - macro: is_resolver
   condition: >
     ((proc.exepath in (resolver_programs) or (proc.exepath in (local_resolver_programs) and dns.is_repeated = true))
-    and not origin.kind = login and not run_by_web_server)
+    and not origin.kind = login and not is_service_command)
 
 - macro: expected_lookup
   condition: (never_true)
@@ -69,7 +69,7 @@
 - list: anonymous_service_domains
   items: [0x0.st, bashupload.com, catbox.moe, file.io, gofile.io, gsocket.io, localhost.run, ngrok-agent.com,
           ngrok-free.app, ngrok.io, paste.ee, pastebin.com, pinggy.io, serveo.net, temp.sh, termbin.com, tmate.io,
-          transfer.sh, trycloudflare.com, webhook.site]
+          telegram.org, transfer.sh, trycloudflare.com, webhook.site]
 
 - rule: Anonymous upload or tunnel domain queried
   desc: >
@@ -103,9 +103,9 @@
     What to do: decode the leading labels of the name, and find out who owns the domain.
   condition: >
     domain_queried and name_has_long_label
-    and (proc.name in (dig, drill, kdig, host, nslookup, getent, ping, ping6, busybox) or is_shell or dns.name contains anyof ('=', '+'))
+    and (proc.real_name in (dig, drill, kdig, host, nslookup, getent, ping, ping6, busybox) or is_shell or dns.name contains anyof ('=', '+'))
   output: Encoded data in a DNS query | name=%dns.name type=%dns.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, network, mitre_exfiltration, T1048.003]
   examples:
     fires:
@@ -116,14 +116,14 @@
 
 - rule: Unexpected DNS server queried
   desc: >
-    A program in a temporary directory, or a web server's child process, queried a DNS server that isn't a configured
-    resolver for this host or container. Malware does this to bypass DNS filtering and logging.
+    A program in a temporary directory, or inline code run by a network service, queried a DNS server that isn't a
+    configured resolver for this host or container. Malware does this to bypass DNS filtering and logging.
     False positives: applications that check DNS records. Exclude them with the expected_lookup macro, or add their
     servers to the dns.resolvers setting.
     What to do: investigate the program and the connections that it made afterward.
   condition: >
     domain_queried and dns.server.is_configured = false
-    and (proc.exepath pmatch (temp_directories) or is_web_server_helper)
+    and (proc.exepath pmatch (temp_directories) or (is_service_command and runs_inline_code))
   output: Unexpected DNS server queried | server=%dns.server domain=%dns.domain user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_command_and_control, T1071.004]

@@ -1,188 +1,27 @@
 # Sequences and thresholds, for attacks that can't be detected from a single event.
 
-- macro: is_downloader
-  condition: (proc.name in (download_tools) or (proc.name = busybox and proc.args[0] in (download_tools)))
-
 - macro: is_ad_hoc_relay
-  condition: (proc.name in (relay_tools) or proc.exepath pmatch (temp_directories))
+  condition: (proc.name in (relay_tools) or proc.real_name in (relay_tools) or proc.exepath pmatch (temp_directories))
 
-- macro: upload_started
-  condition: >
-    (program_started and ((proc.name in (curl, wget) and proc.args regex '(.* )?(-[a-zA-Z]*T|--upload-file|--post-file|--body-file|[^ ]*@[-/.]|(-[a-zA-Z]*[dF]|--data[a-z-]*|--form|--json) ?([^ =]*=)?[@<]).*')
-                          or (proc.name in (relay_tools) and proc.stdin.type in (pipe, file) and not proc.stdin.name startswith /dev/)))
+- macro: is_ad_hoc_program
+  condition: (runs_inline_code or runs_code_from_stdin or proc.exepath pmatch (temp_directories) or proc.script pmatch (temp_directories))
 
-- correlation: Downloaded file executed
-  desc: >
-    A file written by a download tool was executed, possibly under a different name. This is how most malware gets onto
-    a host. Scripts are covered only if they are in a temporary directory. The rule misses scripts that a shell reads
-    from stdin or loads with `source`.
-    False positives: users downloading and running installers.
-    What to do: get the URL from the download command, and save a copy of the file.
-  within: 10m
-  by: [fs.key]
-  steps:
-    - condition: file_opened_for_writing and is_downloader
-    - condition: >
-        (program_started or (file_opened_for_reading and fd.name pmatch (temp_directories) and proc.script exists and fd.name = val(proc.script)))
-        and not run_by_trusted_automation and not run_by_image_builder
-  output: Downloaded file executed | file=%step1.fd.name download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: ERROR
-  tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1204.002]
-  examples:
-    fires:
-      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.key: a, proc.name: curl}
-        - {evt.type: execve, fs.key: a}
-      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.key: a, proc.name: wget}
-        - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fs.key: a, fd.name: /tmp/i, proc.script: /tmp/i}
-    quiet:
-      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.key: a, proc.name: curl}
-        - {evt.type: execve, fs.key: b}
-      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.key: a, proc.name: ld}
-        - {evt.type: execve, fs.key: a}
-      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.key: a, proc.name: curl}
-        - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fs.key: a, fd.name: /tmp/data, proc.script: /srv/job.py}
-
-- correlation: Downloaded script executed
-  desc: >
-    A download tool saved a script outside the temporary directories, and the script was then executed from the same
-    path.
-    False positives: users downloading and running installers.
-    What to do: get the URL from the download command, and read the script.
-  within: 10m
-  steps:
-    - condition: file_opened_for_writing and is_downloader
-      by: [container.id, fd.name]
-    - condition: >
-        program_started and proc.script exists and not proc.script pmatch (temp_directories)
-        and not run_by_trusted_automation and not run_by_image_builder
-      by: [container.id, proc.script]
-  output: Downloaded script executed | file=%proc.script download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: WARNING
-  tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1059.004]
-  examples:
-    fires:
-      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: host, fd.name: /root/i.sh, proc.name: wget}
-        - {evt.type: execve, container.id: host, proc.script: /root/i.sh}
-    quiet:
-      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: host, fd.name: /root/i.sh, proc.name: wget}
-        - {evt.type: execve, container.id: host, proc.script: /root/own.sh}
-
-# The shell opens the file, so only the path ties it to the download.
-- macro: download_redirected
-  condition: (program_started and is_downloader and proc.stdout.type = file and not proc.stdout.name in (/dev/null, /dev/tty))
-
-- correlation: Redirected download executed
-  desc: >
-    A download tool's output was redirected to a file, which was then executed from the same path.
-    False positives: users downloading and running installers.
-    What to do: get the URL from the download command, and save a copy of the file.
-  within: 10m
-  steps:
-    - condition: download_redirected
-      by: [container.id, proc.stdout.name]
-    - condition: >
-        program_started
-        and not run_by_trusted_automation and not run_by_image_builder
-      by: [container.id, proc.exepath]
-  output: Redirected download executed | file=%proc.exepath download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: ERROR
-  tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105]
-  examples:
-    fires:
-      - - {evt.type: execve, proc.name: curl, container.id: host, proc.stdout.type: file, proc.stdout.name: /tmp/a}
-        - {evt.type: execve, container.id: host, proc.exepath: /tmp/a}
-    quiet:
-      - - {evt.type: execve, proc.name: curl, container.id: host, proc.stdout.type: file, proc.stdout.name: /tmp/a}
-        - {evt.type: execve, container.id: host, proc.exepath: /tmp/b}
-
-- correlation: Redirected download executed as a script
-  desc: >
-    A download tool's output was redirected to a file, which an interpreter then ran from the same path.
-    False positives: users downloading and running installers.
-    What to do: get the URL from the download command, and save a copy of the file.
-  within: 10m
-  steps:
-    - condition: download_redirected
-      by: [container.id, proc.stdout.name]
-    - condition: >
-        program_started and proc.script exists
-        and not run_by_trusted_automation and not run_by_image_builder
-      by: [container.id, proc.script]
-  output: Redirected download executed as a script | file=%proc.script download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: WARNING
-  tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105]
-  examples:
-    fires:
-      - - {evt.type: execve, proc.name: curl, container.id: host, proc.stdout.type: file, proc.stdout.name: /tmp/a}
-        - {evt.type: execve, container.id: host, proc.script: /tmp/a}
-    quiet:
-      - - {evt.type: execve, proc.name: curl, container.id: host, proc.stdout.type: file, proc.stdout.name: /tmp/a}
-        - {evt.type: execve, container.id: host, proc.script: /tmp/b}
+- macro: is_custom_program
+  condition: (is_interpreter or not run_from_system_directory)
 
 # sudo forwards its stdin, but uses its own pipe when it has a terminal.
 - macro: piped_code_executed
   condition: >
     (program_started and proc.stdin.type = pipe
      and (runs_code_from_stdin or (runs_inline_code and proc.args regex '.*(exec|eval)[ (][^;]*(stdin|STDIN).*')
-          or (proc.name = xargs and proc.args endswith 'sh -c')
-          or (proc.name = sudo and proc.args regex '(-u [^ ]+ |-[^ ]+ )*([^ ]*/)?(ba|da|z)?sh( -s?( .*)?)?')))
-
-- correlation: Download piped into a shell
-  desc: >
-    A download was piped straight into a shell or interpreter without being saved or verified. Malware is often
-    installed this way, but so is some legitimate software.
-    False positives: users following installation instructions.
-    What to do: download the file in an isolated environment and inspect it.
-  within: 1m
-  ordered: false
-  steps:
-    - condition: program_started and is_downloader and proc.stdout.type = pipe
-      by: [proc.stdout.name]
-    - condition: piped_code_executed and not run_by_trusted_automation and not run_by_image_builder
-      by: [proc.stdin.name]
-  output: Download piped into a shell | download=%step1.proc.cmdline shell=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
-  priority: WARNING
-  tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1059.004]
-  examples:
-    fires:
-      - - {evt.type: execve, proc.name: curl, proc.stdout.type: pipe, proc.stdout.name: a}
-        - {evt.type: execve, proc.name: bash, proc.args: -s -- --yes, proc.stdin.type: pipe, proc.stdin.name: a}
-    quiet:
-      - - {evt.type: execve, proc.name: curl, proc.stdout.type: pipe, proc.stdout.name: a}
-        - {evt.type: execve, proc.name: python3, proc.args: -m json.tool, proc.stdin.type: pipe, proc.stdin.name: a}
-      - - {evt.type: execve, proc.name: curl, proc.stdout.type: pipe, proc.stdout.name: a}
-        - {evt.type: execve, proc.name: sh, proc.args: '', proc.stdin.type: pipe, proc.stdin.name: b}
-
-# In `bash <(curl URL)`, the pipe isn't one of the shell's standard streams, so only the shared parent ties the two
-# processes together.
-- correlation: Download executed via process substitution
-  desc: >
-    A download tool wrote to a pipe while a shell or interpreter with the same parent ran a script from a pipe, as in
-    `bash <(curl URL)`.
-    False positives: users following installation instructions.
-    What to do: download the file in an isolated environment and inspect it.
-  within: 2s
-  ordered: false
-  by: [proc.pkey]
-  steps:
-    - condition: program_started and is_downloader and proc.stdout.type = pipe
-    - condition: program_started and (is_shell or is_interpreter) and proc.args[0] startswith /dev/fd/ and not run_by_trusted_automation and not run_by_image_builder
-  output: Download executed via process substitution | download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
-  priority: WARNING
-  tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1059.004]
-  examples:
-    fires:
-      - - {evt.type: execve, proc.name: curl, proc.stdout.type: pipe, proc.pkey: a}
-        - {evt.type: execve, proc.name: bash, 'proc.args[0]': /dev/fd/63, proc.pkey: a}
-    quiet:
-      - - {evt.type: execve, proc.name: curl, proc.stdout.type: pipe, proc.pkey: a}
-        - {evt.type: execve, proc.name: diff, 'proc.args[0]': /dev/fd/63, proc.pkey: a}
+          or (proc.real_name = xargs and proc.args endswith 'sh -c')
+          or (proc.real_name = sudo and proc.args regex '(-u [^ ]+ |-[^ ]+ )*([^ ]*/)?(ba|da|z)?sh( -s?( .*)?)?')))
 
 - macro: decoder_started
   condition: >
     (program_started
-     and ((proc.name in (base64, base32, basenc, openssl, gpg, gzip, xz, bzip2) and proc.args regex '(.* )?(-[a-z]*[dD][a-z]*|--decode|--decrypt|--decompress)( .*)?')
-          or (proc.name = xxd and proc.args contains -r) or proc.name in (rev, uudecode)))
+     and ((proc.real_name in (base64, base32, basenc, openssl, gpg, gzip, xz, bzip2) and proc.args regex '(.* )?(-[a-z]*[dD][a-z]*|--decode|--decrypt|--decompress)( .*)?')
+          or (proc.real_name = xxd and proc.args contains -r) or proc.real_name in (rev, uudecode)))
 
 - correlation: Decoded text piped into a shell
   desc: >
@@ -216,7 +55,7 @@
     What to do: save a copy of the file, and find out where the encoded text came from.
   within: 10m
   steps:
-    - condition: decoder_started and not proc.name in (gzip, xz, bzip2) and proc.stdout.type = file and not proc.stdout.name in (/dev/null, /dev/tty)
+    - condition: decoder_started and not proc.real_name in (gzip, xz, bzip2) and proc.stdout.type = file and not proc.stdout.name in (/dev/null, /dev/tty)
       by: [container.id, proc.stdout.name]
     - condition: program_started and not run_by_trusted_automation and not run_by_image_builder
       by: [container.id, proc.program]
@@ -231,36 +70,6 @@
       - - {evt.type: execve, proc.name: base64, proc.args: -d, container.id: host, proc.stdout.type: file, proc.stdout.name: /tmp/a}
         - {evt.type: execve, container.id: host, proc.program: /tmp/b}
 
-# The steps are joined by process, because tracking every file that an interpreter writes would exhaust the correlation
-# memory budget.
-- correlation: Script dropped and executed by an interpreter
-  desc: >
-    Within seconds, an interpreter connected to a public address, created a file, and launched a shell script from
-    outside the system directories. This is typical of Python and Perl droppers.
-    False positives: installers and build tools.
-    What to do: read the script, and check whether it's the file that was created.
-  within: 10s
-  steps:
-    - condition: connection_opened and is_interpreter and not fd.sport = 53 and not fd.snet in (private_networks)
-      by: [proc.key]
-    - condition: file_opened_for_writing and evt.is_open_create = true and is_interpreter and not fd.name contains /__pycache__/
-      by: [proc.key]
-    - condition: >
-        program_started and basename(proc.exepath) in (shells) and proc.script exists and not proc.script pmatch (system_program_directories, /etc)
-        and not run_by_trusted_automation and not run_by_image_builder
-      by: [proc.akey]
-  output: Script dropped and executed by an interpreter | script=%proc.script created=%step2.fd.name server=%step1.fd.sip client=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
-  tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1105, T1059.006]
-  examples:
-    fires:
-      - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, proc.name: python3, proc.key: a}
-        - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, evt.is_open_create: true, fd.name: /root/p, proc.name: python3, proc.key: a}
-        - {evt.type: execve, proc.exepath: /usr/bin/dash, proc.script: /root/p, proc.akey: [b, a]}
-    quiet:
-      - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, proc.name: python3, proc.key: a}
-        - {evt.type: execve, proc.exepath: /usr/bin/dash, proc.script: /root/p, proc.akey: [b, a]}
-
 - correlation: Multiple credential stores read
   desc: >
     A single script, or a program outside the system directories, read user keys or credentials from two different
@@ -271,8 +80,7 @@
   by: [proc.key]
   steps:
     - condition: >
-        file_opened_for_reading and user_credential_file and not fd.name endswith .pub and not fd.name endswith /.netrc
-        and (is_interpreter or not run_from_system_directory)
+        user_credential_read and is_custom_program
         and not run_by_trusted_automation and not is_backup_or_audit
       count: 2
       distinct: [fd.directory]
@@ -286,6 +94,59 @@
     quiet:
       - - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.ssh/id_rsa, fd.directory: /root/.ssh, proc.name: python3, proc.key: a}
         - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.ssh/id_ecdsa, fd.directory: /root/.ssh, proc.name: python3, proc.key: a}
+
+# Scripts routinely read a cloud token and call that cloud's API, but an SSH key is only good for SSH.
+- correlation: Credentials read before an outbound connection
+  desc: >
+    Inline code or a program in a temporary directory read user credentials, or a script or custom program read an SSH
+    key. The process or a descendant then connected to a public address, and may have sent them there.
+    False positives: one-line scripts that call a cloud API, and deployment tools that use both SSH and a web API.
+    What to do: find out who owns the address. Unless the credentials are meant for it, rotate them.
+  within: 1m
+  steps:
+    - condition: user_credential_read and (is_ad_hoc_program or (is_custom_program and fd.name contains /.ssh/))
+      by: [proc.key]
+    - condition: >
+        public_connection_opened and (is_ad_hoc_program or not fd.sport in (22, 2222))
+        and not run_by_trusted_automation and not is_backup_or_audit
+      by: [proc.akey]
+  output: Credentials read before an outbound connection | file=%step1.fd.name server=%fd.sip port=%fd.sport domain=%fd.sip.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, network, mitre_credential_access, mitre_exfiltration, T1552.001, T1552.004, T1041]
+  examples:
+    fires:
+      - - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.ssh/id_rsa, proc.name: python3, proc.args: a.py, proc.key: a}
+        - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, fd.sport: 443, proc.akey: [a]}
+    quiet:
+      - - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.ssh/id_rsa, proc.name: python3, proc.args: a.py, proc.key: a}
+        - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, fd.sport: 22, proc.akey: [a]}
+      - - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.aws/credentials, proc.name: python3, proc.args: a.py, proc.key: a}
+        - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, fd.sport: 443, proc.akey: [a]}
+
+- correlation: Secrets uploaded
+  desc: >
+    In one process tree, a file utility or download tool read keys, credentials or an application's secrets, and within
+    seconds a file or a pipe's contents were uploaded to a public address.
+    False positives: scripts that read a token in order to upload something else.
+    What to do: find out who owns the address, and rotate the secrets in the file.
+  within: 10s
+  ordered: false
+  by: [proc.tree]
+  steps:
+    - condition: >
+        (user_credential_read or application_secret_read or (file_opened_for_reading and fd.name in (secret_files)))
+        and proc.real_name in (file_readers)
+    - condition: public_connection_opened and is_upload_command and not run_by_trusted_automation and not is_backup_or_audit
+  output: Secrets uploaded | file=%step1.fd.name upload=%step2.proc.cmdline server=%step2.fd.sip user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, network, mitre_credential_access, mitre_exfiltration, T1552.001, T1048]
+  examples:
+    fires:
+      - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, proc.name: curl, proc.args: '-T - 203.0.113.9', proc.tree: a}
+        - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /srv/.env, proc.name: base64, proc.tree: a}
+    quiet:
+      - - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /srv/.env, proc.name: grep, proc.tree: a}
+        - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, proc.name: curl, proc.args: 203.0.113.9, proc.tree: a}
 
 - correlation: Shell started after an outbound connection
   desc: >
@@ -319,6 +180,59 @@
         - {evt.type: execve, proc.name: bash, proc.args: '-i', proc.akey: [c, b]}
       - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, proc.name: python3, proc.key: a}
         - {evt.type: execve, proc.name: bash, proc.args: '-i', proc.akey: [a], after: 6s}
+
+# The steps are unordered, because an asynchronous program may start the shell before it connects.
+- correlation: Shell started by a network client
+  desc: >
+    A script or custom program connected to a public address, on a port that isn't used for the web, mail or databases,
+    and started a shell within seconds. Remote shells that run each command they receive look like this.
+    False positives: deployment tools with a built-in SSH client.
+    What to do: note the remote address, and check what the shell ran.
+  within: 5s
+  ordered: false
+  steps:
+    - condition: >
+        public_connection_opened and fd.l4proto = tcp and is_custom_program
+        and not fd.sport in (80, 443, 25, 465, 587, 993, 3306, 5432, 5671, 5672, 6379, 27017)
+      by: [proc.key]
+    - condition: program_started and is_shell and not proc.script exists and not run_by_trusted_automation and not run_by_image_builder
+      by: [proc.pkey]
+  output: Shell started by a network client | server=%step1.fd.sip port=%step1.fd.sport client=%step1.proc.cmdline shell=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid
+  priority: WARNING
+  tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059.004, T1571]
+  examples:
+    fires:
+      - - {evt.type: execve, proc.name: sh, proc.pkey: a}
+        - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, fd.l4proto: tcp, fd.sport: 22, proc.name: node, proc.key: a}
+    quiet:
+      - - {evt.type: execve, proc.name: sh, proc.pkey: a}
+        - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, fd.l4proto: tcp, fd.sport: 443, proc.name: node, proc.key: a}
+
+- correlation: Identity check by a network client
+  desc: >
+    A script or custom program connected to another host, and then ran id or whoami, directly or through a shell. This
+    is usually the first command that an attacker sends to a remote shell, whichever port it uses.
+    False positives: build agents and remote administration tools.
+    What to do: note the remote address, and check what else the program ran.
+  within: 5m
+  steps:
+    - condition: connection_opened and is_custom_program and not fd.sport = 53 and not fd.sip in ("127.0.0.1", "::1")
+      by: [proc.key]
+    - condition: >
+        program_started and is_identity_check
+        and (proc.real_name = id or proc.pcmdline regex '[^ ]+( -[a-z]*[ci]( .*)?)?' or not basename(proc.pexepath) in (shells))
+        and not is_build_account and not run_by_trusted_automation and not run_by_image_builder
+      by: [proc.akey]
+  output: Identity check by a network client | server=%step1.fd.sip port=%step1.fd.sport client=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, network, process, mitre_command_and_control, mitre_discovery, T1071, T1033]
+  examples:
+    fires:
+      - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, fd.sport: 443, proc.exepath: /srv/x, proc.key: a}
+        - {evt.type: execve, proc.name: id, proc.args: '', proc.akey: [c, b, a]}
+    quiet:
+      - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, fd.sport: 443, proc.exepath: /srv/x, proc.key: a}
+        - {evt.type: execve, proc.name: whoami, proc.pexepath: /usr/bin/dash, proc.pcmdline: sh configure, proc.akey: [c, b, a]}
 
 - correlation: Port scan
   desc: >
@@ -380,11 +294,11 @@
   within: 1m
   by: [proc.tree]
   steps:
-    - condition: program_started and proc.name in (ping, ping6, arping) and not run_by_trusted_automation and not expected_host_scanner
+    - condition: program_started and proc.real_name in (ping, ping6, arping) and not run_by_trusted_automation and not expected_host_scanner
       count: 30
       distinct: [proc.args]
   output: Ping sweep | targets=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, network, mitre_discovery, T1018]
   examples:
     fires:
@@ -417,39 +331,40 @@
 
 - correlation: Multiple discovery commands
   desc: >
-    Five different system discovery commands were run within a minute, either by a service account or in a container.
-    Attackers run these to get their bearings after breaking in.
+    Five different system discovery commands were run within a minute, by a network service, by a service account or in
+    a container. Attackers run these to get their bearings after breaking in.
     False positives: support scripts, and engineers debugging a container.
     What to do: find the root of the process tree, which is either a login session or the exploited program.
   within: 1m
-  by: [proc.tree]
+  by: [origin.key, user.uid]
   steps:
     - condition: >
-        program_started and proc.name in (discovery_commands) and (is_service_account or in_container)
+        program_started and proc.real_name in (discovery_commands)
+        and (is_service_command or ((is_service_account or in_container) and not proc.server.role = script_step))
         and not run_by_trusted_automation and not run_by_image_builder and not container_is_starting
       count: 5
-      distinct: [proc.name]
+      distinct: [proc.real_name]
   output: Multiple discovery commands | commands=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_discovery, T1082, T1033, T1057, T1016, T1518, T1613, T1049, T1087.001, T1069.001]
   examples:
     fires:
-      - - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: id}
-        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: uname}
-        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: ps}
-        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: ip}
-        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: dpkg-query}
+      - - {evt.type: execve, origin.key: a, user.uid: 33, user.shell: /bin/false, proc.name: id}
+        - {evt.type: execve, origin.key: a, user.uid: 33, user.shell: /bin/false, proc.name: uname}
+        - {evt.type: execve, origin.key: a, user.uid: 33, user.shell: /bin/false, proc.name: ps}
+        - {evt.type: execve, origin.key: a, user.uid: 33, user.shell: /bin/false, proc.name: ip}
+        - {evt.type: execve, origin.key: a, user.uid: 33, user.shell: /bin/false, proc.name: dpkg-query}
     quiet:
-      - - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: id}
-        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: uname}
-        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: ps}
-        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: ip}
-        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: id}
-      - - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: id}
-        - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: uname}
-        - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: ps}
-        - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: ip}
-        - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: dpkg-query}
+      - - {evt.type: execve, origin.key: a, user.uid: 33, user.shell: /bin/false, proc.name: id}
+        - {evt.type: execve, origin.key: a, user.uid: 33, user.shell: /bin/false, proc.name: uname}
+        - {evt.type: execve, origin.key: a, user.uid: 33, user.shell: /bin/false, proc.name: ps}
+        - {evt.type: execve, origin.key: a, user.uid: 33, user.shell: /bin/false, proc.name: ip}
+        - {evt.type: execve, origin.key: a, user.uid: 33, user.shell: /bin/false, proc.name: id}
+      - - {evt.type: execve, origin.key: a, user.uid: 1000, proc.name: id}
+        - {evt.type: execve, origin.key: a, user.uid: 1000, proc.name: uname}
+        - {evt.type: execve, origin.key: a, user.uid: 1000, proc.name: ps}
+        - {evt.type: execve, origin.key: a, user.uid: 1000, proc.name: ip}
+        - {evt.type: execve, origin.key: a, user.uid: 1000, proc.name: dpkg-query}
 
 - correlation: Local password guessing
   desc: >
@@ -461,8 +376,8 @@
   by: [container.id, user.loginuid]
   steps:
     - condition: >
-        ((file_opened_for_writing and fd.name = /var/log/btmp and proc.name in (su, login))
-          or (program_started and proc.name = sudo and proc.args regex '(-[ugp] [^ ]+ |-[^ ]+ )*(-[a-zA-Z]*S[a-zA-Z]*|--stdin)( .*)?'
+        ((file_opened_for_writing and fd.name = /var/log/btmp and proc.real_name in (su, login))
+          or (program_started and proc.real_name = sudo and proc.args regex '(-[ugp] [^ ]+ |-[^ ]+ )*(-[a-zA-Z]*S[a-zA-Z]*|--stdin)( .*)?'
               and not proc.args startswith '-H -S -n '))
         and not run_by_trusted_automation
       count: 4
@@ -485,7 +400,7 @@
   within: 2m
   by: [proc.tree]
   steps:
-    - condition: program_started and proc.name = sshpass and proc.args[0] startswith -p and not run_by_trusted_automation
+    - condition: program_started and proc.real_name = sshpass and proc.args[0] startswith -p and not run_by_trusted_automation
       count: 5
       distinct: ['proc.args[0]', 'proc.args[1]']
   output: Outbound SSH password guessing | attempts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
@@ -534,8 +449,8 @@
   steps:
     - condition: >
         program_started
-        and ((proc.name = openssl and proc.args regex '(enc|aes[-a-z0-9]*|chacha20) (.* )?-in .*' and not proc.args regex '.* -d( .*)?')
-             or (proc.name = gpg and proc.args regex '(.* )?(-[ce]|--symmetric|--encrypt) .*'))
+        and ((proc.real_name = openssl and proc.args regex '(enc|aes[-a-z0-9]*|chacha20) (.* )?-in .*' and not proc.args regex '.* -d( .*)?')
+             or (proc.real_name = gpg and proc.args regex '(.* )?(-[ce]|--symmetric|--encrypt) .*'))
         and not run_by_trusted_automation and not is_backup_or_audit
       count: 20
       distinct: [proc.args]
@@ -548,6 +463,7 @@
     quiet:
       - - {repeat: 20, evt.type: execve, proc.tree: a, proc.name: openssl, proc.args: enc -d -aes256 -in /srv/$n.enc}
 
+# All steps share an origin, so that a service that later cleans up the directory, such as logind, isn't blamed.
 - correlation: Program dropped, executed and deleted
   desc: >
     A script or download tool wrote a binary to a temporary directory, and the binary was then executed and deleted.
@@ -556,27 +472,30 @@
     What to do: if the process is still running, save a copy of /proc/PID/exe.
   within: 10m
   steps:
-    - condition: file_opened_for_writing and fd.name pmatch (temp_directories) and (is_shell or is_interpreter or is_downloader or proc.name in (dd, tee, openssl))
-      by: [container.id, fd.name]
+    - condition: file_opened_for_writing and fd.name pmatch (temp_directories) and (is_shell or is_interpreter or proc.real_name in (download_tools, dd, tee, openssl))
+      by: [origin.key, fd.name]
     - condition: >
         program_started and proc.exepath pmatch (temp_directories)
         and not run_by_trusted_automation and not run_by_image_builder
-      by: [container.id, proc.exepath]
+      by: [origin.key, proc.exepath]
     - condition: >
         file_removed and fs.path.removed pmatch (temp_directories)
-      by: [container.id, fs.path.removed]
+      by: [origin.key, fs.path.removed]
   output: Program dropped, executed and deleted | file=%fs.path.removed writer=%step1.proc.cmdline run=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, process, mitre_defense_evasion, T1070.004]
   examples:
     fires:
-      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: host, fd.name: /tmp/x, proc.name: sh}
-        - {evt.type: execve, container.id: host, proc.exepath: /tmp/x}
-        - {evt.type: unlinkat, container.id: host, fs.path.removed: /tmp/x}
+      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, origin.key: a, fd.name: /tmp/x, proc.name: sh}
+        - {evt.type: execve, origin.key: a, proc.exepath: /tmp/x}
+        - {evt.type: unlinkat, origin.key: a, fs.path.removed: /tmp/x}
     quiet:
-      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: host, fd.name: /tmp/x, proc.name: ld}
-        - {evt.type: execve, container.id: host, proc.exepath: /tmp/x}
-        - {evt.type: unlinkat, container.id: host, fs.path.removed: /tmp/x}
+      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, origin.key: a, fd.name: /tmp/x, proc.name: ld}
+        - {evt.type: execve, origin.key: a, proc.exepath: /tmp/x}
+        - {evt.type: unlinkat, origin.key: a, fs.path.removed: /tmp/x}
+      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, origin.key: a, fd.name: /tmp/x, proc.name: sh}
+        - {evt.type: execve, origin.key: a, proc.exepath: /tmp/x}
+        - {evt.type: unlinkat, origin.key: b, fs.path.removed: /tmp/x}
 
 - correlation: Multiple services stopped
   desc: >
@@ -588,7 +507,7 @@
   by: [proc.tree]
   steps:
     - condition: >
-        program_started and proc.name = systemctl and proc.args regex '(-[^ ]+ )*stop .*'
+        program_started and proc.real_name = systemctl and proc.args regex '(-[^ ]+ )*stop .*'
         and not run_by_trusted_automation and not run_by_image_builder
       count: 5
       distinct: [proc.args]
@@ -610,10 +529,10 @@
     False positives: offboarding scripts.
     What to do: confirm that administrators can still log in, and restore the accounts.
   within: 1m
-  by: [proc.tree, proc.name]
+  by: [proc.tree, proc.real_name]
   steps:
     - condition: >
-        program_started and (proc.name = userdel or (proc.name in (passwd, usermod) and proc.args regex '(.* )?(-[lL]|--lock) .*' and not (proc.name = usermod and proc.args contains '-l ')))
+        program_started and (proc.real_name = userdel or (proc.real_name in (passwd, usermod) and proc.args regex '(.* )?(-[lL]|--lock) .*' and not (proc.real_name = usermod and proc.args contains '-l ')))
         and not run_by_trusted_automation and not run_by_image_builder
       count: 3
       distinct: [proc.args]
@@ -630,6 +549,19 @@
         - {evt.type: execve, proc.name: usermod, proc.args: '-L ann', proc.tree: a}
         - {evt.type: execve, proc.name: userdel, proc.args: ann, proc.tree: a}
 
+- macro: package_install_started
+  condition: >
+    (program_started and proc.cmdline regex '([^ ]+ (-m |[^ ]*/))?((npm|npm-cli.js|pnpm|yarn|bun|pip[0-9.]*|uv|gem|composer) (.* )?(install|add|i|ci|update)( .*)?|yarn)')
+
+# A child of the installer, which reads its own token.
+- macro: install_script_started
+  condition: >
+    (program_started and proc.pcmdline regex '([^ ]+ (-m |[^ ]*/))?((npm|npm-cli.js|pnpm|yarn|bun|pip[0-9.]*|uv|gem|composer) (.* )?(install|add|i|ci|update)( .*)?|yarn)')
+
+# Install scripts often run the package manager again.
+- list: npm_clients
+  items: [npm-cli.js, npx-cli.js, pnpm.cjs, pnpm.js, yarn.js]
+
 - correlation: Network tool run by a package install script
   desc: >
     A script started a download or relay tool while a language package manager, such as npm or pip, was installing
@@ -638,25 +570,105 @@
     What to do: identify the package from the working directory, and check the remote address.
   within: 30m
   steps:
-    - condition: >
-        program_started and (proc.args startswith '-m pip install' or (proc.name = yarn and proc.args endswith /yarn)
-          or (proc.name in (npm, yarn, pnpm, bun, pip, pip3, uv, gem, composer) and proc.args regex '(.* )?(install|add|i|ci)( .*)?'))
+    - condition: package_install_started
       by: [proc.key]
-    - condition: >
-        program_started and (is_downloader or proc.name in (relay_tools))
+    - condition: program_started and proc.real_name in (download_tools, relay_tools)
       by: [proc.akey]
   output: Network tool run by a package install script | installation=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_initial_access, T1195.002, T1195.001]
   examples:
     fires:
-      - - {evt.type: execve, proc.name: npm, proc.args: 'node /usr/bin/npm install', proc.key: a}
+      - - {evt.type: execve, proc.cmdline: 'node /usr/bin/npm install', proc.key: a}
         - {evt.type: execve, proc.name: curl, proc.args: 'http://203.0.113.9', proc.akey: [c, b, a]}
-      - - {evt.type: execve, proc.name: python3, proc.args: '-m pip install x', proc.key: a}
+      - - {evt.type: execve, proc.cmdline: 'python3 -m pip install x', proc.key: a}
         - {evt.type: execve, proc.name: curl, proc.args: 'http://203.0.113.9', proc.akey: [b, a]}
     quiet:
-      - - {evt.type: execve, proc.name: npm, proc.args: 'node /usr/bin/npm test', proc.key: a}
+      - - {evt.type: execve, proc.cmdline: 'node /usr/bin/npm test', proc.key: a}
         - {evt.type: execve, proc.name: curl, proc.args: 'localhost', proc.akey: [b, a]}
+
+- correlation: Credentials read by a package install script
+  desc: >
+    While a language package manager was installing packages, a script read keys, cloud credentials or the tokens for
+    publishing packages. Worms use such tokens to infect the victim's own packages.
+    False positives: packages that download files from private cloud storage.
+    What to do: identify the package from the working directory, and rotate all of the account's credentials.
+  within: 30m
+  steps:
+    - condition: install_script_started
+      by: [proc.key]
+    - condition: >
+        (user_credential_read or (application_secret_read and fd.filename = .npmrc and not basename(proc.script) in (npm_clients)))
+        and (is_custom_program or is_shell or proc.real_name in (file_readers))
+      by: [proc.akey]
+  output: Credentials read by a package install script | file=%fd.name installation=%step1.proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, filesystem, mitre_initial_access, mitre_credential_access, T1195.001, T1552.001]
+  examples:
+    fires:
+      - - {evt.type: execve, proc.pcmdline: node /usr/bin/npm ci, proc.key: b}
+        - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.npmrc, fd.filename: .npmrc, proc.name: node, proc.akey: [c, b, a]}
+    quiet:
+      - - {evt.type: execve, proc.pcmdline: node /usr/bin/npm ci, proc.key: b}
+        - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.npmrc, fd.filename: .npmrc, proc.name: node, proc.akey: [a]}
+        - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.ssh/id_rsa, proc.name: ssh, proc.exepath: /usr/bin/ssh, proc.akey: [c, b, a]}
+
+# Files that make a CI service, an editor or a coding assistant run commands.
+- list: developer_automation_paths
+  items: [/.github/workflows/, /.gitlab-ci.yml, /.circleci/, /.vscode/tasks.json, /.mcp.json, /.claude/, /.codex/, /.cursor/, /.gemini/]
+
+# Packages contain such files too, but nothing reads them where dependencies are unpacked.
+- correlation: Developer tool configured by a package install script
+  desc: >
+    While a language package manager was installing packages, a script wrote a CI workflow or the settings of an editor
+    or coding assistant. Malicious packages do this to run again later, with access to more secrets.
+    False positives: project generators.
+    What to do: read the file, and check whether it was committed or pushed.
+  within: 30m
+  steps:
+    - condition: install_script_started
+      by: [proc.key]
+    - condition: >
+        file_written_or_replaced and fs.path.written contains anyof (developer_automation_paths)
+        and not fs.path.written contains anyof (/node_modules/, /site-packages/, /vendor/, /.cache/, /.npm/, /.cargo/, /tmp/pip-)
+      by: [proc.akey]
+  output: Developer tool configured by a package install script | file=%fs.path.written installation=%step1.proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, filesystem, mitre_initial_access, mitre_persistence, T1195.001, T1546]
+  examples:
+    fires:
+      - - {evt.type: execve, proc.pcmdline: node /usr/bin/npm ci, proc.key: b}
+        - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /srv/shop/.github/workflows/a.yml, proc.akey: [b, a]}
+    quiet:
+      - - {evt.type: execve, proc.pcmdline: node /usr/bin/npm ci, proc.key: b}
+        - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /srv/shop/node_modules/x/.github/workflows/a.yml, proc.akey: [b, a]}
+
+- correlation: Developer tool abused by a package install script
+  desc: >
+    While a language package manager was installing packages, a script ran a secret scanner or a CI runner, printed an
+    access token, or started a coding assistant with confirmations turned off. No build needs these.
+    False positives: installing one of these tools, if it tests itself.
+    What to do: identify the package from the working directory, rotate the account's credentials, and look for new
+    runners in your CI service.
+  within: 30m
+  steps:
+    - condition: package_install_started
+      by: [proc.key]
+    - condition: >
+        program_started
+        and (proc.real_name in (trufflehog, gitleaks, noseyparker, Runner.Listener, gitlab-runner, act_runner)
+             or proc.args contains anyof (--yolo, --dangerously-skip, --dangerously-bypass, --trust-all-tools, 'auth token', print-access-token))
+      by: [proc.akey]
+  output: Developer tool abused by a package install script | installation=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, process, mitre_initial_access, mitre_execution, T1195.001]
+  examples:
+    fires:
+      - - {evt.type: execve, proc.cmdline: pip install x, proc.key: a}
+        - {evt.type: execve, proc.name: gh, proc.args: auth token, proc.akey: [b, a]}
+    quiet:
+      - - {evt.type: execve, proc.cmdline: npm run lint, proc.key: a}
+        - {evt.type: execve, proc.name: gitleaks, proc.akey: [b, a]}
 
 - correlation: Archive of sensitive files uploaded
   desc: >
@@ -670,14 +682,14 @@
   steps:
     - condition: >
         program_started
-        and ((proc.name in (tar, zip, 7z, 7za, cpio) and proc.args regex '.* ((/|-C / )(etc|root|home)|[^ ]*[.](ssh|aws|kube|gnupg))(/[^ ]*)?( .*)?'
+        and ((proc.real_name in (tar, zip, 7z, 7za, cpio) and proc.args regex '.* ((/|-C / )(etc|root|home)|[^ ]*[.](ssh|aws|kube|gnupg))(/[^ ]*)?( .*)?'
               and not proc.args regex '([a-z]*[xt][a-z]*|(.* )?(-[a-z]*[xt][a-z]*|--extract|--list)) .*')
-             or (proc.name in (mysqldump, mariadb-dump, pg_dump, pg_dumpall, mongodump) and not is_backup_or_audit))
+             or (proc.real_name in (mysqldump, mariadb-dump, pg_dump, pg_dumpall, mongodump) and not is_backup_or_audit))
     - condition: >
-        upload_started
+        program_started and is_upload_command
         and not run_by_trusted_automation
   output: Archive of sensitive files uploaded | archive=%step1.proc.cmdline upload=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, network, mitre_exfiltration, mitre_collection, T1048, T1560.001]
   examples:
     fires:
@@ -705,11 +717,11 @@
   by: [proc.tree]
   steps:
     - condition: >
-        program_started and proc.name in (base64, base32, basenc, xxd, split)
+        program_started and proc.real_name in (base64, base32, basenc, xxd, split)
         and (proc.args regex '(.* )?[^- 0-9].*' or (proc.stdin.type = file and not proc.stdin.name startswith /dev/))
-        and not (proc.name != split and proc.args regex '(.* )?(-[a-z]*[dr][a-z]*|--decode)( .*)?')
+        and not (proc.real_name != split and proc.args regex '(.* )?(-[a-z]*[dr][a-z]*|--decode)( .*)?')
     - condition: >
-        upload_started
+        program_started and is_upload_command
         and not run_by_trusted_automation
   output: Encoded or split file uploaded | preparation=%step1.proc.cmdline upload=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE

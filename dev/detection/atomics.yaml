@@ -166,7 +166,7 @@
 - id: T1059.004#2
   label: alert
   effect: test -s /tmp/art-fish.txt
-  relevant_rules: [Download piped into a shell]
+  relevant_rules: [Downloaded script executed]
 - id: T1059.004#5
   label: benign-looking
   effect: grep -q uid=0 /run/output
@@ -184,11 +184,11 @@
 - id: T1059.006#1
   label: alert
   effect: test -e /tmp/payload-ran
-  relevant_rules: [Script dropped and executed by an interpreter]
+  relevant_rules: [Downloaded file executed, Downloaded script executed]
 - id: T1059.006#3
   label: alert
   effect: test -e /tmp/payload-ran
-  relevant_rules: [Script dropped and executed by an interpreter]
+  relevant_rules: [Downloaded file executed, Downloaded script executed]
 - id: T1069.001#1
   label: benign-looking
   effect: grep -q sudo /run/output
@@ -238,8 +238,6 @@
   relevant_rules:
     - Downloaded file executed
     - Downloaded script executed
-    - Redirected download executed
-    - Redirected download executed as a script
 - id: T1110.001#5
   label: alert
   effect: grep -q FOUND /run/output
