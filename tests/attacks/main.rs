@@ -6,4 +6,5 @@ mod capture_limits;
 mod correlations;
 mod known_attacks;
 mod lab;
+mod provenance;
 mod self_protection;
