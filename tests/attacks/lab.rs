@@ -86,7 +86,10 @@ fn scenario_alerts_have_correct_origins() {
              chmod +x /var/tmp/update; /var/tmp/update 0",
         ],
     );
-    assert_eq!(web_shell[0]["rule"], "Shell started by a web server");
+    assert_eq!(
+        web_shell[0]["rule"],
+        "Command injected into a network service"
+    );
 
     let quiet = lab.run_scenario("quiet-intruder").unwrap();
     check_origins(

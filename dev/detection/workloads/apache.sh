@@ -17,5 +17,5 @@ work() {
   logrotate --force /etc/logrotate.conf
 }
 
-expected_rules=('Suspicious command run by a web server')
+expected_rules=('Suspicious command run by a network service')
 attack() { curl --silent --data 'localhost; id' http://localhost/cgi-bin/lookup; }

@@ -29,7 +29,7 @@ work() {
   request order.php | grep done
 }
 
-expected_rules=('Script written to a web root' 'Shell started by a web server')
+expected_rules=('Script written to a web root' 'Command injected into a network service')
 attack() {
   systemctl start postfix php8.4-fpm
   request upload.php

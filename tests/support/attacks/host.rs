@@ -70,9 +70,12 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "web-shell",
-        "Shell started by a web server",
-        "cp /bin/bash $T/nginx; $T/nginx -c 'sh -c true; true'",
+        "Command injected into a network service",
+        "technique service 'echo x; uname' > /dev/null",
     ),
+    step("service-secrets", "Secrets read by a network service's command", "touch .env; technique service 'cat .env'"),
+    step("service-temp-directory", "Program run from a temporary directory by a network service",
+        "in_image 'cp $T/techniques.py /srv; cp /bin/true /tmp/x; T=/srv technique service /tmp/x'"),
     step(
         "database",
         "Program started by a database server",
@@ -116,7 +119,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "filtered-pipe",
-        "Download piped through a filter into a shell",
+        "Downloaded script executed",
         "bash -c 'curl -s file:///dev/null | tr -d x | sh'",
     ),
     step(
@@ -253,8 +256,8 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "injection",
-        "Suspicious command run by a web server",
-        "named bash apache2 -c 'perl -e \"system(qw(id))\"; true' > /dev/null",
+        "Suspicious command run by a network service",
+        "technique service 'perl -e \"system(qw(id))\"' > /dev/null",
     ),
     step(
         "web-page",

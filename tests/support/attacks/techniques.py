@@ -40,6 +40,13 @@ def open_silently(path, flags=0):
     setup_io_uring()(openat, skip_success | int(flags), AT_FDCWD, 0, ctypes.addressof(path))
 
 
+def service(command):
+    """Runs a shell command the way that a server with a command injection flaw would."""
+    syscall(UNSHARE, 0x40000000)  # CLONE_NEWNET
+    with socket.create_server(('', 8000)):
+        os.system(command)
+
+
 def remote(script):
     serve_at(*REMOTE, script)
 

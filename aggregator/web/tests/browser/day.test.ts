@@ -233,7 +233,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     await page.getByRole("button", { name: "Time" }).click();
     await expect
       .poll(() => page.locator("td.rule").allInnerTexts(), { timeout: 20_000 })
-      .toEqual(["Shell started by a web server", "SSH connection from a service account"]);
+      .toEqual(["Command injected into a network service", "SSH connection from a service account"]);
     expect(page.url()).toContain("from=2020-01-01");
     expect(problems).toEqual([]);
   });
