@@ -153,6 +153,7 @@ test-workloads: ## check that benign workloads on disposable hosts cause no fals
 	@dev/setup.sh detection
 	$(CARGO) build --locked -p tiercel-agent
 	dev/as-root.sh /usr/bin/python3 -B dev/detection/workloads.py $(addprefix --minutes ,$(MINUTES))
+	dev/as-root.sh /usr/bin/python3 -B dev/detection/takeovers.py
 
 ##@ Find bugs
 

@@ -222,4 +222,5 @@ def main():
         sys.exit(f"failed: {' '.join(failed)}")
 
 
-main()
+if __name__ == "__main__":
+    main()
