@@ -11,16 +11,18 @@ packages+=(
 
 # Server workloads.
 packages+=(
-  acl aide ansible-core apache2 borgbackup certbot debsums dnsmasq etckeeper fail2ban haproxy
-  libfcgi-bin logwatch lynis monit munin-node needrestart nginx pebble pgbackrest php-fpm postfix
-  prometheus-node-exporter redis-server restic rkhunter sqlite3 supervisor systemd-container
-  unattended-upgrades
+  acl aide ansible-core apache2 borgbackup certbot cups debsums dehydrated dnsmasq dovecot-imapd
+  etckeeper fail2ban gawk gitweb haproxy libfcgi-bin lighttpd logwatch lynis monit
+  monitoring-plugins-basic munin-node nagios-nrpe-plugin nagios-nrpe-server needrestart nginx pebble
+  pgbackrest php-fpm postfix prometheus-node-exporter rclone redis-server restic rkhunter rsnapshot
+  sqlite3 supervisor systemd-container unattended-upgrades webhook
 )
 
 # Developer workloads.
 packages+=(
-  apt-utils cargo default-jdk-headless docker-buildx docker-cli docker.io librust-itoa-dev node-ms
-  npm python3-venv python3-wheel-whl
+  apt-utils buildah buildbot buildbot-worker cargo cpanminus default-jdk-headless docker-buildx
+  docker-cli docker.io g++ librust-itoa-dev node-ms npm python3-dev python3-setuptools python3-venv
+  python3-wheel-whl
 )
 
 customize() {
