@@ -339,9 +339,6 @@
 - macro: is_trusted_program
   condition: (is_system_program and proc.trusted_program exists)
 
-- macro: is_genuine
-  condition: (is_system_program and proc.name = val(proc.real_name))
-
 # A shell or interpreter that was given neither a script nor inline code.
 - macro: runs_code_from_stdin
   condition: >

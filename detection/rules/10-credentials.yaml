@@ -3,9 +3,20 @@
 # Debian's PostgreSQL tools are written in Perl, which reads /etc/shadow whenever root looks up an account.
 - macro: is_account_reader
   condition: >
-    (is_service_launcher or (proc.program glob '/usr/bin/pg_*cluster*' and fd.name = /etc/shadow) or is_system_program
-     and (proc.real_name in (account_tools, login_programs, package_managers)
+    (is_service_launcher or (proc.trusted_program glob '/usr/bin/pg_*cluster*' and fd.name = /etc/shadow) or is_system_program
+     and (proc.real_name in (account_tools, login_programs)
           or proc.real_name in (systemd-tmpfile, systemd-userdbd, systemd-userwor, systemd-cryptse, nscd, nslcd, osqueryd, unhide, in.proftpd, proftpd, cockpit-session)))
+
+- list: file_readers
+  items: [non_network_programs, download_tools, relay_tools, zip, 7z, xxd, od]
+
+# A service loads its key before it accepts connections, or in one of its own helper programs.
+- macro: is_service_loading_its_key
+  condition: >
+    (fd.name pmatch (key_directories) and proc.is_installed = true
+     and ((origin.kind = service and not in_container) or container_is_starting)
+     and (not in_network_service or proc.program pmatch (library_directories))
+     and not proc.real_name in (file_readers, file_tree_tools, file_transfer_tools, shells, interpreters))
 
 - macro: is_key_reader
   condition: >
@@ -23,12 +34,12 @@
     password hash in it as compromised.
   condition: >
     file_opened_for_reading
-    and (fd.name in (secret_files) or fd.name pmatch (secret_directories) or (fd.name glob '/etc/tiercel/*.key' and not (proc.real_name startswith tiercel and is_system_program))
+    and (fd.name in (secret_files) or fd.name pmatch (secret_directories)
          or (fd.name glob '/etc/ssh/ssh_host_*_key' and not (proc.real_name in (ssh-keygen, ssh-keysign) and is_system_program)))
     and not is_account_reader
-    and not is_key_reader
+    and not is_key_reader and not is_service_loading_its_key
     and not run_by_trusted_automation and not is_backup_or_audit
-    and not is_container_runtime
+    and not is_container_runtime and not run_by_image_builder
   output: Sensitive file read by unexpected program | file=%fd.name requested_path=%fd.nameraw user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1003.008, T1552.004]
@@ -38,25 +49,45 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: cat, proc.exepath: /usr/bin/cat, proc.cmdline: cat /etc/shadow, user.name: root}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/sudoers.d/deploy, proc.name: python3, proc.exepath: /usr/bin/python3.11}
       # A trusted name on a link to another program, and on a script.
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: passwd, proc.exepath: /usr/bin/cat, proc.args: /etc/shadow}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: passwd, proc.exepath: /usr/bin/cat, proc.real_name: cat, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: login, proc.exepath: /usr/bin/dash, proc.args: /tmp/login}
       # A trusted name outside the system directories.
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /tmp/sshd}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/storage/pvc-1/sshd}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/data/sshd, container.id: 3ad7b26ded6d}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /home/kubernetes/bin/sshd, user.uid: 1000}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/tiercel/certs/agent-web-1.key, proc.name: cat}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/tiercel/certs/ca.key, proc.name: tiercelctl, proc.exepath: /tmp/tiercelctl}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/storage/pvc-1/sshd, proc.is_installed: true}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/data/sshd, container.id: 3ad7b26ded6d, proc.is_installed: true}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /home/kubernetes/bin/sshd, user.uid: 1000, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: runc, proc.exepath: /usr/bin/python3.11}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/ssl/private/a.key, proc.name: diff, proc.is_installed: true, origin.kind: service, proc.server.role: command}
     quiet:
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /usr/sbin/sshd}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /x86_64-bottlerocket-linux-gnu/sys-root/usr/sbin/sshd}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/data/5e1f/bin/sshd}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /home/kubernetes/bin/sshd, user.uid: 0}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/ssl/private/site.key, proc.name: nginx, proc.exepath: /usr/sbin/nginx}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sed, proc.exepath: /usr/bin/sed, proc.aexepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/ssl/private/a.key, proc.name: doveconf, proc.is_installed: true, origin.kind: service}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /usr/sbin/sshd, proc.is_installed: true}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /x86_64-bottlerocket-linux-gnu/sys-root/usr/sbin/sshd, proc.is_installed: true}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/data/5e1f/bin/sshd, proc.is_installed: true}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /home/kubernetes/bin/sshd, user.uid: 0, proc.is_installed: true}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/ssl/private/site.key, proc.name: nginx, proc.exepath: /usr/sbin/nginx, proc.is_installed: true}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sed, proc.exepath: /usr/bin/sed, proc.trusted_lineage: [/var/lib/dpkg/info/a.postinst, /usr/bin/dpkg]}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hostname, proc.name: cat, proc.exepath: /usr/bin/cat}
       - {evt.type: openat, evt.is_open_read: true, evt.failed: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: cat, proc.exepath: /usr/bin/cat}
+
+- rule: Tiercel private key read by unexpected program
+  desc: >
+    A program other than Tiercel read a private key under /etc/tiercel. Whoever holds the key can impersonate this node,
+    a cluster member or an administrator.
+    False positives: backups that you haven't declared, and administrators copying certificates by hand.
+    What to do: if you can't explain the read, revoke the certificate and issue a new one.
+  condition: >
+    file_opened_for_reading and fd.name glob '/etc/tiercel/*.key'
+    and not (proc.real_name startswith tiercel and is_system_program)
+    and not is_service_launcher and not is_managed_change and not is_backup_or_audit
+  output: Tiercel private key read by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: WARNING
+  tags: [host, container, filesystem, mitre_credential_access, T1552.004]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/tiercel/certs/ca.key, proc.name: cat}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/tiercel/certs/ca.key, proc.name: tiercelctl, proc.exepath: /tmp/tiercelctl}
+    quiet:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/tiercel/admin/admin.key, proc.name: tiercelctl, proc.exepath: /usr/bin/tiercelctl, proc.is_installed: true}
 
 - macro: user_credential_dotfile
   condition: >
@@ -77,9 +108,6 @@
 # Ordinary builds and startup scripts read these too.
 - macro: application_secret_read
   condition: (file_opened_for_reading and (fd.name endswith /.env or fd.name endswith /.npmrc or fd.name endswith /wp-config.php))
-
-- list: file_readers
-  items: [non_network_programs, download_tools, relay_tools, zip, 7z, xxd, od]
 
 - rule: Secrets read by a network service's command
   desc: >
@@ -181,9 +209,9 @@
     and (fs.path.linked in (secret_files) or fs.path.linked pmatch (secret_directories) or fs.path.linked in (/, /etc, /root, binary_directories, cron_paths) or fs.path.linked endswith /.ssh)
     and not run_by_trusted_automation
     and not (proc.real_name in (account_tools) and is_system_program and fs.path.written startswith /etc/)
-    and not (proc.real_name = systemd-tmpfile and is_system_program)
+    and not (proc.real_name = systemd-tmpfile and is_trusted_program)
     and not (proc.program glob '/*/certbot' and is_system_program and fs.path.written pmatch (/etc/letsencrypt))
-    and not is_container_runtime
+    and not is_container_runtime and not run_by_image_builder and not is_backup_or_audit
   output: Link to a sensitive file created | target=%fs.path.linked link=%fs.path.written syscall=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, mitre_defense_evasion, T1003.008, T1036]
@@ -195,7 +223,7 @@
       - {evt.type: symlinkat, fs.path.linked: /usr/bin, fs.path.written: /tmp/d, proc.name: ln}
     quiet:
       - {evt.type: linkat, fs.path.linked: /srv/data/a, fs.path.written: /srv/data/b, proc.name: ln}
-      - {evt.type: linkat, fs.path.linked: /etc/shadow, fs.path.written: /etc/shadow.dpkg-tmp, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: linkat, fs.path.linked: /etc/shadow, fs.path.written: /etc/shadow.dpkg-tmp, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
 
 - rule: Process memory or environment read
   desc: >
@@ -207,7 +235,7 @@
     ((file_opened_for_reading and ((fd.name endswith /mem and not evt.is_open_write = true) or fd.name endswith /environ) and fd.name regex '/proc/[0-9].*')
      or (evt.type = process_vm_readv and succeeded and not in_container))
     and (proc.real_name in (non_network_programs) or is_shell or is_interpreter or proc.exepath pmatch (temp_directories) or (fd.name endswith /mem and not run_from_system_directory))
-    and not run_by_trusted_automation and not is_backup_or_audit and not (proc.program = /usr/sbin/needrestart and user.uid = 0)
+    and not run_by_trusted_automation and not is_backup_or_audit and not proc.trusted_program = /usr/sbin/needrestart
     and not (proc.real_name in (ps, top) and is_system_program)
   output: Process memory or environment read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING

@@ -61,7 +61,7 @@
 # instance of a template unit, such as a monitoring script and the tools that it runs.
 - macro: is_socket_activated
   condition: >
-    ((proc.real_name in (inetd, xinetd, tcpserver) and is_system_program) or proc.aexepath in (/usr/sbin/inetd, /usr/sbin/xinetd, /usr/bin/tcpserver)
+    (proc.trusted_lineage in (/usr/sbin/inetd, /usr/sbin/xinetd, /usr/bin/tcpserver)
      or (origin.kind = service and origin.name contains @ and (proc.script pmatch (system_program_directories) or proc.real_name in (discovery_commands, non_network_programs))))
 
 # munin-node answers each poll from a forked child that has the connection as its stdin and stdout.
@@ -167,25 +167,22 @@
       - {evt.type: execve, proc.name: nc, proc.args: -zv db-1 5432}
       - {evt.type: execve, proc.name: sh, proc.args: -c true -e}
 
-# runc 1.1 executes an in-memory copy of itself. Any program can use the same memfd name, so the parent must be an
-# installed runc. Kubernetes distribution directories are trusted only for root, because a container can mount a
-# writable volume at any of those paths.
-- macro: is_runc_clone
+# Container runtimes run a copy of themselves, so that a container can't overwrite the original.
+- macro: is_runtime_copy
   condition: >
-    (proc.exepath startswith 'memfd:runc_cloned:' and basename(proc.pexepath) = runc
-     and (proc.pexepath pmatch (system_program_directories)
-          or (user.uid = 0 and proc.pexepath pmatch (host_program_directories, /home/kubernetes/bin))))
+    (is_container_runtime
+     or (proc.is_installed = true and proc.real_name in (runc, crun, buildah) and proc.exepath contains val(proc.real_name)))
 
 - rule: Program run from anonymous memory
   desc: >
     A program or script was run from a memfd_create file that never touched the filesystem, or the dynamic loader was
     used to run a file descriptor. Malware uses fileless execution to evade file scanners.
-    False positives: sandboxes and some just-in-time launchers. runc uses the same technique but isn't reported.
+    False positives: sandboxes and some just-in-time launchers. Container runtimes aren't reported.
     What to do: save /proc/PID/exe before the process exits, because it's the only copy.
   condition: >
     program_started
     and (proc.is_exe_from_memfd = true or proc.script contains 'memfd:' or (proc.exepath glob '*/ld-*.so*' and (proc.args contains /fd/ or proc.args contains /dev/std or proc.cwd endswith /fd/)))
-    and not is_runc_clone
+    and not is_runtime_copy
   output: Program run from anonymous memory | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, process, mitre_defense_evasion, T1620]
@@ -199,8 +196,8 @@
       - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /var/lib/k0s/bin/runc, user.uid: 1000}
       - {evt.type: execve, proc.exepath: /usr/lib/x86_64-linux-gnu/ld-linux-x86-64.so.2, proc.args: /proc/self/fd/3}
     quiet:
-      - {evt.type: execve, proc.name: '6', proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /usr/sbin/runc}
-      - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /var/lib/k0s/bin/runc, user.uid: 0}
+      - {evt.type: execve, proc.name: '6', proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /usr/sbin/runc, proc.is_installed: true, proc.real_name: runc}
+      - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /var/lib/k0s/bin/runc, user.uid: 0, proc.is_installed: true, proc.real_name: runc, proc.trusted_program: /var/lib/k0s/bin/runc}
       - {evt.type: execve, proc.name: cat, proc.exepath: /usr/bin/cat, proc.is_exe_from_memfd: false}
 
 - rule: Program run from an unlinked file
@@ -212,7 +209,7 @@
   condition: >
     program_started and proc.is_exe_deleted = true and not proc.is_exe_from_memfd = true
     and (proc.exepath contains '/#' or not run_from_system_directory)
-    and not proc.pname in (container_runtimes)
+    and not is_runtime_copy
   output: Program run from an unlinked file | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, process, mitre_defense_evasion, T1620, T1070.004]
@@ -331,7 +328,7 @@
 # With `become_user`, Ansible runs its modules from /var/tmp. An exploited service can't match, because its origin isn't
 # a login.
 - macro: is_ansible_module
-  condition: (origin.kind = login and proc.aexepath = /usr/bin/sudo and proc.args contains /AnsiballZ_)
+  condition: (origin.kind = login and proc.trusted_lineage = /usr/bin/sudo and proc.args contains /AnsiballZ_)
 
 - rule: Program run from a temporary directory by a service account
   desc: >

@@ -110,9 +110,9 @@
     A network scanner, sniffer or spoofing tool was started. Attackers use these tools to map the network.
     False positives: network administrators and scheduled scans.
     What to do: identify the login user, and confirm that the scan was planned.
-  condition: program_started and proc.real_name in (network_reconnaissance_tools) and not run_by_trusted_automation
+  condition: program_started and proc.real_name in (network_reconnaissance_tools) and proc.real_name != fping and not run_by_trusted_automation
   output: Network reconnaissance tool started | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, network, process, mitre_discovery, mitre_credential_access, T1046, T1040]
   overlaps: [Launch Suspicious Network Tool in Container, Launch Suspicious Network Tool on Host]
   examples:
@@ -172,7 +172,7 @@
     What to do: identify the socket's owner, end their session, and review their logins on other hosts.
   condition: >
     evt.type = connect and succeeded and fd.typechar = u and fd.name glob '*/ssh-*/agent.*'
-    and (is_service_account or (user.uid = 0 and user.loginuid = -1 and not in_container and not proc.aname in (sshd, sshd-session, sudo)))
+    and (is_service_account or (user.uid = 0 and user.loginuid = -1 and not in_container and not origin.kind = login))
   output: SSH agent used by another account | socket=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, network, mitre_lateral_movement, T1563.001]

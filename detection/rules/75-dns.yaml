@@ -15,7 +15,7 @@
 - macro: is_resolver
   condition: >
     ((proc.exepath in (resolver_programs) or (proc.exepath in (local_resolver_programs) and dns.is_repeated = true))
-    and not origin.kind = login and not is_service_command)
+    and proc.is_installed = true and not origin.kind = login and not is_service_command)
 
 - macro: expected_lookup
   condition: (never_true)
@@ -44,7 +44,7 @@
       - {evt.type: dns_query, dns.domain: supportxmr.com, proc.exepath: /usr/sbin/nscd, origin.kind: service, dns.is_repeated: false}
     quiet:
       - {evt.type: dns_query, dns.name: pool.ntp.org, dns.domain: ntp.org}
-      - {evt.type: dns_query, dns.domain: supportxmr.com, proc.exepath: /usr/lib/systemd/systemd-resolved, origin.kind: service, dns.is_repeated: true}
+      - {evt.type: dns_query, dns.domain: supportxmr.com, proc.exepath: /usr/lib/systemd/systemd-resolved, origin.kind: service, dns.is_repeated: true, proc.is_installed: true}
 
 - list: callback_domains
   items: [burpcollaborator.net, ceye.io, dnslog.cn, interact.sh, oast.fun, oast.live, oast.me, oast.online, oast.pro,

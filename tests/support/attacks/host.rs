@@ -23,6 +23,11 @@ pub(super) const STEPS: &[AttackStep] = &[
         "mkdir -p $T/.ssh; echo x > $T/.ssh/id_ed25519; cat $T/.ssh/id_ed25519 > /dev/null",
     ),
     step(
+        "tiercel-key",
+        "Tiercel private key read by unexpected program",
+        "in_image 'mkdir -p /etc/tiercel; : > /etc/tiercel/attack.key; cat /etc/tiercel/attack.key'",
+    ),
+    step(
         "search",
         "Search for keys or passwords",
         "find $T -name id_rsa",
