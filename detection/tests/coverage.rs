@@ -39,7 +39,7 @@ and 2 from Elastic's cortado (352ac27d). The built-in rules detect 19, compared 
 The built-in rules initially missed a search for `.aws/credentials`, which has since been fixed. They still miss a shell that closes its
 connection before it becomes interactive. One of the four benign event-generator tests raises a notice.
 
-`make test-workloads` runs 47 routine workloads using real tools such as Ansible, certbot, restic and PostgreSQL. None of them
+`make test-workloads` runs 60 routine workloads using real tools such as Ansible, certbot, restic and PostgreSQL. None of them
 raises an Error alert, and none raises a Warning alert once you [declare your automation](../tasks/automation.md).
 
 Other software can still cause false positives. The following weren't tested, but the rule conditions suggest that they will: Galera state

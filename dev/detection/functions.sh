@@ -46,6 +46,41 @@ add_secrets() {
   echo '[default]' >/root/.aws/credentials
 }
 
+# Starts a test ACME CA at https://localhost:14000/dir, with the certificate /srv/pebble.pem.
+start_pebble() {
+  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost \
+    -addext subjectAltName=DNS:localhost -keyout /srv/pebble.key -out /srv/pebble.pem 2>/dev/null
+  echo '{"pebble": {"listenAddress": "127.0.0.1:14000", "httpPort": 80, "tlsPort": 443,
+    "certificate": "/srv/pebble.pem", "privateKey": "/srv/pebble.key"}}' >/srv/pebble.json
+  systemd-run --setenv=PEBBLE_VA_{ALWAYS_VALID,NOSLEEP}=1 --setenv=PEBBLE_WFE_NONCEREJECT=0 \
+    pebble -config /srv/pebble.json
+  eventually nc -z localhost 14000
+}
+
+# publish DIRECTORY: uploads a source package to $mirror/DIRECTORY.tar.gz.
+publish() { tar -cz "$1" | curl -fsS -X PUT --data-binary @- "$mirror/$1.tar.gz"; }
+
+# add_repository USER: creates git@server:shop.git with a small C project, and gives USER an SSH key
+# for it.
+add_repository() {
+  git config --system user.name Developer
+  git config --system user.email developer@example.org
+  git init -q -b main shop
+  echo 'int main(void) { return 0; }' >shop/shop.c
+  printf 'check: shop\n\t./shop\n' >shop/Makefile
+  printf '#!/bin/sh -e\necho "building on $(uname -m)"\nmake check\n' |
+    install /dev/stdin shop/build.sh
+  git -C shop add .
+  git -C shop commit -qm 'Initial commit'
+
+  useradd -m -s /usr/bin/git-shell git
+  git clone -q --bare shop /home/git/shop.git
+  runuser -u "$1" -- sh -ec 'cd; mkdir .ssh; ssh-keygen -q -t ed25519 -N "" -f .ssh/id_ed25519
+    ssh-keyscan server >.ssh/known_hosts; cat .ssh/id_ed25519.pub' |
+    install -D /dev/stdin /home/git/.ssh/authorized_keys
+  chown -R git: /home/git
+}
+
 # Retries a command until it succeeds. The timeout is long enough for a cron job to fire.
 eventually() { # eventually COMMAND...
   local deadline=$((SECONDS + 80))

@@ -3,9 +3,9 @@
     internet.py DIRECTORY DOWNLOADS
 
 Every name resolves to the same address. The web server serves a file from DOWNLOADS if the URL
-contains that directory's name, as in /atomics/FILE. Other URLs return a harmless script, or 404 on
-the package mirror. Successful requests are logged to DIRECTORY/requests so tests can check the
-host's outbound traffic.
+contains that directory's name, as in /atomics/FILE. It also serves files that were uploaded with
+PUT. Other URLs return a harmless script, or 404 on the package mirror. Successful requests are
+logged to DIRECTORY/requests so tests can check the host's outbound traffic.
 
 The web server listens on all addresses, so this script must run in its own network namespace.
 """
@@ -29,6 +29,8 @@ SCRIPT = b"#!/bin/sh\ntouch /tmp/payload-ran\n"
 TYPE_A = 1
 HEADER_BYTES = 12
 
+uploads = {}
+
 
 def record_request(request):
     with open(DIRECTORY / "requests", "a") as requests:
@@ -43,6 +45,8 @@ class Handler(BaseHTTPRequestHandler):
         _, is_download, path = unquote(self.path).partition(f"/{DOWNLOADS.name}/")
         if is_download and ".." not in path and (DOWNLOADS / path).is_file():
             self.respond((DOWNLOADS / path).read_bytes())
+        elif self.path in uploads:
+            self.respond(uploads[self.path])
         elif self.headers["Host"] == PACKAGE_MIRROR:
             # apt probes for optional index files, so a missing file must return 404.
             self.send_error(404)
@@ -51,6 +55,11 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self):
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.respond(b"")
+
+    def do_PUT(self):
+        path = self.path.partition("?")[0]
+        uploads[path] = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.respond(b"")
 
     def respond(self, body):

@@ -3,15 +3,7 @@ tolerated=Warning
 
 export REQUESTS_CA_BUNDLE=/srv/pebble.pem
 
-prepare() {
-  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost \
-    -addext subjectAltName=DNS:localhost -keyout /srv/pebble.key -out /srv/pebble.pem 2>/dev/null
-  echo '{"pebble": {"listenAddress": "127.0.0.1:14000", "httpPort": 80, "tlsPort": 443,
-    "certificate": "/srv/pebble.pem", "privateKey": "/srv/pebble.key"}}' >/srv/pebble.json
-  systemd-run --setenv=PEBBLE_VA_{ALWAYS_VALID,NOSLEEP}=1 --setenv=PEBBLE_WFE_NONCEREJECT=0 \
-    pebble -config /srv/pebble.json
-  eventually nc -z localhost 14000
-}
+prepare() { start_pebble; }
 
 work() {
   certbot certonly --non-interactive --agree-tos --register-unsafely-without-email --standalone \
