@@ -113,7 +113,7 @@
   condition: >
     ((signal_sent_on_host and evt.arg.pid = tiercel-agent and evt.arg.sig in (SIGKILL, SIGSTOP, SIGSEGV, SIGABRT))
      or (file_written_or_replaced and fs.path.written pmatch (/etc/tiercel, /var/lib/tiercel) and not feed_written_by_job)
-     or (file_removed and fs.path.removed pmatch (/etc/tiercel, /var/lib/tiercel)))
+     or ((file_removed or file_renamed) and fs.path.removed pmatch (/etc/tiercel, /var/lib/tiercel) and not feed_written_by_job))
     and not (proc.real_name in (tiercel-agent, tiercel-certs, tiercel-aggrega) and is_system_program)
     and not run_by_trusted_automation
   output: Agent process or files tampered with | signal=%evt.arg.sig file=%fs.path.written descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -132,6 +132,7 @@
       - {evt.type: unlinkat, fs.path.removed: /etc/tiercel/indicators.d/a.txt, origin.kind: job, origin.user: root}
       - {evt.type: renameat2, fs.path.removed: /etc/tiercel/agent.yaml, fs.path.written: /etc/tiercel/indicators.d/a.txt, origin.kind: job, origin.user: root}
       - {evt.type: linkat, fs.path.linked: /etc/tiercel/agent.yaml, fs.path.written: /etc/tiercel/indicators.d/a.txt, origin.kind: job, origin.user: root}
+      - {evt.type: rename, fs.path.removed: /etc/tiercel/rules.d, fs.path.written: /tmp/rules, proc.name: mv}
     quiet:
       - {evt.type: renameat2, fs.path.removed: /etc/tiercel/indicators.d/.a, fs.path.written: /etc/tiercel/indicators.d/a.txt, origin.kind: job, origin.user: root}
       - {evt.type: kill, evt.arg.pid: tiercel-agent, evt.arg.sig: SIGHUP, proc.name: systemctl}
