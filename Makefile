@@ -155,6 +155,11 @@ test-workloads: ## check that benign workloads on disposable hosts cause no fals
 	dev/as-root.sh /usr/bin/python3 -B dev/detection/workloads.py $(addprefix --minutes ,$(MINUTES))
 	dev/as-root.sh /usr/bin/python3 -B dev/detection/takeovers.py
 
+test-disguises: ## check that attacks still notify when they pose as trusted programs (uses sudo)
+	@dev/setup.sh detection
+	$(CARGO) build --locked -p tiercel-agent
+	dev/as-root.sh /usr/bin/python3 -B dev/detection/disguises.py
+
 ##@ Find bugs
 
 chaos: ## inject faults into a real cluster (SEED=1, SEEDS=20); fails on a lost alert or a duplicate notification

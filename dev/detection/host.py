@@ -41,6 +41,10 @@ class RuleSet:
     files: list[Path] = field(default_factory=list)
     # Dry-run response policies.
     policies: list[dict] = field(default_factory=list)
+    # Additional output fields for every alert.
+    fields: list[str] = field(default_factory=list)
+    # Additional sections of the agent's configuration.
+    config: dict = field(default_factory=dict)
 
 
 class Host:
@@ -85,7 +89,10 @@ class Host:
                 "rules": {"builtin": rule_set.has_builtin_rules, "files": files},
                 "outputs": {"file": output, "stdout": {"enabled": False}},
                 "webserver": {"listen": f"127.0.0.1:{8765 + number}"},
+                **rule_set.config,
             }
+            if rule_set.fields:
+                config["rules"]["append_output"] = [{"source": "syscall", "fields": rule_set.fields}]
             if rule_set.policies:
                 config["response"] = {
                     "targets": "all",
