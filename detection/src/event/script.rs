@@ -55,7 +55,7 @@ const INTERPRETERS: [Interpreter; 8] = [
     Interpreter {
         names: &["php", "php-cgi"],
         no_script_options: "r",
-        value_options: "cdz",
+        value_options: "cdStz",
         attached_value_options: "",
     },
     Interpreter {
@@ -349,6 +349,7 @@ mod tests {
         perl        /bin/perl   perl -MData::Dumper -I lib s -             /dev/shm/d/s
         perl        /bin/perl   perl -i -pe s/a/b/ file      -             none
         node        /bin/node   node --require a --eval=1 b  -             none
+        php         /bin/php    php -S [::]:80 -t www s      -             /dev/shm/d/s
         php8.2      /bin/php    php -d a=b -f s              -             /dev/shm/d/s";
 
     #[test]
