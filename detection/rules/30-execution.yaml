@@ -298,15 +298,14 @@
 - rule: Suspicious command run by a network service
   desc: >
     A service that accepts connections, or one of its descendants, checked its identity with id or whoami, printed the
-    account list, or ran downloaded code, an interactive shell or a scanner. These are an attacker's first moves after
-    a command injection.
+    account list, or ran an interactive shell or a scanner. These are an attacker's first moves after a command
+    injection.
     False positives: status pages, build servers and web terminals. Add a build server's account to build_accounts.
     What to do: find the request in the service's log, review the commands that followed, and look for new files.
   condition: >
-    (program_started or evt.type = connect) and in_network_service
-    and (download_executed
-         or (program_started and is_identity_check and (is_service_command or proc.real_name = id))
-         or (program_started and is_service_command
+    program_started and in_network_service
+    and ((is_identity_check and (is_service_command or proc.real_name = id))
+         or (is_service_command
              and ((proc.real_name = cat and proc.args in (account_files))
                   or (is_shell and proc.args = -i)
                   or (proc.real_name in (network_reconnaissance_tools) and proc.real_name != fping))))
@@ -319,7 +318,6 @@
     fires:
       - {evt.type: execve, proc.name: whoami, proc.server.role: command}
       - {evt.type: execve, proc.name: id, proc.args: '', proc.server.role: script_step}
-      - {evt.type: execve, proc.name: sh, proc.download.channel: pipe, proc.server.role: script_step}
     quiet:
       - {evt.type: execve, proc.name: whoami, proc.server.role: script_step}
       - {evt.type: execve, proc.name: id, proc.args: -u, proc.server.role: command}

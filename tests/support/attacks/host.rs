@@ -79,6 +79,7 @@ pub(super) const STEPS: &[AttackStep] = &[
         "technique service 'echo x; uname' > /dev/null",
     ),
     step("service-secrets", "Secrets read by a network service's command", "touch .env; technique service 'cat .env'"),
+    step("service-download", "Downloaded code run by a network service", "technique service 'curl -s file:///dev/null | sh'"),
     step("service-temp-directory", "Program run from a temporary directory by a network service",
         "in_image 'cp $T/techniques.py /srv; cp /bin/true /tmp/x; T=/srv technique service /tmp/x'"),
     step(
