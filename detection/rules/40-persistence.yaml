@@ -230,6 +230,10 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bashrc, proc.name: bash}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ben/.bashrc, proc.name: useradd, proc.exepath: /usr/sbin/useradd, proc.is_installed: true, proc.trusted_program: /usr/sbin/useradd}
 
+# Python loads such a file only if PYTHONPATH points to it, as it does during pip's isolated builds.
+- macro: temporary_file_outside_python_path
+  condition: (fs.path.written pmatch (/tmp, /var/tmp) and not fs.path.written contains anyof (/python, -packages/, '<cut>'))
+
 - rule: Python startup file changed
   desc: >
     A process wrote a file that Python runs every time it starts: sitecustomize.py, usercustomize.py, or a .pth file in
@@ -241,6 +245,7 @@
     and (basename(fs.path.written) in (sitecustomize.py, usercustomize.py)
          or (fs.path.written glob '*-packages/*.pth' and not is_interpreter and not proc.real_name in (pip, pip3, uv, conda, mamba, micromamba, tar, rsync)))
     and not (is_file_tree_tool and (is_backup_or_audit or fs.path.written regex '/.+/(etc|usr/lib)/python.*'))
+    and not temporary_file_outside_python_path
     and not is_managed_change
   output: Python startup file changed | file=%fs.path.written syscall=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -248,7 +253,9 @@
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /root/.local/lib/python3.11/site-packages/usercustomize.py, proc.name: bash}
+      - {evt.type: rename, fs.path.written: /tmp/pip-build-env-1/lib/python3.11/site-packages/sitecustomize.py, proc.name: pip}
     quiet:
+      - {evt.type: rename, fs.path.written: /tmp/pip-build-env-1/site/sitecustomize.py, proc.name: pip}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /srv/venv/lib/python3.11/site-packages/a.pth, proc.name: pip}
 
 - rule: System library changed
