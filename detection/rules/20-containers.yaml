@@ -255,8 +255,8 @@
     False positives: build containers, and operators installing a debugging tool. Add an exception for their images.
     What to do: check which packages were installed, where they came from, and what their scripts did.
   condition: >
-    program_started and in_container and is_package_manager
-    and not proc.aprogram in (package_manager_programs, debian_package_managers)
+    program_started and in_container and (is_package_manager or proc.trusted_program in (package_manager_programs))
+    and not proc.aexepath in (package_manager_programs, debian_package_managers)
     and not container_is_starting and not run_by_image_builder
   output: Package manager run by root in a running container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING

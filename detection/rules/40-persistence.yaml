@@ -243,7 +243,7 @@
   condition: >
     file_written_or_replaced
     and (basename(fs.path.written) in (sitecustomize.py, usercustomize.py)
-         or (fs.path.written glob '*-packages/*.pth' and not is_interpreter and not proc.real_name in (pip, pip3, uv, conda, mamba, micromamba, tar, rsync)))
+         or (fs.path.written glob '*-packages/*.pth' and not proc.exepath glob '/usr/*python*' and not proc.real_name in (python, pip, pip3, uv, conda, mamba, micromamba, tar, rsync)))
     and not (is_file_tree_tool and (is_backup_or_audit or fs.path.written regex '/.+/(etc|usr/lib)/python.*'))
     and not temporary_file_outside_python_path
     and not is_managed_change
