@@ -1,11 +1,12 @@
 # Execution: unexpected programs and fileless code.
 
-# PostgreSQL's archive and restore commands. Unlike COPY with PROGRAM, they don't get a pipe of their own. An attacker
-# who imitates one still faces the rules for network services.
+# PostgreSQL's archive and restore commands. Unlike COPY with PROGRAM, they don't get a pipe of their own, but
+# that can't be told if the log is a pipe too. An attacker who imitates one still faces the rules for network services.
 - macro: is_wal_command
   condition: >
     (proc.pname in (postgres, postmaster) and not proc.stdin.type = pipe and (not proc.stdout.type = pipe or proc.stderr.type = pipe)
-     and (proc.args regex '[^;|$`]*([0-9A-F]{24}|[0-9A-F]{8}[.]history)[^;|$`]*'
+     and ((proc.args regex '([-A-Za-z0-9_./:@=!<>" ]*[0-9A-F]{8}([0-9A-F]{16}|[.]history)[-A-Za-z0-9_./:@=<>" ]*(&&|$))+'
+           and proc.cmdline regex '(sh -c (-- )?)?([a-z/]*/)?(test|cp|mv|rsync|scp|g(un)?zip|zstd|lz4|pg[a-z_]+|wal-g|barman-[a-z-]+|manager|[-_a-z]+[.]sh) .*')
           or proc.cmdline regex '(sh -c (-- )?)?((/usr)?/bin/)?(true|false|:|exit 0)'))
 
 - rule: Program started by a database server
@@ -274,19 +275,19 @@
       - {evt.type: execve, proc.name: grep, proc.is_installed: true, proc.cmdline: grep -r stratum+tcp /etc}
       - {evt.type: execve, proc.name: java, proc.cmdline: java -jar shop.jar}
 
-# A server that lives in a temporary directory, as in a test, may keep its helpers there.
+# A server that lives in a temporary directory, as in a test, may keep its helpers there. Job runners routinely
+# run temporary scripts, so those are left to the less severe rule for service accounts.
 - rule: Program run from a temporary directory by a network service
   desc: >
-    A service that accepts connections, or one of its descendants, ran a program or script from a temporary directory.
-    Attackers put their tools there after exploiting a service.
+    A service that accepts connections, or one of its descendants, ran a binary from a temporary directory. Attackers
+    put their tools there after exploiting a service.
     False positives: build servers, and applications that unpack their helpers. Add a build server's account to
     build_accounts.
     What to do: save a copy of the file, and find the request in the service's log.
   condition: >
     program_started and in_network_service and not proc.server.program pmatch (temp_directories)
-    and (proc.exepath pmatch (temp_directories) or proc.script pmatch (temp_directories))
-    and not run_by_trusted_automation
-  output: Program run from a temporary directory by a network service | server=%proc.server.program script=%proc.script user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+    and proc.exepath pmatch (temp_directories) and not run_by_trusted_automation
+  output: Program run from a temporary directory by a network service | server=%proc.server.program user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: CRITICAL
   tags: [host, container, process, mitre_initial_access, mitre_execution, T1190, T1105]
   examples:
@@ -330,14 +331,14 @@
 
 - rule: Program run from a temporary directory by a service account
   desc: >
-    A service account ran a program from /tmp, /var/tmp or another temporary directory. Attackers do this after
-    exploiting a service. Build server accounts are excluded, because builds routinely run programs from these
-    directories.
+    A service account or network service ran a program from /tmp, /var/tmp or another temporary directory. Attackers do
+    this after exploiting a service. Build server accounts are excluded, because builds routinely run programs from
+    these directories.
     False positives: the service's own installers and test runners.
     What to do: save a copy of the file and investigate the parent process, which is probably the one that was
     exploited.
   condition: >
-    program_started and is_service_account
+    program_started and (is_service_account or (is_service_command and not proc.server.program pmatch (temp_directories)))
     and (proc.exepath pmatch (temp_directories) or proc.script pmatch (temp_directories)
          or (proc.script exists and proc.args startswith /tmp/)
          or (is_shell and proc.args regex '(.*(-[a-z]*c |[;&|(]) *)([.]|source) +"?(/var)?/tmp/.*'))
