@@ -146,7 +146,6 @@
     and not fd.name endswith .pub
     and not (fd.nameraw endswith /.netrc and proc.real_name in (download_tools) and is_system_program and not proc.args contains anyof (.netrc, '.{', '.['))
     and not is_scheduled_cloud_transfer
-    and not (proc.real_name = rclone and is_trusted_program and not in_container and fd.name contains anyof (/.aws/, /gcloud/, /.azure/, /.oci/))
     and not run_by_trusted_automation and not is_backup_or_audit
   output: User keys or cloud credentials read by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
