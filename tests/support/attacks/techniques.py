@@ -55,7 +55,13 @@ def serve_at(host, port, script):
     """Runs a script in a network namespace where $HOST:$PORT sends `exit` to the first client."""
     syscall(UNSHARE, 0x40000000)  # CLONE_NEWNET
     os.system(f'ip addr add {host}/32 dev lo; ip link set lo up')
-    server = socket.create_server((host, int(port)))
+    server = socket.socket(socket.AF_INET)
+    server.bind((host, int(port)))
+    # Listen in a separate process, so that the script doesn't descend from a server.
+    if not os.fork():
+        server.listen()
+        os._exit(0)
+    os.wait()
     if not os.fork():
         os.environ.update(HOST=host, PORT=str(port), no_proxy='*')
         os.execlp('timeout', 'timeout', str(TIMEOUT_SECONDS), 'bash', '-c', script)

@@ -161,11 +161,9 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
 
     await page.locator(".entries code", { hasText: "uname -a" }).click();
     expect(await page.locator(".tree .highlighted").innerText()).toContain("uname -a");
-    await page.locator(".tree").getByRole("link", { name: "Downloaded file executed" }).click();
+    await page.locator(".tree").getByRole("link", { name: "Downloaded code run" }).click();
     expect(await page.locator(".entries .highlighted").allInnerTexts()).toEqual([
-      expect.stringMatching(
-        /Downloaded file executed.*Program run from a temporary directory.*update 0/s,
-      ),
+      expect.stringMatching(/Downloaded code run by a network service.*update 0/s),
     ]);
   });
 
