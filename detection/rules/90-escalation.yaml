@@ -90,6 +90,28 @@
         - {origin.key: a, alert.rule: Sudo, alert.priority: Warning, alert.tags: [mitre_persistence, mitre_privilege_escalation]}
         - {origin.key: a, alert.rule: Cron, alert.priority: Warning, alert.tags: [mitre_persistence, mitre_execution]}
 
+- correlation: Network service taken over
+  desc: >
+    A service that accepts connections raised a warning for an injected command or an unexpected connection, and another
+    warning from a different rule. Unlike an administrator, a service rarely has a reason to do both.
+    False positives: build servers, control panels and web terminals. Add a build server's account to build_accounts.
+    What to do: review the two alerts that this one names, and find the requests in the service's log.
+  within: 1h
+  by: [origin.key]
+  ordered: false
+  steps:
+    - condition: alert_is_evidence and alert.priority = Warning and alert_shows_foothold and is_service_command
+    - condition: alert_is_evidence and alert.priority in (Warning, Error) and is_service_command
+  output: "Network service taken over: %step1.alert.rule + %step2.alert.rule"
+  priority: CRITICAL
+  tags: [host, container, escalation]
+  examples:
+    fires:
+      - - {repeat: 2, origin.key: a, alert.rule: Rule $n, alert.priority: Warning, alert.tags: [mitre_initial_access], proc.server.role: command}
+    quiet:
+      - - {repeat: 2, origin.key: a, alert.rule: Rule $n, alert.priority: Warning, alert.tags: [mitre_initial_access]}
+      - - {repeat: 2, origin.key: a, alert.rule: Rule $n, alert.priority: Warning, alert.tags: [mitre_persistence], proc.server.role: command}
+
 - correlation: Multiple suspicious actions
   desc: >
     One login, job, service or container raised notices from three different rules. Each is common on its own, but they

@@ -299,4 +299,9 @@ socket.create_connection(('10.9.0.1', 22))\"""#,
         "Foothold with theft and persistence",
         "curl -s file:///dev/null | sh; cat /etc/shadow > /dev/null; echo x | tee $T/.bashrc",
     ),
+    step(
+        "service-takeover",
+        "Network service taken over",
+        "technique service 'echo x; uname; head /etc/shadow > /dev/null' > /dev/null",
+    ),
 ];
