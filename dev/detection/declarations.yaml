@@ -4,6 +4,10 @@
   items: [ansible]
   override: {items: append}
 
+- list: automation_jobs
+  items: [provision.timer]
+  override: {items: append}
+
 - list: backup_and_audit_jobs
   items: [nightly-backup.timer]
   override: {items: append}

@@ -1,4 +1,7 @@
-# An administrator installs a Perl module with cpanm, which downloads, compiles and tests it.
+# A provisioning job installs a Perl module with cpanm, which downloads, compiles and tests it. The
+# module adds a program to /usr/local/bin, as a malicious one could, so the job has to be declared.
+tolerated=Warning
+alerts_max=2
 
 prepare() {
   mkdir -p Shop/t
@@ -10,9 +13,10 @@ prepare() {
   echo 'use Test::More tests => 1; use_ok("Shop");' >Shop/t/load.t
   printf '#!/usr/bin/perl\nuse Shop;\n' >Shop/shop
   publish Shop
+  add_job provision "HOME=/root cpanm --verbose $mirror/Shop.tar.gz"
 }
 
 work() {
-  cpanm --verbose "$mirror/Shop.tar.gz"
+  run_job provision
   /usr/local/bin/shop
 }
