@@ -419,10 +419,13 @@
 - macro: is_file_tree_tool
   condition: (proc.real_name in (file_tree_tools) and is_system_program and not in_container)
 
-# A dotfile in a backup, a checkout or an unpacked image, where nothing reads it.
+# A dotfile in a backup, a checkout or an unpacked image, where nothing reads it. A home directory can be anywhere, so
+# cp, mv and rm, which attackers use on live files, must also be working on a copy of /home, /root or /etc.
 - macro: dotfile_copy_changed
   condition: >
-    (is_file_tree_tool and (fs.path.written contains /. or fs.path.removed contains /.) and not fs.path.written pmatch (/etc) and not home_dotfile_changed)
+    (is_file_tree_tool and (fs.path.written contains /. or fs.path.removed contains /.) and not fs.path.written pmatch (/etc) and not home_dotfile_changed
+     and (not proc.real_name in (cp, mv, rm)
+          or fs.path.written regex '.+/(home|root|etc)/.*' or fs.path.removed regex '.+/(home|root|etc)/.*'))
 
 # A system account that can't log in.
 - macro: is_service_account
