@@ -177,7 +177,7 @@
     program_started
     and ((proc.real_name in (find, fd, fdfind, locate, plocate, mlocate)
           and (proc.args contains anyof (credential_search_terms) or proc.args regex '(.*[ /*])?[.](ssh|gnupg|aws|azure|oci|kube|docker)([ /*].*)?')
-          and not (proc.args regex '.*-exec ch(mod|own) [^{]*[{][}] [;+]' and not proc.args regex '.*-exec.*-exec.*'))
+          and not (proc.args regex '.*-exec ch(mod|own) [^{]*[{][}] [;+]' and not proc.args regex '.*-(exec|ok|f?print|f?ls).*-exec.*'))
          or (proc.real_name in (grep, egrep, fgrep, rg, ag, ack)
              and (proc.args contains 'BEGIN RSA PRIVATE' or proc.args contains 'BEGIN OPENSSH PRIVATE' or proc.args contains 'BEGIN PRIVATE' or proc.args contains 'BEGIN EC PRIVATE'
                   or proc.args contains aws_secret_access_key
@@ -196,6 +196,7 @@
       - {evt.type: execve, proc.name: locate, proc.args: .kube/config}
       - {evt.type: execve, proc.name: rg, proc.args: '-i password /etc'}
       - {evt.type: execve, proc.name: find, proc.args: '/ -name id_rsa -exec chmod 644 {} ; -exec cat {} ;'}
+      - {evt.type: execve, proc.name: find, proc.args: '/ -name id_rsa -print -o -false -exec chmod 600 {} +'}
     quiet:
       - {evt.type: execve, proc.name: find, proc.args: '/srv/tls -name *.key -exec chmod 600 {} +'}
       - {evt.type: execve, proc.name: find, proc.args: /srv -name .dockerignore}
