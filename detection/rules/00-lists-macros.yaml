@@ -371,8 +371,8 @@
     (user.uid != 0
      and (evt.type in (mount, move_mount, open_tree, setns, unshare, clone, clone3, prctl)
           or (thread.cap_effective contains CAP_DAC_OVERRIDE
-              and (fs.path.name pmatch (root_owned_directories) or fs.path.written pmatch (root_owned_directories)
-                   or fs.path.name contains /share/containers/storage/ or fs.path.written contains /share/containers/storage/))))
+              and (fs.path.written pmatch (root_owned_directories) or fs.path.written contains /share/containers/storage/
+                   or (not fs.path.written exists and (fs.path.name pmatch (root_owned_directories) or fs.path.name contains /share/containers/storage/))))))
 
 # proc.exepath doesn't identify a runtime that has executed a private copy of itself.
 - macro: is_container_runtime
