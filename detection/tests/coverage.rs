@@ -12,18 +12,20 @@ const INTRODUCTION: &str = "# What the built-in rules detect
 ## Results on public test suites
 
 `make bench-detection` runs [Atomic Red Team](https://github.com/redcanaryco/atomic-red-team) tests on disposable Debian systems. A test
-counts as detected only if an alert reports the technique itself rather than a side effect. These results are from December 30, 2026,
-with all three rule sets running on the Tiercel agent:
+*notifies* if an alert reports the technique itself, rather than a side effect, at Warning priority or higher. Those are the alerts that
+the default route sends to a person. These results are from January 2, 2027, with all three rule sets running on the Tiercel agent:
 
-| Rule set | Malicious tests detected (out of 84) | Benign-looking tests flagged (out of 18) |
-|---|---|---|
-| Built-in rules | 74 (88%) | 0 |
-| Falco's stable rules | 7 (8%) | 0 |
-| Falco's stable, incubating and sandbox rules | 31 (37%) | 2 |
+| Rule set | Malicious tests that notify (out of 84) | Detected at any priority | Benign-looking tests flagged (out of 18) |
+|---|---|---|---|
+| Built-in rules | 70 (83%) | 74 | 0 |
+| Falco's stable rules | 7 (8%) | 7 | 0 |
+| Falco's stable, incubating and sandbox rules | 22 (26%) | 31 | 2 |
 
-**The built-in rules were developed against these tests and Falco's weren't,** so expect a lower detection rate for other attacks. Some
-detections are notices, which don't appear in the incident queue on their own. The tests run on a host, while many of Falco's rules
-target containers. Six tests are FreeBSD or Red Hat variants of other tests, and five of those are detected.
+**The built-in rules and their priorities were developed against these tests and Falco's weren't,** so expect a lower rate for other
+attacks. The tests run on a host, while many of Falco's rules target containers. Six tests are FreeBSD or Red Hat variants of other
+tests, and five of those are detected.
+
+Four tests raise only a notice: T1078.003#8 and T1136.001#1 create an account, and T1548.001#5 and T1548.001#6 set a setgid bit.
 
 The built-in rules miss these tests:
 
@@ -34,7 +36,7 @@ The built-in rules miss these tests:
 | T1059.004#15 | Starts a shell from `cpan` | It looks like any other Perl script that runs a command. |
 | T1105#14 | Downloads a file with `whois` | The rules only cover common file transfer tools. |
 
-Another 20 malicious tests were run once and aren't part of `make bench-detection`: 18 from Falco's event-generator (commit 09fdcda0)
+Another 20 malicious tests were run once, with an earlier version of the rules: 18 from Falco's event-generator (commit 09fdcda0)
 and 2 from Elastic's cortado (352ac27d). The built-in rules detect 19, compared with 11 for Falco's stable rules and 18 for all Falco rules.
 The built-in rules initially missed a search for `.aws/credentials`, which has since been fixed. They still miss a shell that closes its
 connection before it becomes interactive. One of the four benign event-generator tests raises a notice.
@@ -44,6 +46,8 @@ raises an Error alert, and none raises a Warning alert once you [declare your au
 
 Other software can still cause false positives. The following weren't tested, but the rule conditions suggest that they will: Galera state
 transfers, WAL-G run through `envdir`, kube-proxy with IPVS, `lxc-attach`, vsftpd in a container, EC2 Instance Connect, and SSSD with Kerberos.
+Build servers and web terminals can raise [critical alerts](provenance.md#network-servers), because they accept connections and run
+arbitrary commands.
 If you see a false positive, [add an exception](../tasks/writing-rules.md#disable-or-modify-a-rule).
 
 ## ATT&CK techniques
