@@ -76,14 +76,14 @@ struct AttackOrigin {
     notifications_max: usize,
 }
 
-/// The origins of the four attacks in a generated day. Only the first three origins have a critical
+/// The origins of the four attacks in a generated day. Only the first four origins have a critical
 /// alert.
 const ATTACK_ORIGINS: [AttackOrigin; 6] = [
     AttackOrigin {
         attack: 0,
         kind: Some("service"),
         entry_point: "apache2, CGI program lookup, as www-data",
-        notifications_max: 2,
+        notifications_max: 3,
     },
     AttackOrigin {
         attack: 1,
@@ -101,7 +101,7 @@ const ATTACK_ORIGINS: [AttackOrigin; 6] = [
         attack: 0,
         kind: Some("login"),
         entry_point: "login by deploy from 10.77.0.11, as root",
-        notifications_max: 3,
+        notifications_max: 4,
     },
     AttackOrigin {
         attack: 0,
@@ -167,10 +167,10 @@ async fn attacks_rank_first_with_one_incident_per_origin() {
         let attack_alerts = alerts.iter().filter(|day_alert| day_alert.attack.is_some());
         assert_eq!(alerts_checked, attack_alerts.count(), "seed {seed}");
 
-        // The origins with a critical alert are the top three groups. The other origins may rank
+        // The origins with a critical alert are the top four groups. The other origins may rank
         // below benign groups of error or critical priority, but not below benign warnings.
         assert!(
-            positions[..3].iter().all(|position| *position < 3),
+            positions[..4].iter().all(|position| *position < 4),
             "seed {seed}: {positions:?}"
         );
         let first_benign_warning = (0..groups.len())

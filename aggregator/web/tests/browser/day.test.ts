@@ -75,11 +75,11 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
   const db = web?.replace("web", "db");
 
   test("ranks critical attacks first and also lists the quiet attack", async () => {
-    // The web shell and the miner tie on tactic count, so whichever is more recent sorts first.
+    // Incidents can tie on tactic count, in which case the more recent one sorts first.
     const names = await page.locator("tbody.open .rule").allInnerTexts();
-    expect(names.slice(0, 2).toSorted()).toEqual(["shop/checkout", webShell]);
-    expect(names[2]).toBe(login);
-    expect(names).toContain(`${db}, login by deploy from 10.77.0.11`);
+    const pivot = `${db}, login by deploy from 10.77.0.11`;
+    expect(names.slice(0, 3).toSorted()).toEqual([pivot, "shop/checkout", webShell]);
+    expect(names[3]).toBe(login);
     expect(names).toContain(quietLogin);
     await page.getByRole("row", { name: webShell }).getByText("new: update").waitFor();
     await page.getByRole("row", { name: "shop/checkout" }).getByText("new: kthreadd").waitFor();
@@ -231,7 +231,10 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     await page.getByRole("button", { name: "Time" }).click();
     await expect
       .poll(() => page.locator("td.rule").allInnerTexts(), { timeout: 20_000 })
-      .toEqual(["Command injected into a network service", "SSH connection from a service account"]);
+      .toEqual([
+        "Command injected into a network service",
+        "SSH connection from a service account",
+      ]);
     expect(page.url()).toContain("from=2020-01-01");
     expect(problems).toEqual([]);
   });
