@@ -523,6 +523,12 @@
     iptables-save, etckeeper, tiercel-certs
     ]
 
+# etckeeper keeps /etc in Git, which detaches from its caller to collect garbage. Hooks and settings can run commands.
+- macro: etc_repository_maintained
+  condition: >
+    (fs.path.written startswith /etc/.git/ and proc.real_name = git and is_trusted_program and not in_container
+     and not fs.path.written startswith /etc/.git/hooks and not fs.path.written startswith /etc/.git/config)
+
 - rule: File written under /etc
   desc: >
     A file under /etc was modified by a program that doesn't normally manage configuration. This directory controls
@@ -536,6 +542,7 @@
     and not (proc.real_name in (expected_etc_writers, account_tools, tiercel-agent) and is_system_program)
     and not (moved_into_place and proc.real_name in (ln, mv, sed, openssl) and proc.pname in (expected_etc_writers)
              and (proc.trusted_lineage = /usr/sbin/update-ca-certificates or (is_trusted_program and not in_container and proc.aprogram[1] pmatch (system_program_directories))))
+    and not etc_repository_maintained
     and not (is_backup_or_audit and (fs.path.written pmatch (/etc/.git) or fs.path.written startswith /etc/.etckeeper or fs.path.written = /etc/.gitignore))
     and not is_managed_change
     and not (proc.exepath = /usr/bin/tiercel-aggregator and is_system_program and fs.path.written pmatch (/etc/tiercel/certs, /etc/tiercel/admin, /etc/tiercel/aggregator.yaml))
