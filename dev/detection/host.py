@@ -28,6 +28,9 @@ GATEWAY = "10.77.0.1"
 START_TIMEOUT_SECONDS = 120
 SCRIPT_TIMEOUT_SECONDS = 300
 
+# The priorities that the default route sends to a person.
+NOTIFYING_PRIORITIES = ["Warning", "Error", "Critical", "Alert", "Emergency"]
+
 
 @dataclass
 class RuleSet:
@@ -38,6 +41,10 @@ class RuleSet:
     files: list[Path] = field(default_factory=list)
     # Dry-run response policies.
     policies: list[dict] = field(default_factory=list)
+    # Additional output fields for every alert.
+    fields: list[str] = field(default_factory=list)
+    # Additional sections of the agent's configuration.
+    config: dict = field(default_factory=dict)
 
 
 class Host:
@@ -82,7 +89,10 @@ class Host:
                 "rules": {"builtin": rule_set.has_builtin_rules, "files": files},
                 "outputs": {"file": output, "stdout": {"enabled": False}},
                 "webserver": {"listen": f"127.0.0.1:{8765 + number}"},
+                **rule_set.config,
             }
+            if rule_set.fields:
+                config["rules"]["append_output"] = [{"source": "syscall", "fields": rule_set.fields}]
             if rule_set.policies:
                 config["response"] = {
                     "targets": "all",
@@ -127,6 +137,15 @@ def is_from_test(alert):
 def is_detection(alert):
     """Returns whether an alert comes from a rule or a policy, rather than from the agent itself."""
     return alert["source"] in ("syscall", "response")
+
+
+def notifies(alert):
+    return alert["priority"] in NOTIFYING_PRIORITIES
+
+
+def combined_rules(alert):
+    """Returns the rules whose alerts added up to this alert, if any."""
+    return [rule for name, rule in alert["output_fields"].items() if name.endswith(".alert.rule")]
 
 
 @contextlib.contextmanager

@@ -32,6 +32,23 @@ impl FieldId {
             self,
             Self::FdTypes | Self::ProcScript | Self::ProcScriptSha256 | Self::ProcProgram
         ) || self.field().name.starts_with("proc.std")
+            || self.describes_download()
+    }
+
+    pub fn describes_download(self) -> bool {
+        self.field().name.starts_with("proc.download.")
+    }
+
+    pub fn describes_server(self) -> bool {
+        self.field().name.starts_with("proc.server.")
+    }
+
+    /// Returns whether the field is set only for a correlation step that matches alerts.
+    pub fn describes_alert(self) -> bool {
+        matches!(
+            self,
+            Self::AlertPriority | Self::AlertRule | Self::AlertTags
+        )
     }
 
     /// Returns the field's catalog entry.
@@ -90,6 +107,9 @@ fields! {
     AlertLabel "alert.label": Internal Text "CHARBUF" Required [HIDDEN CONDITION_ONLY] "internal: alert label as a string";
     AlertLabelNumber "alert.label_number": Internal Double "DOUBLE" Required [HIDDEN CONDITION_ONLY] "internal: alert label as a number";
     AlertNumber "alert.number": Internal Double "DOUBLE" Required [HIDDEN CONDITION_ONLY] "internal: alert property as a number";
+    AlertPriority "alert.priority": Event Text "CHARBUF" None [] "in a correlation step, the alert's priority, capitalized: Notice, Warning, ...";
+    AlertRule "alert.rule": Event Text "CHARBUF" None [] "in a correlation step, the name of the rule that raised the alert";
+    AlertTags "alert.tags": Event Text "CHARBUF" None [LIST] "in a correlation step, the tags of the rule that raised the alert";
     AlertText "alert.text": Internal Text "CHARBUF" Required [HIDDEN CONDITION_ONLY] "internal: alert property as a string";
     ContainerCniJson "container.cni.json": Container Text "CHARBUF" None [NOT_LIVE] "CNI plugin result as JSON";
     ContainerDuration "container.duration": Container RelativeTime "RELTIME" None [] "nanoseconds since container.start_ts";
@@ -122,6 +142,7 @@ fields! {
     ContainerStartTs "container.start_ts": Container AbsoluteTime "ABSTIME" None [] "start time of the PID namespace's init process, in nanoseconds since the epoch";
     ContainerType "container.type": Container Text "CHARBUF" None [] "container engine (docker, podman, cri-o, containerd, lxc, ...), or `host` outside a \
          container";
+    ContainerUptime "container.uptime": Container RelativeTime "RELTIME" None [] "like container.duration, but a process can't reset it by creating a PID namespace";
     DnsAddresses "dns.addresses": Dns Text "CHARBUF" None [LIST] "IPv4 and IPv6 addresses in the answer, including those reached through a CNAME";
     DnsDomain "dns.domain": Dns Text "CHARBUF" None [] "last two labels of dns.name, or the last three under a suffix such as co.uk";
     DnsIsRepeated "dns.is_repeated": Dns Bool "BOOL" None [] "whether another process queried the same name in the previous 10 seconds, as happens \
@@ -463,6 +484,7 @@ fields! {
          user's active SSH logins, sorted and separated by a comma and a space";
     OriginEntry "origin.entry": Origin Text "CHARBUF" None [] "entry point through which a service launched the process: `CGI program NAME`, `program \
          NAME` or `command COMMAND`";
+    OriginKey "origin.key": Origin Text "CHARBUF" None [] "opaque ID of the login, job, service or container, for use in a correlation's `by`";
     OriginKind "origin.kind": Origin Text "CHARBUF" None [] "origin type: login, job or service";
     OriginName "origin.name": Origin Text "CHARBUF" None [] "unit name for a service; command or timer unit for a job; `tmux`, `screen` or `systemd \
          --user` for processes running under those programs; console or session name for a login \
@@ -488,6 +510,11 @@ fields! {
     ProcCommandline "proc.commandline": Process Text "CHARBUF" None [] "all arguments including argv[0], separated by spaces (CommandLine in Sigma)";
     ProcCwd "proc.cwd": Process Text "CHARBUF" None [] "current directory with a trailing slash";
     ProcDirectory "proc.directory": Process Text "CHARBUF" None [] "current directory without a trailing slash";
+    ProcDownloadChannel "proc.download.channel": Process Text "CHARBUF" None [] "if the event causes downloaded content to run, how it was passed on: file, pipe or substitution";
+    ProcDownloadCmdline "proc.download.cmdline": Process Text "CHARBUF" None [] "command line of the process that downloaded the content, at most 512 bytes";
+    ProcDownloadIsPublic "proc.download.is_public": Process Bool "BOOL" None [] "whether the process that downloaded the content had connected to a public address";
+    ProcDownloadName "proc.download.name": Process Text "CHARBUF" None [] "proc.real_name of the process that downloaded the content";
+    ProcDownloadPath "proc.download.path": Process Text "CHARBUF" None [] "path of the downloaded executable or script";
     ProcDuration "proc.duration": Process RelativeTime "RELTIME" None [] "nanoseconds since the process started";
     ProcEnv "proc.env": Process Text "CHARBUF" Optional [] "all environment variables, or the one with the given name";
     ProcExe "proc.exe": Process Text "CHARBUF" None [] "first command-line argument (argv[0])";
@@ -515,6 +542,8 @@ fields! {
     ProcIsExeUpperLayer "proc.is_exe_upper_layer": Process Bool "BOOL" None [] "whether the executable is in the upper overlay layer, meaning that it is not part of the \
          image";
     ProcIsExeWritable "proc.is_exe_writable": Process Bool "BOOL" None [] "whether the process's user can write to the executable";
+    ProcIsInstalled "proc.is_installed": Process Bool "BOOL" None [] "whether the executable and any script are installed: on the host, only root can write to them and \
+         their directories; in a container, they are unmodified files from the image";
     ProcIsPgidLeader "proc.is_pgid_leader": Process Bool "BOOL" None [] "whether the process is a process group leader, based on host PIDs";
     ProcIsSidLeader "proc.is_sid_leader": Process Bool "BOOL" None [] "whether the process is a session leader";
     ProcIsVpgidLeader "proc.is_vpgid_leader": Process Bool "BOOL" None [] "whether the process is a process group leader";
@@ -544,10 +573,15 @@ fields! {
     ProcProgram "proc.program": Process Text "CHARBUF" None [] "proc.script if run by a system-installed shell or interpreter, otherwise proc.exepath; \
          note that environment variables can make a shell run other code before the script";
     ProcPvpid "proc.pvpid": Process Signed "INT64" None [] "parent's PID in its own PID namespace";
+    ProcRealName "proc.real_name": Process Text "CHARBUF" None [] "name of the executable, applet or installed script, regardless of links and argv[0]; at most 15 bytes, \
+         and without an interpreter's version";
     ProcScript "proc.script": Process Text "CHARBUF" None [] "absolute path of the script being run through a shebang, a shell or interpreter \
          argument, or stdin; excludes piped, sourced and imported scripts";
     ProcScriptSha256 "proc.script.sha256": Process Text "CHARBUF" None [ON_DEMAND] "SHA-256 hash of proc.script in lowercase hex; the event is held briefly while the hash \
          is computed";
+    ProcServerProgram "proc.server.program": Process Text "CHARBUF" None [] "proc.program of the network server that the process is, or descends from";
+    ProcServerRole "proc.server.role": Process Text "CHARBUF" None [] "server for a network server and its workers, script_step for what an installed script runs below \
+         it, and command for its other descendants";
     ProcSid "proc.sid": Process Signed "INT64" None [] "session ID in the process's PID namespace";
     ProcSidExe "proc.sid.exe": Process Text "CHARBUF" None [] "session leader's argv[0]";
     ProcSidExepath "proc.sid.exepath": Process Text "CHARBUF" None [] "session leader's executable path";
@@ -560,6 +594,10 @@ fields! {
     ProcStdoutType "proc.stdout.type": Process Text "CHARBUF" None [ON_DEMAND] "type of stdout as of the last exec or dup; read on demand only if neither was captured";
     ProcTree "proc.tree": Process Text "CHARBUF" None [] "proc.key of the process tree's root: a service, a job started by a service, a login or a \
          container command";
+    ProcTrustedLineage "proc.trusted_lineage": Process Text "CHARBUF" None [NO_FIELD_COMPARISON NO_TRANSFORM] "matches the current or first proc.trusted_program of the \
+         process or any ancestor";
+    ProcTrustedProgram "proc.trusted_program": Process Text "CHARBUF" None [] "proc.program, if it is installed and was either started by root or gained privileges, as a \
+         setuid program does";
     ProcTty "proc.tty": Process Unsigned "UINT32" None [] "device number of the controlling terminal, 0 if there is none";
     ProcVmrss "proc.vmrss": Process Unsigned "UINT64" None [ON_DEMAND] "resident memory in kB";
     ProcVmsize "proc.vmsize": Process Unsigned "UINT64" None [ON_DEMAND] "virtual memory in kB";

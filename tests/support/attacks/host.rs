@@ -23,6 +23,11 @@ pub(super) const STEPS: &[AttackStep] = &[
         "mkdir -p $T/.ssh; echo x > $T/.ssh/id_ed25519; cat $T/.ssh/id_ed25519 > /dev/null",
     ),
     step(
+        "tiercel-key",
+        "Tiercel private key read by unexpected program",
+        "in_image 'mkdir -p /etc/tiercel; : > /etc/tiercel/attack.key; cat /etc/tiercel/attack.key'",
+    ),
+    step(
         "search",
         "Search for keys or passwords",
         "find $T -name id_rsa",
@@ -70,9 +75,13 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "web-shell",
-        "Shell started by a web server",
-        "cp /bin/bash $T/nginx; $T/nginx -c 'sh -c true; true'",
+        "Command injected into a network service",
+        "technique service 'echo x; uname' > /dev/null",
     ),
+    step("service-secrets", "Secrets read by a network service's command", "touch .env; technique service 'cat .env'"),
+    step("service-download", "Downloaded code run by a network service", "technique service 'curl -s file:///dev/null | sh'"),
+    step("service-temp-directory", "Program run from a temporary directory by a network service",
+        "in_image 'cp $T/techniques.py /srv; cp /bin/true /tmp/x; T=/srv technique service /tmp/x'"),
     step(
         "database",
         "Program started by a database server",
@@ -116,7 +125,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "filtered-pipe",
-        "Download piped through a filter into a shell",
+        "Downloaded script executed",
         "bash -c 'curl -s file:///dev/null | tr -d x | sh'",
     ),
     step(
@@ -207,6 +216,11 @@ pub(super) const STEPS: &[AttackStep] = &[
          \"import ctypes, os; ctypes.CDLL(None).syscall(282 if 'aarch64' in os.uname() else 323, 1)\"",
     ),
     step(
+        "crypto-socket",
+        "Socket type associated with kernel exploits opened",
+        "python3 -c 'import ctypes, socket; ctypes.CDLL(None).socket(socket.AF_ALG, -1, 0)'",
+    ),
+    step(
         "io-uring",
         "io_uring created by unexpected program",
         "cp /usr/bin/python3 $T/ring; $T/ring -c \"import ctypes; ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120))\"",
@@ -248,8 +262,8 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "injection",
-        "Suspicious command run by a web server",
-        "named bash apache2 -c 'perl -e \"system(qw(id))\"; true' > /dev/null",
+        "Suspicious command run by a network service",
+        "technique service 'perl -e \"system(qw(id))\"' > /dev/null",
     ),
     step(
         "web-page",

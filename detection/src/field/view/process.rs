@@ -19,6 +19,7 @@ const ENVIRONMENT_BYTES_MAX: usize = 4096;
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let process = &*view.event.process;
     let parent = || view.ancestor(1);
+    let download = || view.event.context.download.as_deref();
 
     Some(match field.id {
         FieldId::ProcName => Value::text(&process.name),
@@ -66,6 +67,17 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcEnv => environment(process, &field.argument)?,
         FieldId::ProcScript => Value::text(process.script.as_deref()?),
         FieldId::ProcProgram => Value::text(process.program()),
+        FieldId::ProcRealName => Value::text(&process.real_name),
+        FieldId::ProcIsInstalled => Value::Bool(process.is_installed),
+        FieldId::ProcTrustedProgram => Value::text(process.trusted_program.as_deref()?),
+        FieldId::ProcTrustedLineage => trusted_lineage(view).next()?,
+        FieldId::ProcServerProgram => Value::text(&process.confirmed_server()?.program),
+        FieldId::ProcServerRole => Value::text(process.confirmed_server()?.role.name()),
+        FieldId::ProcDownloadChannel => Value::text(download()?.channel.name()),
+        FieldId::ProcDownloadPath => Value::text(download()?.channel.path()?),
+        FieldId::ProcDownloadName => Value::text(&download()?.downloader.name),
+        FieldId::ProcDownloadCmdline => Value::text(&download()?.downloader.command_line),
+        FieldId::ProcDownloadIsPublic => Value::Bool(download()?.downloader.is_public),
         FieldId::ProcExecCount => Value::Unsigned(process.exec_count.into()),
         FieldId::ProcCwd => Value::text(&process.cwd),
         // The login shell is the oldest process in the lineage whose name ends in `sh`.
@@ -381,6 +393,17 @@ pub(super) fn fork_chain(view: EventView<'_>) -> impl Iterator<Item = ProcessKey
         .iter()
         .copied()
         .chain(current.map(|process| process.key))
+}
+
+pub(super) fn trusted_lineage(view: EventView<'_>) -> impl Iterator<Item = Value<'_>> {
+    view.process_and_ancestors()
+        .flat_map(|process| {
+            let current = process.trusted_program.as_deref();
+            let first = process.first_trusted_program.as_deref();
+            [current, first.filter(|_| first != current)]
+        })
+        .flatten()
+        .map(Value::text)
 }
 
 fn known_id(id: i64) -> Option<i64> {

@@ -6,6 +6,8 @@ mod dns;
 mod names;
 mod open_logins;
 mod process_lookup;
+mod program;
+mod provenance;
 mod resync;
 mod state_update;
 
@@ -17,6 +19,7 @@ use ipnet::IpNet;
 use rustc_hash::FxHashMap;
 use tiercel_agent_capture::Scope;
 use tiercel_agent_capture::kernel_event::{EntryPoint, Fork, KernelEvent, KernelEventData};
+use tiercel_agent_host::helper;
 use tiercel_agent_host::host_files::{INITIAL_PID_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE};
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{
@@ -36,8 +39,11 @@ use crate::lookup::LookupBudget;
 use crate::on_demand::OnDemandState;
 use crate::parameters::{self, EventPayload, ParameterContext};
 use crate::process::{ProcessInstance, ProcessTable};
+use crate::provenance::Downloads;
+use crate::recent::RecentMap;
 use crate::sockets::SocketTable;
 use open_logins::OpenLogins;
+use provenance::ExecutableVersion;
 use resync::Resync;
 
 pub use counters::Counters;
@@ -132,6 +138,10 @@ pub struct Enricher {
     sockets: SocketTable,
     observed_names: ObservedNames,
     open_logins: OpenLogins,
+    tracks_servers: bool,
+    downloads: Option<Downloads>,
+    /// Caches which program, if any, each executable is a copy of.
+    copies: Option<RecentMap<ExecutableVersion, Option<Text>, 1024>>,
     host: Box<dyn Host>,
     options: Options,
     boot_offset_ns: u64,
@@ -166,6 +176,9 @@ impl Enricher {
                 options.extra_resolvers.clone(),
             ),
             open_logins: OpenLogins::default(),
+            tracks_servers: false,
+            downloads: None,
+            copies: None,
             host,
             options,
             boot_offset_ns: snapshot.boot_offset_ns,
@@ -196,6 +209,7 @@ impl Enricher {
             for scanned in chain.into_iter().rev() {
                 // Event time is 0 until the first event is handled.
                 let now_ns = 0;
+                helper::reset_budget();
                 enricher.add_scanned(scanned, now_ns);
             }
         }
@@ -342,10 +356,14 @@ impl Enricher {
         self.update_state(id, kernel_event);
 
         let dns = self.observe_dns(id, kernel_event);
+        let download = self.downloads.as_mut().and_then(|downloads| {
+            downloads.observe(kernel_event, &self.processes, self.host.as_mut())
+        });
 
         let mut event = self.build_event(id, kernel_event, dns);
         if let Some(event) = &mut event {
             self.resolve_missing_names(id, event, kernel_event.boot_ns);
+            event.context.download = download.map(Box::new);
 
             // The event may be missing names if any of its host lookups timed out.
             event.context.is_incomplete = self.host.timeouts() > timeouts_before;
@@ -485,6 +503,7 @@ impl Enricher {
             boot_offset_ns: self.boot_offset_ns,
             is_incomplete: false,
             open_logins: self.open_logins.shared_session_addresses(process),
+            download: None,
         }
     }
 

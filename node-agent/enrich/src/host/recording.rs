@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 use tiercel_agent_host::host_files::NamedFile;
 use tiercel_alert::Text;
 
-use super::{AccountTables, Host, HostChange, ScannedProcess};
+use super::{AccountTables, Host, HostChange, Ownership, ScannedProcess};
 use crate::containers::{ContainerCandidate, ContainerUpdate, RuntimeContainer};
+use crate::sockets::Listener;
 
 /// A recorded [`Host`] response, along with the request if replay needs it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +41,14 @@ pub enum HostResponse {
     HasUnit(Text, bool),
     /// A response from [`Host::resolvers`].
     Resolvers(Vec<u32>, Option<Vec<IpAddr>>),
+    /// A response from [`Host::ownership`].
+    Ownership(Text, Option<Ownership>),
+    /// A response from [`Host::listener`].
+    Listener(u32, Option<Listener>),
+    /// A response from [`Host::copied_program`].
+    CopiedProgram(Text, Option<Text>),
+    /// A response from [`Host::evaluated_commands`].
+    EvaluatedCommands(Text, Vec<Text>),
 }
 
 /// Wraps a host and records its responses.
@@ -127,9 +136,38 @@ impl Host for HostRecorder {
         found
     }
 
+    fn ownership(&mut self, pids: &[u32], path: &str) -> Option<Ownership> {
+        let found = self.host.ownership(pids, path);
+        self.responses
+            .add(HostResponse::Ownership(path.into(), found));
+        found
+    }
+
     fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile> {
         let found = self.host.named_files(paths, until_ns);
         self.responses.add(HostResponse::NamedFiles(found.clone()));
+        found
+    }
+
+    fn listener(&mut self, pid: u32) -> Option<Listener> {
+        let found = self.host.listener(pid);
+        self.responses.add(HostResponse::Listener(pid, found));
+        found
+    }
+
+    fn copied_program(&mut self, pids: &[u32], path: &Text) -> Option<Text> {
+        let found = self.host.copied_program(pids, path);
+        self.responses
+            .add(HostResponse::CopiedProgram(path.clone(), found.clone()));
+        found
+    }
+
+    fn evaluated_commands(&mut self, pids: &[u32], script: &Text) -> Vec<Text> {
+        let found = self.host.evaluated_commands(pids, script);
+        self.responses.add(HostResponse::EvaluatedCommands(
+            script.clone(),
+            found.clone(),
+        ));
         found
     }
 
@@ -170,9 +208,13 @@ pub struct HostRecording {
     containers: FxHashMap<ContainerCandidate, VecDeque<Option<RuntimeContainer>>>,
     named_files: VecDeque<Vec<NamedFile>>,
     resolved: FxHashMap<Text, VecDeque<Option<NamedFile>>>,
+    ownerships: FxHashMap<Text, VecDeque<Option<Ownership>>>,
     host_changes: VecDeque<Option<HostChange>>,
     container_requests: FxHashMap<Text, VecDeque<bool>>,
     container_updates: VecDeque<Vec<ContainerUpdate>>,
+    listeners: FxHashMap<u32, VecDeque<Option<Listener>>>,
+    copied_programs: FxHashMap<Text, VecDeque<Option<Text>>>,
+    evaluated_commands: FxHashMap<Text, VecDeque<Vec<Text>>>,
     ssh_clients: FxHashMap<u32, VecDeque<Option<IpAddr>>>,
     units: FxHashMap<Text, VecDeque<bool>>,
     resolvers: FxHashMap<Vec<u32>, VecDeque<Option<Vec<IpAddr>>>>,
@@ -202,6 +244,9 @@ impl HostRecording {
             HostResponse::Resolved(path, found) => {
                 self.resolved.entry(path).or_default().push_back(found)
             }
+            HostResponse::Ownership(path, found) => {
+                self.ownerships.entry(path).or_default().push_back(found)
+            }
             HostResponse::HostChange(found) => self.host_changes.push_back(found),
             HostResponse::ContainerRequested(id, requested) => self
                 .container_requests
@@ -209,6 +254,19 @@ impl HostRecording {
                 .or_default()
                 .push_back(requested),
             HostResponse::ContainerUpdates(updates) => self.container_updates.push_back(updates),
+            HostResponse::Listener(pid, found) => {
+                self.listeners.entry(pid).or_default().push_back(found)
+            }
+            HostResponse::CopiedProgram(path, found) => self
+                .copied_programs
+                .entry(path)
+                .or_default()
+                .push_back(found),
+            HostResponse::EvaluatedCommands(script, found) => self
+                .evaluated_commands
+                .entry(script)
+                .or_default()
+                .push_back(found),
             HostResponse::SshClient(pid, found) => {
                 self.ssh_clients.entry(pid).or_default().push_back(found)
             }
@@ -257,8 +315,27 @@ impl Host for HostRecording {
         self.resolved.get_mut(path)?.pop_front()?
     }
 
+    fn ownership(&mut self, _pids: &[u32], path: &str) -> Option<Ownership> {
+        self.ownerships.get_mut(path)?.pop_front()?
+    }
+
     fn named_files(&mut self, _paths: &[Text], _until_ns: Option<u64>) -> Vec<NamedFile> {
         self.named_files.pop_front().unwrap_or_default()
+    }
+
+    fn listener(&mut self, pid: u32) -> Option<Listener> {
+        self.listeners.get_mut(&pid)?.pop_front()?
+    }
+
+    fn copied_program(&mut self, _pids: &[u32], path: &Text) -> Option<Text> {
+        self.copied_programs.get_mut(path)?.pop_front()?
+    }
+
+    fn evaluated_commands(&mut self, _pids: &[u32], script: &Text) -> Vec<Text> {
+        self.evaluated_commands
+            .get_mut(script)
+            .and_then(VecDeque::pop_front)
+            .unwrap_or_default()
     }
 
     fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {

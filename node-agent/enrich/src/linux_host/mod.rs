@@ -5,6 +5,8 @@
 
 pub(super) mod accounts;
 pub(super) mod cgroups;
+pub(super) mod contents;
+pub(super) mod ownership;
 pub(super) mod resolv_conf;
 pub(super) mod resolve;
 pub(super) mod scan;
@@ -30,11 +32,13 @@ use tiercel_detection::event::KubernetesObject;
 use super::accounts::files::AccountId;
 use super::accounts::name_service::NameService;
 use super::host::{
-    AccountTables, Host, HostChange, RunningProcess, RunningProcesses, ScannedProcess, Snapshot,
+    AccountTables, Host, HostChange, Ownership, RunningProcess, RunningProcesses, ScannedProcess,
+    Snapshot,
 };
 use super::lookup::LookupBudget;
-use super::on_demand::REMOTE_ADDRESS;
+use super::on_demand::{LISTENER, REMOTE_ADDRESS};
 use super::process::boot_ns_to_ticks;
+use super::sockets::Listener;
 use crate::containers::{
     self, ContainerCandidate, ContainerUpdate, LookupCounts, Lookups, RuntimeContainer,
 };
@@ -277,6 +281,45 @@ impl Host for LinuxHost {
 
         let request = (pid, path.to_owned());
         self.look_up(&resolve::RESOLVE, mount_namespace(pid), request)?
+    }
+
+    fn ownership(&mut self, pids: &[u32], path: &str) -> Option<Ownership> {
+        let (pid, found) = ownership::try_cached(pids, path)?;
+        if found.is_some() {
+            return found;
+        }
+
+        let request = (pid, path.to_owned());
+        // As in `process`, a worker must not inspect the agent.
+        if pid == own_host_pid() {
+            return (ownership::OWNERSHIP.run)(request);
+        }
+        self.look_up(&ownership::OWNERSHIP, mount_namespace(pid), request)?
+    }
+
+    fn listener(&mut self, pid: u32) -> Option<Listener> {
+        // The agent's status port doesn't make its outputs and workers a server's commands.
+        if pid == own_host_pid() {
+            return None;
+        }
+        self.look_up(&LISTENER, pid, pid)?
+    }
+
+    fn copied_program(&mut self, pids: &[u32], path: &Text) -> Option<Text> {
+        let subject = mount_namespace(*pids.last()?);
+        self.look_up(
+            &contents::COPIED_PROGRAM,
+            subject,
+            (pids.to_vec(), path.clone()),
+        )?
+    }
+
+    fn evaluated_commands(&mut self, pids: &[u32], script: &Text) -> Vec<Text> {
+        let subject = pids.last().map_or(0, |pid| mount_namespace(*pid));
+        let request = (pids.to_vec(), script.clone());
+        self.look_up(&contents::EVALUATED_COMMANDS, subject, request)
+            .flatten()
+            .unwrap_or_default()
     }
 
     fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {
