@@ -57,14 +57,13 @@ fn rule_change_alert_includes_diff_and_process() {
                     && agent.get("/rules").contains(field("new_sha256"))
             );
 
-            // The alert identifies the process only if the agent runs on the host. An agent in its
-            // own PID namespace can't see which outside process changed a file.
+            // An agent in its own PID namespace can't see which outside process changed a file.
             assert_eq!(
                 field("proc.name"),
-                if deployment == Deployment::Host {
-                    program
-                } else {
+                if deployment == Deployment::Pod {
                     "-"
+                } else {
+                    program
                 },
                 "{alert}"
             );
