@@ -39,7 +39,7 @@
       - {evt.type: execve, proc.name: postgres, proc.pname: postgres}
       - {evt.type: execve, proc.name: sh, proc.pname: cron}
 
-- rule: Command injected into a network service
+- rule: Possible command injection in a network service
   desc: >
     A service that accepts connections ran a shell command with a second command appended, of a kind that attackers use
     to explore a host or fetch their tools.
@@ -48,7 +48,7 @@
   condition: >
     program_started and is_service_command and is_shell and proc.args regex '-c .*[;`] *(uname|curl|wget|nc|ssh|base64)([ ;`].*)?'
     and not run_by_trusted_automation
-  output: Command injected into a network service | server=%proc.server.program parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Possible command injection in a network service | server=%proc.server.program parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_initial_access, mitre_execution, T1190, T1059.004]
   overlaps: [Run shell untrusted, Web Server Spawned Shell]

@@ -90,7 +90,7 @@
         - {origin.key: a, alert.rule: Sudo, alert.priority: Warning, alert.tags: [mitre_persistence, mitre_privilege_escalation]}
         - {origin.key: a, alert.rule: Cron, alert.priority: Warning, alert.tags: [mitre_persistence, mitre_execution]}
 
-- correlation: Network service taken over
+- correlation: Multiple warnings from a network service
   desc: >
     A service that accepts connections raised a warning for an injected command or an unexpected connection, and another
     warning from a different rule. Unlike an administrator, a service rarely has a reason to do both.
@@ -102,7 +102,7 @@
   steps:
     - condition: alert_is_evidence and alert.priority = Warning and alert_shows_foothold and is_service_command
     - condition: alert_is_evidence and alert.priority in (Warning, Error) and is_service_command
-  output: "Network service taken over: %step1.alert.rule + %step2.alert.rule"
+  output: "Multiple warnings from a network service: %step1.alert.rule + %step2.alert.rule"
   priority: CRITICAL
   tags: [host, container, escalation]
   examples:

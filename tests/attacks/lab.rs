@@ -88,7 +88,7 @@ fn scenario_alerts_have_correct_origins() {
     );
     assert_eq!(
         web_shell[0]["rule"],
-        "Command injected into a network service"
+        "Possible command injection in a network service"
     );
 
     let quiet = lab.run_scenario("quiet-intruder").unwrap();

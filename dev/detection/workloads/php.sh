@@ -29,7 +29,7 @@ work() {
   request order.php | grep done
 }
 
-expected_rules=('Script written to a web root' 'Command injected into a network service')
+expected_rules=('Script written to a web root' 'Possible command injection in a network service')
 attack() {
   systemctl start postfix php8.4-fpm
   request upload.php

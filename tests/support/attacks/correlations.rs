@@ -301,7 +301,7 @@ socket.create_connection(('10.9.0.1', 22))\"""#,
     ),
     step(
         "service-takeover",
-        "Network service taken over",
+        "Multiple warnings from a network service",
         "technique service 'echo x; uname; head /etc/shadow > /dev/null' > /dev/null",
     ),
 ];

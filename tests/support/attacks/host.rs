@@ -75,7 +75,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "web-shell",
-        "Command injected into a network service",
+        "Possible command injection in a network service",
         "technique service 'echo x; uname' > /dev/null",
     ),
     step("service-secrets", "Secrets read by a network service's command", "touch .env; technique service 'cat .env'"),

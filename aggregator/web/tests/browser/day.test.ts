@@ -232,7 +232,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     await expect
       .poll(() => page.locator("td.rule").allInnerTexts(), { timeout: 20_000 })
       .toEqual([
-        "Command injected into a network service",
+        "Possible command injection in a network service",
         "SSH connection from a service account",
       ]);
     expect(page.url()).toContain("from=2020-01-01");
