@@ -56,10 +56,7 @@ pub(crate) struct Match {
 impl Match {
     /// Returns whether any step rests on unknown data.
     pub(crate) fn is_uncertain(&self) -> bool {
-        let incomplete = incomplete_field();
-        self.steps
-            .iter()
-            .any(|step| step.values.contains(&incomplete))
+        any_uncertain(&self.steps)
     }
 }
 
@@ -358,13 +355,26 @@ impl State {
         let oldest = slots.clone().map(|slot| self.entry_time(slot, now)).min()?;
         let started_at = oldest?;
 
-        let steps = slots
+        let steps: Vec<_> = slots
             .filter_map(|slot| self.store.take(slot))
             .flat_map(|entry| match entry.content {
                 Content::Steps(steps) => steps,
                 Content::Window(_) | Content::Suppressed => Vec::new(),
             })
             .collect();
+
+        if self.correlation.matches_alerts {
+            let suppression = suppression_slot(key, &steps, fields);
+            if self.entry_time(suppression, now).is_some() {
+                return None;
+            }
+            let entry = SlotEntry {
+                time_ns: now,
+                owner: owner(fields),
+                content: Content::Suppressed,
+            };
+            self.store.put(suppression, entry);
+        }
         Some(self.complete(hit, steps, now - started_at))
     }
 
@@ -461,6 +471,27 @@ impl State {
 
 fn slot(key: u128, step: usize) -> Slot {
     key.wrapping_add(step as u128)
+}
+
+/// Returns the slot that keeps a correlation of alerts from repeating itself.
+///
+/// Each login session and job run has its own, so that an attacker who returns after the incident
+/// is resolved is reported again. So do uncertain matches, which must not hide a certain one.
+fn suppression_slot<F: Fields>(key: u128, steps: &[StepEvent], fields: &F) -> Slot {
+    let has_sessions = fields
+        .value(&FieldRef::plain(FieldId::OriginKind))
+        .is_some_and(|kind| matches!(kind.as_bytes(), Some(b"login" | b"job")));
+    let session = hash_fields(&[FieldRef::plain(FieldId::ProcTree)], fields, None)
+        .filter(|_| has_sessions)
+        .unwrap_or_default();
+
+    let unused_step = steps.len() + usize::from(any_uncertain(steps));
+    slot(key.wrapping_add(session), unused_step)
+}
+
+fn any_uncertain(steps: &[StepEvent]) -> bool {
+    let incomplete = incomplete_field();
+    steps.iter().any(|step| step.values.contains(&incomplete))
 }
 
 /// Hashes the event's `key_fields`, using `ancestor` for `proc.akey`. Values are hashed as strings

@@ -33,7 +33,7 @@ pub(super) enum Content {
     /// The recent events for a step with `count`, oldest first. Each item is the event's time and
     /// the hash of its `distinct` fields.
     Window(VecDeque<(u64, u128)>),
-    /// A threshold has fired, and won't fire again for this key until the entry expires.
+    /// The correlation has fired, and won't fire again for this key until the entry expires.
     Suppressed,
 }
 

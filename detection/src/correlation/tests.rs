@@ -546,6 +546,8 @@ fn alert_steps_need_different_rules_and_events() {
         (any, any, "c1 d2 a3", "CD+A"),
         (any, any, "c1 ad2", ""),
         (any, any, "a1 b2 a3", "A+B"),
+        (any, any, "a1 b2 a3 b4 c5 d6 a12", "A+B"),
+        (any, any, "a1 b2 a9 b10 b12 a13", "A+B B+A"),
         ("alert.priority = Error", any, "a1 b2", "B+A"),
         ("alert.tags intersects (x)", any, "b1 c2 d3", ""),
         ("alert.tags intersects (x)", any, "b1 a2", "A+B"),
@@ -560,6 +562,35 @@ fn alert_steps_need_different_rules_and_events() {
             Some(format!("{}+{}", rule(1)?, rule(2)?))
         });
         assert_eq!(Vec::from_iter(reasons).join(" "), expected, "{script}");
+    }
+}
+
+#[test]
+fn alert_correlation_repeats_only_for_a_new_key_session_or_certainty() {
+    let steps = "[{condition: alert.rule = A}, {condition: alert.rule = B}]";
+    let keys = format!("by: [origin.key], ordered: false, steps: {steps}");
+    let rules = correlation(&keys) + ALERTING_RULES;
+
+    for (kind, field, values, expected) in [
+        ("login", "proc.tree", json!(["x", "x"]), 1),
+        ("login", "proc.tree", json!(["x", "y"]), 2),
+        ("job", "proc.tree", json!(["x", "y"]), 2),
+        ("service", "proc.tree", json!(["x", "y"]), 1),
+        ("service", "origin.key", json!(["x", "y"]), 2),
+        ("service", "evt.is_incomplete", json!([true, true]), 1),
+        ("service", "evt.is_incomplete", json!([true, false]), 2),
+    ] {
+        let mut engine = engine(&rules);
+        let mut alerts = Vec::new();
+        for (index, word) in ["a1", "b2", "a3", "b4"].into_iter().enumerate() {
+            let mut event = event(word);
+            event["origin.key"] = "origin".into();
+            event["origin.kind"] = kind.into();
+            event[field] = values[index / 2].clone();
+            alerts.extend(evaluate(&mut engine, &event));
+        }
+        alerts.retain(|alert| &*alert.rule == "c");
+        assert_eq!(alerts.len(), expected, "{kind}, {field}: {values}");
     }
 }
 

