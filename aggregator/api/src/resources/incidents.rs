@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use tiercel_alert::{IncidentGroupKey, Origin, Priority, Tactics};
+use tiercel_alert::{IncidentGroupKey, Origin, Priority};
 use tiercel_detection::search::SearchCondition;
 use tiercel_history::{Filter, IncidentCounts, Query};
 use tiercel_proto::AlertId;
@@ -26,26 +26,25 @@ pub(crate) struct SearchResult {
 }
 
 /// The queue's sort key for incidents and incident groups, most urgent first: by priority, then
-/// number of tactics, then most recent alert. Alert count is ignored, because it would favor noise.
+/// number of tactics, then number of rules, then most recent alert. Alert count is ignored, because
+/// it would favor noise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Urgency {
     /// More severe priorities sort first.
     priority: Priority,
     tactics: Reverse<usize>,
+    rules: Reverse<usize>,
     last_at: Reverse<UnixMillis>,
 }
 
 impl Urgency {
-    pub(crate) fn new(priority: Priority, tactics: Tactics, last_at: UnixMillis) -> Self {
-        Self {
-            priority,
-            tactics: Reverse(tactics.names().count()),
-            last_at: Reverse(last_at),
-        }
-    }
-
     pub(crate) fn from_incident(incident: &Incident) -> Self {
-        Self::new(incident.priority, incident.tactics, incident.last_at)
+        Self {
+            priority: incident.priority,
+            tactics: Reverse(incident.tactics.names().count()),
+            rules: Reverse(incident.rules.len()),
+            last_at: Reverse(incident.last_at),
+        }
     }
 }
 

@@ -173,9 +173,7 @@ async fn attacks_rank_first_with_one_incident_per_origin() {
             positions[..4].iter().all(|position| *position < 4),
             "seed {seed}: {positions:?}"
         );
-        // The exception is the administrator, whose warnings span more tactics than the quiet attack.
         let first_benign_warning = (0..groups.len())
-            .filter(|index| !text(&groups[*index]["name"]).ends_with("alice from 192.0.2.10"))
             .find(|index| groups[*index]["priority"] == "Warning" && !positions.contains(index))
             .unwrap();
         assert!(

@@ -167,6 +167,32 @@ async fn priority_outranks_recency_and_finding_count() {
 }
 
 #[tokio::test]
+async fn group_ranks_by_the_tactics_and_rules_of_one_incident() {
+    let (intruder, administrator) = ("192.0.2.1", "192.0.2.2");
+    let alerts = [
+        (70, intruder, "db-1", "a", "mitre_discovery"),
+        (60, intruder, "db-1", "b", "mitre_persistence"),
+        (50, intruder, "db-1", "c", "mitre_persistence"),
+        (40, administrator, "db-1", "a", "mitre_discovery"),
+        (30, administrator, "db-1", "b", "mitre_persistence"),
+        (20, administrator, "db-2", "a", "mitre_discovery"),
+        (10, administrator, "db-2", "d", "mitre_execution"),
+    ];
+    let mut scenario = Scenario::new();
+    scenario.send(&alerts.map(|(seconds_ago, address, host, rule, tag)| {
+        let fields = login_fields(address, "/etc/shadow");
+        Alert {
+            tags: [tag.into()].into(),
+            ..alert(seconds_ago, host, "Warning", rule, &fields)
+        }
+    }));
+
+    let groups = groups(&scenario).await;
+    assert_eq!(pluck(&groups, "/total"), json!([1, 2]));
+    assert_eq!(groups[0]["name"], "db-1, login by alice from 192.0.2.1");
+}
+
+#[tokio::test]
 async fn queue_sorts_by_tactics_then_time_with_acknowledged_last() {
     let mut scenario = Scenario::new();
     let read = |seconds_ago, address| {

@@ -153,7 +153,10 @@ fn groups(incidents: &[Arc<Incident>], status: IncidentStatus) -> Vec<Group<'_>>
 
     let mut groups: Vec<Group<'_>> = by_key.into_values().map(Group::new).collect();
     groups.sort_by_cached_key(|group| {
-        let urgency = Urgency::new(group.priority, group.tactics, group.last_at);
+        // Evidence from separate incidents doesn't add up. Otherwise, an administrator who does a
+        // different chore on each host would outrank an intruder.
+        let incidents = group.incidents.iter().copied();
+        let urgency = incidents.map(Urgency::from_incident).min();
         (urgency, group.first().id)
     });
     groups

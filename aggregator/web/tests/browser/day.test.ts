@@ -75,7 +75,6 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
   const db = web?.replace("web", "db");
 
   test("ranks critical attacks first and also lists the quiet attack", async () => {
-    // Incidents can tie on tactic count, in which case the more recent one sorts first.
     const names = await page.locator("tbody.open .rule").allInnerTexts();
     const pivot = `${db}, login by deploy from 10.77.0.11`;
     expect(names.slice(0, 3).toSorted()).toEqual([pivot, "shop/checkout", webShell]);

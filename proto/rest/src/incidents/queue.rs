@@ -11,8 +11,9 @@ use crate::incidents::IncidentStatus;
 #[serde(default)]
 pub struct Queue {
     /// Open groups, followed by acknowledged groups. Each section is sorted by priority, then by
-    /// number of tactics, then by latest alert. If there are too many to list, groups are omitted
-    /// first from the senders that have the most.
+    /// number of tactics, then by number of rules, then by latest alert, using each group's most
+    /// urgent incident. If there are too many to list, groups are omitted first from the senders
+    /// that have the most.
     pub groups: Vec<IncidentGroup>,
     /// Totals for open incidents, including omitted groups.
     pub open: QueueCounts,
