@@ -17,7 +17,7 @@ body: |
     "details": {
       {% for field in fields[:30] %}{{ field.name }}: {{ field.value | shorten(200) }}{% if not loop.last %},{% endif %}{% endfor %}
     },
-    "priority": {{ {"Emergency": "P1", "Alert": "P1", "Critical": "P2", "Error": "P3", "Warning": "P4"}[priority] | default("P5") }}
+    "priority": {{ {"Emergency": "P1", "Alert": "P1", "Critical": "P2", "Error": "P3", "Warning": "P4"}[thread_priority] | default("P5") }}
     {% endif %}
   }
 update:

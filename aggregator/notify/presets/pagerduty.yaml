@@ -17,7 +17,7 @@ body: |
     "payload": {
       "summary": {{ (title ~ ". " ~ (summary | replace("\n", " "))) | shorten(1024) }},
       "source": {{ hostname | default("tiercel", true) }},
-      "severity": {{ {"Error": "error", "Warning": "warning", "Notice": "warning", "Informational": "info", "Debug": "info"}[priority] | default("critical") }},
+      "severity": {{ {"Error": "error", "Warning": "warning", "Notice": "warning", "Informational": "info", "Debug": "info"}[thread_priority] | default("critical") }},
       "timestamp": {{ time }},
       "class": {{ rule }},
       "custom_details": {

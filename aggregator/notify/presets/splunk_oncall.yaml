@@ -3,7 +3,7 @@ api: https://help.victorops.com/knowledge-base/rest-endpoint-integration-guide/
 human_facing: true
 body: |
   {
-    "message_type": {{ {"acknowledged": "ACKNOWLEDGEMENT", "resolved": "RECOVERY"}[event] | default({"Warning": "WARNING", "Notice": "INFO", "Informational": "INFO", "Debug": "INFO"}[priority]) | default("CRITICAL") }},
+    "message_type": {{ {"acknowledged": "ACKNOWLEDGEMENT", "resolved": "RECOVERY"}[event] | default({"Warning": "WARNING", "Notice": "INFO", "Informational": "INFO", "Debug": "INFO"}[thread_priority]) | default("CRITICAL") }},
     "entity_id": {{ key }},
     "entity_display_name": {{ title }},
     "state_message": {{ [summary, advice, text] | select | join("\n\n") | shorten(15000) }},

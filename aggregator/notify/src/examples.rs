@@ -144,3 +144,38 @@ pub(super) fn archived(sequence: u64) -> tiercel_state::ArchiveAlert {
         alert,
     }
 }
+
+/// Turns `notification` into a reply to [`finding`], in an incident that spans the
+/// given number of pods. `origin` is `[kind, user, address]`.
+#[cfg(test)]
+pub(super) fn into_reply(
+    notification: Notification,
+    origin: [&str; 3],
+    pods: usize,
+) -> Notification {
+    let Content::Finding(finding) = finding().content else {
+        unreachable!("the example is a finding")
+    };
+    let [kind, user, address] = origin;
+    let location = |pod| serde_json::json!({"hostname": "node-3", "pod": format!("cart-{pod}"), "sender": finding.sender});
+    let incident = serde_json::json!({
+        "id": finding.alert_id, "incident_group": 0, "sender": finding.sender, "priority": finding.alert.priority,
+        "origin": {"key": 0, "kind": kind, "host": "web-1", "user": user, "address": address, "name": ""},
+        "tactics": 0, "first_at": 0, "last_at": 0, "ends_at": 0, "alerts": 2, "rules": [], "revision": 1,
+        "locations": Vec::from_iter((0..pods).map(location)), "status": "Open", "log": [], "findings": {},
+        "contributors": [], "extra_occurrences": {}, "activity_messages": 0, "has_unreported_findings": false,
+    });
+
+    let incident = Some(tiercel_state::IncidentThread {
+        incident_group: tiercel_alert::IncidentGroupKey(0),
+        incident: serde_json::from_value(incident).unwrap(),
+        incident_count: 1,
+        is_reply: true,
+        priority: Some(finding.alert.priority),
+        first_finding: Some(finding),
+    });
+    Notification {
+        incident,
+        ..notification
+    }
+}

@@ -76,6 +76,8 @@ pub struct IncidentThread {
     pub is_reply: bool,
     /// For a reply, the finding in the thread's first message, if that message has exactly one.
     pub first_finding: Option<Finding>,
+    /// The priority of the thread's first message, if that message is still tracked.
+    pub priority: Option<Priority>,
 }
 
 /// Why a notification is sent. All events except `Alert` update an earlier message.
@@ -141,6 +143,16 @@ impl fmt::Debug for LinkKey {
 }
 
 impl Notification {
+    /// Returns the content's priority, or its thread's if that is higher. Pagers use it so that a
+    /// follow-up doesn't lower the severity of an open page.
+    pub fn thread_priority(&self) -> Priority {
+        let priority = self.content.priority();
+        self.incident
+            .as_ref()
+            .and_then(|thread| thread.priority)
+            .map_or(priority, |earlier| earlier.most_severe(priority))
+    }
+
     /// Creates a one-off notification for a single alert. It isn't stored and has no ID, and the
     /// caller must set its key.
     pub fn for_alert(
@@ -197,7 +209,7 @@ impl Notification {
             .map(|finding| finding.sender.name.clone());
 
         let message = "This receiver rejected an alert's content. View the alert in the web UI.";
-        let priority = self.content.priority();
+        let priority = self.thread_priority();
         let alert = Alert {
             hostname: agent.unwrap_or_default(),
             ..internal_alert(REJECTED_RULE, priority, message, self.created_at)

@@ -52,6 +52,8 @@ pub(crate) struct Message {
     /// A key shared by all notifications for a finding or group, so that services can correlate
     /// them.
     pub(crate) key: String,
+    /// The priority, or that of the thread's first message if it's higher.
+    thread_priority: &'static str,
     /// The priority color, such as `#d73a49`.
     pub(crate) color: &'static str,
     /// A link to the alerts in the web UI, if `external_url` is configured.
@@ -116,6 +118,7 @@ impl Message {
             text: details.output.to_string(),
             fields: fields(details, &document),
             key: document::key(notification),
+            thread_priority: notification.thread_priority().name(),
             color: color(alert.priority),
             link: external_url.map(|url| links::web_ui_url(url, notification, &alert)),
             links: links::all(notification, &alert, external_url),

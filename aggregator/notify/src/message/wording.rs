@@ -330,7 +330,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::examples;
+    use crate::examples::{self, into_reply};
 
     fn title_and_summary(time: &str, fields: &Value) -> String {
         let alert = json!({
@@ -389,35 +389,6 @@ mod tests {
             Exec into pod by kim. On node-3, 10:33 UTC.
         "#]]
         .assert_eq(&cases.map(|(time, fields)| title_and_summary(time, &fields)).concat());
-    }
-
-    /// Turns `notification` into a reply to [`examples::finding`], in an incident that spans the
-    /// given number of pods. `origin` is `[kind, user, address]`.
-    fn into_reply(notification: Notification, origin: [&str; 3], pods: usize) -> Notification {
-        let Content::Finding(finding) = examples::finding().content else {
-            unreachable!("the example is a finding")
-        };
-        let [kind, user, address] = origin;
-        let location = |pod| json!({"hostname": "node-3", "pod": format!("cart-{pod}"), "sender": finding.sender});
-        let incident = json!({
-            "id": finding.alert_id, "incident_group": 0, "sender": finding.sender, "priority": finding.alert.priority,
-            "origin": {"key": 0, "kind": kind, "host": "web-1", "user": user, "address": address, "name": ""},
-            "tactics": 0, "first_at": 0, "last_at": 0, "ends_at": 0, "alerts": 2, "rules": [], "revision": 1,
-            "locations": Vec::from_iter((0..pods).map(location)), "status": "Open", "log": [], "findings": {},
-            "contributors": [], "extra_occurrences": {}, "activity_messages": 0, "has_unreported_findings": false,
-        });
-
-        let incident = Some(IncidentThread {
-            incident_group: tiercel_alert::IncidentGroupKey(0),
-            incident: serde_json::from_value(incident).unwrap(),
-            incident_count: 1,
-            is_reply: true,
-            first_finding: Some(finding),
-        });
-        Notification {
-            incident,
-            ..notification
-        }
     }
 
     #[test]

@@ -120,6 +120,22 @@ async fn preset_requests_match_snapshot() {
 }
 
 #[tokio::test]
+async fn warning_reply_keeps_a_page_critical() {
+    let mut reply = examples::into_reply(examples::finding(), ["Host", "", ""], 1);
+    reply.incident.as_mut().unwrap().priority = Some(tiercel_alert::Priority::Critical);
+
+    for (name, pointer, expected) in [
+        ("pagerduty", "/payload/severity", "critical"),
+        ("opsgenie", "/priority", "P2"),
+        ("splunk_oncall", "/message_type", "CRITICAL"),
+    ] {
+        let (_, body) = send(preset(name), &reply).await;
+        let body: Value = serde_json::from_str(&body).unwrap();
+        assert_eq!(body.pointer(pointer), Some(&json!(expected)), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn groups_get_distinct_alertmanager_labels() {
     let preset = all()
         .iter()

@@ -128,6 +128,7 @@ impl State {
             incident_count: outbox_entry.digest.incidents.len(),
             is_reply,
             first_finding,
+            priority: message.map(|message| message.digest.priority),
         }))
     }
 

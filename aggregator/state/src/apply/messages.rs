@@ -13,7 +13,8 @@ use crate::delivery::digest::INCIDENTS_MAX;
 use crate::delivery::outbox::{OutboxEntry, Purpose};
 use crate::triage::incident::RULES_MAX;
 use crate::{
-    Effect, IncidentEvent, IncidentStatus, MessageKey, NotificationEvent, NotificationId, State,
+    Audience, Effect, IncidentEvent, IncidentStatus, MessageKey, NotificationEvent, NotificationId,
+    State,
 };
 
 impl State {
@@ -109,7 +110,15 @@ impl State {
         if !keeps_status {
             message.status = IncidentStatus::Open;
         }
-        if outbox_entry.purpose != Purpose::Reply {
+
+        // A less severe notification, such as a resent dead letter, can arrive after a page was
+        // raised.
+        let would_lower_page = message.subject.audience == Audience::EscalatingPager
+            && message
+                .digest
+                .priority
+                .is_above(outbox_entry.digest.priority);
+        if outbox_entry.purpose != Purpose::Reply && !would_lower_page {
             message.digest = Arc::clone(&outbox_entry.digest);
             message.reported_alert_count =
                 outbox_entry.digest.single().map_or(0, |entry| entry.number);

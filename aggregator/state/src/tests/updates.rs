@@ -300,3 +300,27 @@ fn more_severe_finding_pages_again_if_an_update_could_go_unnoticed() {
         );
     }
 }
+
+#[test]
+fn follow_ups_keep_the_priority_of_a_raised_page() {
+    let mut state = State::default();
+    let mut sent = Vec::new();
+    for line in [
+        "0s direct s/a@pagerduty",
+        "9s direct s/b^@pagerduty",
+        "10s direct s/c_@pagerduty",
+        "60s tick",
+    ] {
+        run_line(&mut state, line, &mut String::new());
+        sent.extend(deliver_all(&mut state));
+    }
+
+    assert_eq!(
+        Vec::from_iter(sent.iter().map(Notification::thread_priority)),
+        [Priority::Warning, Priority::Critical, Priority::Critical]
+    );
+    let reply = &sent[2];
+    assert_eq!(reply.message, sent[0].message);
+    assert_eq!(reply.content.priority(), Priority::Notice);
+    assert_eq!(reply.minimal().thread_priority(), Priority::Critical);
+}
