@@ -166,6 +166,10 @@ fn describe_affected_locations(thread: Option<&IncidentThread>, separator: char)
 
 /// Returns a sentence such as "root ran `cat` on /etc/shadow, started by bash."
 fn describe_action(alert: &Alert) -> String {
+    if let Some(rules) = combined_rules(alert) {
+        return format!("Combines alerts: {rules}.");
+    }
+
     let actor = alert.actor().map(|actor| short_text(&actor));
     let Some(command) = alert.command() else {
         let message = long_text(&alert.activity());
@@ -187,6 +191,14 @@ fn describe_action(alert: &Alert) -> String {
         object.unwrap_or_default(),
         parent.unwrap_or_default()
     )
+}
+
+/// For a correlation of alerts, lists the rules that raised them.
+fn combined_rules(alert: &Alert) -> Option<String> {
+    let rules: Vec<&str> = (1..=LISTED_FINDINGS_MAX)
+        .map_while(|step| alert.text(&format!("step{step}.alert.rule")))
+        .collect();
+    (!rules.is_empty()).then(|| long_text(&rules.join(" + ")))
 }
 
 /// Returns a sentence such as "Pod web-7 on node-1, 10:33 UTC."
@@ -243,7 +255,8 @@ fn finding_line(spread: &FindingSpread, is_one_incident: bool) -> String {
         .map(|actor| format!("{}, ", short_text(&actor)))
         .unwrap_or_default();
     let activity = alert
-        .map(|alert| format!(": {actor}{}", code_span(&alert.activity())))
+        .map(|alert| combined_rules(alert).unwrap_or_else(|| code_span(&alert.activity())))
+        .map(|activity| format!(": {actor}{activity}"))
         .unwrap_or_default();
 
     let location = if !is_one_incident {
@@ -389,6 +402,16 @@ mod tests {
             Exec into pod by kim. On node-3, 10:33 UTC.
         "#]]
         .assert_eq(&cases.map(|(time, fields)| title_and_summary(time, &fields)).concat());
+    }
+
+    #[test]
+    fn escalation_summary_names_the_combined_rules() {
+        let fields = json!({"step1.alert.rule": "Download", "step2.alert.rule": "Cron\njob"});
+        let text = title_and_summary("2026-11-23T10:33:53Z", &fields);
+        assert_eq!(
+            text.lines().nth(1),
+            Some("Combines alerts: Download + Cron job. On node-3, 10:33 UTC.")
+        );
     }
 
     #[test]

@@ -44,6 +44,13 @@ export function correlationSteps(alert: Alert): { time: string; event: string }[
   });
 }
 
+/** For a correlation of alerts, returns the rules that raised them. */
+export function combinedRules(alert: Alert): string[] {
+  return correlationSteps(alert)
+    .map((_, index) => field(alert, `step${index + 1}.alert.rule`))
+    .filter(Boolean);
+}
+
 /** Returns `namespace/workload` for a pod alert, or the hostname otherwise. */
 export function resourceName(alert: Alert): string {
   const namespace = field(alert, "k8s.ns.name");

@@ -143,6 +143,13 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     },
   );
 
+  test("shows the reason for an escalation in the timeline", async () => {
+    await openIncident(webShell);
+    expect(await page.locator(".entries").innerText()).toContain(
+      "combines Possible command injection in a network service + Unexpected outbound connection",
+    );
+  });
+
   test("syncs highlighting between the timeline and the process tree", async () => {
     // Seven requests each ran the CGI program under the same two server processes.
     await openIncident(webShell);

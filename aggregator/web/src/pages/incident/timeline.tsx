@@ -1,6 +1,6 @@
 /** The incident timeline: commands, their alerts and log entries, in chronological order. */
 import { useState } from "preact/hooks";
-import { PRIORITIES, priorityClass } from "../../api/alerts";
+import { combinedRules, PRIORITIES, priorityClass } from "../../api/alerts";
 import type { Command, IncidentDetails, LogEntry, TimelineEntry } from "../../api/types";
 import { clock, clockOrDateTime, count, day, humanize, plural, sanitize } from "../../format";
 import { alertsHref, href } from "../../url";
@@ -197,7 +197,9 @@ function Finding({ entry, command, details }: FindingProps) {
   const tactics = alert.tags
     .filter((tag) => tag.startsWith("mitre_"))
     .map((tag) => humanize(tag.slice("mitre_".length)));
+  const reason = combinedRules(alert).join(" + ");
   const annotations = [
+    reason && `combines ${reason}`,
     silenced && "silenced",
     alerts > 1 && `until ${clockOrDateTime(alert.time, last_time)}`,
     user,
