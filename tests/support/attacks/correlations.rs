@@ -22,7 +22,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "weak-signals",
         "Multiple suspicious actions",
-        "unshare -U true; named true nmap; python3 -c 'import ctypes; ctypes.CDLL(None).ptrace(0, 0, 0, 0)'",
+        "unshare -U true; python3 -c 'import ctypes; libc = ctypes.CDLL(None); libc.setns(0, 0); libc.ptrace(0, 0, 0, 0)' < /proc/self/ns/uts",
     ),
     step(
         "two-stages",
