@@ -370,6 +370,17 @@ structures! {
         padding: u32,
     }
 
+    /// A library that may not be installed software.
+    LibraryRecord = "library_record", 72 bytes {
+        header: RecordHeader,
+        /// Inode change time, nanoseconds since the Unix epoch.
+        changed_ns: u64,
+        /// [`EXEC_ROOT_OWNED`], [`EXEC_USER_MOUNT`] or 0.
+        location: u32,
+        /// [`FILE_UPPER_LAYER`], [`FILE_LOWER_LAYER`] or 0.
+        layer: u32,
+    }
+
     /// Paths that changed while the call was running.
     PathChangeRecord = "path_change_record", 72 bytes {
         header: RecordHeader,
@@ -583,6 +594,8 @@ pub const RECORD_PATH_CHANGE: u16 = 9;
 pub const RECORD_CGROUP: u16 = 10;
 /// [`RecordHeader::kind`] of a [`DnsRecord`].
 pub const RECORD_DNS: u16 = 11;
+/// [`RecordHeader::kind`] of a [`LibraryRecord`].
+pub const RECORD_LIBRARY: u16 = 12;
 
 /// [`DnsRecord::flags`]: the message was received rather than sent.
 pub const DNS_ANSWER: u32 = 1;
@@ -629,6 +642,8 @@ pub const EXEC_ROOT_OWNED: u32 = 8;
 pub const EXEC_USER_MOUNT: u32 = 16;
 /// [`ExecRecord::flags`]: the executable is outside the process's mount namespace.
 pub const EXEC_DETACHED: u32 = 32;
+/// [`ExecRecord::flags`]: another process controls this one with ptrace.
+pub const EXEC_TRACED: u32 = 64;
 
 /// The class for rare records that must not be lost.
 pub const CLASS_CRITICAL: u8 = 0;
@@ -655,6 +670,8 @@ pub const HANDLER_PATH: u8 = 4;
 pub const HANDLER_DUP: u8 = 5;
 /// [`CallPlan::handler`]: writes a [`ScalarRecord`].
 pub const HANDLER_SCALAR: u8 = 6;
+/// [`CallPlan::handler`]: writes a [`LibraryRecord`].
+pub const HANDLER_LIBRARY: u8 = 7;
 
 /// [`CallPlan::filter`]: every call.
 pub const FILTER_NONE: u8 = 0;

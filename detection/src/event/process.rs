@@ -222,7 +222,7 @@ pub struct Process {
     pub script: Option<Text>,
     /// The name of the program that really runs (`proc.real_name`).
     pub real_name: Text,
-    /// Whether the executable and any script are installed software (`proc.is_installed`).
+    /// Whether the executable, its libraries and any script are installed (`proc.is_installed`).
     pub is_installed: bool,
     /// The program, if it's installed and started with privileges (`proc.trusted_program`).
     pub trusted_program: Option<Text>,

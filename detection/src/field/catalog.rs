@@ -39,6 +39,13 @@ impl FieldId {
         self.field().name.starts_with("proc.download.")
     }
 
+    pub fn describes_trust(self) -> bool {
+        matches!(
+            self,
+            Self::ProcIsInstalled | Self::ProcTrustedProgram | Self::ProcTrustedLineage
+        )
+    }
+
     pub fn describes_server(self) -> bool {
         self.field().name.starts_with("proc.server.")
     }
@@ -542,8 +549,8 @@ fields! {
     ProcIsExeUpperLayer "proc.is_exe_upper_layer": Process Bool "BOOL" None [] "whether the executable is in the upper overlay layer, meaning that it is not part of the \
          image";
     ProcIsExeWritable "proc.is_exe_writable": Process Bool "BOOL" None [] "whether the process's user can write to the executable";
-    ProcIsInstalled "proc.is_installed": Process Bool "BOOL" None [] "whether the executable and any script are installed: on the host, only root can write to them and \
-         their directories; in a container, they are unmodified files from the image";
+    ProcIsInstalled "proc.is_installed": Process Bool "BOOL" None [] "whether the executable, its libraries and any script are installed: on the host, only root can \
+         change them; in a container, they are unmodified files from the image";
     ProcIsPgidLeader "proc.is_pgid_leader": Process Bool "BOOL" None [] "whether the process is a process group leader, based on host PIDs";
     ProcIsSidLeader "proc.is_sid_leader": Process Bool "BOOL" None [] "whether the process is a session leader";
     ProcIsVpgidLeader "proc.is_vpgid_leader": Process Bool "BOOL" None [] "whether the process is a process group leader";

@@ -13,9 +13,12 @@ const OPEN_KINDS: [EventKind; 3] = [kinds::OPEN, kinds::OPENAT, kinds::OPENAT2];
 
 impl RuleSet {
     /// Returns the event kinds from which the agent derives the `proc.server.*` and
-    /// `proc.download.*` fields, if the rules use them.
+    /// `proc.download.*` fields and a program's trust, if the rules use them.
     pub fn provenance_kinds(&self) -> KindSet {
         let mut required = Vec::new();
+        if self.uses_field(FieldId::describes_trust) {
+            required.push(kinds::MMAP);
+        }
         if self.uses_field(FieldId::describes_server) {
             required.push(kinds::LISTEN);
         }

@@ -57,45 +57,6 @@ __noinline int may_write(u64 cred_ptr, u64 inode_ptr)
 	return !!(mode & S_IWOTH);
 }
 
-#define NSEC_PER_SEC 1000000000ULL
-/* Since 6.13, the high bits of the nanoseconds field hold multigrain timestamp flags. */
-#define NSEC_MASK 0x3fffffff
-
-static __always_inline u64 timestamp_to_ns(s64 seconds, u64 nanos)
-{
-	return (u64)seconds * NSEC_PER_SEC + (nanos & NSEC_MASK);
-}
-
-static __always_inline u64 inode_mtime_ns(struct inode *inode)
-{
-	struct inode___underscored_times *underscored = (void *)inode;
-	struct inode___plain_times *plain = (void *)inode;
-
-	if (bpf_core_field_exists(inode->i_mtime_sec))
-		return timestamp_to_ns(BPF_CORE_READ(inode, i_mtime_sec),
-				       BPF_CORE_READ(inode, i_mtime_nsec));
-	if (bpf_core_field_exists(underscored->__i_mtime))
-		return timestamp_to_ns(BPF_CORE_READ(underscored, __i_mtime.tv_sec),
-				       BPF_CORE_READ(underscored, __i_mtime.tv_nsec));
-	return timestamp_to_ns(BPF_CORE_READ(plain, i_mtime.tv_sec),
-			       BPF_CORE_READ(plain, i_mtime.tv_nsec));
-}
-
-static __always_inline u64 inode_ctime_ns(struct inode *inode)
-{
-	struct inode___underscored_times *underscored = (void *)inode;
-	struct inode___plain_times *plain = (void *)inode;
-
-	if (bpf_core_field_exists(inode->i_ctime_sec))
-		return timestamp_to_ns(BPF_CORE_READ(inode, i_ctime_sec),
-				       BPF_CORE_READ(inode, i_ctime_nsec));
-	if (bpf_core_field_exists(underscored->__i_ctime))
-		return timestamp_to_ns(BPF_CORE_READ(underscored, __i_ctime.tv_sec),
-				       BPF_CORE_READ(underscored, __i_ctime.tv_nsec));
-	return timestamp_to_ns(BPF_CORE_READ(plain, i_ctime.tv_sec),
-			       BPF_CORE_READ(plain, i_ctime.tv_nsec));
-}
-
 static __always_inline bool is_memfd(struct file *file)
 {
 	char name[8] = {};
@@ -189,6 +150,8 @@ static __always_inline int record_exec(struct linux_binprm *bprm)
 	fill_executable(record, task);
 	if (gained_privileges(bprm, record))
 		record->flags |= EXEC_PRIVILEGED;
+	if (BPF_CORE_READ(task, ptrace))
+		record->flags |= EXEC_TRACED;
 
 	record->cwd = to_span(
 		append_path((u64)BPF_CORE_READ(fs, pwd.dentry), (u64)BPF_CORE_READ(fs, pwd.mnt)));

@@ -16,6 +16,45 @@ static __always_inline u64 encode_dev(u32 device)
 	return (minor & 0xff) | (major << 8) | ((u64)(minor & ~0xffU) << 12);
 }
 
+#define NSEC_PER_SEC 1000000000ULL
+/* Since 6.13, the high bits of the nanoseconds field hold multigrain timestamp flags. */
+#define NSEC_MASK 0x3fffffff
+
+static __always_inline u64 timestamp_to_ns(s64 seconds, u64 nanos)
+{
+	return (u64)seconds * NSEC_PER_SEC + (nanos & NSEC_MASK);
+}
+
+static __always_inline u64 inode_mtime_ns(struct inode *inode)
+{
+	struct inode___underscored_times *underscored = (void *)inode;
+	struct inode___plain_times *plain = (void *)inode;
+
+	if (bpf_core_field_exists(inode->i_mtime_sec))
+		return timestamp_to_ns(BPF_CORE_READ(inode, i_mtime_sec),
+				       BPF_CORE_READ(inode, i_mtime_nsec));
+	if (bpf_core_field_exists(underscored->__i_mtime))
+		return timestamp_to_ns(BPF_CORE_READ(underscored, __i_mtime.tv_sec),
+				       BPF_CORE_READ(underscored, __i_mtime.tv_nsec));
+	return timestamp_to_ns(BPF_CORE_READ(plain, i_mtime.tv_sec),
+			       BPF_CORE_READ(plain, i_mtime.tv_nsec));
+}
+
+static __always_inline u64 inode_ctime_ns(struct inode *inode)
+{
+	struct inode___underscored_times *underscored = (void *)inode;
+	struct inode___plain_times *plain = (void *)inode;
+
+	if (bpf_core_field_exists(inode->i_ctime_sec))
+		return timestamp_to_ns(BPF_CORE_READ(inode, i_ctime_sec),
+				       BPF_CORE_READ(inode, i_ctime_nsec));
+	if (bpf_core_field_exists(underscored->__i_ctime))
+		return timestamp_to_ns(BPF_CORE_READ(underscored, __i_ctime.tv_sec),
+				       BPF_CORE_READ(underscored, __i_ctime.tv_nsec));
+	return timestamp_to_ns(BPF_CORE_READ(plain, i_ctime.tv_sec),
+			       BPF_CORE_READ(plain, i_ctime.tv_nsec));
+}
+
 static __always_inline bool is_write_only(struct file *file)
 {
 	return file && (BPF_CORE_READ(file, f_mode) & (FMODE_READ | FMODE_WRITE)) == FMODE_WRITE;

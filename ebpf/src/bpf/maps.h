@@ -53,6 +53,7 @@ enum handler {
 	HANDLER_PATH = 4,
 	HANDLER_DUP = 5,
 	HANDLER_SCALAR = 6,
+	HANDLER_LIBRARY = 7,
 };
 
 /* Argument positions: 0 to 5, or one of these constants. */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Determines who could have put an executable at its path. */
+/* Determines who could have put an executable or library at its path. */
 #pragma once
 
 #include "records.h"
@@ -78,4 +78,14 @@ __noinline u32 exe_location_flags(u64 task_ptr)
 	if (is_on_user_mount(file))
 		return EXEC_USER_MOUNT;
 	return is_path_root_owned((u64)file) ? EXEC_ROOT_OWNED : 0;
+}
+
+/* Like `exe_location_flags`, but ignores directories, because no rule trusts a library's path. */
+__noinline u32 library_location_flags(u64 file_ptr)
+{
+	struct file *file = (void *)file_ptr;
+
+	if (is_on_user_mount(file))
+		return EXEC_USER_MOUNT;
+	return is_root_owned((u64)BPF_CORE_READ(file, f_path.dentry)) ? EXEC_ROOT_OWNED : 0;
 }

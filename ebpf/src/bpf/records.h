@@ -22,6 +22,7 @@ enum record_kind {
 	RECORD_PATH_CHANGE = 9,
 	RECORD_CGROUP = 10,
 	RECORD_DNS = 11,
+	RECORD_LIBRARY = 12,
 };
 
 /* Set in a span's length if the data was truncated or couldn't be read in full. */
@@ -167,6 +168,8 @@ struct inherited_descriptor {
 #define EXEC_ROOT_OWNED 8
 #define EXEC_USER_MOUNT 16
 #define EXEC_DETACHED 32
+/* Another process controls this one with ptrace. */
+#define EXEC_TRACED 64
 
 struct exec_record {
 	struct record_header header;
@@ -183,6 +186,15 @@ struct exec_record {
 	struct descriptors descriptors;
 	u32 exe_generation;
 	struct span exe_original_name;
+};
+
+struct library_record {
+	struct record_header header;
+	u64 changed_ns;
+	/* EXEC_ROOT_OWNED, EXEC_USER_MOUNT or 0. */
+	u32 location;
+	/* FILE_UPPER_LAYER, FILE_LOWER_LAYER or 0. */
+	u32 layer;
 };
 
 struct fork_record {
@@ -306,6 +318,7 @@ struct dns_record {
 union any_record {
 	struct file_identity identity;
 	struct exec_record exec;
+	struct library_record library;
 	struct fork_record fork;
 	struct exit_record exit;
 	struct open_record open;

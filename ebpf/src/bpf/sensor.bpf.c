@@ -18,6 +18,7 @@
 #include "path.bpf.c"
 #include "dup.bpf.c"
 #include "scalar.bpf.c"
+#include "library.bpf.c"
 #include "syscall.bpf.c"
 #include "entry.bpf.c"
 #include "io_uring.bpf.c"

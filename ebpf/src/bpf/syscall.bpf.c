@@ -66,6 +66,8 @@ static __always_inline int run_handler(u8 handler, u8 plan_flags)
 		return record_dup();
 	case HANDLER_SCALAR:
 		return record_scalar();
+	case HANDLER_LIBRARY:
+		return record_library();
 	default:
 		return 0;
 	}

@@ -86,6 +86,8 @@ pub enum KernelEventData {
     Cgroup(CgroupChange),
     /// A packet was sent to or received from port 53.
     Dns(Dns),
+    /// A library was loaded that may not be installed software.
+    Library(CodeFile),
 }
 
 /// A task's identity and credentials.
@@ -185,6 +187,22 @@ pub struct Exec {
     /// The executable's original filename if it's a hard link or a bind mount; otherwise empty.
     #[serde(deserialize_with = "or_default")]
     pub exe_original_name: Text,
+    /// Another process controls this one with ptrace.
+    #[serde(deserialize_with = "or_default")]
+    pub is_traced: bool,
+}
+
+/// The attributes that determine whether an executable or library is installed software.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct CodeFile {
+    /// For a library, only the file's own permissions count, not its directories'.
+    pub location: ExeLocation,
+    /// The file is in the upper layer of an overlay.
+    pub upper_layer: bool,
+    /// The file is in a lower layer of an overlay.
+    pub lower_layer: bool,
+    /// Inode change time, nanoseconds since the Unix epoch.
+    pub changed_ns: u64,
 }
 
 /// Where an executable is, which determines who could have put it there.

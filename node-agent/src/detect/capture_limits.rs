@@ -172,6 +172,7 @@ impl Limit {
             KernelEventData::Fork(_)
             | KernelEventData::Exit(_)
             | KernelEventData::Dup(_)
+            | KernelEventData::Library(_)
             | KernelEventData::Scalar(_)
             | KernelEventData::PathChange(_)
             | KernelEventData::Cgroup(_) => None,

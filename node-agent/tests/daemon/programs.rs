@@ -15,6 +15,13 @@ const CASES: &str = r#"
     $LOADER ./docker -c0 /dev/full                                    => head false <NA>
     echo ': </dev/full' >passwd; bash passwd                          => bash false <NA>
     perl -e '$0 = "runc"; open F, "/dev/full"'                        => perl true /usr/bin/perl
+    LD_PRELOAD=$LIBC head -c0 /dev/full                               => head true /usr/bin/head
+    LD_PRELOAD=./libc.so.6 head -c0 /dev/full                         => head false <NA>
+    LD_LIBRARY_PATH=. head -c0 /dev/full                              => head false <NA>
+    LD_LIBRARY_PATH=. env -i head -c0 /dev/full                       => head true /usr/bin/head
+    $USER_NS "mount -B libc.so.6 $LIBC; head -c0 /dev/full"           => head false <NA>
+    /usr/bin/python3 -c "$TRACE" head -c0 /dev/full                   => head true /usr/bin/head
+    $NOBODY /usr/bin/python3 -c "$TRACE" head -c0 /dev/full           => head false <NA>
     $USER_NS 'head -c0 /dev/full'                                     => head true <NA>
     $USER_NS 'mount -B /usr/bin/head /usr/bin/id; id -c0 /dev/full'   => head false <NA>
     $USER_NS 'mount -B . /usr/sbin; /usr/sbin/head -c0 /dev/full'     => head false <NA>
@@ -31,6 +38,14 @@ const PRELUDE: &str = r#"
     export NOBODY='setpriv --reuid nobody --clear-groups'
     USER_NS="$NOBODY unshare -rm sh -c"
     LOADER=$(ldd /usr/bin/head | grep -o '/[^ ]*/ld-[^ ]*')
+    LIBC=$(ldd /usr/bin/head | grep -o '/[^ ]*/libc.so.6'); install -o nobody $LIBC .
+    TRACE='import ctypes, os, sys
+ptrace, TRACEME, DETACH = ctypes.CDLL(None).ptrace, 0, 17
+if not os.fork():
+    ptrace(TRACEME, 0, None, None)
+    os.execvp(sys.argv[1], sys.argv[1:])
+ptrace(DETACH, os.wait()[0], None, None)
+os.wait()'
     in_opt() {
         timeout 60 unshare -m sh -c "mount -t tmpfs -o mode=755 none /opt; cp head passwd /opt; $1
             until [ \$(grep -c Mark ../alerts.jsonl) -ge $N ]; do sleep 0.05; done"

@@ -12,8 +12,8 @@ use tiercel_ebpf::abi;
 use self::tail::{Tail, is_truncated};
 use self::text::empty;
 use super::kernel_event::{
-    CgroupChange, Class, Dns, Dup, EntryPoint, ExeLocation, Exec, Exit, Fork, KernelEvent,
-    KernelEventData, Network, Open, PathCall, PathChange, Scalar,
+    CgroupChange, Class, CodeFile, Dns, Dup, EntryPoint, ExeLocation, Exec, Exit, Fork,
+    KernelEvent, KernelEventData, Network, Open, PathCall, PathChange, Scalar,
 };
 use crate::syscall::syscall_kind;
 
@@ -36,6 +36,7 @@ pub(crate) fn kernel_event(bytes: &[u8]) -> Result<KernelEvent, DecodeError> {
 
     let data = match header.kind {
         abi::RECORD_EXEC => exec(bytes),
+        abi::RECORD_LIBRARY => library(bytes),
         abi::RECORD_FORK => fork(bytes),
         abi::RECORD_EXIT => exit(bytes),
         abi::RECORD_OPEN => open(bytes),
@@ -123,7 +124,18 @@ fn exec(bytes: &[u8]) -> Option<KernelEventData> {
         exe_generation: record.exe_generation,
         exe_location: exe_location(record.flags),
         exe_original_name: tail.text(record.exe_original_name),
+        is_traced: record.flags & abi::EXEC_TRACED != 0,
     })))
+}
+
+fn library(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::LibraryRecord::read(bytes)?;
+    Some(KernelEventData::Library(CodeFile {
+        location: exe_location(record.location),
+        upper_layer: record.layer == abi::FILE_UPPER_LAYER,
+        lower_layer: record.layer == abi::FILE_LOWER_LAYER,
+        changed_ns: record.changed_ns,
+    }))
 }
 
 fn exe_location(flags: u32) -> ExeLocation {

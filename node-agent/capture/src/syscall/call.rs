@@ -237,6 +237,11 @@ impl Call {
         self.plan.handler
     }
 
+    /// Returns false if the call's records only update the process table.
+    pub(super) fn produces_events(&self) -> bool {
+        self.handler() != abi::HANDLER_LIBRARY
+    }
+
     /// Returns whether one of the given `PLAN_*` flags is set.
     pub(super) fn has_flag(&self, flag: u8) -> bool {
         self.plan.flags & flag != 0
@@ -281,6 +286,12 @@ pub(super) static CALLS: &[Call] = &[
         kinds::OPEN,
         [&[5], &[5]],
         open().first_path(CURRENT, 0).flags_and_mode(1, 2),
+    ),
+    call(
+        [9, 222],
+        kinds::MMAP,
+        [&[192], &[192]],
+        PlanBuilder::new(abi::HANDLER_LIBRARY, CLASS_PROCESS),
     ),
     call([32, 23], kinds::DUP, [&[41], &[41]], dup()).io_uring(&[54]),
     call([33, ABSENT], kinds::DUP2, [&[63], &[63]], dup()),
@@ -1051,6 +1062,7 @@ pub fn capturable_kinds() -> KindSet {
     ];
     CALLS
         .iter()
+        .filter(|call| call.produces_events())
         .map(|call| call.kind)
         .chain(other_hook_kinds)
         .collect()

@@ -97,7 +97,10 @@ impl RequiredSyscalls {
         // entry and exit.
         let filterable = syscalls.calls().filter(|call| {
             let compares_paths = syscalls.compare_paths && call.has_compared_paths();
-            !call.changes_state && !compares_paths && !unfiltered.contains(call.kind)
+            call.produces_events()
+                && !call.changes_state
+                && !compares_paths
+                && !unfiltered.contains(call.kind)
         });
         let filters = Arc::new(SyscallFilters::new(filterable, rules));
 

@@ -354,6 +354,9 @@ impl Enricher {
         let timeouts_before = self.host.timeouts();
         self.ensure_process(id, kernel_event);
         self.update_state(id, kernel_event);
+        if matches!(kernel_event.data, KernelEventData::Library(_)) {
+            return None;
+        }
 
         let dns = self.observe_dns(id, kernel_event);
         let download = self.downloads.as_mut().and_then(|downloads| {
@@ -582,7 +585,9 @@ impl Enricher {
             KernelEventData::Scalar(call) => parameters::scalar(kind, call, &mut context),
             KernelEventData::PathChange(change) => parameters::path_change(change),
             // Only malformed DNS packets reach this point.
-            KernelEventData::Cgroup(_) | KernelEventData::Dns(_) => return None,
+            KernelEventData::Cgroup(_) | KernelEventData::Library(_) | KernelEventData::Dns(_) => {
+                return None;
+            }
         })
     }
 }
@@ -620,6 +625,6 @@ fn event_kind(data: &KernelEventData) -> Option<EventKind> {
         KernelEventData::PathChange(_) => Some(kinds::ASYNCEVENT),
         KernelEventData::Dns(packet) if packet.is_answer => Some(kinds::DNS),
         KernelEventData::Dns(_) => Some(kinds::DNS_QUERY),
-        KernelEventData::Cgroup(_) => None,
+        KernelEventData::Cgroup(_) | KernelEventData::Library(_) => None,
     }
 }

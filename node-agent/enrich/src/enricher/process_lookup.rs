@@ -34,6 +34,7 @@ impl Enricher {
             | KernelEventData::Network(_)
             | KernelEventData::Path(_)
             | KernelEventData::Dup(_)
+            | KernelEventData::Library(_)
             | KernelEventData::Scalar(_)
             | KernelEventData::PathChange(_)
             | KernelEventData::Cgroup(_)

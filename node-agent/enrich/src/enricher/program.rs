@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use tiercel_agent_capture::kernel_event::{ExeLocation, Exec};
+use tiercel_agent_capture::kernel_event::{CodeFile, ExeLocation, Exec};
 use tiercel_agent_host::host_files::USER_NAMESPACE;
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{INIT_PID, Process, path};
@@ -31,6 +31,7 @@ const SELF_COPYING_PROGRAMS: [&str; 7] = [
 struct Executable<'a> {
     location: ExeLocation,
     grants_privileges: bool,
+    is_traced: bool,
     original_name: Option<&'a str>,
 }
 
@@ -44,6 +45,7 @@ impl Enricher {
         let executable = Executable {
             location: exec.exe_location,
             grants_privileges: exec.exe_privileged,
+            is_traced: exec.is_traced,
             original_name: Some(&*exec.exe_original_name).filter(|name| !name.is_empty()),
         };
         self.identify_program(id, &executable);
@@ -74,9 +76,24 @@ impl Enricher {
         let executable = Executable {
             location,
             grants_privileges: false,
+            is_traced: false,
             original_name: None,
         };
         self.identify_program(id, &executable);
+    }
+
+    /// Withdraws a program's trust once it loads a library that isn't installed.
+    pub(super) fn check_library(&mut self, id: ProcessInstance, library: &CodeFile) {
+        let loses_trust = self.processes.get(id).is_some_and(|process| {
+            process.is_installed
+                && !is_file_installed(library, process, process.container_started_at)
+        });
+        if loses_trust {
+            self.processes.update(id, |process| {
+                process.is_installed = false;
+                set_trusted_program(process, None);
+            });
+        }
     }
 
     /// Returns false for a runtime's last exec, which starts a program that the container chose.
@@ -97,8 +114,13 @@ impl Enricher {
                 parent.container_started_at
             });
 
-        let is_exe_installed =
-            is_exe_installed(&process, executable.location, container_started_at);
+        let exe_file = CodeFile {
+            location: executable.location,
+            upper_layer: process.exe_upper_layer,
+            lower_layer: process.exe_lower_layer,
+            changed_ns: process.exe_changed_at.0,
+        };
+        let is_exe_installed = is_file_installed(&exe_file, &process, container_started_at);
         let may_be_copy = !is_exe_installed || !is_system_binary(&process.exe_path);
         let copied = may_be_copy.then(|| self.copied_program(&process)).flatten();
         // An installed hard link's own name is the right one, as in a BusyBox image.
@@ -108,7 +130,9 @@ impl Enricher {
             .or(copied.as_deref())
             .unwrap_or(&process.exe_path);
         let loaded = self.loaded_program(id, &process, exe);
+        // A tracer can inject code. Root on the host has easier ways, and traces real tools.
         let is_installed = is_exe_installed
+            && (!executable.is_traced || is_host_root(&process))
             && loaded.is_none()
             && self.is_script_installed(id, &process, container_started_at);
 
@@ -120,7 +144,7 @@ impl Enricher {
         };
         let real_name = process.real_name_for(file);
 
-        // Any user can make an unprivileged program run other code, for example with `LD_PRELOAD`.
+        // Any user can make an unprivileged program run other code, for example with a debugger.
         let is_privileged = process.user.id == 0 || executable.grants_privileges;
         let trusted_program = (is_installed && is_privileged).then(|| {
             let script = process.script.as_ref().filter(|script| ***script == *file);
@@ -133,10 +157,7 @@ impl Enricher {
             process.container_started_at = container_started_at;
             process.is_installed = is_installed;
             process.real_name = real_name;
-            if process.exec_count <= 1 {
-                process.first_trusted_program.clone_from(&trusted_program);
-            }
-            process.trusted_program = trusted_program;
+            set_trusted_program(process, trusted_program);
         });
     }
 
@@ -201,22 +222,24 @@ impl Enricher {
     }
 }
 
-fn is_exe_installed(
-    process: &Process,
-    location: ExeLocation,
-    container_started_at: Timestamp,
-) -> bool {
-    match location {
+fn set_trusted_program(process: &mut Process, program: Option<Text>) {
+    if process.exec_count <= 1 {
+        process.first_trusted_program.clone_from(&program);
+    }
+    process.trusted_program = program;
+}
+
+fn is_file_installed(file: &CodeFile, process: &Process, container_started_at: Timestamp) -> bool {
+    match file.location {
         ExeLocation::Detached | ExeLocation::UserMount => false,
         ExeLocation::RootOwned | ExeLocation::Other if process.container.is_none() => {
-            location == ExeLocation::RootOwned
+            file.location == ExeLocation::RootOwned
         }
         // Not every storage driver has layers. Writing, renaming or linking a file sets its ctime.
         ExeLocation::RootOwned => {
-            process.exe_lower_layer
-                || (!process.exe_upper_layer && process.exe_changed_at.0 < container_started_at.0)
+            file.lower_layer || (!file.upper_layer && file.changed_ns < container_started_at.0)
         }
-        ExeLocation::Other => process.exe_lower_layer,
+        ExeLocation::Other => file.lower_layer,
     }
 }
 

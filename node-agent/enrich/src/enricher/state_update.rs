@@ -37,6 +37,7 @@ impl Enricher {
             // A DNS event carries the credentials that the process had when it chose the DNS
             // server. Those credentials may be stale, so don't copy them to the process.
             KernelEventData::Dns(_) => return,
+            KernelEventData::Library(library) => self.check_library(id, library),
             KernelEventData::Fork(fork) => self.handle_fork(id, fork, kernel_event.boot_ns),
             KernelEventData::Network(call) => self.detect_new_server(id, call),
             KernelEventData::Path(call) if call.result >= 0 => self.change_directory(id, call),

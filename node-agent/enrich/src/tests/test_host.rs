@@ -274,6 +274,7 @@ pub(super) fn task_mut(kernel_event: &mut KernelEvent) -> &mut TaskIdentity {
         | KernelEventData::Network(_)
         | KernelEventData::Path(_)
         | KernelEventData::Dup(_)
+        | KernelEventData::Library(_)
         | KernelEventData::Scalar(_)
         | KernelEventData::PathChange(_)
         | KernelEventData::Dns(_)

@@ -24,7 +24,7 @@ use Argument::{Buffer, Bytes, Message, Number};
 
 /// Captured system calls that have no step because other tests cover them. An exec can't be a step,
 /// since it would replace the workload.
-pub(super) const TESTED_ELSEWHERE: &[&str] = &["execve", "execveat", "accept"];
+pub(super) const TESTED_ELSEWHERE: &[&str] = &["execve", "execveat", "accept", "mmap"];
 
 /// Descriptors and other values that the steps use.
 #[derive(Debug, Default, Clone)]
