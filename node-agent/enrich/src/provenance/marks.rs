@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher as _, RandomState};
 
 use rustc_hash::FxHashMap;
-use tiercel_detection::event::{Downloader, Process};
+use tiercel_detection::event::{Downloader, Process, path};
 
 /// Enough for about 50 new marks per second throughout [`RETENTION_NS`].
 const MARKS_MAX: usize = 32_768;
@@ -34,6 +34,11 @@ pub(super) struct Marks {
 impl Marks {
     /// Returns the key for a path as `process` sees it, or for a name such as `pipe:[7]`.
     pub(super) fn name_key(&self, process: &Process, name: &str) -> FileKey {
+        // Where a path is truncated depends on whether it was resolved from a working directory.
+        let name = name
+            .rfind('/')
+            .filter(|_| path::is_truncated(name))
+            .map_or(name, |slash| &name[slash + 1..]);
         let container = process.container.as_ref().map(|container| &container.id);
         FileKey(self.hasher.hash_one((container, name)))
     }
