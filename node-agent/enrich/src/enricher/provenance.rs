@@ -10,6 +10,7 @@ use tiercel_detection::event::Process;
 use tiercel_detection::field::FieldId;
 
 use super::Enricher;
+use crate::parameters::pids_sharing_mounts;
 use crate::process::ProcessInstance;
 use crate::provenance::servers;
 use crate::sockets::Listener;
@@ -98,7 +99,9 @@ impl Enricher {
         }
 
         let timeouts_before = self.host.timeouts();
-        let pids = self.processes.pids_sharing_mounts(process);
+        // Start with the process itself, which may have changed its root directory.
+        let mut pids = pids_sharing_mounts(process, &self.processes.ancestors(process));
+        pids.reverse();
         let original = self
             .host
             .copied_program(&pids, &process.exe_path)

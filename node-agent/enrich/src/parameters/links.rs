@@ -152,8 +152,8 @@ fn resolve(full_path: &str, context: &mut ParameterContext<'_>) -> Option<NamedF
 /// Returns the PIDs of a process and its ancestors in the same mount namespace, oldest first. A
 /// short-lived process may exit before its paths are resolved, but these ancestors see the same
 /// files.
-pub(crate) fn pids_sharing_mounts(process: &Arc<Process>, lineage: &[Arc<Process>]) -> Vec<u32> {
-    let chain = lineage.iter().rev().chain([process]);
+pub(crate) fn pids_sharing_mounts(process: &Process, lineage: &[Arc<Process>]) -> Vec<u32> {
+    let chain = lineage.iter().rev().map(AsRef::as_ref).chain([process]);
     chain
         .filter(|other| other.mount_namespace == process.mount_namespace)
         .map(|other| other.key.pid)

@@ -355,17 +355,11 @@ impl ProcessTable {
         lineage
     }
 
-    /// Returns the PIDs through which a process's files can be reached, even after it exits.
-    pub(super) fn pids_sharing_mounts(&self, process: &Process) -> Vec<u32> {
+    /// Like [`Self::lineage`], but bypasses the cache.
+    pub(super) fn ancestors(&self, process: &Process) -> Lineage {
         let pid = process.key.pid;
         let parent = self.parent_of(ProcessInstance::with_unknown_start(pid));
-        let ancestors = self.collect_ancestors(pid, parent.unwrap_or_default());
-        let ancestors = ancestors
-            .iter()
-            .filter(|ancestor| ancestor.mount_namespace == process.mount_namespace);
-        std::iter::once(pid)
-            .chain(ancestors.map(|ancestor| ancestor.key.pid))
-            .collect()
+        self.collect_ancestors(pid, parent.unwrap_or_default())
     }
 
     /// Collects `parent` and its ancestors. Stops at a cycle or at [`LINEAGE_DEPTH_MAX`].

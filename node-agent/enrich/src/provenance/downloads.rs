@@ -22,6 +22,7 @@ use tiercel_detection::event::{
 
 use super::marks::{FileKey, Marks};
 use crate::host::Host;
+use crate::parameters::pids_sharing_mounts;
 use crate::process::{ProcessInstance, ProcessTable};
 use crate::sockets::SOCK_STREAM;
 
@@ -470,7 +471,11 @@ fn is_evaluated_by_parent(
     };
 
     let commands = match &shell.script {
-        Some(script) => host.evaluated_commands(&processes.pids_sharing_mounts(shell), script),
+        Some(script) => {
+            let mut pids = pids_sharing_mounts(shell, &processes.ancestors(shell));
+            pids.reverse();
+            host.evaluated_commands(&pids, script)
+        }
         None => evaluated_commands(&shell.arguments_text),
     };
     commands.contains(&process.exe)
