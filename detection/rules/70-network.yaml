@@ -11,7 +11,7 @@
     (connection_opened or address_changed)
     and fd.sport in (mining_pool_ports)
     and not fd.snet in (private_networks)
-    and (in_container or not run_from_system_directory or (proc.is_installed = false and not proc.script exists))
+    and (in_container or is_custom_binary)
   output: Connection to a mining pool port | connection=%fd.name domain=%fd.sip.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, network, mitre_impact, mitre_command_and_control, T1496, T1571]
@@ -139,7 +139,7 @@
   condition: >
     evt.type = socket and succeeded and not in_container
     and (evt.arg.domain contains AF_PACKET or (evt.arg.domain contains AF_INET and evt.arg.type in (raw_socket_types)))
-    and (is_interpreter or not run_from_system_directory)
+    and (is_interpreter or is_custom_binary)
     and not run_by_trusted_automation and not is_container_runtime
   output: Raw socket opened by unexpected program | domain=%evt.arg.domain type=%evt.arg.type protocol=%evt.arg.proto user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -147,6 +147,7 @@
   examples:
     fires:
       - {evt.type: socket, evt.arg.domain: AF_INET, evt.arg.type: '3', proc.name: x, proc.exepath: /tmp/x, container.id: host}
+      - {evt.type: socket, evt.arg.domain: AF_PACKET, proc.exepath: /usr/src/mounted, proc.is_installed: false, container.id: host}
     quiet:
       - {evt.type: socket, evt.arg.domain: AF_INET, evt.arg.type: '1', proc.name: x, proc.exepath: /tmp/x, container.id: host}
       - {evt.type: socket, evt.arg.domain: AF_PACKET, proc.name: dhclient, proc.exepath: /usr/sbin/dhclient, container.id: host}
