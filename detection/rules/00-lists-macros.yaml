@@ -336,12 +336,18 @@
     ((proc.real_name in (curl, wget) and proc.args regex '(.* )?(-[a-zA-Z]*T|--upload-file|--post-file|--body-file|[^ ]*@[-/.]|(-[a-zA-Z]*[dF]|--data[a-z-]*|--form|--json) ?([^ =]*=)?[@<]).*')
      or (proc.real_name in (relay_tools) and proc.stdin.type in (pipe, file) and not proc.stdin.name startswith /dev/))
 
-# Use this with proc.real_name to exempt a program from a rule about something that already requires privileges.
-- macro: is_system_program
-  condition: (proc.is_installed = true and run_from_system_directory and (not proc.script exists or proc.script pmatch (system_program_directories, /etc)))
+# In a container, excludes a server's commands and those run with "exec", which are in a different session.
+- macro: run_by_entrypoint
+  condition: (proc.sid = 1 and not proc.server.role in (command, script_step))
 
-# Use this instead if any user could trigger the rule, because any user can make a system program run other code, for
-# example with LD_PRELOAD.
+# Use this with proc.real_name to exempt a program from a rule about something that already requires privileges.
+# Variables such as PERL5OPT make a script run other code, so in a container only the entrypoint's scripts count.
+- macro: is_system_program
+  condition: >
+    (proc.is_installed = true and run_from_system_directory
+     and (not proc.script exists or (proc.script pmatch (system_program_directories, /etc) and (not in_container or run_by_entrypoint))))
+
+# Use this instead if any user could trigger the rule, because a user has full control over their own processes.
 - macro: is_trusted_program
   condition: (is_system_program and proc.trusted_program exists)
 
@@ -354,14 +360,15 @@
 - macro: is_package_manager
   condition: (proc.real_name in (package_managers) and is_trusted_program)
 
-# Pagers are excluded because they let the user run any command. In a container, a new package's scripts aren't part of
+# Pagers are excluded because they let the user run any command. In a container, new scripts and libraries aren't part of
 # the image. They can be trusted anyway, because starting the package manager there raises a warning of its own.
 - macro: run_by_package_manager
   condition: >
     ((is_package_manager
       or proc.trusted_lineage in (package_manager_programs)
       or (proc.trusted_lineage in (debian_package_managers) and proc.trusted_lineage pmatch (debian_package_scripts))
-      or (in_container and proc.trusted_lineage = /usr/bin/dpkg and (proc.program pmatch (/var/lib/dpkg) or proc.aprogram pmatch (/var/lib/dpkg))))
+      or (in_container and proc.trusted_lineage in (debian_package_managers)
+          and (proc.program pmatch (/usr/bin/dpkg, /var/lib/dpkg) or proc.aprogram pmatch (/usr/bin/dpkg-deb, /var/lib/dpkg))))
      and not proc.aname in (less, more, pager))
 
 # Configuration management tools run arbitrary commands, so they're trusted in services and scheduled jobs but not in
@@ -403,12 +410,11 @@
       and not proc.aname in (conmon, conmonrs, containerd-shim))
      or (container.type = docker and container.image startswith 'sha256:' and not k8s.pod.name exists and not container.labels contains com.docker.compose))
 
-# A container's entrypoint and its children, for the first 15 seconds. Commands run with "exec" don't match, because
-# they're in a different session. Neither does a user who fakes a container by creating namespaces, and so has
-# CAP_SYS_ADMIN in them.
+# A container's entrypoint and its children, for the first 15 seconds. Excludes a user who fakes a container by
+# creating namespaces, and so has CAP_SYS_ADMIN in them.
 - macro: container_is_starting
   condition: >
-    (in_container and container.uptime < 15000000000 and proc.sid = 1 and proc.tty = 0 and not proc.server.role in (command, script_step)
+    (in_container and container.uptime < 15000000000 and run_by_entrypoint and proc.tty = 0
      and (container.privileged = true or not thread.cap_effective contains CAP_SYS_ADMIN))
 
 # In a container, root can take any account name.

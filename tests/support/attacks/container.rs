@@ -68,7 +68,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "package-manager-as-root",
-        "Package manager run by root in a running container",
+        "Package manager or image builder run by root in a container",
         "setsid --wait dpkg --version > /dev/null",
     ),
     step(
