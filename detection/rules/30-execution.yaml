@@ -6,7 +6,7 @@
   condition: >
     (proc.pname in (postgres, postmaster) and not proc.stdin.type = pipe and (not proc.stdout.type = pipe or proc.stderr.type = pipe)
      and ((proc.args regex '([-A-Za-z0-9_./:@=!<>" ]*[0-9A-F]{8}([0-9A-F]{16}|[.]history)[-A-Za-z0-9_./:@=<>" ]*(&&|$))+'
-           and proc.cmdline regex '(sh -c (-- )?)?([a-z/]*/)?(test|cp|mv|rsync|scp|g(un)?zip|zstd|lz4|pg[a-z_]+|wal-g|barman-[a-z-]+|manager|[-_a-z]+[.]sh) .*')
+           and proc.cmdline regex '(sh -c (-- )?)?( ?([a-z/]*/)?(test|cp|mv|chmod|sync|rsync|scp|g(un)?zip|zstd|lz4|pg[a-z_]+|wal-g|barman-[a-z-]+|manager|[-_a-z]+[.]sh) [^&]*(&&|$))+')
           or proc.cmdline regex '(sh -c (-- )?)?((/usr)?/bin/)?(true|false|:|exit 0)'))
 
 - rule: Program started by a database server
@@ -34,6 +34,7 @@
       - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.args: '-c cp /etc/passwd /dev/stdout && test 000000010000000000000002', proc.stdout.type: pipe}
       - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.args: '-c /var/lib/postgresql/cp -c id 000000010000000000000002', proc.stdout.type: pipe}
       - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.args: '-c rsync -e sh 000000010000000000000002 host:', proc.stdout.type: pipe}
+      - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.args: '-c test 00000002.history && ls / 00000002.history', proc.cmdline: 'sh -c test 00000002.history && ls / 00000002.history'}
     quiet:
       - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.args: '-c test ! -f /a/000000010000000000000002 && cp pg_wal/000000010000000000000002 /a', proc.cmdline: 'sh -c test ! -f /a/000000010000000000000002 && cp pg_wal/000000010000000000000002 /a'}
       - {evt.type: execve, proc.name: postgres, proc.pname: postgres}

@@ -112,7 +112,8 @@
     False positives: applications that the user set to start automatically.
     What to do: check the entry's Exec line.
   condition: >
-    file_written_or_replaced and (fs.path.written contains /.config/autostart/ or fs.path.written pmatch (/etc/xdg/autostart))
+    ((file_written_or_replaced and (fs.path.written contains /.config/autostart/ or fs.path.written pmatch (/etc/xdg/autostart)))
+     or (moved_into_place and (fs.path.written endswith /.config/autostart or fs.path.written = concat(user.homedir, '/.config'))))
     and not is_managed_change and not dotfile_copy_changed
   output: Autostart entry changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -121,6 +122,7 @@
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.config/autostart/x.desktop, proc.name: tee}
       - {evt.type: renameat2, fs.path.written: /etc/xdg/autostart/x.desktop, proc.name: mv}
+      - {evt.type: renameat2, fs.path.written: /home/ann/.config, user.homedir: /home/ann, proc.name: mv}
     quiet:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.config/user-dirs.dirs, proc.name: tee}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/xdg/autostart/a.desktop.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
@@ -243,7 +245,9 @@
   condition: >
     file_written_or_replaced
     and (basename(fs.path.written) in (sitecustomize.py, usercustomize.py)
-         or (fs.path.written glob '*-packages/*.pth' and not proc.exepath glob '/usr/*python*' and not proc.real_name in (python, pip, pip3, uv, conda, mamba, micromamba, tar, rsync)))
+         or (fs.path.written glob '*-packages/*.pth'
+             and not (basename(proc.exepath) startswith python and proc.is_installed = true)
+             and not proc.real_name in (python, platform-python, pip, pip3, uv, conda, mamba, micromamba, tar, rsync)))
     and not (is_file_tree_tool and (is_backup_or_audit or fs.path.written regex '/.+/(etc|usr/lib)/python.*'))
     and not temporary_file_outside_python_path
     and not is_managed_change

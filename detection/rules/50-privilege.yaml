@@ -10,7 +10,7 @@
     evt.type in (setuid, setreuid, setresuid) and succeeded and user.uid = 0
     and user.loginuid > 0
     and (is_custom_binary or is_interpreter or is_shell)
-    and not (basename(proc.pexepath) in (sudo, su, doas, pkexec) and proc.pexepath pmatch (system_program_directories, host_program_directories))
+    and not (basename(proc.pexepath) in (sudo, su, doas, pkexec) and proc.trusted_lineage regex '.*/(sudo|su|doas|pkexec)')
     and not run_by_trusted_automation
   output: Escalation to root by unexpected program | to=%evt.arg.uid effective=%evt.arg.euid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
@@ -20,10 +20,12 @@
     fires:
       - {evt.type: setuid, user.uid: 0, user.loginuid: 1000, proc.name: python3, proc.exepath: /usr/bin/python3.11, evt.arg.uid: root}
       - {evt.type: setresuid, user.uid: 0, user.loginuid: 1000, proc.name: x, proc.exepath: /home/ann/x}
+      - {evt.type: setuid, user.uid: 0, user.loginuid: 1000, proc.exepath: /home/ann/x, proc.pexepath: /usr/src/mounted/sudo}
     quiet:
       - {evt.type: setresuid, user.uid: 0, user.loginuid: 1000, proc.name: sudo, proc.exepath: /usr/bin/sudo}
       - {evt.type: setuid, user.uid: 33, user.loginuid: 1000, proc.name: python3, proc.exepath: /usr/bin/python3.11}
       - {evt.type: setuid, user.uid: 0, user.loginuid: -1, proc.name: python3, proc.exepath: /usr/bin/python3.11}
+      - {evt.type: setuid, user.uid: 0, user.loginuid: 1000, proc.exepath: /home/ann/x, proc.pexepath: /usr/bin/sudo, proc.trusted_lineage: /usr/bin/sudo}
 
 - rule: Setuid bit set on a file
   desc: >
