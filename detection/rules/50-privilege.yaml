@@ -256,7 +256,7 @@
     evt.type = ptrace and succeeded and proc.real_name in (gdb, gdbserver, lldb-server, strace, ltrace)
     and (evt.arg.request contains PTRACE_ATTACH or (evt.arg.request contains PTRACE_SEIZE and proc.args regex '(.* )?(-[a-z]*p|--attach).*'))
   output: Debugger attached to a running process | target=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: NOTICE
+  priority: WARNING
   tags: [host, container, process, mitre_credential_access, T1003.007]
   overlaps: [PTRACE attached to process]
   examples:
