@@ -131,9 +131,13 @@
 - list: miner_programs
   items: [xmrig, xmr-stak, minerd, cpuminer, cgminer, bfgminer, ethminer, phoenixminer, t-rex, lolMiner, nbminer, gminer, claymore, ccminer, teamredminer, nanominer, kdevtmpfsi, kinsing]
 
+# Programs other than cat and grep that can print a file.
+- list: text_filters
+  items: [head, tail, tac, nl, rev, sort, shuf, uniq, cut, paste, fold, fmt, pr, expand, sed, awk, mawk, gawk, base32, base64, basenc, xxd, od, hexdump, strings, iconv]
+
 # Programs that don't normally use the network.
 - list: non_network_programs
-  items: [ls, cat, cp, mv, rm, ln, chmod, chown, mkdir, touch, dd, df, du, ps, top, id, whoami, uname, date, sleep, sort, head, tail, wc, cut, tr, sed, awk, mawk, gawk, grep, egrep, find, xargs, tee, base64, md5sum, sha1sum, sha256sum, gzip, gunzip, bzip2, xz, zstd, tar, cpio, strings, file, stat, env, true, "false"]
+  items: [text_filters, ls, cat, cp, mv, rm, ln, chmod, chown, mkdir, touch, dd, df, du, ps, top, id, whoami, uname, date, sleep, wc, tr, grep, egrep, find, xargs, tee, md5sum, sha1sum, sha256sum, gzip, gunzip, bzip2, xz, zstd, tar, cpio, file, stat, env, true, "false"]
 
 - list: systemd_programs
   items: [

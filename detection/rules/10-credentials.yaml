@@ -8,7 +8,7 @@
           or proc.real_name in (systemd-tmpfile, systemd-userdbd, systemd-userwor, systemd-cryptse, nscd, nslcd, osqueryd, unhide, in.proftpd, proftpd, cockpit-session)))
 
 - list: file_readers
-  items: [non_network_programs, download_tools, relay_tools, zip, 7z, xxd, od]
+  items: [non_network_programs, text_filters, download_tools, relay_tools, zip, 7z]
 
 # A service loads its key before it accepts connections, or in one of its own helper programs.
 - macro: is_service_loading_its_key
@@ -143,7 +143,7 @@
   condition: >
     file_opened_for_reading and user_credential_file
     and (proc.real_name in (non_network_programs, shells, file_transfer_tools, relay_tools) or proc.exepath pmatch (temp_directories)
-         or proc.real_name in (sftp-server, zip, 7z, xxd, od))
+         or proc.real_name in (sftp-server, zip, 7z))
     and not fd.name endswith .pub
     and not (fd.nameraw endswith /.netrc and proc.real_name in (download_tools) and is_system_program and not proc.args contains anyof (.netrc, '.{', '.['))
     and not is_scheduled_cloud_transfer

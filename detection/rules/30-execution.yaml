@@ -42,12 +42,15 @@
 
 - rule: Possible command injection in a network service
   desc: >
-    A service that accepts connections ran a shell command with a second command appended, of a kind that attackers use
-    to explore a host or fetch their tools.
-    False positives: applications that chain these commands with semicolons. Add an exception for their command lines.
+    A service that accepts connections ran a command that attackers use to explore a host or fetch their tools, either
+    appended to another command or as a person would type it into a web shell.
+    False positives: applications that run these commands themselves. Add an exception for their command lines.
     What to do: review the command line, and find the request in the service's log.
   condition: >
-    program_started and is_service_command and is_shell and proc.args regex '-c .*[;`] *(uname|curl|wget|nc|ssh|base64)([ ;`].*)?'
+    program_started and is_service_command
+    and ((is_shell and proc.args regex '-c .*[;`] *(uname|id|ls|pwd|curl|wget|nc|ssh|base64)([ ;`].*)?')
+         or (is_shell and proc.args regex '-c (-- )?(ls( -[alh]+)*( [./]+| /(etc|home|root)/?)?|pwd|env|w|ifconfig|sudo -l)( 2>&1)?')
+         or (proc.real_name in (text_filters) and proc.args endswith /etc/passwd))
     and not run_by_trusted_automation
   output: Possible command injection in a network service | server=%proc.server.program parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -56,8 +59,11 @@
   examples:
     fires:
       - {evt.type: execve, proc.name: sh, proc.args: '-c ping -c1 x; uname -a', proc.server.role: command}
+      - {evt.type: execve, proc.name: sh, proc.args: '-c -- ls -la /', proc.server.role: command}
+      - {evt.type: execve, proc.name: head, proc.args: '-5 /etc/passwd', proc.server.role: command}
     quiet:
       - {evt.type: execve, proc.name: sh, proc.args: '-c uname -r', proc.server.role: command}
+      - {evt.type: execve, proc.name: sh, proc.args: '-c ls -l /srv/uploads', proc.server.role: command}
 
 # Container runtimes run a copy of themselves, so that a container can't overwrite the original.
 - macro: is_runtime_copy
