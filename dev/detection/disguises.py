@@ -154,13 +154,18 @@ def replace_parent(run, setup, path):
     run.launcher = f'{setup}; "{path}" --foreground 0 {run.launcher}'
 
 
+def renamed_tool(run):
+    # BusyBox refuses to run under a name that doesn't start with its own.
+    return f"$HOME/{'busybox.' if run.tool == 'busybox' else ''}{basename(run.cover)}"
+
+
 def link(run):
-    path = f"$HOME/{basename(run.cover)}"
+    path = renamed_tool(run)
     replace_tool(run, f'ln -s {installed_path(run.tool)} "{path}"', path)
 
 
 def copy(run):
-    path = f"$HOME/{basename(run.cover)}"
+    path = renamed_tool(run)
     replace_tool(run, f'cp {installed_path(run.tool)} "{path}"', path)
 
 
