@@ -165,9 +165,10 @@ fn name_is_encoded_as_one_path_segment() {
 #[tokio::test]
 async fn refused_connection_names_the_configuration_key() {
     let ca = TestCa::new();
-    let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-    let server = format!("https://{}", listener.local_addr().unwrap());
-    drop(listener);
+    // A socket that doesn't listen refuses connections and keeps other tests off its port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let server = format!("https://{}", socket.local_addr().unwrap());
     let error = request_error(&ca.connection(&server)).await;
     assert_error_contains(
         &error,

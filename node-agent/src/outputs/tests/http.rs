@@ -178,9 +178,7 @@ fn permanently_rejected_alert_is_dropped() {
 
 #[test]
 fn retries_until_server_is_up() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    drop(listener);
+    let address = tiercel_ports::free_address().unwrap();
     let mut outputs = start_http_output(&format!("http://{address}/"), None);
     outputs.try_send(&[alert("waits")]);
     std::thread::sleep(Duration::from_millis(100));

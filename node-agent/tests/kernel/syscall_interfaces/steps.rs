@@ -11,8 +11,9 @@ use io_uring::types::{DestinationSlot, Fd};
 use io_uring::{opcode, squeue};
 use libc::{
     AF_INET, AT_FDCWD, AT_REMOVEDIR, O_CLOEXEC, O_CREAT, O_RDONLY, O_RDWR, O_TRUNC, SOCK_CLOEXEC,
-    SOCK_DGRAM, SOCK_STREAM,
+    SOCK_STREAM,
 };
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, setsockopt, socket, sockopt};
 
 use crate::numbers;
 use crate::workload::call;
@@ -269,14 +270,11 @@ fn prepare(directory: &Path) -> Resources {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
 
-    // This listener is dropped immediately, leaving a free port for the `bind` step.
-    let free_address = std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
-    // SAFETY: `socket` takes no pointers.
-    let [unbound, client, datagram] = [SOCK_STREAM, SOCK_STREAM, SOCK_DGRAM]
-        .map(|kind| unsafe { libc::socket(AF_INET, kind | SOCK_CLOEXEC, 0) });
+    // The `bind` step needs `SO_REUSEADDR` to use the reserved port.
+    let free_address = tiercel_ports::free_address().unwrap();
+    let [unbound, client, datagram] = [SockType::Stream, SockType::Stream, SockType::Datagram]
+        .map(|kind| socket(AddressFamily::Inet, kind, SockFlag::SOCK_CLOEXEC, None).unwrap());
+    setsockopt(&unbound, sockopt::ReuseAddr, &true).unwrap();
 
     // This connection only provides the initial `server`, which the `accept4` step replaces. The
     // steps bind `unbound` to the free port and use it as their listener.
@@ -288,10 +286,10 @@ fn prepare(directory: &Path) -> Resources {
     let _ = (listener.into_raw_fd(), peer.into_raw_fd());
     Resources {
         file: file.into_raw_fd(),
-        listener: unbound,
-        client,
+        listener: unbound.into_raw_fd(),
+        client: client.into_raw_fd(),
         server: accepted.into_raw_fd(),
-        datagram,
+        datagram: datagram.into_raw_fd(),
         port: free_address.port(),
         handle: file_handle(&directory.join("secret")),
     }
@@ -332,6 +330,12 @@ pub(crate) fn perform(interface: &str, directory: &Path) {
                 .then(|| Native::default().perform(step))
                 .flatten()
         });
+        // A later step would wait forever for a connection that was never made.
+        assert!(
+            !is_required(step) || result.is_some_and(|result| result >= 0),
+            "{} failed: {result:?}",
+            step.name
+        );
         if let ("accept4", Some(Ok(server))) = (step.name, result.map(i32::try_from)) {
             resources.server = server;
         }
