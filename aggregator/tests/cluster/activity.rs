@@ -6,6 +6,8 @@
     reason = "the large-fleet tests print their measurements"
 )]
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -18,6 +20,8 @@ use tiercel_proto::v1::agent_response::Kind as Response;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{self, OriginFields, forward_request, forward_response};
 use tiercel_tls::ClientRole;
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::spawn_blocking;
 
 use crate::agent::{Agent, BatchResponse};
 use crate::api::{client, serve};
@@ -41,6 +45,25 @@ impl Fleet {
             admin: client(&harness, ClientRole::Admin, "root"),
             harness,
         }
+    }
+
+    /// Connects `node-NUMBER` to a member, and returns the runtime that drives the connection.
+    async fn connect_on_own_runtime(&self, member: u64, number: usize) -> (Agent, Runtime) {
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .unwrap();
+        let name = agent_name(number);
+        let mut connect = pin!(Agent::connect(&self.harness, member, &name));
+        let connected = poll_fn(|context| {
+            let _entered = runtime.enter();
+            connect.as_mut().poll(context)
+        });
+
+        let agent = connected.await.unwrap();
+        agent.send_heartbeat().await;
+        (agent, runtime)
     }
 
     /// Connects agents named `node-NUMBER` to the members round-robin, and waits until they are
@@ -423,8 +446,9 @@ fn alerts_overtake_activity_from_a_thousand_incidents() {
 
     run(async {
         let fleet = Fleet::start(3).await;
-        let mut agents = fleet.connect(NODES + 1).await;
-        let mut alerting_agent = agents.pop().unwrap();
+        let mut agents = fleet.connect(NODES).await;
+        // On this thread, an alert would wait for the other agents before it was even sent.
+        let (mut alerting_agent, runtime) = fleet.connect_on_own_runtime(2, NODES).await;
         let host = OriginFields::default();
         stream::iter(&mut agents)
             .for_each_concurrent(64, |agent| send_warning(agent, &host))
@@ -447,13 +471,13 @@ fn alerts_overtake_activity_from_a_thousand_incidents() {
                 );
             }
         };
-        let cluster = &fleet.harness.member(1).cluster;
-        let stored = || cluster.read(|state| state.counters().activity);
+        let cluster = fleet.harness.member(1).cluster.clone();
+        let stored = move || cluster.read(|state| state.counters().activity);
         let total = NODES as u64 * u64::from(MESSAGES);
 
         // For each alert, record the ack latency and the number of activity messages stored while
         // it waited.
-        let alerts = async {
+        let send_alerts = move || async move {
             let mut waits = Vec::new();
             while stored() < total {
                 let (sequence, before, sent_at) =
@@ -466,7 +490,9 @@ fn alerts_overtake_activity_from_a_thousand_incidents() {
             waits
         };
         let started = Instant::now();
-        let (_, mut waits) = tokio::join!(join_all(agents.iter_mut().map(send_backlog)), alerts);
+        let alerts = spawn_blocking(move || runtime.block_on(send_alerts()));
+        join_all(agents.iter_mut().map(send_backlog)).await;
+        let mut waits = alerts.await.unwrap();
 
         waits.sort_unstable();
         let messages_ahead_max = waits.iter().map(|(_, messages)| *messages).max().unwrap();
