@@ -658,13 +658,13 @@ impl Hooks {
     /// Returns how many times the kernel skipped a main program, counting only the programs for
     /// which a skipped run can lose an event. The lossless hook is only ever skipped for another
     /// tool's event that interrupts it.
-    pub(super) fn skipped_runs(&self) -> u64 {
+    pub(super) fn skipped_runs(&self) -> io::Result<u64> {
         PROGRAMS
             .iter()
             .filter(|program| program.can_lose_events())
             .flat_map(|program| [program.typed, program.raw])
             .filter_map(|name| self.object.program(name)?.fd().ok())
-            .filter_map(|program| skipped_runs(program.as_fd()).ok())
+            .map(|program| skipped_runs(program.as_fd()))
             .sum()
     }
 

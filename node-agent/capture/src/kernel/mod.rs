@@ -26,6 +26,8 @@ use std::time::Duration;
 
 use aya::maps::Map;
 use aya::{Btf, Ebpf, EbpfLoader};
+use tiercel_agent_host::health::components;
+use tiercel_health::LOSS_WARNING_DURATION;
 
 pub use bpf_objects::BpfObjects;
 pub use enforcement::EnforcementError;
@@ -140,6 +142,7 @@ pub struct KernelSource {
     maps: BpfMaps,
     hooks: Hooks,
     lost_runs: LostRuns,
+    drops: DropReport,
     capabilities: CapabilityMatrix,
     process_iter: Option<ProcessIter>,
     self_protection: Option<Result<SelfProtectionPrograms, SelfProtectionError>>,
@@ -301,6 +304,7 @@ impl KernelSource {
             maps,
             hooks,
             lost_runs: LostRuns::default(),
+            drops: DropReport::default(),
             capabilities,
             // The iterator sees only the agent's own PID namespace, so use it only if the agent
             // runs in the host's PID namespace.
@@ -361,16 +365,20 @@ impl KernelSource {
         };
     }
 
-    fn read_drops(&mut self) -> Result<DropReport, BpfMapError> {
-        let skipped_runs = self.hooks.skipped_runs();
+    /// Updates `self.drops`. Counts that can't be read keep their previous values.
+    fn update_drops(&mut self) -> anyhow::Result<()> {
+        self.drops = DropReport {
+            skipped: self.drops.skipped,
+            ..self.maps.drops()?
+        };
+
+        let skipped_runs = self.hooks.skipped_runs()?;
         let reruns = self.maps.reruns()?;
         if self.hooks.detect_mode_change(skipped_runs) {
             self.update_capabilities();
         }
-        Ok(DropReport {
-            skipped: self.lost_runs.update(skipped_runs, reruns),
-            ..self.maps.drops()?
-        })
+        self.drops.skipped = self.lost_runs.update(skipped_runs, reruns);
+        Ok(())
     }
 }
 
@@ -442,13 +450,14 @@ impl Source for KernelSource {
     }
 
     fn drops(&mut self) -> DropReport {
-        let report = self.read_drops().unwrap_or_else(|error| {
-            tracing::error!(%error, "failed to read the BPF event counters");
-            DropReport::default()
-        });
+        if let Err(error) = self.update_drops() {
+            let reason = format!("failed to count dropped events: {error:#}");
+            tracing::error!("{reason}");
+            components().warn("capture", &reason, LOSS_WARNING_DURATION);
+        }
         DropReport {
             malformed: self.ring_buffers.malformed(),
-            ..report
+            ..self.drops.clone()
         }
     }
 
