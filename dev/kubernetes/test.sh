@@ -161,6 +161,15 @@ test_rule_update() {
   expect has_owner updated
   ctl alerts list --rule 'Tiercel internal*' --output json >internal.json
   ! grep -F 'agent files modified' internal.json || exit 1
+
+  # Prove that the file watch works. The spool is the only watched directory that the pod can write.
+  kubectl -n "$namespace" exec daemonset/tiercel-agent -- \
+    sh -c ': >"$0" && rm "$0"' /var/lib/tiercel/spool/planted
+  expect is_reported_as_modified /var/lib/tiercel/spool/planted
+}
+
+is_reported_as_modified() {
+  ctl alerts list --rule 'Tiercel internal: agent files modified' --output json | grep -F "$1"
 }
 
 doctor_reports() { { ctl cluster doctor || true; } | grep -F "$1"; }
