@@ -6,5 +6,8 @@ mod capture_limits;
 mod correlations;
 mod known_attacks;
 mod lab;
+#[expect(clippy::unwrap_used, reason = "tests panic on errors")]
+#[path = "../../node-agent/tests/kernel/preemption.rs"]
+mod preemption;
 mod provenance;
 mod self_protection;

@@ -22,6 +22,8 @@ use tiercel_tests::harness::{
 };
 use tiercel_tls::Role;
 
+use crate::preemption::{is_preemption_disabled, preempts_syscall_programs};
+
 const ATTACK_TIMEOUT: Duration = Duration::from_secs(30);
 const ALERT_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -269,17 +271,6 @@ fn without_syscalls_only_signals_are_reported() {
     assert!(rules.iter().all(|rule| rule == SIGNAL_RULE), "{rules:?}");
 }
 
-/// Returns whether the kernel was booted with a mode that doesn't preempt, and accepted it.
-fn is_preemption_disabled() -> bool {
-    let command_line = std::fs::read_to_string("/proc/cmdline").unwrap();
-    let version = std::fs::read_to_string("/proc/version").unwrap();
-    let log = std::process::Command::new("dmesg").output().unwrap().stdout;
-
-    (command_line.contains("preempt=none") || command_line.contains("preempt=voluntary"))
-        && version.contains("PREEMPT_DYNAMIC")
-        && !String::from_utf8_lossy(&log).contains("Dynamic Preempt: unsupported mode")
-}
-
 /// Checks that the agent uses a single `sys_exit` program (not counting standby programs) and
 /// reports tampering, whether or not its rules need syscalls.
 #[test]
@@ -294,11 +285,8 @@ fn rules_and_self_protection_share_one_sys_exit_program() {
     };
 
     // On kernels that can preempt the `sys_exit` program, the agent also attaches three standby
-    // programs, which record an event if the kernel skips the main program. Only kernels that can
-    // preempt the program have the `trace_call_bpf_faultable` symbol.
-    let symbols = std::fs::read_to_string("/proc/kallsyms").unwrap();
-    let is_preemptible =
-        symbols.contains(" trace_call_bpf_faultable\n") && !is_preemption_disabled();
+    // programs, which record an event if the kernel skips the main program.
+    let is_preemptible = preempts_syscall_programs() && !is_preemption_disabled();
     let standbys = if is_preemptible { 3 } else { 0 };
 
     for (rules, need_syscalls) in [

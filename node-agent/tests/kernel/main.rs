@@ -22,6 +22,7 @@ mod hooks;
 mod kernel_filter;
 mod numbers;
 mod on_demand;
+mod preemption;
 mod process_table;
 mod resync;
 mod scope;

@@ -11,6 +11,7 @@ use nix::sched::{CloneFlags, unshare};
 use tiercel_agent_capture::{Backend, HookState, KernelSource, Repair, Source};
 
 use crate::harness::{Workload, capture, capture_with, missing_requirement};
+use crate::preemption::{is_preemption_disabled, preempts_syscall_programs};
 
 /// Values of `enum bpf_map_type`.
 const HASH: &str = "1";
@@ -110,12 +111,6 @@ fn force_standbys() {
     .unwrap();
 }
 
-/// Returns whether this kernel can preempt syscall programs, as Linux 7.2 and later do.
-fn preempts_syscall_programs() -> bool {
-    let symbols = fs::read_to_string("/proc/kallsyms").unwrap();
-    symbols.contains(" trace_call_bpf_faultable\n")
-}
-
 /// Checks the `sys_exit` hook's program count, and the advice in the capability notes.
 #[track_caller]
 fn check_sys_exit(source: &KernelSource, programs: usize, advice: Option<&str>) {
@@ -165,17 +160,6 @@ fn sys_enter_has_standbys_where_programs_can_be_preempted() {
     let mut links = fdinfos_with("link_id");
     links.retain(|(_, link)| link["tp_name"] == "sys_enter");
     assert_eq!(links.len(), if preempts_syscall_programs() { 4 } else { 1 });
-}
-
-/// Returns whether the kernel was booted with a mode that doesn't preempt, and accepted it.
-fn is_preemption_disabled() -> bool {
-    let command_line = fs::read_to_string("/proc/cmdline").unwrap();
-    let version = fs::read_to_string("/proc/version").unwrap();
-    let log = std::process::Command::new("dmesg").output().unwrap().stdout;
-
-    (command_line.contains("preempt=none") || command_line.contains("preempt=voluntary"))
-        && version.contains("PREEMPT_DYNAMIC")
-        && !String::from_utf8_lossy(&log).contains("Dynamic Preempt: unsupported mode")
 }
 
 #[test]
