@@ -1,6 +1,7 @@
 //! Records and replays [`Host`] responses.
 
 use std::collections::VecDeque;
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -224,60 +225,38 @@ impl HostRecording {
     /// Appends a response to the recording.
     pub fn add(&mut self, response: HostResponse) {
         match response {
-            HostResponse::Process(pid, found) => {
-                self.processes.entry(pid).or_default().push_back(found)
+            HostResponse::Process(pid, found) => push(&mut self.processes, pid, found),
+            HostResponse::Accounts(pid, found) => push(&mut self.accounts, pid, found),
+            HostResponse::AccountsInRoot(root, found) => {
+                push(&mut self.accounts_in_roots, root, found)
             }
-            HostResponse::Accounts(pid, found) => {
-                self.accounts.entry(pid).or_default().push_back(found)
+            HostResponse::Container(candidate, found) => {
+                push(&mut self.containers, candidate, found)
             }
-            HostResponse::AccountsInRoot(root, found) => self
-                .accounts_in_roots
-                .entry(root)
-                .or_default()
-                .push_back(found),
-            HostResponse::Container(candidate, found) => self
-                .containers
-                .entry(candidate)
-                .or_default()
-                .push_back(found),
             HostResponse::NamedFiles(found) => self.named_files.push_back(found),
-            HostResponse::Resolved(path, found) => {
-                self.resolved.entry(path).or_default().push_back(found)
-            }
-            HostResponse::Ownership(path, found) => {
-                self.ownerships.entry(path).or_default().push_back(found)
-            }
+            HostResponse::Resolved(path, found) => push(&mut self.resolved, path, found),
+            HostResponse::Ownership(path, found) => push(&mut self.ownerships, path, found),
             HostResponse::HostChange(found) => self.host_changes.push_back(found),
-            HostResponse::ContainerRequested(id, requested) => self
-                .container_requests
-                .entry(id)
-                .or_default()
-                .push_back(requested),
+            HostResponse::ContainerRequested(id, requested) => {
+                push(&mut self.container_requests, id, requested)
+            }
             HostResponse::ContainerUpdates(updates) => self.container_updates.push_back(updates),
-            HostResponse::Listener(pid, found) => {
-                self.listeners.entry(pid).or_default().push_back(found)
+            HostResponse::Listener(pid, found) => push(&mut self.listeners, pid, found),
+            HostResponse::CopiedProgram(path, found) => {
+                push(&mut self.copied_programs, path, found)
             }
-            HostResponse::CopiedProgram(path, found) => self
-                .copied_programs
-                .entry(path)
-                .or_default()
-                .push_back(found),
-            HostResponse::EvaluatedCommands(script, found) => self
-                .evaluated_commands
-                .entry(script)
-                .or_default()
-                .push_back(found),
-            HostResponse::SshClient(pid, found) => {
-                self.ssh_clients.entry(pid).or_default().push_back(found)
+            HostResponse::EvaluatedCommands(script, found) => {
+                push(&mut self.evaluated_commands, script, found)
             }
-            HostResponse::HasUnit(unit, exists) => {
-                self.units.entry(unit).or_default().push_back(exists)
-            }
-            HostResponse::Resolvers(pids, found) => {
-                self.resolvers.entry(pids).or_default().push_back(found)
-            }
+            HostResponse::SshClient(pid, found) => push(&mut self.ssh_clients, pid, found),
+            HostResponse::HasUnit(unit, exists) => push(&mut self.units, unit, exists),
+            HostResponse::Resolvers(pids, found) => push(&mut self.resolvers, pids, found),
         }
     }
+}
+
+fn push<K: Eq + Hash, V>(queues: &mut FxHashMap<K, VecDeque<V>>, request: K, response: V) {
+    queues.entry(request).or_default().push_back(response);
 }
 
 impl Host for HostRecording {
