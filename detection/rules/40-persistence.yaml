@@ -246,7 +246,7 @@
     file_written_or_replaced
     and (basename(fs.path.written) in (sitecustomize.py, usercustomize.py)
          or (fs.path.written glob '*-packages/*.pth'
-             and not (basename(proc.exepath) startswith python and proc.is_installed = true)
+             and not (basename(proc.exepath) startswith python and proc.is_installed = true and run_from_system_directory)
              and not proc.real_name in (python, platform-python, pip, pip3, uv, conda, mamba, micromamba, tar, rsync)))
     and not (is_file_tree_tool and (is_backup_or_audit or fs.path.written regex '/.+/(etc|usr/lib)/python.*'))
     and not temporary_file_outside_python_path
