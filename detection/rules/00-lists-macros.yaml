@@ -291,8 +291,12 @@
 - macro: connection_opened
   condition: (evt.type = connect and fd.typechar in ('4', '6') and (evt.rawres >= 0 or evt.res = EINPROGRESS))
 
+# Resolvers connect UDP sockets to an unspecified address, or to none, when they choose a source address.
+- macro: has_public_destination
+  condition: (fd.snet exists and not fd.sip in ("0.0.0.0", "::") and not fd.snet in (private_networks))
+
 - macro: public_connection_opened
-  condition: (connection_opened and not fd.sport = 53 and not fd.sip = "0.0.0.0" and not fd.snet in (private_networks, expected_outbound_networks))
+  condition: (connection_opened and not fd.sport = 53 and has_public_destination and not fd.snet in (expected_outbound_networks))
 
 # With TCP Fast Open, the first send establishes the connection.
 - macro: address_changed

@@ -59,7 +59,7 @@
   condition: (fd.directory in (binary_directories))
 
 - macro: outbound
-  condition: ((connection_opened or address_changed) and not fd.sip = "0.0.0.0" and not fd.snet in (private_networks))
+  condition: ((connection_opened or address_changed) and has_public_destination)
 
 - macro: inbound
   condition: (evt.type in (accept, accept4, listen) and succeeded and fd.typechar in ('4', '6') and not fd.net = "127.0.0.0/8")

@@ -43,8 +43,7 @@
   condition: >
     (connection_opened or address_changed)
     and is_egress_monitored
-    and not fd.sip = "0.0.0.0"
-    and not fd.snet in (private_networks)
+    and has_public_destination
     and not fd.snet in (expected_outbound_networks)
     and not fd.sport = 53
   output: Unexpected outbound connection | connection=%fd.name domain=%fd.sip.name protocol=%fd.l4proto user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -55,6 +54,8 @@
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 203.0.113.9, fd.snet: 203.0.113.9, fd.sport: 443, fd.name: '10.0.0.5:40112->203.0.113.9:443', proc.name: bash}
       - {evt.type: connect, evt.rawres: -115, evt.res: EINPROGRESS, fd.typechar: '4', fd.sip: 203.0.113.9, fd.snet: 203.0.113.9, fd.sport: 8443, proc.name: upd, proc.exepath: /tmp/upd}
     quiet:
+      - {evt.type: connect, evt.rawres: 0, fd.typechar: '6', fd.sip: '::', fd.snet: '::', proc.name: gawk}
+      - {evt.type: connect, evt.rawres: 0, fd.typechar: '6', proc.name: gawk}
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.1.2.3, fd.snet: 10.1.2.3, fd.sport: 443, proc.name: bash}
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 203.0.113.9, fd.snet: 203.0.113.9, fd.sport: 443, proc.name: apt, proc.exepath: /usr/bin/apt}
 
