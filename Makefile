@@ -98,11 +98,12 @@ test: ## test every feature (uses sudo); TEST_ARGS takes nextest filters
 	@dev/setup.sh test
 	@dev/test.sh default $(TEST_ARGS)
 
-test-all: ## also run the slow tests: more seeds, an upgrade, large third-party services, workloads and two kernels
+test-all: ## also run the slow tests: more seeds, an upgrade, large third-party services, workloads, disguised attacks and two kernels
 	@dev/setup.sh test-all
 	tests/support/upgrade/build.sh
 	@TIERCEL_SIMULATION_SEEDS=16 dev/test.sh all $(TEST_ARGS)
 	$(MAKE) test-workloads
+	$(MAKE) test-disguises
 	$(MAKE) test-kernels SCENARIOS="smoke response" KERNELS="5.10 newest"
 	$(MAKE) test-kernels SCENARIOS=preemption KERNELS=newest CPUS=1 PREEMPT="lazy-fallback full"
 	$(MAKE) test-kernels SCENARIOS=lossless KERNELS=newest
@@ -149,15 +150,18 @@ test-cluster: ## test the Helm chart with HELM_ARGS in the KUBECONFIG cluster, o
 	@[ -n "$$KUBECONFIG" ] || dev/setup.sh cluster
 	@dev/kubernetes/test.sh $(HELM_ARGS)
 
+# A debug build can't keep up with these tests, and drops events.
+test-workloads test-disguises bench-detection: export TIERCEL_BIN_DIR ?= $(CURDIR)/target/measure
+
 test-workloads: ## check that benign workloads on disposable hosts cause no false positives; MINUTES=60 loops them (uses sudo)
 	@dev/setup.sh detection
-	$(CARGO) build --locked -p tiercel-agent
+	$(CARGO) build --locked --profile measure -p tiercel-agent
 	dev/as-root.sh /usr/bin/python3 -B dev/detection/workloads.py $(addprefix --minutes ,$(MINUTES))
 	dev/as-root.sh /usr/bin/python3 -B dev/detection/takeovers.py
 
 test-disguises: ## check that attacks still notify when they pose as trusted programs (uses sudo)
 	@dev/setup.sh detection
-	$(CARGO) build --locked -p tiercel-agent
+	$(CARGO) build --locked --profile measure -p tiercel-agent
 	dev/as-root.sh /usr/bin/python3 -B dev/detection/disguises.py
 
 ##@ Find bugs
@@ -192,7 +196,7 @@ bench: ## benchmark rule evaluation, syscall overhead, the replicated state mach
 bench-detection: ## score the built-in rules and Falco's rules against the Atomic Red Team checkout in ATOMICS (as root)
 	@: $${ATOMICS:?see dev/detection/README.md}
 	@dev/setup.sh detection
-	$(CARGO) build --locked -p tiercel-agent
+	$(CARGO) build --locked --profile measure -p tiercel-agent
 	/usr/bin/python3 -B dev/detection/atomics.py "$$ATOMICS" $(addprefix --falco-rules ,$(wildcard $(TIERCEL_COMPAT_DIR)/rules))
 
 bench-load: ## count dropped events under heavy load, and time a critical alert during a flood
