@@ -46,8 +46,11 @@
     /bin/dnf, /bin/dnf-3, /bin/dnf4, /bin/yum
     ]
 
+- list: apt_programs
+  items: [/usr/bin/apt, /usr/bin/apt-get, /usr/bin/aptitude, /usr/bin/unattended-upgrade]
+
 - list: debian_package_managers
-  items: [/usr/bin/apt, /usr/bin/apt-get, /usr/bin/aptitude, /usr/bin/dpkg, /usr/bin/unattended-upgrade]
+  items: [apt_programs, /usr/bin/dpkg]
 
 # Maintainer scripts and installed hooks. apt and dpkg also run any command that an option, a variable or a private
 # configuration file names, so their other children aren't trusted.

@@ -248,27 +248,34 @@
       - {evt.type: execve, proc.name: nginx, proc.exepath: /usr/sbin/nginx, proc.is_exe_upper_layer: false, container.id: 0123456789ab}
       - {evt.type: execve, proc.name: preinst, proc.exepath: /var/lib/dpkg/tmp.ci/preinst, proc.is_exe_upper_layer: true, proc.trusted_lineage: [/var/lib/dpkg/info/a.postinst, /usr/bin/dpkg], container.id: 0123456789ab}
 
-- rule: Package manager or image builder run by root in a container
+# Leaves out dpkg and helper programs if the package manager above them was trusted, and therefore reported.
+- macro: is_outermost_package_manager
+  condition: >
+    (proc.trusted_program in (package_manager_programs, apt_programs)
+     or (proc.trusted_program = /usr/bin/dpkg and not proc.trusted_lineage in (apt_programs))
+     or (is_package_manager and not proc.trusted_lineage in (package_manager_programs, debian_package_managers)))
+
+- rule: Package manager or image builder started in a running container
   desc: >
-    Root started a package manager or image builder after the container had finished starting. Attackers install the
-    tools that the image lacks. Other rules trust these programs and what they run, so this may be the only alert.
+    After the container had finished starting, root ran a package manager, or someone ran an image builder. Attackers
+    install tools that the image lacks. Other rules trust these programs and what they run, so this may be the only alert.
     False positives: build containers, and operators installing a debugging tool. Add an exception for their images.
     What to do: check which packages were installed, where they came from, and what their scripts did.
   condition: >
-    program_started and in_container and user.uid = 0 and not container_is_starting
-    and (((is_package_manager or proc.program in (package_manager_programs, debian_package_managers))
-          and not proc.aexepath in (package_manager_programs, debian_package_managers) and not run_by_image_builder)
+    program_started and in_container and not container_is_starting
+    and ((is_outermost_package_manager and not run_by_image_builder)
          or (proc.exepath in (image_builders) and not proc.pexepath in (image_builders)))
-  output: Package manager or image builder run by root in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Package manager or image builder started in a running container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [container, process, mitre_execution, T1105]
   examples:
     fires:
-      - {evt.type: execve, proc.name: apk, proc.exepath: /sbin/apk, proc.is_installed: true, proc.trusted_program: /sbin/apk, user.uid: 0, container.id: 0123456789ab}
-      - {evt.type: execve, proc.program: /usr/bin/apt-get, proc.is_installed: false, user.uid: 0, container.id: 0123456789ab}
-      - {evt.type: execve, proc.exepath: /usr/bin/buildah, proc.trusted_lineage: /usr/bin/buildah, user.uid: 0, container.id: 0123456789ab}
+      - {evt.type: execve, proc.name: apk, proc.exepath: /sbin/apk, proc.is_installed: true, proc.trusted_program: /sbin/apk, container.id: 0123456789ab}
+      - {evt.type: execve, proc.trusted_program: /usr/bin/dpkg, proc.trusted_lineage: /usr/bin/dpkg, proc.aexepath: /usr/bin/apt-get, container.id: 0123456789ab}
+      - {evt.type: execve, proc.exepath: /usr/bin/buildah, proc.trusted_lineage: /usr/bin/buildah, container.id: 0123456789ab}
     quiet:
       - {evt.type: execve, proc.name: apk, proc.exepath: /sbin/apk, proc.is_installed: true, container.id: 0123456789ab}
+      - {evt.type: execve, proc.trusted_program: /usr/bin/dpkg, proc.trusted_lineage: [/usr/bin/dpkg, /usr/bin/apt], container.id: 0123456789ab}
 
 - rule: Package manager run in a container
   desc: >

@@ -134,7 +134,6 @@ fn names_alone_exempt_nothing_new() {
     }
     expect_test::expect![[r#"
         Decoded file executed: proc.real_name
-        Package manager or image builder run by root in a container: proc.aexepath
         Program started by a database server: proc.pname
         Python startup file changed: proc.real_name
     "#]]

@@ -68,7 +68,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "package-manager-as-root",
-        "Package manager or image builder run by root in a container",
+        "Package manager or image builder started in a running container",
         "setsid --wait dpkg --version > /dev/null",
     ),
     step(
