@@ -23,6 +23,11 @@
     (is_system_program and fd.name pmatch (key_directories)
      and (proc.real_name in (key_readers, web_servers, database_servers)))
 
+# Expected readers print parts of a file that they're pointed at, as in `sshd -t -f /etc/shadow`. Kubernetes
+# components always get their keys as arguments.
+- macro: file_named_by_container_command
+  condition: (in_container and not run_by_entrypoint and not fd.name pmatch (/etc/kubernetes/pki) and proc.args contains val(fd.filename))
+
 - rule: Sensitive file read by unexpected program
   desc: >
     Password hashes, the sudo policy or private keys were read by a program that doesn't handle authentication or
@@ -36,8 +41,8 @@
     file_opened_for_reading
     and (fd.name in (secret_files) or fd.name pmatch (secret_directories)
          or (fd.name glob '/etc/ssh/ssh_host_*_key' and not (proc.real_name in (ssh-keygen, ssh-keysign) and is_system_program)))
-    and not is_account_reader
-    and not is_key_reader and not is_service_loading_its_key
+    and (not (is_account_reader or is_key_reader) or file_named_by_container_command)
+    and not is_service_loading_its_key
     and not run_by_trusted_automation and not is_backup_or_audit
     and not is_container_runtime and not run_by_image_builder
   output: Sensitive file read by unexpected program | file=%fd.name requested_path=%fd.nameraw user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -59,6 +64,7 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: runc, proc.exepath: /usr/bin/python3.11}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/ssl/private/a.key, proc.name: diff, proc.is_installed: true, origin.kind: service, proc.server.role: command}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: adduser, proc.exepath: /usr/bin/perl, proc.script: /usr/sbin/adduser, proc.is_installed: true, container.id: 3ad7b26ded6d, proc.sid: 14}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, fd.filename: shadow, proc.name: grpck, proc.args: -r /etc/shadow, proc.exepath: /usr/sbin/grpck, proc.is_installed: true, container.id: 3ad7b26ded6d}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/ssl/private/a.key, proc.name: doveconf, proc.is_installed: true, origin.kind: service}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /usr/sbin/sshd, proc.is_installed: true}
@@ -145,7 +151,7 @@
     and (proc.real_name in (non_network_programs, shells, file_transfer_tools, relay_tools) or proc.exepath pmatch (temp_directories)
          or proc.real_name in (sftp-server, zip, 7z))
     and not fd.name endswith .pub
-    and not (fd.nameraw endswith /.netrc and proc.real_name in (download_tools) and is_system_program and not proc.args contains anyof (.netrc, '.{', '.['))
+    and not (fd.name endswith /.netrc and proc.real_name in (download_tools) and is_system_program and not proc.args contains anyof (.netrc, '.{', '.['))
     and not is_scheduled_cloud_transfer
     and not run_by_trusted_automation and not is_backup_or_audit
   output: User keys or cloud credentials read by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -156,6 +162,7 @@
     fires:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.ssh/id_ed25519, proc.name: cat, proc.exepath: /usr/bin/cat}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.aws/credentials, proc.name: update, proc.exepath: /tmp/update}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.aws/credentials, fd.nameraw: d/.netrc, proc.name: curl, proc.exepath: /usr/bin/curl, proc.is_installed: true}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.ssh/id_ed25519, proc.name: ssh, proc.exepath: /usr/bin/ssh}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.ssh/id_ed25519.pub, proc.name: cat, proc.exepath: /usr/bin/cat}

@@ -159,7 +159,8 @@
     ((file_written_or_replaced and (fs.path.written pmatch (unit_directories) or fs.path.written glob '*/.config/systemd/user/*'))
      or (moved_into_place and (fs.path.written in (/etc/systemd, /lib/systemd, /usr/lib/systemd) or fs.path.written endswith /.config/systemd or fs.path.written endswith /.config/systemd/user)))
     and not is_managed_change and not dotfile_copy_changed
-    and not (proc.real_name in (systemd, systemctl, snapd, netplan, deb-systemd-hel) and (is_trusted_program or (is_system_program and symbolic_link_created))
+    and not (proc.real_name in (systemd, systemctl, snapd, netplan, deb-systemd-hel)
+             and (is_trusted_program or (is_system_program and symbolic_link_created and fs.path.linked pmatch (/usr, /lib, /etc, /dev/null)))
              and not fs.path.linked pmatch (temp_directories, /home))
   output: Service unit or startup script changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -174,8 +175,9 @@
       - {evt.type: mknodat, fs.path.written: /etc/systemd/system/x.service, proc.name: mkfifo}
       - {evt.type: truncate, fs.path.written: /etc/systemd/system/x.service, proc.name: python3}
       - {evt.type: renameat2, fs.path.written: /home/ann/.config/systemd, proc.name: mv}
+      - {evt.type: symlinkat, fs.path.written: /home/ann/.config/systemd/user/x.service, fs.path.linked: /run/lock/x.service, proc.name: systemctl, proc.exepath: /usr/bin/systemctl, proc.is_installed: true}
     quiet:
-      - {evt.type: symlinkat, fs.path.written: /etc/systemd/system/multi-user.target.wants/ssh.service, proc.name: systemctl, proc.exepath: /usr/bin/systemctl, proc.is_installed: true}
+      - {evt.type: symlinkat, fs.path.written: /etc/systemd/system/multi-user.target.wants/ssh.service, fs.path.linked: /usr/lib/systemd/system/ssh.service, proc.name: systemctl, proc.exepath: /usr/bin/systemctl, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/systemd/system/kworker.service, proc.name: systemd}
 
 - rule: Dynamic loader preload file changed
