@@ -216,6 +216,7 @@
      or (moved_into_place and fs.path.written endswith /.config/fish))
     and not is_managed_change and not dotfile_copy_changed
     and not (proc.real_name in (account_tools, mkhomedir_helpe) and is_trusted_program)
+    and not (proc.trusted_program = /usr/sbin/adduser and evt.is_open_create = true and fs.path.written startswith /home/)
   output: Shell startup file changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1546.004]
@@ -233,6 +234,7 @@
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bashrc, proc.name: bash}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ben/.bashrc, proc.name: useradd, proc.exepath: /usr/sbin/useradd, proc.is_installed: true, proc.trusted_program: /usr/sbin/useradd}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: 0123456789ab, evt.is_open_create: true, fs.path.written: /home/ben/.bashrc, proc.trusted_program: /usr/sbin/adduser}
 
 # Python loads such a file only if PYTHONPATH points to it, as it does during pip's isolated builds.
 - macro: temporary_file_outside_python_path
@@ -548,6 +550,7 @@
     and not (proc.real_name in (expected_etc_writers, account_tools, tiercel-agent) and is_system_program)
     and not (moved_into_place and proc.real_name in (ln, mv, sed, openssl) and proc.pname in (expected_etc_writers)
              and (proc.trusted_lineage = /usr/sbin/update-ca-certificates or (is_trusted_program and not in_container and proc.aprogram[1] pmatch (system_program_directories))))
+    and not (proc.trusted_program = /usr/sbin/update-ca-certificates and fs.path.written pmatch (/etc/ssl/certs))
     and not etc_repository_maintained
     and not (is_backup_or_audit and (fs.path.written pmatch (/etc/.git) or fs.path.written startswith /etc/.etckeeper or fs.path.written = /etc/.gitignore))
     and not is_managed_change
@@ -580,3 +583,4 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: bash, proc.exepath: /usr/bin/bash, proc.trusted_lineage: [/var/lib/dpkg/info/a.postinst, /usr/bin/dpkg]}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}
       - {evt.type: renameat, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: mv, proc.pname: update-ca-certi, proc.trusted_lineage: /usr/sbin/update-ca-certificates}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: 0123456789ab, fs.path.written: /etc/ssl/certs/ca-certificates.crt.new, proc.trusted_program: /usr/sbin/update-ca-certificates}
