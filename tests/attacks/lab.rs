@@ -697,6 +697,9 @@ fn isolates_pauses_and_kills_attacker_login_under_systemd() {
     })
     .unwrap();
 
+    // The pause is lifted before capture resumes. This waits until the agent is ready.
+    on_host("systemctl start tiercel-agent");
+
     // Log in again and repeat the intrusion so that the restarted agent sees the login's origin.
     let alerts = lab
         .log_in(
