@@ -328,11 +328,9 @@
      or proc.exepath glob '/usr/*bin/python*' or proc.exepath glob '/usr/*bin/perl*' or proc.exepath glob '/usr/*bin/ruby*' or proc.exepath glob '/usr/*bin/php*' or proc.exepath glob '/usr/*bin/node*'
      or proc.exepath startswith /usr/libexec/platform-python)
 
-# A system directory proves nothing if a user mounted the program there, or made it load their own library.
-- macro: is_custom_binary
-  condition: >
-    (not run_from_system_directory
-     or (proc.is_installed = false and not in_container and not (proc.script exists and (is_shell or is_interpreter))))
+# A system directory proves nothing if a user mounted the program there, or gave it their own library or script.
+- macro: runs_custom_code
+  condition: (not run_from_system_directory or (proc.is_installed = false and not in_container))
 
 # For example, `python3 -c`, `perl -e` or `php -r`.
 - macro: runs_inline_code

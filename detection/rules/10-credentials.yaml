@@ -248,7 +248,7 @@
   condition: >
     ((file_opened_for_reading and ((fd.name endswith /mem and not evt.is_open_write = true) or fd.name endswith /environ) and fd.name regex '/proc/[0-9].*')
      or (evt.type = process_vm_readv and succeeded and not in_container))
-    and (proc.real_name in (non_network_programs) or is_shell or is_interpreter or proc.exepath pmatch (temp_directories) or (fd.name endswith /mem and is_custom_binary))
+    and (proc.real_name in (non_network_programs) or is_shell or is_interpreter or proc.exepath pmatch (temp_directories) or (fd.name endswith /mem and runs_custom_code))
     and not run_by_trusted_automation and not is_backup_or_audit and not proc.trusted_program = /usr/sbin/needrestart
     and not (proc.real_name in (ps, top) and is_system_program)
   output: Process memory or environment read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -290,7 +290,7 @@
     What to do: look up the watched files in /proc/PID/fdinfo, and treat their contents as exposed.
   condition: >
     evt.type = fanotify_init and succeeded
-    and (is_shell or is_interpreter or is_custom_binary)
+    and (is_shell or is_interpreter or runs_custom_code)
     and not is_agent
   output: File access intercepted by unexpected program | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -330,7 +330,7 @@
   condition: >
     file_opened_for_reading
     and (fd.name startswith /dev/input/event or fd.name startswith /dev/vcs or fd.name startswith /dev/fb or fd.name glob '/dev/snd/pcmC*c')
-    and (is_shell or is_interpreter or proc.real_name in (non_network_programs) or is_service_account or is_custom_binary)
+    and (is_shell or is_interpreter or proc.real_name in (non_network_programs) or is_service_account or runs_custom_code)
     and not is_container_runtime
   output: Keyboard, screen or microphone accessed by unexpected program | device=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE

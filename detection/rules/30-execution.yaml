@@ -106,7 +106,7 @@
     What to do: save /proc/PID/exe before the process exits, because it's the only copy.
   condition: >
     program_started and proc.is_exe_deleted = true and not proc.is_exe_from_memfd = true
-    and (proc.exepath contains '/#' or is_custom_binary)
+    and (proc.exepath contains '/#' or runs_custom_code)
     and not is_runtime_copy
   output: Program run from an unlinked file | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR

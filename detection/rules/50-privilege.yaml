@@ -9,7 +9,7 @@
   condition: >
     evt.type in (setuid, setreuid, setresuid) and succeeded and user.uid = 0
     and user.loginuid > 0
-    and (is_custom_binary or is_interpreter or is_shell)
+    and (runs_custom_code or is_interpreter or is_shell)
     and not (basename(proc.pexepath) in (sudo, su, doas, pkexec) and proc.trusted_lineage regex '.*/(sudo|su|doas|pkexec)')
     and not run_by_trusted_automation
   output: Escalation to root by unexpected program | to=%evt.arg.uid effective=%evt.arg.euid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -62,7 +62,7 @@
     What to do: if the path is a program, clear the bit and find out who has run it.
   condition: >
     evt.type in (chmod, fchmod, fchmodat, fchmodat2) and succeeded and evt.arg.mode contains S_ISGID
-    and (is_interpreter or is_custom_binary or (proc.real_name = chmod and not proc.args regex '(.* )?(-[a-z]*R|--recursive).*'))
+    and (is_interpreter or runs_custom_code or (proc.real_name = chmod and not proc.args regex '(.* )?(-[a-z]*R|--recursive).*'))
     and not origin.kind in (service, job)
     and not is_managed_change and not container_is_starting
   output: Setgid bit set on a file | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
@@ -367,7 +367,7 @@
     What to do: look for other alerts from the same process. On its own, this alert is a weak signal.
   condition: >
     evt.type = io_uring_setup and succeeded
-    and (in_container or is_custom_binary)
+    and (in_container or runs_custom_code)
     and not proc.name in (io_uring_programs)
   output: io_uring created by unexpected program | entries=%evt.arg.entries flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: INFORMATIONAL

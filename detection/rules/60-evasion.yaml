@@ -151,7 +151,7 @@
   condition: >
     ((evt.type = prctl and succeeded and evt.arg.arg2_str in (trusted_names) and not (proc.real_name in (trusted_names) and proc.is_installed = true))
      or (evt.type = prctl and succeeded and evt.arg.arg2_str regex '[[]?(kworker|kthreadd|ksoftirqd|kswapd|migration/|rcu_).*|sshd|crond?'
-         and (is_interpreter or is_custom_binary))
+         and (is_interpreter or runs_custom_code))
      or (program_started and proc.name in (trusted_names) and not (proc.real_name in (trusted_names) and is_system_program)
          and (proc.exepath pmatch (temp_directories) or evt.arg.filename pmatch (temp_directories) or proc.script pmatch (temp_directories)
               or basename(proc.exepath) in (shells, non_network_programs))))
@@ -449,7 +449,7 @@
   condition: >
     evt.type in (utime, utimes, futimesat, utimensat) and succeeded and evt.arg.times = given
     and (((fs.path.name pmatch (binary_directories, library_directories, login_and_audit_logs, /etc, /boot) or fs.path.name contains /.ssh/)
-          and (proc.real_name in (interpreters) or is_custom_binary or (proc.real_name = touch and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')))
+          and (proc.real_name in (interpreters) or runs_custom_code or (proc.real_name = touch and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')))
          or (proc.real_name = touch and fs.path.name pmatch (/var/log, /usr/local/lib) and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')
          or (proc.real_name = touch and origin.kind = login and proc.args regex '(.* )?(-[acm]*r ?|--reference[ =])/(s?bin|usr|lib|etc)/.*'))
     and not is_managed_change and not container_is_starting

@@ -3,15 +3,15 @@
 # This rule must precede "Unexpected outbound connection", which matches the same events and would shadow it.
 - rule: Connection to a mining pool port
   desc: >
-    A program in a container or outside the system directories connected to a public address on a common mining pool
-    port. Miners often change their name but keep the port.
+    A user's script, or a program in a container or outside the system directories, connected to a public address on a
+    common mining pool port. Miners often change their name but keep the port.
     False positives: game and chat services that use the same ports.
     What to do: check the process for high CPU usage, which is typical of miners.
   condition: >
     (connection_opened or address_changed)
     and fd.sport in (mining_pool_ports)
     and not fd.snet in (private_networks)
-    and (in_container or is_custom_binary)
+    and (in_container or runs_custom_code)
   output: Connection to a mining pool port | connection=%fd.name domain=%fd.sip.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, network, mitre_impact, mitre_command_and_control, T1496, T1571]
@@ -140,7 +140,7 @@
   condition: >
     evt.type = socket and succeeded and not in_container
     and (evt.arg.domain contains AF_PACKET or (evt.arg.domain contains AF_INET and evt.arg.type in (raw_socket_types)))
-    and (is_interpreter or is_custom_binary)
+    and (is_interpreter or runs_custom_code)
     and not run_by_trusted_automation and not is_container_runtime
   output: Raw socket opened by unexpected program | domain=%evt.arg.domain type=%evt.arg.type protocol=%evt.arg.proto user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING

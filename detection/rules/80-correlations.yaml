@@ -7,7 +7,7 @@
   condition: (runs_inline_code or runs_code_from_stdin or proc.exepath pmatch (temp_directories) or proc.script pmatch (temp_directories))
 
 - macro: is_custom_program
-  condition: (is_interpreter or is_custom_binary or proc.real_name = gawk)
+  condition: (is_interpreter or runs_custom_code or proc.real_name = gawk)
 
 # sudo forwards its stdin, but uses its own pipe when it has a terminal.
 - macro: piped_code_executed
