@@ -319,11 +319,11 @@ mod tests {
         ) {
             bytes[48..50].copy_from_slice(&kind.to_ne_bytes());
             bytes[54] = class;
-            prop_assert_eq!(kernel_event(&bytes).is_ok(), (1..=11).contains(&kind));
+            prop_assert_eq!(kernel_event(&bytes).is_ok(), (1..=abi::RECORD_LIBRARY).contains(&kind));
         }
 
         #[test]
-        fn truncated_records_do_not_panic(kind in 1u16..12, length in 0usize..300) {
+        fn truncated_records_do_not_panic(kind in 1..=abi::RECORD_LIBRARY, length in 0usize..300) {
             let mut bytes = vec![0xffu8; 300];
             bytes[48..50].copy_from_slice(&kind.to_ne_bytes());
             bytes[54] = abi::CLASS_BULK;
