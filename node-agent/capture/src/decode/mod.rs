@@ -300,7 +300,7 @@ mod tests {
 
     use super::*;
 
-    const KINDS: std::ops::RangeInclusive<u16> = 0..=12;
+    const KINDS: std::ops::RangeInclusive<u16> = 0..=abi::RECORD_LIBRARY + 1;
 
     proptest! {
         #[test]
