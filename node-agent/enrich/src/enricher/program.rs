@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tiercel_agent_capture::kernel_event::{CodeFile, ExeLocation, Exec};
 use tiercel_agent_host::host_files::USER_NAMESPACE;
 use tiercel_alert::{Text, Timestamp};
-use tiercel_detection::event::{INIT_PID, Process, path};
+use tiercel_detection::event::{INIT_PID, Origin, Process, path};
 
 use super::Enricher;
 use crate::host::{Ownership, ScannedProcess};
@@ -56,16 +56,21 @@ impl Enricher {
             return;
         };
 
-        // An upgrade may have replaced or removed the file since root started it.
+        // An upgrade may have replaced or removed the file since root or systemd started it, and
+        // systemd can give a service its own user namespace.
+        let is_service = process.container.is_none()
+            && matches!(process.origin.as_deref(), Some(Origin::Service { .. }));
+        let may_be_replaced = is_service || is_host_root(&process);
         let is_root_owned = self
             .ownership(id, &process, &scan.exe_path)
             .is_some_and(|found| {
-                found.root_owned && (found.inode == Some(scan.exe_inode) || is_host_root(&process))
+                found.root_owned && (found.inode == Some(scan.exe_inode) || may_be_replaced)
             });
         let host_namespaces = self.containers.host_namespaces();
         let location = if process.exe_from_memfd {
             ExeLocation::Detached
-        } else if scan.namespaces[USER_NAMESPACE] != host_namespaces[USER_NAMESPACE] {
+        } else if !is_service && scan.namespaces[USER_NAMESPACE] != host_namespaces[USER_NAMESPACE]
+        {
             ExeLocation::UserMount
         } else if is_root_owned {
             ExeLocation::RootOwned

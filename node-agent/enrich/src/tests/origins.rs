@@ -3,13 +3,14 @@
 use tiercel_agent_capture::kernel_event::{
     Address, KernelEvent, KernelEventData, OpenDescriptors, SocketObject,
 };
+use tiercel_agent_host::host_files::USER_NAMESPACE;
 use tiercel_alert::Text;
 use tiercel_detection::OutputContext;
 use tiercel_detection::event::Event;
 use tiercel_detection::field::{EventView, FieldId, FieldRef, Fields as _};
 
 use super::test_host::{TestHost, exec, exit, fork, open, snapshot, task_mut};
-use crate::{Enricher, Options, ScannedProcess};
+use crate::{Enricher, Options, Ownership, ScannedProcess};
 
 const ROOT: u32 = 0;
 const ALICE: u32 = 1000;
@@ -464,5 +465,44 @@ fn preexisting_processes_have_origins() {
 
     for (task, exe_path, expected) in cases {
         assert_eq!(node.origin(task), expected, "{exe_path}");
+    }
+}
+
+#[test]
+fn sandboxed_or_upgraded_service_is_installed_after_a_restart() {
+    let (service, session) = (
+        "/system.slice/shop.service",
+        "/user.slice/user-1000.slice/session-1.scope",
+    );
+    for (cgroup, is_sandboxed, is_upgraded, expected) in [
+        (service, true, false, true),
+        (service, false, true, true),
+        (session, false, false, true),
+        (session, true, false, false),
+        (session, false, true, false),
+    ] {
+        let mut snapshot = snapshot();
+        snapshot.processes[1].exe_path = "/usr/lib/systemd/systemd".into();
+        let process = &mut snapshot.processes[0];
+        process.arguments = vec!["shop".into()];
+        process.exe_path = "/usr/bin/shop".into();
+        process.uid = ALICE;
+        process.cgroup = cgroup.into();
+        process.namespaces[USER_NAMESPACE] += u32::from(is_sandboxed);
+
+        let host = TestHost::default();
+        let ownership = Ownership {
+            root_owned: true,
+            inode: Some(process.exe_inode + u64::from(is_upgraded)),
+            changed_ns: None,
+        };
+        host.edit(|data| data.ownership = Some(ownership));
+
+        let mut enricher = Enricher::new(&snapshot, Box::new(host), Options::default());
+        let event = enricher.handle(&open(100, "/etc/hosts")).unwrap();
+        assert_eq!(
+            event.process.is_installed, expected,
+            "{cgroup}, sandboxed: {is_sandboxed}, upgraded: {is_upgraded}"
+        );
     }
 }

@@ -14,8 +14,8 @@ use tiercel_detection::event::{Event, FdKind, L4Protocol, ParameterValue};
 
 use crate::containers::{ContainerCandidate, ContainerUpdate, RuntimeContainer};
 use crate::{
-    Account, AccountTables, Enricher, Host, HostChange, Options, RunningProcesses, ScannedProcess,
-    Snapshot,
+    Account, AccountTables, Enricher, Host, HostChange, Options, Ownership, RunningProcesses,
+    ScannedProcess, Snapshot,
 };
 
 pub(super) const SECOND_NS: u64 = 1_000_000_000;
@@ -30,6 +30,8 @@ pub(super) struct HostData {
     pub(super) accounts: BTreeMap<u32, AccountTables>,
     pub(super) containers: BTreeMap<Text, RuntimeContainer>,
     pub(super) files: Vec<NamedFile>,
+    /// The answer for every path.
+    pub(super) ownership: Option<Ownership>,
     pub(super) change: Option<HostChange>,
     pub(super) running: Option<RunningProcesses>,
     pub(super) queries: Vec<String>,
@@ -101,6 +103,10 @@ impl Host for TestHost {
                 .cloned()
                 .collect()
         })
+    }
+
+    fn ownership(&mut self, _pids: &[u32], _path: &str) -> Option<Ownership> {
+        self.edit(|data| data.ownership)
     }
 
     fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {
