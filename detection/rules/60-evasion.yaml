@@ -20,7 +20,7 @@
      or (file_overwritten and fs.path.written pmatch (web_logs) and origin.kind = login)
      or (file_removed and fs.path.removed pmatch (web_logs) and fs.path.removed endswith log and origin.kind = login)
      or (file_opened_for_writing and fd.name pmatch (login_and_audit_logs) and not evt.arg.flags contains O_APPEND
-         and (is_interpreter or proc.real_name in (dd, shred) or proc.exepath pmatch (temp_directories)))
+         and (is_interpreter or proc.real_name in (dd, shred) or not run_from_system_directory))
      or (program_started and proc.real_name = journalctl and (proc.args contains --vacuum or proc.args contains --rotate) and proc.tty != 0))
     and not (proc.real_name in (log_managers) and is_system_program and not proc.real_name = journalctl)
     and not (proc.trusted_lineage in (/usr/sbin/logrotate, /usr/bin/logrotate) and not in_container)
@@ -36,6 +36,7 @@
       - {evt.type: rename, fs.path.removed: /var/log/sedA1b2C3, fs.path.written: /var/log/auth.log, proc.name: sed}
       - {evt.type: unlinkat, fs.path.removed: /var/log/auth.log.1, proc.name: rm, origin.kind: login}
       - {evt.type: unlinkat, fs.path.removed: /var/log/nginx/access.log, proc.name: rm, origin.kind: login}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /var/log/wtmp, evt.arg.flags: O_RDWR, proc.exepath: /root/cleaner}
     quiet:
       - {evt.type: unlinkat, fs.path.removed: /var/log/nginx/access.log.9.gz, proc.name: rm, origin.kind: login}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/auth.log, evt.arg.flags: O_APPEND|O_CREAT|O_WRONLY, proc.name: logger, proc.exepath: /usr/bin/logger}
