@@ -349,12 +349,19 @@
 - macro: run_by_entrypoint
   condition: (proc.sid = 1 and not proc.server.role in (command, script_step))
 
+# Variables such as PATH and PERL5OPT make a script run other code, so in a container only the entrypoint's scripts
+# count. Use this wherever an exemption names a script.
+- macro: scripts_are_trusted
+  condition: (not in_container or run_by_entrypoint)
+
+- macro: run_by_boot_image_builder
+  condition: (proc.trusted_lineage in (boot_image_builders) and scripts_are_trusted)
+
 # Use this with proc.real_name to exempt a program from a rule about something that already requires privileges.
-# Variables such as PERL5OPT make a script run other code, so in a container only the entrypoint's scripts count.
 - macro: is_system_program
   condition: >
     (proc.is_installed = true and run_from_system_directory
-     and (not proc.script exists or (proc.script pmatch (system_program_directories, /etc) and (not in_container or run_by_entrypoint))))
+     and (not proc.script exists or (proc.script pmatch (system_program_directories, /etc) and scripts_are_trusted)))
 
 # Use this instead if any user could trigger the rule, because a user has full control over their own processes.
 - macro: is_trusted_program

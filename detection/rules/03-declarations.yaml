@@ -39,7 +39,7 @@
   condition: >
     (proc.trusted_lineage in (backup_and_audit_programs)
      or (origin.name in (backup_and_audit_jobs) and (is_root_job or origin.kind = service))
-     or (is_root_job and proc.trusted_lineage in (scheduled_audit_programs)))
+     or (is_root_job and proc.trusted_lineage in (scheduled_audit_programs) and scripts_are_trusted))
 
 - macro: run_by_trusted_automation
   condition: (run_by_package_manager or run_by_configuration_manager or is_declared_automation)

@@ -3,7 +3,7 @@
 # Debian's PostgreSQL tools are written in Perl, which reads /etc/shadow whenever root looks up an account.
 - macro: is_account_reader
   condition: >
-    (is_service_launcher or (proc.trusted_program glob '/usr/bin/pg_*cluster*' and fd.name = /etc/shadow) or is_system_program
+    (is_service_launcher or (proc.trusted_program glob '/usr/bin/pg_*cluster*' and scripts_are_trusted and fd.name = /etc/shadow) or is_system_program
      and (proc.real_name in (account_tools, login_programs)
           or proc.real_name in (systemd-tmpfile, systemd-userdbd, systemd-userwor, systemd-cryptse, nscd, nslcd, osqueryd, unhide, in.proftpd, proftpd, cockpit-session)))
 
@@ -249,7 +249,7 @@
     ((file_opened_for_reading and ((fd.name endswith /mem and not evt.is_open_write = true) or fd.name endswith /environ) and fd.name regex '/proc/[0-9].*')
      or (evt.type = process_vm_readv and succeeded and not in_container))
     and (proc.real_name in (non_network_programs) or is_shell or is_interpreter or proc.exepath pmatch (temp_directories) or (fd.name endswith /mem and runs_custom_code))
-    and not run_by_trusted_automation and not is_backup_or_audit and not proc.trusted_program = /usr/sbin/needrestart
+    and not run_by_trusted_automation and not is_backup_or_audit and not (proc.trusted_program = /usr/sbin/needrestart and scripts_are_trusted)
     and not (proc.real_name in (ps, top) and is_system_program)
   output: Process memory or environment read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING

@@ -94,7 +94,7 @@
     and (fs.path.written pmatch (/boot, /efi, /etc/grub.d, /etc/default/grub, /etc/initramfs-tools, /etc/dracut.conf.d, /usr/lib/dracut/modules.d)
          or (fs.path.written pmatch (/lib/modules, /usr/lib/modules) and fs.path.written contains .ko))
     and not (proc.real_name in (grub-editenv, grub2-editenv, bootctl, fwupd) and is_system_program)
-    and not proc.trusted_lineage in (boot_image_builders) and not is_managed_change
+    and not run_by_boot_image_builder and not is_managed_change
   output: Boot file changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1542]
@@ -127,6 +127,9 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.config/user-dirs.dirs, proc.name: tee}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/xdg/autostart/a.desktop.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
 
+- macro: run_by_trust_store_update
+  condition: (proc.trusted_lineage = /usr/sbin/update-ca-certificates and scripts_are_trusted)
+
 - rule: Root certificate added
   desc: >
     A certificate was added to the system trust store. Whoever holds its private key can intercept and modify this
@@ -135,7 +138,7 @@
     What to do: check the certificate's subject and fingerprint.
   condition: >
     file_written_or_replaced and (fs.path.written pmatch (/usr/local/share/ca-certificates, /usr/share/ca-certificates, /etc/pki/ca-trust/source, /etc/pki/trust/anchors)
-                        or (fs.path.written = /etc/ssl/certs/ca-certificates.crt and not proc.trusted_lineage = /usr/sbin/update-ca-certificates))
+                        or (fs.path.written = /etc/ssl/certs/ca-certificates.crt and not run_by_trust_store_update))
     and not is_managed_change and not container_is_starting
   output: Root certificate added | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -144,6 +147,7 @@
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/local/share/ca-certificates/x.crt, proc.name: tee}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: tee}
+      - {evt.type: renameat2, fs.path.written: /etc/ssl/certs/ca-certificates.crt, container.id: 0123456789ab, proc.sid: 14, proc.trusted_lineage: /usr/sbin/update-ca-certificates}
     quiet:
       - {evt.type: renameat2, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: mv, proc.pname: update-ca-certi, proc.trusted_lineage: /usr/sbin/update-ca-certificates}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/share/ca-certificates/a.crt.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
@@ -216,7 +220,6 @@
      or (moved_into_place and fs.path.written endswith /.config/fish))
     and not is_managed_change and not dotfile_copy_changed
     and not (proc.real_name in (account_tools, mkhomedir_helpe) and is_trusted_program)
-    and not (proc.trusted_program = /usr/sbin/adduser and evt.is_open_create = true and fs.path.written startswith /home/)
   output: Shell startup file changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1546.004]
@@ -231,10 +234,10 @@
       - {evt.type: mknodat, fs.path.written: /home/ann/.bashrc, proc.name: mkfifo}
       - {evt.type: truncate, fs.path.written: /home/ann/.bashrc, proc.name: python3}
       - {evt.type: renameat2, fs.path.written: /home/ann/.config/fish, proc.name: mv}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: 0123456789ab, evt.is_open_create: true, fs.path.written: /home/ben/.bashrc, proc.trusted_program: /usr/sbin/adduser}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bashrc, proc.name: bash}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ben/.bashrc, proc.name: useradd, proc.exepath: /usr/sbin/useradd, proc.is_installed: true, proc.trusted_program: /usr/sbin/useradd}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: 0123456789ab, evt.is_open_create: true, fs.path.written: /home/ben/.bashrc, proc.trusted_program: /usr/sbin/adduser}
 
 # Python loads such a file only if PYTHONPATH points to it, as it does during pip's isolated builds.
 - macro: temporary_file_outside_python_path
@@ -549,8 +552,7 @@
     file_written_or_replaced and fs.path.written startswith /etc/ and not feed_written_by_job
     and not (proc.real_name in (expected_etc_writers, account_tools, tiercel-agent) and is_system_program)
     and not (moved_into_place and proc.real_name in (ln, mv, sed, openssl) and proc.pname in (expected_etc_writers)
-             and (proc.trusted_lineage = /usr/sbin/update-ca-certificates or (is_trusted_program and not in_container and proc.aprogram[1] pmatch (system_program_directories))))
-    and not (proc.trusted_program = /usr/sbin/update-ca-certificates and fs.path.written pmatch (/etc/ssl/certs))
+             and (run_by_trust_store_update or (is_trusted_program and not in_container and proc.aprogram[1] pmatch (system_program_directories))))
     and not etc_repository_maintained
     and not (is_backup_or_audit and (fs.path.written pmatch (/etc/.git) or fs.path.written startswith /etc/.etckeeper or fs.path.written = /etc/.gitignore))
     and not is_managed_change
@@ -574,6 +576,7 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.uptime: 60000000000, proc.sid: 1, proc.tty: 0}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.uptime: 1000000, proc.sid: 14, proc.tty: 0}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/.pwd.lock, proc.name: systemd-executo, proc.exepath: /usr/lib/systemd/systemd-executor, proc.pexepath: /usr/bin/bash}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: 0123456789ab, fs.path.written: /etc/ssl/certs/ca-certificates.crt.new, proc.trusted_program: /usr/sbin/update-ca-certificates}
     quiet:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.uptime: 1000000, proc.sid: 1, proc.tty: 0}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, proc.trusted_lineage: /usr/bin/buildah}
@@ -583,4 +586,3 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: bash, proc.exepath: /usr/bin/bash, proc.trusted_lineage: [/var/lib/dpkg/info/a.postinst, /usr/bin/dpkg]}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}
       - {evt.type: renameat, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: mv, proc.pname: update-ca-certi, proc.trusted_lineage: /usr/sbin/update-ca-certificates}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: 0123456789ab, fs.path.written: /etc/ssl/certs/ca-certificates.crt.new, proc.trusted_program: /usr/sbin/update-ca-certificates}

@@ -103,7 +103,7 @@
   condition: >
     program_started
     and ((proc.real_name = find and proc.args regex '.*-perm [-/+]?(0?[246][0-7]{3}|[aug]*[=+]s)([, ].*)?') or (proc.real_name = getcap and proc.args startswith -r))
-    and not proc.trusted_lineage glob '/usr/lib*/postfix/*postfix-script'
+    and not (proc.trusted_lineage glob '/usr/lib*/postfix/*postfix-script' and scripts_are_trusted)
     and not run_by_trusted_automation and not is_backup_or_audit
   output: Search for privileged programs | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING

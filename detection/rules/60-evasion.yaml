@@ -267,7 +267,7 @@
          or (proc.program pmatch (temp_directories) and (proc.name in (cron, crond, sshd, systemd, init, rsyslogd, dbus-daemon, kthreadd) or proc.name startswith kworker))
          or proc.exe glob '[[]k*]')
     and not proc.program startswith /tmp/.mount_ and not proc.program startswith /tmp/.tmp
-    and not (proc.program startswith /etc/.git/hooks/ and proc.trusted_lineage = /usr/bin/etckeeper)
+    and not (proc.program startswith /etc/.git/hooks/ and proc.trusted_lineage = /usr/bin/etckeeper and scripts_are_trusted)
     and not run_by_trusted_automation
   output: Hidden program started | path=%proc.program user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -289,7 +289,7 @@
     What to do: use the command line to locate the copy, and check its permissions.
   condition: >
     file_opened_for_reading and fd.name in (/bin/sh, /bin/bash, /bin/dash, /bin/zsh, /usr/bin/sh, /usr/bin/bash, /usr/bin/dash, /usr/bin/zsh)
-    and proc.real_name in (cp, install, dd, cat) and not proc.trusted_lineage in (boot_image_builders)
+    and proc.real_name in (cp, install, dd, cat) and not run_by_boot_image_builder
     and not is_managed_change
   output: Shell copied | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
@@ -311,7 +311,7 @@
     and evt.arg.flags contains O_CLOEXEC and not evt.arg.flags contains O_NONBLOCK and not evt.arg.flags contains O_NOFOLLOW
     and proc.real_name in (non_network_programs, shells, login_programs, account_tools, ssh, ssh-keygen, ssh-agent, openssl)
     and fd.name regex '.*[.]so([.][0-9]+)*'
-    and not run_by_trusted_automation and not proc.trusted_lineage in (boot_image_builders)
+    and not run_by_trusted_automation and not run_by_boot_image_builder
   output: Library loaded from a temporary directory | library=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_persistence, T1574.006]
@@ -364,7 +364,7 @@
           and proc.args regex '(.* )?(-F|--flush|flush ruleset|(-F|--flush) (INPUT|OUTPUT)|(-P|--policy) INPUT ACCEPT)( -.*)?')
          or (proc.real_name = ufw and proc.args regex '(.* )?(disable|reset|logging off|default allow( incoming)?)')
          or (service_stopped and proc.args regex '(.* )?(firewalld|ufw|nftables|iptables)([.]service)?( .*)?'))
-    and not (proc.real_name in (iptables, nft) and proc.trusted_lineage in (/usr/sbin/firewalld, /usr/sbin/ufw, /usr/sbin/netfilter-persistent))
+    and not (proc.real_name in (iptables, nft) and proc.trusted_lineage in (/usr/sbin/firewalld, /usr/sbin/ufw, /usr/sbin/netfilter-persistent) and scripts_are_trusted)
     and not run_by_system_unit and not container_is_starting
     and not is_managed_change
   output: Firewall disabled | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
@@ -399,7 +399,7 @@
   condition: >
     ((service_stopped
       and proc.args regex '(.* )?(r?syslog(-ng|d)?|systemd-journald|auditd|apparmor|fail2ban|tiercel-agent|falco[a-z-]*|osqueryd|wazuh-agent|[a-z]+beat|elastic-agent|clamav-[a-z]+|cbdaemon)([.][a-z]+)?( .*)?')
-     or (program_started and proc.real_name = auditctl and proc.args regex '(.* )?(-e ?0|-D)( .*)?' and not run_by_system_unit and not proc.trusted_lineage = /usr/sbin/augenrules)
+     or (program_started and proc.real_name = auditctl and proc.args regex '(.* )?(-e ?0|-D)( .*)?' and not run_by_system_unit and not (proc.trusted_lineage = /usr/sbin/augenrules and scripts_are_trusted))
      or (program_started and proc.real_name in (aa-teardown, aa-disable))
      or (signal_sent_on_host and evt.arg.pid in (security_services) and evt.arg.sig in (SIGKILL, SIGSTOP, SIGTERM)
          and origin.kind = login and not (proc.real_name in (security_services) and is_system_program))
