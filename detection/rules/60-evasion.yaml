@@ -20,7 +20,7 @@
      or (file_overwritten and fs.path.written pmatch (web_logs) and origin.kind = login)
      or (file_removed and fs.path.removed pmatch (web_logs) and fs.path.removed endswith log and origin.kind = login)
      or (file_opened_for_writing and fd.name pmatch (login_and_audit_logs) and not evt.arg.flags contains O_APPEND
-         and (is_interpreter or proc.real_name in (dd, shred) or not run_from_system_directory))
+         and (is_interpreter or proc.real_name in (dd, shred) or runs_custom_code))
      or (program_started and proc.real_name = journalctl and (proc.args contains --vacuum or proc.args contains --rotate) and proc.tty != 0))
     and not (proc.real_name in (log_managers) and is_system_program and not proc.real_name = journalctl)
     and not (proc.trusted_lineage in (/usr/sbin/logrotate, /usr/bin/logrotate) and not in_container)
@@ -37,6 +37,7 @@
       - {evt.type: unlinkat, fs.path.removed: /var/log/auth.log.1, proc.name: rm, origin.kind: login}
       - {evt.type: unlinkat, fs.path.removed: /var/log/nginx/access.log, proc.name: rm, origin.kind: login}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /var/log/wtmp, evt.arg.flags: O_RDWR, proc.exepath: /root/cleaner}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /var/log/wtmp, evt.arg.flags: O_RDWR, proc.exepath: /usr/bin/last, proc.is_installed: false}
     quiet:
       - {evt.type: unlinkat, fs.path.removed: /var/log/nginx/access.log.9.gz, proc.name: rm, origin.kind: login}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/auth.log, evt.arg.flags: O_APPEND|O_CREAT|O_WRONLY, proc.name: logger, proc.exepath: /usr/bin/logger}
