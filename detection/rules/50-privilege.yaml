@@ -254,7 +254,7 @@
     compromised.
   condition: >
     evt.type = ptrace and succeeded and proc.real_name in (gdb, gdbserver, lldb-server, strace, ltrace)
-    and (evt.arg.request contains PTRACE_ATTACH or (evt.arg.request contains PTRACE_SEIZE and proc.args regex '(-[^ ]+ ([^- ][^ ]* )?)*(-[a-zA-Z]*p|--at[a-z]*)[ =+]*[0-9].*'))
+    and (evt.arg.request contains PTRACE_ATTACH or (evt.arg.request contains PTRACE_SEIZE and not evt.is_tracing_fork = true))
   output: Debugger attached to a running process | target=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_credential_access, T1003.007]
@@ -262,10 +262,9 @@
   examples:
     fires:
       - {evt.type: ptrace, evt.arg.request: PTRACE_ATTACH, proc.name: gdb}
-      - {evt.type: ptrace, evt.arg.request: PTRACE_SEIZE, proc.name: strace, proc.args: -e read -fp 812}
+      - {evt.type: ptrace, evt.arg.request: PTRACE_SEIZE, proc.name: strace, evt.is_tracing_fork: false}
     quiet:
-      - {evt.type: ptrace, evt.arg.request: PTRACE_SEIZE, proc.name: strace, proc.args: ls}
-      - {evt.type: ptrace, evt.arg.request: PTRACE_SEIZE, proc.name: strace, proc.args: -f mkdir -p a}
+      - {evt.type: ptrace, evt.arg.request: PTRACE_SEIZE, proc.name: strace, evt.is_tracing_fork: true}
 
 - rule: Process memory injection
   desc: >

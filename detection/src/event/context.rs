@@ -22,6 +22,8 @@ pub struct IndicatorMatch {
 pub struct EventContext {
     /// Whether a lookup for the event timed out (`evt.is_incomplete`).
     pub is_incomplete: bool,
+    /// Whether a ptrace call targets a fork of the caller (`evt.is_tracing_fork`).
+    pub is_tracing_fork: bool,
     /// Time of the first event in the stream (`evt.reltime`).
     pub first_event_time: Timestamp,
     /// Time of the previous event (`evt.deltatime`). The first event uses its own timestamp.

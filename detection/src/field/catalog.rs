@@ -214,6 +214,8 @@ fields! {
     EvtIsOpenRead "evt.is_open_read": Event Bool "BOOL" None [] "whether a file was opened for reading; also true for failed attempts";
     EvtIsOpenWrite "evt.is_open_write": Event Bool "BOOL" None [] "whether a file was opened for writing; also true for failed attempts";
     EvtIsSyslog "evt.is_syslog": Event Bool "BOOL" None [] "whether the event writes to /dev/log";
+    EvtIsTracingFork "evt.is_tracing_fork": Event Bool "BOOL" None [] "whether a ptrace call targets a child that still runs the caller's executable, \
+         as when a debugger starts a program";
     EvtIsWait "evt.is_wait": Event Bool "BOOL" None [] "whether the syscall makes the thread wait";
     EvtLatency "evt.latency": Event RelativeTime "RELTIME" None [DEPRECATED NEVER_SET] "not available, because only syscall exits are recorded";
     EvtLatencyHuman "evt.latency.human": Event Text "CHARBUF" None [DEPRECATED NEVER_SET] "see evt.latency";

@@ -339,7 +339,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "debugger",
         "Debugger attached to a running process",
-        "sleep 3 & strace -qq -o /dev/null -p $!",
+        "sleep 3 & strace -qq -o '|cat >/dev/null' -p $!",
     ),
     step(
         "bpf",

@@ -67,6 +67,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         // The hostname is unknown for Falco captures.
         FieldId::EvtHostname if event.capture_details.is_some() => Value::text(""),
         FieldId::EvtIsIncomplete => Value::Bool(view.event.context.is_incomplete),
+        FieldId::EvtIsTracingFork => Value::Bool(view.event.context.is_tracing_fork),
         FieldId::Static => Value::text(view.context.static_field(field.argument.key()?)?),
         FieldId::EvtHostname => Value::text(&view.context.hostname),
         // As in Falco: `<` for syscalls, which are recorded on exit, and `>` for other events.

@@ -466,7 +466,11 @@ impl Enricher {
         }
 
         let time = Timestamp(self.boot_offset_ns.saturating_add(kernel_event.boot_ns));
-        let context = self.build_context(time, &process);
+        let mut context = self.build_context(time, &process);
+        if let (kinds::PTRACE, KernelEventData::Scalar(call)) = (kind, &kernel_event.data) {
+            let target = call.arguments[1].cast_signed();
+            context.is_tracing_fork = self.processes.has_fork(&process, target);
+        }
         Some(Event {
             number: self.counters.events,
             time,
@@ -505,6 +509,7 @@ impl Enricher {
             host,
             boot_offset_ns: self.boot_offset_ns,
             is_incomplete: false,
+            is_tracing_fork: false,
             open_logins: self.open_logins.shared_session_addresses(process),
             download: None,
         }

@@ -186,6 +186,23 @@ impl ProcessTable {
         self.running.get(&pid).map(|entry| &entry.process.name)
     }
 
+    /// Returns whether `virtual_pid`, in the parent's PID namespace, is a child that still runs the
+    /// parent's executable. May return false if the parent has very many children.
+    pub(super) fn has_fork(&self, parent: &Process, virtual_pid: i64) -> bool {
+        const CHILDREN_CHECKED_MAX: usize = 64;
+
+        let entry = self.running.get(&parent.key.pid);
+        let children = entry.into_iter().flat_map(|entry| &entry.children);
+        children
+            .take(CHILDREN_CHECKED_MAX)
+            .filter_map(|pid| Some(&self.running.get(pid)?.process))
+            .any(|child| {
+                child.virtual_pid == virtual_pid
+                    && child.pid_namespace == parent.pid_namespace
+                    && child.exe_path == parent.exe_path
+            })
+    }
+
     /// Returns whether the process is in the capture scope.
     pub(super) fn in_scope(&self, id: ProcessInstance) -> bool {
         self.entry(id).is_some_and(|entry| entry.in_scope)
