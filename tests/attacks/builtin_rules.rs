@@ -52,6 +52,10 @@ const BENIGN: &[(&str, &str)] = &[
         "python3 -c 'import json, subprocess; subprocess.run([\"true\"]); print(json.dumps({}))' > /dev/null",
     ),
     (
+        "trace",
+        "strace -fqq -o /dev/null mkdir -p $T/1; strace -qq -o /dev/null ps -p 1 > /dev/null",
+    ),
+    (
         "key-pair",
         "ssh-keygen -q -t ed25519 -N '' -f $T/own-key < /dev/null > /dev/null; true",
     ),
