@@ -18,6 +18,7 @@ use super::config::ResponseConfig;
 use super::messages::{
     self, Command, Decision, Greeting, ReplyId, Report, Request, ResponseEntry, Status, Verdict,
 };
+use super::quota::{RateLimit, Spender};
 use super::records::Records;
 use super::responder::{self, PROCESS_NAME};
 use super::{COMMAND, COMPONENT};
@@ -27,6 +28,10 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The command queue's capacity.
 const COMMANDS_MAX: usize = 256;
+
+/// The policies' requests that await a decision. One origin's quota must not keep the responder
+/// busy until other origins' events are too old to act on.
+type UndecidedRequests = RateLimit<48, 60>;
 
 static RESPONDER_PID: OnceLock<u32> = OnceLock::new();
 
@@ -147,6 +152,7 @@ pub(super) struct Shared {
     pub(super) records: Records,
     /// A warning for each policy that doesn't match any enabled syscall rule.
     pub(super) policy_warnings: Vec<String>,
+    undecided: UndecidedRequests,
     /// Reply channels for in-flight user requests.
     reply_senders: HashMap<ReplyId, Sender<Record>>,
     last_reply_id: ReplyId,
@@ -172,10 +178,12 @@ impl ResponderHandle {
         self.commands.try_send(command).is_ok()
     }
 
-    /// Queues a policy's request, or records a rejection if the queue is full.
+    /// Queues a policy's request, or records a rejection if the queue has no room for its origin.
     pub(super) fn submit(&self, request: Request) {
         let entry = request.entry.clone();
-        if !self.try_send(Command::Act(Box::new(request))) {
+        let spender = Spender::of(&entry);
+        let has_room = self.shared().undecided.admit(spender, Instant::now());
+        if !has_room || !self.try_send(Command::Act(Box::new(request))) {
             self.record(entry.with_verdict(Verdict::rejected("the responder is too busy")));
         }
     }
@@ -260,6 +268,7 @@ impl ResponderHandle {
 
     fn handle_decision(&self, decision: Decision) {
         let mut shared = self.shared();
+        shared.undecided.refund(&Spender::of(&decision.entry));
         if let Some(sender) = decision
             .reply_id
             .and_then(|id| shared.reply_senders.remove(&id))

@@ -27,6 +27,7 @@ mod handle;
 mod manual;
 mod messages;
 mod policies;
+mod quota;
 mod records;
 mod responder;
 mod targets;

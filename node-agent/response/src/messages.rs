@@ -222,7 +222,7 @@ pub(super) struct Status {
     /// A random ID generated at startup.
     pub(super) run_id: u64,
     pub(super) is_suspended: bool,
-    /// Set while the responder treats all requests as dry runs.
+    /// Set while the responder treats all users' requests as dry runs.
     pub(super) dry_run_reason: Option<String>,
     /// Problems that prevent allowed actions from working.
     pub(super) problems: Vec<String>,

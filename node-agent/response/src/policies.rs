@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 
 use tiercel_agent_capture::Scope;
 use tiercel_agent_enrich::Enricher;
-use tiercel_agent_host::clock::now;
 use tiercel_agent_journal::{have_same_origin, process_origin};
 use tiercel_agent_uplink::{BundleExchange, OutgoingAlert};
-use tiercel_alert::{Alert, Redactor, TokenBucket};
+use tiercel_alert::{Alert, Redactor};
 use tiercel_detection::condition::{Condition, DEPTH_MAX};
 use tiercel_detection::event::cgroup::is_managed_by_user;
 use tiercel_detection::event::{
@@ -25,12 +24,12 @@ use tracing::warn;
 use super::ResponderHandle;
 use super::config::Policy;
 use super::messages::{Cause, Command, Origin, Request, Verdict};
+use super::quota::{RateLimit, Spender};
 use super::records::{self, Release};
 use super::targets::Suspect;
 
 /// The per-policy rate limit for matches. Each match requires a scan of the process table.
-const MATCHES_PER_SECOND: f64 = 20.0;
-const MATCHES_BURST: f64 = 100.0;
+type MatchRateLimit = RateLimit<200, 5>;
 
 /// How often to remind the responder about an offender (an origin that raised an alert) that keeps
 /// alerting.
@@ -60,7 +59,7 @@ pub struct AlertInfo<'a> {
 struct CompiledPolicy {
     policy: Policy,
     when: Option<Condition>,
-    rate_limiter: TokenBucket,
+    rate_limit: MatchRateLimit,
 }
 
 /// Evaluates response policies against every alert.
@@ -98,7 +97,7 @@ impl Policies {
             when: policy.when.as_ref().map(|text| {
                 Condition::compile(text, DEPTH_MAX).expect("the configuration was validated")
             }),
-            rate_limiter: TokenBucket::new(MATCHES_PER_SECOND, MATCHES_BURST),
+            rate_limit: MatchRateLimit::default(),
         };
 
         Self {
@@ -220,7 +219,8 @@ impl Policies {
                 }
             }
 
-            if veto.is_none() && !compiled.rate_limiter.take(now()) {
+            let spender = Spender::policy(process_origin(info.process, None).fields);
+            if veto.is_none() && !compiled.rate_limit.admit(spender, Instant::now()) {
                 veto = Some("the policy matched too many alerts".to_owned());
             }
             return Some((compiled.policy.clone(), veto));

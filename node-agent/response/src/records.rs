@@ -194,7 +194,7 @@ impl Records {
     pub(super) fn take_budget_alert(&mut self, context: &OutputContext) -> Option<Alert> {
         let reason = self.budget_alert_reason.take()?;
         let message = format!(
-            "{BUDGET_RULE}: {reason}. New actions are dry runs until the budget recovers. Check \
+            "{BUDGET_RULE}: {reason}. Actions over this limit are dry runs. Check \
              for a misconfigured policy or an ongoing attack."
         );
         let fields = Vec::new();

@@ -106,7 +106,8 @@ struct RawProtect {
     images: Vec<String>,
 }
 
-/// Limits on response actions. Actions over the budget become dry runs. `collect` is exempt.
+/// Limits on response actions. Users and policies each have this budget, and one origin can use
+/// half of the policies'. Actions over the budget become dry runs. `collect` is exempt.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct RawBudget {

@@ -556,3 +556,26 @@ fn policy_does_not_act_on_an_old_event() {
     wait_for_record(&host.agent, "kill", "rejected", "older than 10 seconds");
     assert!(is_running(suspect));
 }
+
+#[test]
+fn flood_from_one_origin_does_not_shield_another() {
+    if relaunch_outside_login() {
+        return;
+    }
+    let Some(mut host) = Host::start("response-flood", |config| {
+        config["response"]["policies"] = policy(&["collect", "kill"], "process");
+        config["response"]["budget"] = json!({ "per_hour": 4 });
+    }) else {
+        return;
+    };
+
+    host.spawn(
+        "echo 65534 >/proc/self/loginuid
+         for i in 1 2 3; do perl -e 'sleep 5' alarm; done
+         for i in {1..20000}; do /bin/true alarm; done",
+    );
+    wait_for_record(&host.agent, "kill", "would_apply", "exhausted its quota");
+    wait_for_record(&host.agent, "kill", "rejected", "too many alerts");
+
+    wait_for_exit(host.spawn(&format!("echo 1 >/proc/self/loginuid; {SUSPECT}")));
+}

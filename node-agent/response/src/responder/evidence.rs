@@ -43,8 +43,6 @@ const DESCRIPTORS_MAX: usize = 1_024;
 /// The maximum number of threads to try when looking for the executable.
 const THREADS_MAX: usize = 16;
 
-const COLLECTORS_MAX: usize = 4;
-
 /// The maximum time that the responder waits for a new collector before handling the next request.
 /// That request is usually a kill.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -124,17 +122,8 @@ impl EvidenceStore {
         }
     }
 
-    /// Starts a collector, unless too many are already running.
-    pub(super) fn collect(
-        &self,
-        source: &EvidenceSource,
-        running_collectors: usize,
-    ) -> Result<Collection, Verdict> {
-        if running_collectors >= COLLECTORS_MAX {
-            return Err(Verdict::rejected(
-                "too many evidence collections are in progress",
-            ));
-        }
+    /// Starts a collector.
+    pub(super) fn collect(&self, source: &EvidenceSource) -> Result<Collection, Verdict> {
         let (ours, theirs) = UnixStream::pair().map_err(Verdict::failed)?;
         ours.set_read_timeout(Some(HEAD_START))
             .map_err(Verdict::failed)?;

@@ -23,6 +23,7 @@ use tiercel_proto::response::{Action, Outcome, Record};
 
 use super::cgroups::{Cgroup, CgroupRoot};
 use crate::messages::{Origin, ResponseEntry, Verdict};
+use crate::quota::{Exhausted, Spender};
 
 const LEDGER_FILE: &str = "ledger.json";
 const SPARE_FILE: &str = "ledger.spare";
@@ -52,12 +53,12 @@ pub(super) struct ActiveAction {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct LedgerState {
-    /// The spent part of the hourly budget, with one timestamp per action.
-    pub(super) spent: Vec<u64>,
+    /// The spent part of the hourly budgets, with one entry per action.
+    pub(super) spent: Vec<(Spender, u64)>,
     /// When the ledger was found to be corrupt. Budget usage for the preceding hour is unknown.
     corrupted_at: Option<u64>,
-    /// When the last budget alert was raised.
-    budget_alerted_at: Option<u64>,
+    /// When the last budget alert was raised, by reason.
+    budget_alerted_at: BTreeMap<String, u64>,
     pub(super) is_suspended: bool,
     pub(super) active: Vec<ActiveAction>,
     /// Alert timestamps, keyed by origin digest.
@@ -171,19 +172,36 @@ impl Ledger {
         self.save_best_effort();
     }
 
-    pub(super) fn actions_in_last_hour(&self) -> usize {
-        match self.state.corrupted_at {
-            Some(_) => usize::MAX,
-            None => self.state.spent.len(),
-        }
+    pub(super) fn check_hourly_budget(
+        &self,
+        spender: &Spender,
+        limit: usize,
+    ) -> Result<(), Exhausted> {
+        let limit = self.state.corrupted_at.map_or(limit, |_| 0);
+        spender.check(self.state.spent.iter().map(|(spender, _)| spender), limit)
+    }
+
+    pub(super) fn check_active_budget(
+        &self,
+        spender: &Spender,
+        limit: usize,
+    ) -> Result<(), Exhausted> {
+        let active = Vec::from_iter(
+            self.active()
+                .iter()
+                .map(|action| Spender::of(&action.entry)),
+        );
+        spender.check(active.iter(), limit)
     }
 
     /// Returns whether a budget alert is due, and if so, marks it as raised. An alert is due at
-    /// most once per hour.
-    pub(super) fn take_budget_alert(&mut self) -> bool {
-        let is_due = self.state.budget_alerted_at.is_none();
+    /// most once per hour for each reason.
+    pub(super) fn take_budget_alert(&mut self, reason: &str) -> bool {
+        let is_due = !self.state.budget_alerted_at.contains_key(reason);
         if is_due {
-            self.state.budget_alerted_at = Some(seconds_now());
+            self.state
+                .budget_alerted_at
+                .insert(reason.to_owned(), seconds_now());
             self.save_best_effort();
         }
         is_due
@@ -214,7 +232,7 @@ impl Ledger {
             "the responder exited before finishing, so the action may have been taken",
         );
         let receipt = self.add_unreported(entry.clone().with_verdict(placeholder));
-        self.state.spent.push(seconds_now());
+        self.state.spent.push((Spender::of(entry), seconds_now()));
         self.state.active.extend(active);
 
         if let Err(error) = self.save() {
@@ -345,11 +363,11 @@ impl LedgerState {
             *at = now.min(*at);
             now - *at < seconds
         };
-        self.spent.retain_mut(|at| is_within(at, HOUR_SECONDS));
+        self.spent.retain_mut(|(_, at)| is_within(at, HOUR_SECONDS));
         self.offenders
             .retain(|_, at| is_within(at, OFFENDER_TTL_SECONDS));
         self.budget_alerted_at
-            .take_if(|at| !is_within(at, HOUR_SECONDS));
+            .retain(|_, at| is_within(at, HOUR_SECONDS));
         self.corrupted_at.take_if(|at| !is_within(at, HOUR_SECONDS));
     }
 }
@@ -404,14 +422,14 @@ mod tests {
                 .detail
                 .contains("may have been taken")
         );
-        assert_eq!(ledger.actions_in_last_hour(), 1);
+        assert_eq!(ledger.state.spent.len(), 1);
 
         // Set the clock back a year, then advance it.
         let past = seconds_now() - 365 * OFFENDER_TTL_SECONDS;
         ledger.state.prune(past);
-        assert_eq!(ledger.actions_in_last_hour(), 1);
+        assert_eq!(ledger.state.spent.len(), 1);
         ledger.state.prune(past + HOUR_SECONDS);
-        assert_eq!(ledger.actions_in_last_hour(), 0);
+        assert_eq!(ledger.state.spent.len(), 0);
         assert!(ledger.is_offender(&Origin::new()));
         ledger.state.prune(past + OFFENDER_TTL_SECONDS);
         assert!(!ledger.is_offender(&Origin::new()));
@@ -424,7 +442,7 @@ mod tests {
 
         for _ in 0..2 {
             let ledger = Ledger::open(directory.path()).unwrap();
-            assert_eq!(ledger.actions_in_last_hour(), usize::MAX);
+            assert!(ledger.check_hourly_budget(&Spender::Users, 10).is_err());
             assert!(ledger.problem().is_some());
         }
     }

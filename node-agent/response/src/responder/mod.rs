@@ -41,6 +41,7 @@ use super::messages::{
     Verdict,
 };
 use crate::config::ResponderSettings;
+use crate::quota::Spender;
 
 pub(super) const PROCESS_NAME: &CStr = c"tiercel-respond";
 
@@ -53,6 +54,8 @@ const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(2);
 /// If a write to the agent blocks for this long, we treat the agent as dead. Otherwise, a blocked
 /// write could keep a target paused indefinitely.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+
+const COLLECTORS_MAX: usize = 8;
 
 const UNDO_RETRY_DELAY_NS: u64 = 60_000_000_000;
 
@@ -252,7 +255,14 @@ impl Responder {
             return Err(Verdict::new(Outcome::WouldApply, reason));
         }
         if let Plan::Collect(source) = plan {
-            let collection = self.evidence.collect(&source, self.collections.len())?;
+            let running = self
+                .collections
+                .iter()
+                .map(|(_, entry, _)| Spender::of(entry));
+            Spender::of(&request.entry)
+                .check(Vec::from_iter(running).iter(), COLLECTORS_MAX)
+                .map_err(|_| Verdict::rejected("too many evidence collections are in progress"))?;
+            let collection = self.evidence.collect(&source)?;
             return Ok(Progress::Collecting(collection));
         }
 
@@ -305,10 +315,11 @@ impl Responder {
             return Some(reason.clone());
         }
 
-        let Some(reason) = self.budget_exhausted_reason(request.action()) else {
+        let spender = Spender::of(&request.entry);
+        let Some(reason) = self.budget_exhausted_reason(request.action(), &spender) else {
             return is_preview.then(String::new);
         };
-        if !is_preview && self.ledger.take_budget_alert() {
+        if !is_preview && self.ledger.take_budget_alert(&reason) {
             self.send(&Report::BudgetExhausted(reason.clone()));
         }
         Some(reason)
@@ -323,20 +334,23 @@ impl Responder {
             .then(|| "response is suspended in the cluster".to_owned())
     }
 
-    fn budget_exhausted_reason(&self, action: Action) -> Option<String> {
+    fn budget_exhausted_reason(&self, action: Action, spender: &Spender) -> Option<String> {
         let ResponderSettings {
             per_hour_max,
             active_max,
             ..
         } = self.settings;
-        if action != Action::Collect && self.ledger.actions_in_last_hour() >= per_hour_max {
-            return Some(format!(
-                "the node has exhausted its budget of {per_hour_max} actions per hour"
-            ));
+        if action != Action::Collect
+            && let Err(exhausted) = self.ledger.check_hourly_budget(spender, per_hour_max)
+        {
+            return Some(format!("{exhausted} of {per_hour_max} actions per hour"));
         }
-        let is_at_limit = action.is_reversible() && self.ledger.active().len() >= active_max;
-        is_at_limit
-            .then(|| format!("the node has exhausted its budget of {active_max} active actions"))
+        if action.is_reversible()
+            && let Err(exhausted) = self.ledger.check_active_budget(spender, active_max)
+        {
+            return Some(format!("{exhausted} of {active_max} active actions"));
+        }
+        None
     }
 
     fn finish_collections(&mut self) {
@@ -391,7 +405,7 @@ impl Responder {
             is_suspended: self.ledger.is_suspended(),
             dry_run_reason: self
                 .node_dry_run_reason()
-                .or_else(|| self.budget_exhausted_reason(Action::Kill)),
+                .or_else(|| self.budget_exhausted_reason(Action::Kill, &Spender::Users)),
             problems,
             active: active
                 .map(|action| (action.entry.clone(), action.expires_boot_ns))
