@@ -387,7 +387,7 @@ fn kill_on_every_exec_spares_the_runtime_and_respects_the_budget() {
         "evt.type in (execve, execveat) and proc.name != docker and proc.name != tiercel-agent";
     let changes = json!({
         "policies": [{ "rule": "Alarm", "do": ["kill"], "dry_run": false }],
-        "budget": { "per_hour": 3 },
+        "budget": { "per_hour": 5 },
     });
     let Some((scratch, mut docker, mut host)) =
         start_with_policies("response-wrong", every_exec, changes)
@@ -434,7 +434,7 @@ fn kill_on_every_exec_spares_the_runtime_and_respects_the_budget() {
     );
     assert_eq!(
         record["response.detail"],
-        "the node has exhausted its budget of 3 actions per hour"
+        "the origin has exhausted its quota in the policies' budget of 5 actions per hour"
     );
 
     std::thread::sleep(Duration::from_millis(100));

@@ -488,7 +488,7 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
         &victim,
         kill,
         "would_apply",
-        "exhausted its budget of 2 actions",
+        "users have exhausted their budget of 2 actions",
     );
     assert!(is_running(victim.suspect));
 }

@@ -107,7 +107,7 @@ cat >/guest/rules.yaml <<'END'
   output: Exec %proc.cmdline
   priority: NOTICE
 END
-configure 2 '[{rule: Exec, do: [kill], dry_run: false}]'
+configure 4 '[{rule: Exec, do: [kill], dry_run: false}]'
 container=$(container_id a001)
 create_container "$container" "/system.slice/docker-$container.scope" echo started
 cp /usr/bin/sleep /tmp/kubelet
@@ -122,7 +122,7 @@ for _ in 1 2; do
   check "a copy of sleep named kubelet is killed" test $? = 137
 done 2>/dev/null
 /tmp/kubelet 5
-check "the policy stops killing once the budget is exhausted" test $? = 0
+check "the policy stops killing once the origin's quota is exhausted" test $? = 0
 check_record 'Tiercel response budget exhausted'
 
 stop_agent
