@@ -71,6 +71,10 @@ impl RuleSelector {
 }
 
 impl ResponseConfig {
+    pub fn enforces_policies(&self) -> bool {
+        self.settings.is_enforced && self.policies.iter().any(|policy| !policy.is_dry_run)
+    }
+
     /// Returns a warning for each policy that no rule in `rules` can trigger.
     pub fn unused_policy_warnings(&self, rules: &[Rule]) -> Vec<String> {
         let enabled_rules = || {

@@ -150,7 +150,7 @@ pub(super) struct Shared {
     status: Option<Status>,
     is_stopping: bool,
     pub(super) records: Records,
-    /// A warning for each policy that doesn't match any enabled syscall rule.
+    /// Why policies can't act on the active rules.
     pub(super) policy_warnings: Vec<String>,
     undecided: UndecidedRequests,
     /// Reply channels for in-flight user requests.

@@ -36,7 +36,7 @@ pub use config::{Policy, Protect, ResponderSettings, ResponseConfig, RuleSelecto
 pub use handle::{
     ResponderHandle, ResponderProcess, ResponseError, report_disabled, responder_pid,
 };
-pub use policies::{AlertInfo, Policies};
+pub use policies::{AlertInfo, Enforcement, Policies};
 pub use responder::{list, preflight_errors, serve, undo_all, undo_leftovers};
 
 /// The command-line arguments that start the responder: the `response` command and its hidden

@@ -3,12 +3,12 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use tiercel_agent_capture::Scope;
 use tiercel_agent_enrich::Enricher;
 use tiercel_agent_journal::{have_same_origin, process_origin};
-use tiercel_agent_uplink::{BundleExchange, OutgoingAlert};
+use tiercel_agent_uplink::OutgoingAlert;
 use tiercel_alert::{Alert, Redactor};
 use tiercel_detection::condition::{Condition, DEPTH_MAX};
 use tiercel_detection::event::cgroup::is_managed_by_user;
@@ -36,13 +36,22 @@ type MatchRateLimit = RateLimit<200, 5>;
 const OFFENDER_REFRESH_INTERVAL: Duration = Duration::from_mins(10);
 const OFFENDERS_MAX: usize = 1_024;
 
-/// How long policies stay in dry-run mode after a rule bundle's canary period ends. If the bundle
-/// failed, its rules remain active until the rollback completes.
-const CANARY_GRACE_PERIOD: Duration = Duration::from_secs(10);
-
 /// How long to wait after sending a response record before telling the responder to drop its copy.
 /// The delay gives the record time to reach the spool.
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(1);
+
+/// Whether policies may act on the alerts from a set of rules. Otherwise, they are dry runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Enforcement {
+    /// They may from this time on, which is the end of a rule bundle's canary period.
+    From(SystemTime),
+    /// The rules may lack an exception, for this reason.
+    Withheld(String),
+}
+
+impl Enforcement {
+    pub const IMMEDIATE: Self = Self::From(SystemTime::UNIX_EPOCH);
+}
 
 /// An alert and the event details needed to respond to it.
 #[derive(Debug, Clone, Copy)]
@@ -71,8 +80,7 @@ pub struct Policies {
     redactor: Option<Redactor>,
     scope: Scope,
 
-    bundles: Option<BundleExchange>,
-    canary_period_seen_at: Option<Instant>,
+    enforcement: Enforcement,
 
     /// When each origin was last reported to the responder.
     offenders: HashMap<Origin, Instant>,
@@ -83,14 +91,12 @@ pub struct Policies {
 }
 
 impl Policies {
-    /// Compiles the policies. They act only on processes in `scope`, and only as dry runs while
-    /// `bundles` reports a rule bundle in its canary period.
+    /// Compiles the policies. They act only on processes in `scope`.
     pub fn new(
         responder: ResponderHandle,
         scope: Scope,
         redactor: Option<Redactor>,
         context: OutputContext,
-        bundles: Option<BundleExchange>,
     ) -> Self {
         let compile = |policy: &Policy| CompiledPolicy {
             policy: policy.clone(),
@@ -106,17 +112,21 @@ impl Policies {
             context,
             redactor,
             scope,
-            bundles,
-            canary_period_seen_at: None,
+            enforcement: Enforcement::IMMEDIATE,
             offenders: HashMap::new(),
             latest_offender: None,
             unconfirmed: Vec::new(),
         }
     }
 
-    /// Warns about policies that no rule in `rules` can trigger.
-    pub fn set_rules(&mut self, rules: &RuleSet) {
-        let warnings = self.responder.config.unused_policy_warnings(rules.rules());
+    /// Switches to new rules, and warns about policies that can't act on them.
+    pub fn set_rules(&mut self, rules: &RuleSet, enforcement: Enforcement) {
+        self.enforcement = enforcement;
+
+        let mut warnings = self.responder.config.unused_policy_warnings(rules.rules());
+        if let Enforcement::Withheld(reason) = &self.enforcement {
+            warnings.push(format!("policies are dry runs because {reason}"));
+        }
         for warning in &warnings {
             warn!("{warning}");
         }
@@ -228,25 +238,15 @@ impl Policies {
         None
     }
 
-    fn dry_run_reason(&mut self, policy: &Policy) -> Option<String> {
+    fn dry_run_reason(&self, policy: &Policy) -> Option<String> {
         if policy.is_dry_run {
             return Some("the policy is in dry-run mode".to_owned());
         }
-        self.poll_canary_period()
-            .then(|| "a rule bundle is in its canary period".to_owned())
-    }
-
-    /// Returns whether the active rules might come from a bundle in its canary period.
-    fn poll_canary_period(&mut self) -> bool {
-        if self
-            .bundles
-            .as_ref()
-            .is_some_and(BundleExchange::is_in_canary_period)
-        {
-            self.canary_period_seen_at = Some(Instant::now());
+        match &self.enforcement {
+            Enforcement::From(start) => (SystemTime::now() < *start)
+                .then(|| "a rule bundle is in its canary period".to_owned()),
+            Enforcement::Withheld(reason) => Some(reason.clone()),
         }
-        self.canary_period_seen_at
-            .is_some_and(|at| at.elapsed() < CANARY_GRACE_PERIOD)
     }
 
     /// Notifies the responder that a process's origin raised an alert. Users can only act on
@@ -294,8 +294,6 @@ impl Policies {
 
     /// Returns the alerts that carry new records. Must be called at least once per second.
     pub fn take_records(&mut self, has_pending_alerts: bool) -> Vec<OutgoingAlert> {
-        self.poll_canary_period();
-
         let now = Instant::now();
         let responder = &self.responder;
         self.unconfirmed

@@ -23,7 +23,9 @@ use crate::detect::{Detector, default_threads};
 use crate::indicators::IndicatorFiles;
 use crate::input::Input;
 use crate::outputs::Outputs;
-use crate::rules::{self, Artifacts, Bundles, LoadedRules, PulledRules, RuleLoader, RuleWatch};
+use crate::rules::{
+    self, Artifacts, Bundles, HighWaterMark, LoadedRules, PulledRules, RuleLoader, RuleWatch,
+};
 use crate::self_protection::privileges::PrivilegedThread;
 use crate::self_protection::{FileWatch, MonitorOptions, RuleWriterWatch, protected_paths};
 use crate::status;
@@ -165,14 +167,13 @@ impl Parts {
         }
         let responder = connect_responder(config, privileged.as_mut())?;
         if let Some(responder) = responder.clone() {
-            let bundles = uplink.as_ref().map(UplinkHandle::bundles);
-            detector.set_response_policies(Policies::new(
+            let policies = Policies::new(
                 responder,
                 config.capture.scope.clone(),
                 config.redactor.clone(),
                 context.clone(),
-                bundles,
-            ));
+            );
+            detector.set_response_policies(policies, rules.enforcement);
         }
         let detect = DetectActor::new(detector, dependencies);
 
@@ -218,6 +219,7 @@ fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
     let state_directory = config.state_directory();
     let mut loader = RuleLoader::new(config.rules.clone(), captured_kinds, state_directory)
         .with_pulled(pulled.borrow_and_update().clone())
+        .with_high_water_mark(HighWaterMark::for_config(config))
         .with_kubernetes_api(config.containers.kubernetes_api.is_some());
 
     let mut bundles = config.bundles.clone().map(Bundles::new);

@@ -444,7 +444,8 @@ impl Handler<ReplaceRules> for DetectActor {
         if let Some(forwarder) = &mut self.forwarder {
             forwarder.set_rules(&loaded);
         }
-        self.detector.replace_rules(loaded.rules);
+        self.detector
+            .replace_rules(loaded.rules, loaded.enforcement);
         self.metrics.rules_changed();
         self.usage = UsageMeter::start(self.dropped.total());
         self.notify_capture();

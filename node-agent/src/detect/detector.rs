@@ -10,7 +10,7 @@ use std::time::Duration;
 use tiercel_agent_capture::{KernelEvent, RequiredSyscalls, reads_environment};
 use tiercel_agent_enrich::Enricher;
 use tiercel_agent_journal::Recorder;
-use tiercel_agent_response::Policies;
+use tiercel_agent_response::{Enforcement, Policies};
 use tiercel_agent_uplink::OutgoingAlert;
 use tiercel_alert::{Alert, Timestamp};
 use tiercel_detection::event::{AuditEvent, Event, KindSet, Process};
@@ -126,8 +126,8 @@ impl Detector {
     }
 
     /// Starts passing alerts to the response policies.
-    pub fn set_response_policies(&mut self, mut policies: Policies) {
-        policies.set_rules(self.engines.rules());
+    pub fn set_response_policies(&mut self, mut policies: Policies, enforcement: Enforcement) {
+        policies.set_rules(self.engines.rules(), enforcement);
         self.response_policies = Some(policies);
     }
 
@@ -273,11 +273,11 @@ impl Detector {
 
     /// Replaces the rules, keeping the process table, delayed events and the state of unchanged
     /// correlation rules.
-    pub fn replace_rules(&mut self, rules: RuleSet) {
+    pub fn replace_rules(&mut self, rules: RuleSet, enforcement: Enforcement) {
         configure_enricher(&mut self.enricher, &rules);
         self.pending_hashes.set_rules(&rules);
         if let Some(response) = &mut self.response_policies {
-            response.set_rules(&rules);
+            response.set_rules(&rules, enforcement);
         }
 
         let previous = std::mem::replace(

@@ -13,6 +13,7 @@ use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tiercel_agent_capture::capturable_kinds;
 use tiercel_agent_host::health::report_problem;
+use tiercel_agent_response::Enforcement;
 use tiercel_alert::Priority;
 use tiercel_config::sigma;
 use tiercel_detection::event::KindSet;
@@ -46,6 +47,7 @@ pub struct LoadedRules {
     /// Warnings for overrides that match no rules, plus one if the Sigma files contain no usable
     /// rules.
     pub config_warnings: Vec<String>,
+    pub enforcement: Enforcement,
 }
 
 impl LoadedRules {
@@ -170,23 +172,31 @@ pub(super) fn configured_paths(config: &RulesConfig) -> Vec<PathBuf> {
         return config.files.clone();
     }
 
-    let (missing, present): (Vec<_>, _) = config
-        .files
-        .iter()
-        .cloned()
-        .partition(|path| path.try_exists().is_ok_and(|exists| !exists));
-
-    let missing: Vec<_> = missing
-        .iter()
-        .filter(|path| !OPTIONAL_PATHS.map(Path::new).contains(&path.as_path()))
-        .map(|path| path.display().to_string())
-        .collect();
-    let missing = missing.join(", ");
+    let missing = skipped_paths(config).map(|path| path.display().to_string());
+    let missing = Vec::from_iter(missing).join(", ");
     report_problem(
         "rule_files",
         (!missing.is_empty()).then(|| format!("skipped missing rule files: {missing}")),
     );
-    present
+    config
+        .files
+        .iter()
+        .filter(|path| !is_missing(path))
+        .cloned()
+        .collect()
+}
+
+/// Returns the paths that `skip_missing` omits, other than the optional ones.
+pub(super) fn skipped_paths(config: &RulesConfig) -> impl Iterator<Item = &PathBuf> {
+    config.files.iter().filter(|path| {
+        config.skip_missing
+            && is_missing(path)
+            && !OPTIONAL_PATHS.map(Path::new).contains(&path.as_path())
+    })
+}
+
+fn is_missing(path: &Path) -> bool {
+    path.try_exists().is_ok_and(|exists| !exists)
 }
 
 /// Returns the event kinds that a kernel source captures, or `None` for other sources.
@@ -247,6 +257,7 @@ pub(super) fn compile(
         digests,
         sha256,
         config_warnings,
+        enforcement: Enforcement::IMMEDIATE,
     }
 }
 

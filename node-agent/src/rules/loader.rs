@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
 use jiff::tz::TimeZone;
+use tiercel_agent_response::Enforcement;
 use tiercel_detection::event::KindSet;
 use tiercel_detection::rule::{BUNDLE_DIRECTORY, Code, FileReport, SigmaReport};
 use tiercel_detection::{Engine, LoadReport, OutputContext, RuleFile};
@@ -15,6 +16,7 @@ use tiercel_proto::v1::Bundle;
 use tracing::{info, warn};
 
 use super::files::{self, Depth, LoadedRules, PulledRules, ReadError, one_line};
+use super::high_water_mark::HighWaterMark;
 use super::inventory::{Inventory, RuleChanges};
 use super::saved_rules::SavedRules;
 use super::state::{FileErrors, RulesStatus};
@@ -32,6 +34,8 @@ pub struct RuleLoader {
     changes: Option<RuleChanges>,
     unsaved: Option<SavedRules>,
     uses_bundle: bool,
+    /// `None` unless the node enforces a response policy.
+    high_water_mark: Option<HighWaterMark>,
     /// Set by [`Self::set_config`], and cleared when rules are next activated.
     has_config_changed: bool,
 }
@@ -71,6 +75,7 @@ impl RuleLoader {
             changes: None,
             unsaved: None,
             uses_bundle: false,
+            high_water_mark: None,
             has_config_changed: false,
         }
     }
@@ -89,6 +94,15 @@ impl RuleLoader {
     #[must_use]
     pub fn with_pulled(self, pulled: PulledRules) -> Self {
         Self { pulled, ..self }
+    }
+
+    /// Sets the mark that rules must reach before response policies act on them.
+    #[must_use]
+    pub fn with_high_water_mark(self, high_water_mark: Option<HighWaterMark>) -> Self {
+        Self {
+            high_water_mark,
+            ..self
+        }
     }
 
     /// Loads the configured rules, either at startup or when the agent stops using a bundle.
@@ -125,6 +139,7 @@ impl RuleLoader {
         }
 
         self.uses_bundle = false;
+        candidate.loaded.enforcement = self.enforcement_for_files(&candidate);
         Ok(self.activate(candidate, errors, saved.map(|saved| saved.inventory)))
     }
 
@@ -138,8 +153,13 @@ impl RuleLoader {
             name: format!("{BUNDLE_DIRECTORY}{}", file.name),
             text: file.text.clone(),
         }));
-        let candidate = self.compile(files);
+        let mut candidate = self.compile(files);
         check_bundle(&candidate.loaded)?;
+
+        let is_received = !self.is_first_load();
+        if let Some(mark) = &mut self.high_water_mark {
+            candidate.loaded.enforcement = mark.add_bundle(bundle, is_received);
+        }
 
         let saved = self.state_directory.as_deref().and_then(SavedRules::read);
         let (inventory, configured) = saved.map(|saved| (saved.inventory, saved.files)).unzip();
@@ -169,10 +189,11 @@ impl RuleLoader {
             return Outcome::Unchanged;
         }
 
-        let candidate = self.compile(files);
+        let mut candidate = self.compile(files);
         if !candidate.loaded.report.is_ok() {
             return self.reject(load_errors(&candidate.loaded.report));
         }
+        candidate.loaded.enforcement = self.enforcement_for_files(&candidate);
         Outcome::Loaded(Box::new(self.activate(candidate, FileErrors::new(), None)))
     }
 
@@ -232,6 +253,34 @@ impl RuleLoader {
             && let Err(error) = rules.write(directory)
         {
             warn!(%error, directory = %directory.display(), "failed to save the active rules");
+        }
+    }
+
+    pub(super) fn retry_saving_mark(&mut self) {
+        if let Some(mark) = &mut self.high_water_mark {
+            mark.retry_save();
+        }
+    }
+
+    fn is_first_load(&self) -> bool {
+        self.status.inventory.sha256.is_empty()
+    }
+
+    /// Withholds enforcement unless the configured rules loaded in full and reach the mark.
+    fn enforcement_for_files(&mut self, candidate: &Candidate) -> Enforcement {
+        let Some(mark) = &mut self.high_water_mark else {
+            return Enforcement::IMMEDIATE;
+        };
+        let enforcement = mark.add_files(&candidate.files, &self.config);
+
+        if matches!(self.pulled, PulledRules::Pending | PulledRules::Missing) {
+            Enforcement::Withheld("the rules in `rules.pull` are missing".to_owned())
+        } else if let Some(path) = files::skipped_paths(&self.config).next() {
+            Enforcement::Withheld(format!("{} is missing", path.display()))
+        } else if let Some((file, _)) = load_errors(&candidate.loaded.report).pop_first() {
+            Enforcement::Withheld(format!("{file} has errors"))
+        } else {
+            enforcement
         }
     }
 
@@ -324,8 +373,7 @@ impl RuleLoader {
         errors: FileErrors,
         saved: Option<Inventory>,
     ) -> LoadedRules {
-        let is_first_load = self.status.inventory.sha256.is_empty();
-        let previous = if is_first_load {
+        let previous = if self.is_first_load() {
             saved
         } else {
             Some(std::mem::take(&mut self.status.inventory))

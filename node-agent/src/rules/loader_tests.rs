@@ -5,9 +5,11 @@ use std::process::Command;
 
 use tempfile::TempDir;
 use tiercel_agent_capture::capturable_kinds;
+use tiercel_agent_response::Enforcement;
 use tiercel_alert::Priority;
 use tiercel_detection::RuleFile;
 
+use super::HighWaterMark;
 use super::files::PulledRules;
 use super::loader::{Outcome, RuleLoader};
 use crate::config::{Config, RulesConfig};
@@ -277,4 +279,41 @@ fn replacing_fallback_rules_is_not_reported_as_removal() {
     };
     loader.use_pulled(PulledRules::Files(vec![pulled]));
     assert_eq!(changes(&mut loader), "Warning: added Pulled");
+}
+
+#[test]
+fn policies_are_enforced_only_on_complete_rules() {
+    for (change, pulled, is_enforced) in [
+        ("echo '[]' >b.yaml", PulledRules::NotConfigured, true),
+        // The saved version replaces an invalid file, but a new file has none.
+        ("echo '- [' >b.yaml", PulledRules::NotConfigured, true),
+        ("echo '- [' >c.yaml", PulledRules::NotConfigured, false),
+        ("rm b.yaml", PulledRules::NotConfigured, false),
+        (": >b.yaml", PulledRules::NotConfigured, false),
+        (": >../known-rules.json", PulledRules::NotConfigured, false),
+        (
+            "rm -r ../known-rules.json $PWD",
+            PulledRules::NotConfigured,
+            false,
+        ),
+        (":", PulledRules::Pending, false),
+        (":", PulledRules::Missing, false),
+    ] {
+        let mut node = Node::new();
+        node.config.skip_missing = true;
+        let enforces_at_startup = |pulled| {
+            let mark = HighWaterMark::read(node.dir.path(), false);
+            let mut loader = node
+                .loader()
+                .with_pulled(pulled)
+                .with_high_water_mark(Some(mark));
+            let loaded = loader.start().unwrap();
+            loader.save();
+            loaded.enforcement == Enforcement::IMMEDIATE
+        };
+
+        assert!(enforces_at_startup(PulledRules::NotConfigured));
+        node.run(change);
+        assert_eq!(enforces_at_startup(pulled), is_enforced, "{change}");
+    }
 }

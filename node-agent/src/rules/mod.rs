@@ -6,6 +6,7 @@ pub mod builtin;
 mod bundles;
 mod express;
 mod files;
+mod high_water_mark;
 mod inventory;
 mod loader;
 #[cfg(test)]
@@ -26,6 +27,7 @@ pub use files::{
     FileDigest, LoadedRules, PulledRules, ReadError, kinds_captured_by, load, load_for, read,
     read_with_sigma,
 };
+pub use high_water_mark::HighWaterMark;
 pub use loader::RuleLoader;
 pub use reloader::{Reloader, ReplaceRules, RuleWriter, TakeRuleWriter};
 pub use state::SharedRulesStatus;

@@ -144,6 +144,7 @@ impl Reloader {
                 else => return,
             }
 
+            self.loader.retry_saving_mark();
             if is_watching && self.watch.take_change(Instant::now()) {
                 if !self.loader.config().settings_files.is_empty() {
                     self.reload_settings().await;

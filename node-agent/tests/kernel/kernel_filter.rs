@@ -22,6 +22,7 @@ use tiercel_agent_capture::{
     FilteredSyscalls, KernelEvent, KernelOptions, KernelSource, RequiredSyscalls, Source as _,
 };
 use tiercel_agent_enrich::{Enricher, LinuxHost, Options};
+use tiercel_agent_response::Enforcement;
 use tiercel_alert::Alert;
 use tiercel_detection::{LoadOptions, Matching, OutputContext, RuleFile, RuleSet, TimeFormat};
 
@@ -399,7 +400,7 @@ impl Sensor {
     /// Replaces the rules the same way the agent does.
     fn set_rules(&mut self, rules: RuleSet) {
         match (&mut self.detector, self.enricher.take()) {
-            (Some(detector), _) => detector.replace_rules(rules),
+            (Some(detector), _) => detector.replace_rules(rules, Enforcement::IMMEDIATE),
             (slot, Some(enricher)) => *slot = Some(Detector::new(enricher, rules, context())),
             (None, None) => unreachable!("the enricher is taken by the first detector"),
         }

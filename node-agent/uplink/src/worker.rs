@@ -61,14 +61,6 @@ impl BundleExchange {
         self.requested.borrow().clone()
     }
 
-    /// Returns whether the active bundle is in its canary period.
-    pub fn is_in_canary_period(&self) -> bool {
-        self.status
-            .borrow()
-            .as_ref()
-            .is_some_and(|status| status.in_canary_period)
-    }
-
     /// Sets the bundle status reported in heartbeats. A change triggers an immediate heartbeat.
     pub fn report(&self, status: v1::BundleStatus) {
         self.status

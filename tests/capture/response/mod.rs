@@ -6,6 +6,7 @@
 
 mod containers;
 mod hostile_aggregator;
+mod lost_exceptions;
 mod manual;
 mod policies;
 

@@ -1,11 +1,15 @@
 //! Tests for bundle verification, canary periods and restarts.
 
+use std::time::SystemTime;
+
 use tempfile::TempDir;
+use tiercel_agent_response::Enforcement;
 use tiercel_proto::bundle::SigningKey;
 use tiercel_proto::v1::BundleFile;
 
 use super::*;
 use crate::config::{Config, RulesConfig};
+use crate::rules::HighWaterMark;
 use crate::rules::loader::Outcome;
 
 /// An agent with a single configured rule named `local`.
@@ -15,6 +19,7 @@ struct Node {
     bundles: Bundles,
     loader: RuleLoader,
     active_rule: String,
+    enforcement: Enforcement,
 }
 
 fn rule(name: &str, extra_keys: &str) -> String {
@@ -68,7 +73,8 @@ impl Node {
             files,
             ..Config::parse("", "", [], "host").unwrap().rules
         };
-        let mut loader = RuleLoader::new(rules, None, Some(directory.clone()));
+        let mut loader = RuleLoader::new(rules, None, Some(directory.clone()))
+            .with_high_water_mark(Some(HighWaterMark::read(&directory, true)));
         let labels = [("pool".to_owned(), "web".to_owned())].into();
         let public_keys = vec![key.public_key()];
         let mut bundles = Bundles::new(BundlesConfig {
@@ -86,11 +92,16 @@ impl Node {
             bundles,
             loader,
             active_rule: loaded.rules.rules()[0].name.to_string(),
+            enforcement: loaded.enforcement,
         };
 
         // A canary period needs a five-second baseline.
         node.run_seconds(5, &usage_per_second(0, 0, 0));
         node
+    }
+
+    fn enforces_policies(&self) -> bool {
+        matches!(self.enforcement, Enforcement::From(start) if start <= SystemTime::now())
     }
 
     fn restart(self) -> Self {
@@ -103,6 +114,7 @@ impl Node {
         self.loader.save();
         if let Some(loaded) = rules {
             self.active_rule = loaded.rules.rules()[0].name.to_string();
+            self.enforcement = loaded.enforcement;
         }
         failure.unwrap_or_default().1
     }
@@ -289,4 +301,51 @@ fn configured_rules_are_used_only_without_a_bundle() {
     );
     assert!(matches!(node.loader.reload(), Outcome::Failed));
     assert_eq!(node.restart().active_rule, "local");
+}
+
+#[test]
+fn unsigned_choices_never_leave_policies_enforced() {
+    let for_pool = |version| Bundle {
+        selector: vec!["pool=web".to_owned()],
+        canary_period_seconds: 0,
+        ..bundle(version, "")
+    };
+    let reused_version = Bundle {
+        version: 2,
+        ..for_pool(1)
+    };
+    let wider_pool = Bundle {
+        selector: Vec::new(),
+        ..for_pool(3)
+    };
+    let waived_canary = Bundle {
+        canary_period_seconds: 300,
+        ..for_pool(3)
+    };
+
+    for choice in [
+        None,
+        Some(for_pool(1)),
+        Some(reused_version),
+        Some(wider_pool),
+        Some(waived_canary),
+    ] {
+        let mut node = Node::new();
+        assert!(!node.enforces_policies());
+        node.send(for_pool(2), false);
+        node = node.restart();
+        assert!(node.enforces_policies());
+
+        match choice.clone() {
+            Some(bundle) => node.send(bundle, false),
+            None => node.step(Usage::default(), Some(UseBundle::default())),
+        };
+        assert!(!node.enforces_policies(), "{choice:?}");
+        node = node.restart();
+        assert!(!node.enforces_policies(), "{choice:?}");
+
+        node.send(for_pool(4), false);
+        assert!(node.enforces_policies());
+        assert!(!Node::start(node.dir, new_key()).enforces_policies());
+    }
 }
