@@ -147,27 +147,45 @@
       - {evt.type: execve, proc.name: ls, proc.exepath: /usr/bin/ls, proc.args: -l /dev/shm/}
       - {evt.type: execve, proc.name: x, proc.exepath: /usr/bin/x, proc.args: ''}
 
+# Response policies kill on this rule, so it must not read arguments, which often hold a stranger's input.
 - rule: Cryptocurrency miner started
   desc: >
-    A program has the name of a known cryptocurrency miner, or was started with typical mining arguments such as a
-    Stratum URL, a pool or a mining algorithm. Mining is the most common motive for attacks on clusters.
+    A program has the name of a known cryptocurrency miner. Mining is the most common motive for attacks on clusters.
     False positives: miners that you run yourself.
     What to do: kill the process and find out how it was installed. There is often more than one miner.
-  condition: >
-    program_started
-    and (proc.name in (miner_programs) or proc.real_name in (miner_programs) or basename(proc.script) in (miner_programs)
-         or proc.cmdline contains stratum+tcp or proc.cmdline contains stratum+ssl or proc.cmdline contains stratum2+tcp or proc.cmdline contains --donate-level
-         or proc.cmdline contains --randomx- or proc.cmdline contains '--algo=rx' or proc.cmdline contains cryptonight or proc.cmdline contains pool.minexmr
-         or proc.cmdline contains supportxmr.com or proc.cmdline contains nanopool.org or proc.cmdline contains moneroocean or proc.cmdline contains c3pool)
-    and not (proc.real_name in (grep, egrep, rg, vim, vi, nano, less) and proc.is_installed = true)
+  condition: program_started and (proc.name in (miner_programs) or proc.real_name in (miner_programs))
   output: Cryptocurrency miner started | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, process, mitre_impact, T1496]
   overlaps: [Detect crypto miners using the Stratum protocol, Known Cryptominer Process Executed]
   examples:
     fires:
-      - {evt.type: execve, proc.name: java, proc.cmdline: 'java -o stratum+tcp://pool.example:3333 -u wallet -p x'}
       - {evt.type: execve, proc.name: xmrig, proc.cmdline: xmrig}
+    quiet:
+      - {evt.type: execve, proc.name: perl, proc.cmdline: perl search.pl xmrig cryptonight --donate-level}
+
+- rule: Mining arguments on a command line
+  desc: >
+    A program was started with typical cryptocurrency mining arguments, such as a Stratum URL, a pool, a mining
+    algorithm or a script named after a miner. This finds miners that were renamed.
+    False positives: programs that are passed a search term or other untrusted input, so don't kill on this rule
+    automatically.
+    What to do: check the process's CPU usage. If it is a miner, kill it and find out how it was installed.
+  condition: >
+    program_started
+    and (basename(proc.script) in (miner_programs)
+         or proc.cmdline contains stratum+tcp or proc.cmdline contains stratum+ssl or proc.cmdline contains stratum2+tcp or proc.cmdline contains --donate-level
+         or proc.cmdline contains --randomx- or proc.cmdline contains '--algo=rx' or proc.cmdline contains cryptonight or proc.cmdline contains pool.minexmr
+         or proc.cmdline contains supportxmr.com or proc.cmdline contains nanopool.org or proc.cmdline contains moneroocean or proc.cmdline contains c3pool)
+    and not (proc.real_name in (grep, egrep, rg, vim, vi, nano, less) and proc.is_installed = true)
+  output: Mining arguments on a command line | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: CRITICAL
+  tags: [host, container, process, mitre_impact, T1496]
+  overlaps: [Detect crypto miners using the Stratum protocol, Known Cryptominer Process Executed]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: java, proc.cmdline: 'java -o stratum+tcp://pool.example:3333 -u wallet -p x'}
+      - {evt.type: execve, proc.name: perl, proc.cmdline: perl -e fork -- --donate-level}
     quiet:
       - {evt.type: execve, proc.name: grep, proc.is_installed: true, proc.cmdline: grep -r stratum+tcp /etc}
       - {evt.type: execve, proc.name: java, proc.cmdline: java -jar shop.jar}

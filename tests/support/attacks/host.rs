@@ -121,6 +121,11 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "miner",
         "Cryptocurrency miner started",
+        "cp /bin/true $T/xmrig; $T/xmrig; rm $T/xmrig",
+    ),
+    step(
+        "mining-arguments",
+        "Mining arguments on a command line",
         "bash -c 'true stratum+tcp://pool.invalid:3333; true'",
     ),
     step(
