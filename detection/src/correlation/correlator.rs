@@ -363,7 +363,7 @@ impl State {
             })
             .collect();
 
-        if self.correlation.matches_alerts {
+        if self.correlation.alert_steps > 0 {
             let suppression = suppression_slot(key, &steps, fields);
             if self.entry_time(suppression, now).is_some() {
                 return None;
@@ -381,7 +381,7 @@ impl State {
     /// Finds an earlier alert from this alert's rule. A repeat isn't independent evidence, so it
     /// must not fill a second step.
     fn step_filled_by_same_rule<F: Fields>(&self, key: u128, alert: &F, now: u64) -> Option<usize> {
-        if !self.correlation.matches_alerts {
+        if self.correlation.alert_steps == 0 {
             return None;
         }
 

@@ -34,9 +34,9 @@ pub struct Correlation {
     /// The maximum time between the first and last event, inclusive.
     pub(crate) within: Duration,
     pub(crate) is_ordered: bool,
-    /// Whether the steps match alerts instead of events. If so, each step's first stored field is
-    /// `alert.rule`.
-    pub(crate) matches_alerts: bool,
+    /// How many leading steps match alerts instead of events: all or none, unless the correlation is
+    /// ordered. The first stored field of these steps is `alert.rule`.
+    pub(crate) alert_steps: usize,
     pub(crate) steps: Vec<Step>,
 }
 

@@ -606,7 +606,32 @@ fn incomplete_alert_makes_its_correlation_incomplete() {
 }
 
 #[test]
-fn alert_steps_capture_no_events_and_cannot_mix_with_event_steps() {
+fn event_step_can_follow_an_alert_step() {
+    let ordered =
+        |first, second| alert_correlation(first, second).replace("ordered: false", "ordered: true");
+    let event_step = "evt.type = execve and proc.args contains z";
+    for (script, expected) in [
+        ("a1 z2", 1),
+        ("a1 bz2", 1),
+        ("z1 a2", 0),
+        ("az1", 0),
+        ("b1 z2", 0),
+        ("a1 z12", 0),
+    ] {
+        let mut engine = engine(&ordered("alert.rule = A", event_step));
+        let alerts = script
+            .split(' ')
+            .flat_map(|word| evaluate(&mut engine, &event(word)));
+        let matches = alerts.filter(|alert| alert.field("step1.alert.rule").is_some());
+        assert_eq!(matches.count(), expected, "{script}");
+    }
+
+    let reversed = files(&ordered(event_step, "alert.rule = A"));
+    assert!(!RuleSet::load(&reversed, &LoadOptions::default()).1.is_ok());
+}
+
+#[test]
+fn unordered_alert_steps_capture_no_events_and_cannot_mix_with_event_steps() {
     let engine = engine(&alert_correlation("alert.rule = A", "alert.rule = B"));
     assert_eq!(engine.rules().required_kinds().len(), 1);
 

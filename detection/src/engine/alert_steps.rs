@@ -32,7 +32,7 @@ pub(super) fn add_alert_hits<F: Fields>(
 
     for &rule_index in &rules.alert_correlations {
         let correlation = &rules.rules()[rule_index];
-        for (step, condition) in correlation.conditions.iter().enumerate() {
+        for (step, condition) in correlation.alert_steps().iter().enumerate() {
             if correlation.source == rule.source && rules.plan().holds(condition.root, &alert) {
                 hits.extend([Hit {
                     rule_index,

@@ -279,7 +279,7 @@ impl Builder {
         conditions: &[(ResolvedCondition, SourceText)],
         options: &LoadOptions,
     ) -> Result<Rule, Problem> {
-        let matches_alerts = check_alert_steps(item, conditions)?;
+        let alert_steps = count_alert_steps(item, conditions)?;
         let (output, format) = self.compile_output(item, source, options)?;
         let extra_fields = parse_extra_fields(item, source, options)?;
 
@@ -291,7 +291,7 @@ impl Builder {
             .iter()
             .map(|(condition, _)| condition.expression.to_string())
             .collect();
-        let correlation = correlation(item, source, &canonical_conditions, &format, matches_alerts);
+        let correlation = correlation(item, source, &canonical_conditions, &format, alert_steps);
 
         // Collect the output fields and the correlation key fields.
         let mut used_fields = format.fields();
@@ -524,22 +524,32 @@ fn sorted_tags(item: &RuleItem) -> Arc<[Text]> {
     tags.into()
 }
 
-/// Returns whether the item is a correlation of alerts. Fails if it uses `alert.*` fields otherwise.
-fn check_alert_steps(
+/// Counts a correlation's leading steps that match alerts. Fails if the item uses `alert.*` fields
+/// anywhere else.
+fn count_alert_steps(
     item: &RuleItem,
     conditions: &[(ResolvedCondition, SourceText)],
-) -> Result<bool, Problem> {
-    let alert_steps = conditions
+) -> Result<usize, Problem> {
+    let matches_alerts =
+        |(condition, _): &(ResolvedCondition, SourceText)| condition.matches_alerts;
+    let count = conditions
         .iter()
-        .filter(|(condition, _)| condition.matches_alerts);
-    match alert_steps.count() {
-        0 => Ok(false),
-        count if count == conditions.len() && item.correlation.is_some() => Ok(true),
-        _ => {
-            let message = "alert fields require a correlation that tests one in every step";
-            Err(Problem::new(Code::CompileCondition, 0, message))
+        .filter(|step| matches_alerts(step))
+        .count();
+    let is_valid = match &item.correlation {
+        Some(correlation) if correlation.is_ordered => {
+            conditions[..count].iter().all(matches_alerts)
         }
+        Some(_) => count == 0 || count == conditions.len(),
+        None => count == 0,
+    };
+
+    if !is_valid {
+        let message = "alert fields require a correlation that tests one in every step or, if \
+                       it's ordered, in its first steps";
+        return Err(Problem::new(Code::CompileCondition, 0, message));
     }
+    Ok(count)
 }
 
 /// Builds the item's correlation, if it has one. `conditions` holds each step's canonical
@@ -549,7 +559,7 @@ fn correlation(
     source: EventSource,
     conditions: &[String],
     format: &Format,
-    matches_alerts: bool,
+    alert_steps: usize,
 ) -> Option<Correlation> {
     let definition = item.correlation.as_ref()?;
     let mut steps: Vec<_> = definition
@@ -561,12 +571,10 @@ fn correlation(
         })
         .collect();
 
-    if matches_alerts {
-        for (index, step) in steps.iter_mut().enumerate() {
-            let name = format!("step{}.alert.rule", index + 1);
-            step.stored_fields
-                .push((name.into(), FieldRef::plain(FieldId::AlertRule)));
-        }
+    for (index, step) in steps[..alert_steps].iter_mut().enumerate() {
+        let name = format!("step{}.alert.rule", index + 1);
+        step.stored_fields
+            .push((name.into(), FieldRef::plain(FieldId::AlertRule)));
     }
 
     // Each step stores the fields that the output references as `%stepN.field`.
@@ -583,7 +591,7 @@ fn correlation(
         source,
         within: definition.within,
         is_ordered: definition.is_ordered,
-        matches_alerts,
+        alert_steps,
         steps,
     })
 }

@@ -109,7 +109,7 @@ impl RuleSet {
             rules_enabled: rules.iter().filter(|rule| rule.enabled).count(),
         };
         let alert_correlations = (0..rules.len())
-            .filter(|index| rules[*index].enabled && rules[*index].matches_alerts())
+            .filter(|index| rules[*index].enabled && !rules[*index].alert_steps().is_empty())
             .collect();
         let rules = Self {
             rules,

@@ -87,11 +87,17 @@ impl Rule {
         !later.is_builtin || self.priority.is_at_least(later.priority)
     }
 
-    /// Returns whether this is a correlation whose steps match alerts instead of events.
+    /// Returns whether this is a correlation whose steps all match alerts instead of events.
     pub fn matches_alerts(&self) -> bool {
-        self.correlation
+        self.alert_steps().len() == self.conditions.len()
+    }
+
+    pub(crate) fn alert_steps(&self) -> &[CompiledCondition] {
+        let count = self
+            .correlation
             .as_ref()
-            .is_some_and(|correlation| correlation.matches_alerts)
+            .map_or(0, |correlation| correlation.alert_steps);
+        &self.conditions[..count]
     }
 
     /// Returns the output format.
