@@ -30,6 +30,9 @@ pub const RESPONSE_PAYLOAD_BYTES_MAX: usize = RESPONSE_BYTES_MAX - 64;
 /// The output field that holds journal entries in the alert history. See [`pack`].
 pub const ENTRIES_FIELD: &str = "activity.entries";
 
+/// The rule name of the alert that an agent raises when a user flags a journal entry.
+pub const FLAGGED_RULE: &str = "Activity flagged by a user";
+
 /// Directories where packages install programs. `update-motd.d` is included because its scripts run
 /// on every login.
 const SYSTEM_DIRECTORIES: [&str; 10] = [
@@ -112,6 +115,10 @@ impl JournalEntry {
             &mut self.resolution,
         ] {
             truncate_with_ellipsis(text, bytes_max);
+        }
+        if let Some(connection) = &mut self.connection {
+            truncate_with_ellipsis(&mut connection.client, bytes_max);
+            truncate_with_ellipsis(&mut connection.server, bytes_max);
         }
     }
 

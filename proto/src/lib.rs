@@ -14,6 +14,7 @@ pub mod convert;
 pub mod envelope;
 pub mod error;
 pub mod journal;
+pub mod journal_search;
 pub mod response;
 mod truncate;
 pub mod view;

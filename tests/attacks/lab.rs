@@ -100,6 +100,44 @@ fn scenario_alerts_have_correct_origins() {
 }
 
 #[test]
+fn ssh_connection_leads_to_its_login() {
+    let Some(lab) = start_or_skip("following an SSH connection in the lab") else {
+        return;
+    };
+    lab.run_scenario("malicious-package").unwrap();
+    lab.log_in("A", "deploy@web-1", "id bystander || true")
+        .unwrap();
+    let search = |text: &Value| {
+        let request = json!({ "text": text });
+        lab.post("/api/v1/activity/search", &request).unwrap()
+    };
+    let commands_around = |hit: &Value| {
+        let request = json!({"hostname": hit["hostname"], "entry": hit["entry"]});
+        lab.post("/api/v1/activity/excerpt", &request).unwrap()["commands"].take()
+    };
+
+    // The server's address finds both ends of the connection.
+    let login = "login by deploy from 10.77.0.13";
+    let found = search(&Lab::WEB_1.into());
+    let hits = items(&found["matches"]);
+    assert!(hits.iter().any(|hit| hit["origin"] == login), "{found}");
+    assert_eq!(hits[0]["hostname"], "app-1");
+
+    let commands = commands_around(&hits[0]);
+    let connection = items(&commands)
+        .iter()
+        .find_map(|command| command["ssh_connections"].get(0));
+    let found = search(connection.unwrap());
+    assert!(
+        text(&found["summary"]).starts_with("found the login; searched 3 of 3"),
+        "{found}"
+    );
+    let hit = &found["matches"][0];
+    assert_eq!([&hit["hostname"], &hit["origin"]], ["web-1", login]);
+    assert!(!commands_around(hit).to_string().contains("bystander"));
+}
+
+#[test]
 fn login_cannot_spoof_another_origin() {
     let Some(lab) = start_or_skip("origin spoofing in the lab") else {
         return;

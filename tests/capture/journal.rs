@@ -46,7 +46,7 @@ impl Fleet {
 
     /// Retries a journal search until the result's summary starts with `summary`.
     #[track_caller]
-    fn search_until(&self, text: &str, summary: &str) -> Value {
+    pub(crate) fn search_until(&self, text: &str, summary: &str) -> Value {
         let request = json!({ "text": text });
         let search = || {
             self.cluster

@@ -171,6 +171,27 @@ fn incidents() -> Vec<Endpoint> {
             activity::search,
         ),
         route(
+            POST,
+            "/activity/search/incidents",
+            "Search incident activity",
+            Read,
+            incidents::search_activity,
+        ),
+        route(
+            POST,
+            "/activity/excerpt",
+            "Read journal excerpt",
+            SearchActivity,
+            incidents::read_excerpt,
+        ),
+        route(
+            POST,
+            "/activity/flag",
+            "Flag journal entry",
+            Acknowledge,
+            incidents::flag_entry,
+        ),
+        route(
             GET,
             "/incidents/{id}/export",
             "Export incident",

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{
     Alert, Fingerprint, IncidentGroupKey, Origin, Priority, SpreadKey, Tactics, Text, Timestamp,
 };
+use tiercel_proto::journal::FLAGGED_RULE;
 use tiercel_proto::response::Record;
 use tiercel_proto::{ConvertError, v1};
 
@@ -275,9 +276,13 @@ pub const COMPONENT_STATE_FIELD: &str = "component.state";
 pub(crate) const KEY_HANDOVER_RULE: &str = "Tiercel internal: cluster keys handed over";
 
 /// Silences don't apply to key handovers. Otherwise, an analyst who found a join token could
-/// silence the alert before using the token.
+/// silence the alert before using the token. They don't apply to flagged activity either, because
+/// a user explicitly asked for its incident.
 pub(crate) fn can_be_silenced(sender: &Sender, rule: &str) -> bool {
-    sender.kind != SenderKind::Cluster || rule != KEY_HANDOVER_RULE
+    !matches!(
+        (sender.kind, rule),
+        (SenderKind::Cluster, KEY_HANDOVER_RULE) | (SenderKind::Agent, FLAGGED_RULE)
+    )
 }
 
 /// Creates an alert about the cluster itself, with no hostname or fields.

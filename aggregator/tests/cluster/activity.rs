@@ -397,6 +397,53 @@ fn scoped_user_sees_nothing_out_of_scope() {
 }
 
 #[test]
+fn hits_are_read_and_flagged_only_within_scope() {
+    run(async {
+        let fleet = Fleet::start(1).await;
+        let mut agent = fleet.connect(1).await.remove(0);
+        let entry = exec_entry(0, "npm install pad-1.0.1.tgz".to_owned());
+        let hit = json!({"hostname": "node-000", "entry": entry.id().unwrap().to_string()});
+        send_warning(&mut agent, &pod_origin("bank")).await;
+        send_activity(&mut agent, &pod_origin("bank"), vec![entry.clone()]).await;
+        let excerpt = v1::JournalExcerpt {
+            origin: Some(pod_origin("bank")),
+            entries: vec![entry],
+            ..Default::default()
+        };
+        always_respond(agent, Some(Response::JournalExcerpt(excerpt)), 0);
+
+        let (_, list) = fleet.request("", "/incidents?rule=Shell", None).await;
+        let incident = list["incidents"][0]["id"].as_str().unwrap();
+        let term = json!({"text": "pad-1.0.1"});
+        let post = async |cookie: &str, path: &str, body: &Value| {
+            let path = format!("/activity/{path}");
+            fleet.request(cookie, &path, Some(body.clone())).await
+        };
+
+        let bank = fleet
+            .log_in_as_new_analyst("bank", "k8s.ns.name = bank")
+            .await;
+        let (_, found) = post(&bank, "search/incidents", &term).await;
+        assert_eq!(found["matches"][0]["incident"], incident, "{found}");
+        let (_, excerpt) = post(&bank, "excerpt", &hit).await;
+        assert_eq!(excerpt["hit"]["incident"], incident, "{excerpt}");
+
+        // An entry outside the scope looks like an entry on a host that doesn't exist.
+        let shop = fleet
+            .log_in_as_new_analyst("shop", "k8s.ns.name = shop")
+            .await;
+        let (_, found) = post(&shop, "search/incidents", &term).await;
+        assert_eq!(found["matches"], json!([]));
+        let absent = json!({"hostname": "absent", "entry": hit["entry"]});
+        for path in ["excerpt", "flag"] {
+            let response = post(&shop, path, &hit).await;
+            assert_eq!(response.0, StatusCode::NOT_FOUND);
+            assert_eq!(response, post(&shop, path, &absent).await);
+        }
+    });
+}
+
+#[test]
 fn activity_needs_own_incident_and_is_not_counted_as_an_alert() {
     run(async {
         let fleet = Fleet::start(1).await;

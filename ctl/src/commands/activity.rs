@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use clap::Subcommand;
-use tiercel_rest::{ActivityMatch, ActivitySearch, NewActivitySearch};
+use clap::{Args, Subcommand};
+use tiercel_rest::{
+    ActivityMatch, ActivitySearch, EntryReference, FlaggedEntry, JournalExcerpt, NewActivitySearch,
+};
 
 use crate::client::Client;
 use crate::output::Output;
@@ -19,18 +21,93 @@ pub(crate) enum ActivityCommand {
     /// recorded in the audit log.
     Search {
         /// SHA-256 hash, domain, IP address, or substring of a command line or path.
+        /// An SSH connection from a timeline finds the login that it led to.
         text: String,
     },
+    /// Show what an entry's origin did before and after it. This is recorded in the audit log.
+    Show(EntryArgs),
+    /// Raise an alert for an entry, so that its origin gets an incident and can be stopped.
+    Flag(EntryArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct EntryArgs {
+    /// Host from the search results.
+    host: String,
+    /// Entry ID from the search results.
+    entry: String,
+}
+
+impl EntryArgs {
+    fn reference(&self) -> EntryReference {
+        EntryReference {
+            hostname: self.host.clone(),
+            entry: self.entry.clone(),
+        }
+    }
 }
 
 pub(crate) async fn run(
     client: &Client,
-    ActivityCommand::Search { text }: &ActivityCommand,
+    command: &ActivityCommand,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let request = NewActivitySearch { text: text.clone() };
-    let search: ActivitySearch = client.post("/api/v1/activity/search", &request).await?;
-    output.document(&search, describe)
+    match command {
+        ActivityCommand::Search { text } => {
+            let request = NewActivitySearch { text: text.clone() };
+            let search: ActivitySearch = client.post("/api/v1/activity/search", &request).await?;
+            output.document(&search, describe)
+        }
+        ActivityCommand::Show(entry) => {
+            let request = entry.reference();
+            let excerpt: JournalExcerpt = client.post("/api/v1/activity/excerpt", &request).await?;
+            output.document(&excerpt, describe_excerpt)
+        }
+        ActivityCommand::Flag(entry) => {
+            let request = entry.reference();
+            let flagged: FlaggedEntry = client.post("/api/v1/activity/flag", &request).await?;
+            output.document(&flagged, |flagged| {
+                vec![format!("flagged; see incident {}", flagged.incident)]
+            })
+        }
+    }
+}
+
+fn describe_excerpt(excerpt: &JournalExcerpt) -> Vec<String> {
+    let mut table = Table::new(&["TIME", "USER", "COMMAND"]);
+    for command in &excerpt.commands {
+        table.row(&[&command.time, &command.user, &command.command]);
+        for detail in command.details() {
+            table.row(&["", "", &format!("  {detail}")]);
+        }
+    }
+
+    let mut lines = vec![origin_name(&excerpt.hit), String::new()];
+    lines.extend(table.lines());
+    lines.push(String::new());
+    lines.extend(excerpt.gaps.iter().cloned());
+    for (direction, entry) in [("earlier", &excerpt.earlier), ("later", &excerpt.later)] {
+        if let Some(entry) = entry {
+            lines.push(format!("For {direction} activity, show entry {entry}."));
+        }
+    }
+    lines.extend(incident_line(&excerpt.hit));
+    lines
+}
+
+fn origin_name(hit: &ActivityMatch) -> String {
+    match &*hit.origin {
+        "" => hit.hostname.clone(),
+        origin => format!("{}, {origin}", hit.hostname),
+    }
+}
+
+fn incident_line(hit: &ActivityMatch) -> Option<String> {
+    let id = hit.incident.as_ref()?;
+    Some(format!(
+        "unresolved incident for {}: {id}",
+        origin_name(hit)
+    ))
 }
 
 fn describe(search: &ActivitySearch) -> Vec<String> {
@@ -40,6 +117,7 @@ fn describe(search: &ActivitySearch) -> Vec<String> {
         lines.push(String::new());
     }
     lines.push(search.summary.clone());
+    lines.extend(search.matches.iter().filter_map(incident_line));
 
     let not_searched = search
         .missing
@@ -58,10 +136,19 @@ fn describe(search: &ActivitySearch) -> Vec<String> {
 }
 
 fn table(matches: &[ActivityMatch]) -> Table {
-    let mut table = Table::new(&["HOST", "LAST SEEN", "ENTRIES", "ORIGIN", "USER", "ACTIVITY"]);
+    let mut table = Table::new(&[
+        "HOST",
+        "ENTRY",
+        "LAST SEEN",
+        "ENTRIES",
+        "ORIGIN",
+        "USER",
+        "ACTIVITY",
+    ]);
     for hit in matches {
         table.row(&[
             &hit.hostname,
+            &hit.entry,
             &hit.last_seen,
             &hit.entries.to_string(),
             &hit.origin,

@@ -38,7 +38,7 @@ pub use dns::{DnsMessage, DnsPacket};
 pub use fd::{Endpoint, FdKind, FileDescriptor, L4Protocol, Role, Socket};
 pub use kind::{EventKind, kinds};
 pub use kind_set::KindSet;
-pub use origin::{Launcher, Origin, Server, ServerRole, SshConnection};
+pub use origin::{Launcher, Origin, Server, ServerRole, SshConnection, SshSocket};
 pub use parameter::{FlagTable, Parameter, ParameterValue, Parameters};
 pub use process::{
     Capabilities, Container, Descriptors, INIT_PID, KubernetesObject, LINEAGE_DEPTH_MAX, Mount,

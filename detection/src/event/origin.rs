@@ -2,9 +2,10 @@
 //!
 //! These are plain data types. The agent assigns origins in `enrich/origin`.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tiercel_alert::Text;
+use tiercel_alert::{Text, Timestamp};
 
 use super::{ProcessKey, User};
 
@@ -39,6 +40,16 @@ pub struct SshConnection {
     pub address: Text,
     /// The server process that lives as long as the connection.
     pub server: ProcessKey,
+    /// `None` if the agent didn't see the connection open.
+    pub socket: Option<SshSocket>,
+}
+
+/// The details that match an incoming SSH connection to the client that opened it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SshSocket {
+    pub client: SocketAddr,
+    pub server: SocketAddr,
+    pub accepted_at: Timestamp,
 }
 
 /// Marks a process that starts services, jobs or logins, each with its own origin. Only root

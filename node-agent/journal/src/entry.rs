@@ -8,11 +8,11 @@ use bytes::Bytes;
 use prost::Message as _;
 use serde_json::json;
 use tiercel_alert::{FieldValue, Redactor, Timestamp};
-use tiercel_detection::event::{Endpoint, Process};
+use tiercel_detection::event::{Endpoint, Origin, Process};
 use tiercel_detection::field::{FieldId, origin_value};
 use tiercel_proto::journal::{TEXT_BYTES_MAX, truncate_with_ellipsis};
 use tiercel_proto::v1::journal_entry::Kind;
-use tiercel_proto::v1::{JournalEntry, OriginFields};
+use tiercel_proto::v1::{Connection, JournalEntry, OriginFields};
 
 use super::recorder::{Action, Observation};
 
@@ -63,11 +63,23 @@ impl EntryBuilder {
                 return entry;
             }
             Action::Exec => {
+                entry.connection = login_connection(process);
                 entry.exe_path = mask_path(&process.exe_path);
                 entry.script = process.script.as_deref().map(mask_path).unwrap_or_default();
                 Kind::Exec
             }
-            Action::Connect(server, domain) => {
+            Action::Connect {
+                client,
+                server,
+                domain,
+            } => {
+                entry.connection = client.map(|client| {
+                    Connection::new(
+                        (client.address, client.port).into(),
+                        (server.address, server.port).into(),
+                        observation.time.0 / 1_000_000,
+                    )
+                });
                 entry.target = format_address(*server);
                 entry.resolution = domain.as_deref().map(mask_path).unwrap_or_default();
                 Kind::Connect
@@ -199,6 +211,19 @@ pub(super) fn decode_origin(entry: &JournalEntry) -> OriginFields {
 pub fn mask_secrets(text: &str, redactor: Option<&Redactor>) -> String {
     let masked = redactor.and_then(|redactor| redactor.mask(text));
     masked.unwrap_or_else(|| text.to_owned())
+}
+
+fn login_connection(process: &Process) -> Option<Connection> {
+    let Origin::RemoteLogin { connection, .. } = process.origin.as_deref()? else {
+        return None;
+    };
+    let socket = connection.socket?;
+    let accepted_millis = socket.accepted_at.0 / 1_000_000;
+    Some(Connection::new(
+        socket.client,
+        socket.server,
+        accepted_millis,
+    ))
 }
 
 fn user_name(process: &Process) -> String {

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! [`Journal::start`] takes a [`JournalConfig`]. Write through a [`Recorder`], and read with
-//! [`search()`].
+//! [`search()`] or [`read_excerpt`].
 //!
 //! `recorder.rs` selects events on the detection thread and does little else. `writer.rs` runs the
 //! thread that turns them into entries (`entry.rs`). `store.rs` manages the files, `quotas.rs`
@@ -24,6 +24,7 @@
 mod backlog;
 mod config;
 mod entry;
+mod excerpt;
 mod follower;
 mod quotas;
 mod recorder;
@@ -46,6 +47,7 @@ use tiercel_alert::Redactor;
 
 pub use config::JournalConfig;
 pub use entry::{have_same_origin, mask_secrets, process_origin, stable_origin};
+pub use excerpt::read_excerpt;
 pub use recorder::{Recorder, Trigger};
 pub use search::search;
 pub use store::Reader;

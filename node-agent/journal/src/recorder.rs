@@ -48,8 +48,12 @@ pub(super) enum Action {
     Exec,
     /// The wait(2) status.
     Exit(i32),
-    /// The server's endpoint, and the domain name that the process looked up to get it.
-    Connect(Endpoint, Option<Text>),
+    Connect {
+        client: Option<Endpoint>,
+        server: Endpoint,
+        /// The domain name that the process looked up to get the server's address.
+        domain: Option<Text>,
+    },
     Listen(Endpoint),
     Resolve(Text, Vec<IpAddr>),
     Write(String),
@@ -260,7 +264,11 @@ impl Recorder {
                 let should_record = server.port != 0
                     && !is_dns
                     && self.is_new(event, (server.address, server.port));
-                should_record.then_some(Action::Connect(server, socket?.remote_name.clone()))
+                should_record.then_some(Action::Connect {
+                    client: socket?.local,
+                    server,
+                    domain: socket?.remote_name.clone(),
+                })
             }
             kinds::LISTEN if succeeded => {
                 let local = socket?.local?;

@@ -1,4 +1,5 @@
-//! Searches the journal for a hash, domain, address or arbitrary string.
+//! Searches the journal for a hash, domain, address or arbitrary string, or for the login that an
+//! SSH connection led to.
 
 use std::io;
 use std::net::IpAddr;
@@ -11,8 +12,9 @@ use prost::Message as _;
 use rustc_hash::FxHashMap;
 use tiercel_agent_host::clock::now;
 use tiercel_proto::journal::{RESPONSE_PAYLOAD_BYTES_MAX, is_sha256, truncate_with_ellipsis};
+use tiercel_proto::journal_search::{LoginMatch, Needle};
 use tiercel_proto::v1::journal_entry::Kind;
-use tiercel_proto::v1::{JournalEntry, JournalMatches, OriginMatches};
+use tiercel_proto::v1::{Connection, JournalEntry, JournalMatches, OriginMatches};
 
 use super::entry::{JOURNAL_ORIGIN, decode_origin, micros};
 use super::store::{Block, Reader, Stream};
@@ -25,60 +27,19 @@ const FIELD_BYTES_MAX: usize = 300;
 
 /// The maximum delay between the agent's first event and the gap entry that the journal writes on
 /// startup.
-const STARTUP_DELAY_MICROS_MAX: u64 = 30_000_000;
+pub(super) const STARTUP_DELAY_MICROS_MAX: u64 = 30_000_000;
 
-/// A compiled search term.
-#[derive(Debug)]
-pub(super) struct Needle {
-    /// The term as given, plus its canonical form if it's a hash, domain or IP address. The journal
-    /// records the canonical form, such as a lowercase hash.
-    forms: Vec<Finder<'static>>,
-    /// Whether to match whole words only, so that `192.0.2.1` doesn't match `192.0.2.17`.
-    whole_word: bool,
-}
-
-impl Needle {
-    pub(super) fn new(text: &str) -> Self {
-        let is_domain = text.trim_matches('.') == text
-            && text.contains('.')
-            && text.bytes().all(|byte| is_word_byte(byte) || byte == b'.');
-        let address = text.parse::<IpAddr>().ok();
-        let whole_word = is_domain || is_sha256(text) || address.is_some();
-
-        let canonical = address.map_or_else(|| text.to_lowercase(), |address| address.to_string());
-        let mut forms = vec![Finder::new(text).into_owned()];
-        if whole_word && canonical != text {
-            forms.push(Finder::new(&canonical).into_owned());
-        }
-        Self { forms, whole_word }
-    }
-
-    fn may_match(&self, bytes: &[u8]) -> bool {
-        self.forms.iter().any(|form| form.find(bytes).is_some())
-    }
-
-    pub(super) fn matches(&self, text: &str) -> bool {
-        let text = text.as_bytes();
-        self.forms.iter().any(|form| {
-            form.find_iter(text).any(|start| {
-                let after = &text[start + form.needle().len()..];
-
-                // Allow a preceding dot, so that subdomains match.
-                let continues_before = text[..start].last().copied().is_some_and(is_word_byte);
-                let next = after.strip_prefix(b".").unwrap_or(after).first();
-                !self.whole_word || !(continues_before || next.copied().is_some_and(is_word_byte))
-            })
-        })
-    }
-}
-
-fn is_word_byte(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')
-}
+/// How long before and after an SSH connection to look for its login's commands.
+const LOGIN_WINDOW_MILLIS: u64 = 600_000;
 
 /// A search in progress.
 struct Search {
     needle: Needle,
+    /// One finder for each of the needle's forms.
+    finders: Vec<Finder<'static>>,
+    /// Set if the term is an SSH connection.
+    connection: Option<Connection>,
+    best_login: Option<LoginMatch>,
     /// Whether the term is a SHA-256 hash. A hash search also decodes blocks that don't contain the
     /// term, to find out whether any executed files weren't hashed.
     is_hash_search: bool,
@@ -93,8 +54,16 @@ struct Search {
 /// Searches the journal, newest first, until the deadline. Entries within their origin's quota are
 /// searched first, so that a busy origin can't use up all the time.
 pub fn search(reader: &Reader, text: &str, deadline: Instant) -> io::Result<JournalMatches> {
+    let needle = Needle::new(text);
     let mut search = Search {
-        needle: Needle::new(text),
+        finders: needle
+            .forms()
+            .iter()
+            .map(|form| Finder::new(form).into_owned())
+            .collect(),
+        needle,
+        connection: Connection::parse(text),
+        best_login: None,
         is_hash_search: is_sha256(text),
         is_address_search: text.parse::<IpAddr>().is_ok(),
         journal_origin_finder: Finder::new(&**JOURNAL_ORIGIN).into_owned(),
@@ -107,12 +76,14 @@ pub fn search(reader: &Reader, text: &str, deadline: Instant) -> io::Result<Jour
     };
 
     for stream in Stream::ALL {
+        let mut block_end_micros = u64::MAX;
         let is_intact = reader.scan(stream, |block| {
             if Instant::now() >= deadline {
                 search.result.truncated = true;
                 return ControlFlow::Break(());
             }
-            search.visit(block, stream);
+            let end_micros = std::mem::replace(&mut block_end_micros, block.first_unix_micros);
+            search.visit(block, end_micros, stream);
             ControlFlow::Continue(())
         })?;
         search.result.has_gaps |= !is_intact;
@@ -121,7 +92,7 @@ pub fn search(reader: &Reader, text: &str, deadline: Instant) -> io::Result<Jour
 }
 
 impl Search {
-    fn visit(&mut self, block: Block<'_>, stream: Stream) {
+    fn visit(&mut self, block: Block<'_>, end_micros: u64, stream: Stream) {
         if stream == Stream::Quota {
             let searched_since = &mut self.result.searched_since_unix_micros;
             *searched_since = block.first_unix_micros.min(*searched_since);
@@ -130,7 +101,8 @@ impl Search {
         // Most blocks don't need to be decoded.
         let check_unhashed = self.is_hash_search && !self.result.has_unhashed_files;
         if !check_unhashed
-            && !self.needle.may_match(block.bytes)
+            && !self.may_match(block.bytes)
+            && !self.is_near_connection(block.first_unix_micros, end_micros)
             && self.journal_origin_finder.find(block.bytes).is_none()
         {
             return;
@@ -147,29 +119,57 @@ impl Search {
                 entry.kind() == Kind::Exec && entry.hashed_files().count() < file_count;
             self.result.has_unhashed_files |= self.is_hash_search && is_unhashed;
 
-            let matches_field = entry
-                .searchable_fields()
-                .iter()
-                .any(|text| self.needle.matches(text));
-            if matches_field || self.matches_login_address(&entry) {
+            if let Some(connection) = &self.connection {
+                self.add_login(connection.match_login(&entry), entry);
+            } else if self.needle.matches_entry(&entry) || self.matches_login_address(&entry) {
                 self.add(entry);
             }
         }
     }
 
-    /// Returns whether an entry is a command run by a user who logged in from the address being
-    /// searched for.
+    fn may_match(&self, bytes: &[u8]) -> bool {
+        self.finders
+            .iter()
+            .any(|finder| finder.find(bytes).is_some())
+    }
+
+    /// Returns whether a block's period is close to the SSH connection being searched for.
+    fn is_near_connection(&self, start_micros: u64, end_micros: u64) -> bool {
+        let start = (start_micros / 1_000).saturating_sub(LOGIN_WINDOW_MILLIS);
+        let end = end_micros / 1_000 + LOGIN_WINDOW_MILLIS;
+        let connection = self.connection.as_ref();
+        connection.is_some_and(|connection| (start..=end).contains(&connection.opened_unix_millis))
+    }
+
+    /// Returns whether an entry is a command run by a user who logged in from or to the address
+    /// being searched for.
     fn matches_login_address(&self, entry: &JournalEntry) -> bool {
-        let is_candidate = self.is_address_search
-            && entry.kind() == Kind::Exec
-            && self.needle.may_match(&entry.origin);
-        if !is_candidate {
+        if !self.is_address_search || entry.kind() != Kind::Exec {
+            return false;
+        }
+
+        let login = entry.login_connection();
+        if login.is_some_and(|login| self.needle.matches(&login.server)) {
+            return true;
+        }
+        if !self.may_match(&entry.origin) {
             return false;
         }
 
         let origin = decode_origin(entry);
         let addresses = origin.fields.get("origin.address");
         addresses.is_some_and(|addresses| self.needle.matches(addresses))
+    }
+
+    /// Keeps only the logins that match best.
+    fn add_login(&mut self, quality: Option<LoginMatch>, entry: JournalEntry) {
+        if quality > self.best_login {
+            self.best_login = quality;
+            self.origins.clear();
+        }
+        if quality.is_some() && quality == self.best_login {
+            self.add(entry);
+        }
     }
 
     fn add(&mut self, mut entry: JournalEntry) {

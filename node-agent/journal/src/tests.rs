@@ -8,16 +8,19 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tiercel_agent_host::clock::now;
 use tiercel_alert::Timestamp;
+use tiercel_proto::journal::RESPONSE_PAYLOAD_BYTES_MAX;
+use tiercel_proto::journal_search::Needle;
 use tiercel_proto::v1::activity_ack::Outcome;
 use tiercel_proto::v1::journal_entry::Kind;
-use tiercel_proto::v1::{JournalEntry, JournalMatches, OriginFields};
+use tiercel_proto::v1::{Connection, JournalEntry, JournalMatches, OriginFields};
 
 use super::backlog::{self, BacklogQuery};
 use super::config::JournalConfig;
 use super::entry::{encode_origin, gap, micros};
+use super::excerpt::read_excerpt;
 use super::follower::Follower;
 use super::recorder::Trigger;
-use super::search::{Needle, search};
+use super::search::search;
 use super::store::Store;
 
 const SECOND: u64 = 1_000_000;
@@ -139,6 +142,86 @@ fn large_build_does_not_evict_other_origins() {
     let count = |text| journal.search(text).origins.len();
     assert_eq!(["cc 7.c", "cc 20000.c", "cc 99999.c"].map(count), [1, 0, 1]);
     assert!(journal.search("cc 20000.c").has_gaps);
+}
+
+#[test]
+fn connection_finds_its_login() {
+    let mut journal = TestJournal::new();
+    let start = journal.start;
+    let term = |ends: &str, seconds: u64| format!("{ends}@{}", start / 1_000 + seconds * 1_000);
+    let login = |user: &str, ends: &str, seconds: u64| JournalEntry {
+        connection: Connection::parse(&term(ends, seconds)),
+        ..exec(user, start + seconds * SECOND, user)
+    };
+    journal.add(&[
+        login("ann", "192.0.2.1:4001->192.0.2.9:22", 0),
+        login("bob", "192.0.2.1:4002->192.0.2.9:22", 1),
+        login("eve", "192.0.2.1:4001->192.0.2.9:22", 3_600),
+    ]);
+
+    for (text, expected) in [
+        (term("192.0.2.1:4001->192.0.2.9:22", 0), "ann"),
+        (term("[::ffff:192.0.2.1]:4002->192.0.2.9:22", 90), "bob"),
+        (term("192.0.2.1:4001->192.0.2.9:22", 1_800), ""),
+        // Source NAT, then destination NAT.
+        (term("10.0.0.5:5000->192.0.2.9:22", 0), "bob ann"),
+        (term("192.0.2.1:4001->203.0.113.9:2222", 0), "ann"),
+        (term("10.0.0.5:5000->192.0.2.9:22", 90), ""),
+        ("192.0.2.9".to_owned(), "eve bob ann"),
+    ] {
+        let origins = journal.search(&text).origins.into_iter();
+        let hits = Vec::from_iter(origins.filter_map(|origin| origin.latest));
+        assert_eq!(summaries(&hits).join(" "), expected, "{text}");
+    }
+}
+
+#[test]
+fn excerpt_has_nearby_entries_from_one_origin_and_overlapping_gaps() {
+    let mut journal = TestJournal::new();
+    let start = journal.start;
+    let at = |minutes: u64| start + minutes * MINUTE;
+    let hit = exec("ann", at(60), "hit");
+    journal.add(&[
+        exec("ann", at(0), "too early"),
+        exec("ann", at(50), "before"),
+        hit.clone(),
+        exec("bob", at(61), "bystander"),
+        exec("ann", at(62), "after"),
+        gap(at(200), "downtime"),
+        exec("ann", at(210), "too late"),
+        gap(at(300), "later downtime"),
+    ]);
+
+    let deadline = Instant::now() + Duration::from_hours(1);
+    let read = |entry: JournalEntry| {
+        read_excerpt(journal.store.reader(), entry.id().unwrap(), deadline).unwrap()
+    };
+    assert_eq!(
+        summaries(&read(hit).unwrap().entries),
+        ["before", "hit", "after", "downtime"]
+    );
+    assert_eq!(read(exec("ann", at(59), "never ran")), None);
+}
+
+#[test]
+fn excerpt_of_a_busy_origin_fits_in_a_response() {
+    let mut journal = TestJournal::with_size(16 * JOURNAL_BYTES_MIN);
+    journal.simulate_build(journal.start, 9_000);
+    let hit = journal
+        .search("cc 5000.c")
+        .origins
+        .remove(0)
+        .latest
+        .unwrap();
+
+    let deadline = Instant::now() + Duration::from_hours(1);
+    let excerpt = read_excerpt(journal.store.reader(), hit.id().unwrap(), deadline);
+    let excerpt = excerpt.unwrap().unwrap();
+    assert!(prost::Message::encoded_len(&excerpt) <= RESPONSE_PAYLOAD_BYTES_MAX);
+    assert!(excerpt.has_earlier && excerpt.has_later);
+
+    let commands = summaries(&excerpt.entries).concat();
+    assert!((4_800..5_200).all(|number| commands.contains(&format!("cc {number}.c"))));
 }
 
 #[test]
@@ -265,6 +348,7 @@ fn addresses_and_domains_match_whole_words() {
         ("evil.test", "evil.test.example.org", false),
         ("evil.test", "ping evil.test.", true),
         (".ssh", "cat /root/.ssh/id_rsa", true),
+        ("pad-utils-1.0.1", "npm i pad-utils-1.0.1.tgz", true),
         ("shado", "cat /etc/shadow", true),
     ] {
         assert_eq!(

@@ -11,6 +11,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::{Mutex, MutexGuard};
 use tiercel_agent_host::helper::child_command;
 use tiercel_proto::response::Record;
+use tiercel_proto::v1::OriginFields;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
@@ -171,6 +172,12 @@ impl ResponderHandle {
     /// Records a decision that the agent made without the responder.
     pub(super) fn record(&self, entry: ResponseEntry) {
         self.shared().records.add(entry, None, Instant::now());
+    }
+
+    /// Lets users act on an origin whose alert bypassed the policies. Returns false if the queue is
+    /// full.
+    pub fn record_offender(&self, origin: OriginFields) -> bool {
+        self.try_send(Command::RecordOffender(origin.fields))
     }
 
     /// Queues a command without blocking. Returns false if the queue is full.

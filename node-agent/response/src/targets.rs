@@ -570,6 +570,7 @@ mod tests {
             let connection = Arc::new(SshConnection {
                 address: address.into(),
                 server: Process::unknown(pid).key,
+                socket: None,
             });
             let user = Arc::new(User::default());
             Arc::new(Process {

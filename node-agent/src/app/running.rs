@@ -30,7 +30,7 @@ use crate::detect::Statistics;
 use crate::detect::actor::{CaptureSubscription, DetectActor, Finish};
 use crate::kubernetes_audit::{self, Webhook};
 use crate::messages::InternalAlert;
-use crate::requests::Requests;
+use crate::requests::{Flagger, Requests};
 use crate::rules::{Bundles, Reloader};
 use crate::self_protection::actor::{SelfProtectionActor, StopSelfProtection};
 use crate::self_protection::{Monitor, MonitorOptions};
@@ -85,7 +85,13 @@ impl RunningAgent {
         let detect = start_on_arbiter(c"detect", detect);
         if let Some(uplink) = &uplink {
             supervision.monitor_uplink(uplink);
-            let requests = Requests::new(config, detect.clone().recipient(), responder.clone());
+            let flagger = Flagger::new(context.clone(), detect.clone().recipient());
+            let requests = Requests::new(
+                config,
+                detect.clone().recipient(),
+                flagger,
+                responder.clone(),
+            );
             uplink.set_request_handler(Arc::new(requests));
             report_lost_alerts(uplink, &context, &detect).await?;
         }

@@ -2,9 +2,10 @@
 //! actions.
 //!
 //! The uplink runs each request on a blocking thread. Results are redacted like alerts. All
-//! requests are read-only except those handled by the responder, which performs only the actions
-//! that the node's configuration allows.
+//! requests are read-only except flags, which raise an alert, and those handled by the responder,
+//! which performs only the actions that the node's configuration allows.
 
+mod flag;
 mod processes;
 
 use std::io;
@@ -24,6 +25,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::time::timeout_at;
 
+pub use self::flag::Flagger;
 use crate::config::{Config, ResponseSection};
 use crate::detect::actor::ListProcesses;
 
@@ -47,6 +49,10 @@ enum RequestError {
     SearchBudgetExceeded,
     #[error("failed to read journal: {0}")]
     Journal(io::Error),
+    #[error("its journal doesn't contain this entry")]
+    NoSuchEntry,
+    #[error("too many entries were flagged on this node; try again in a few minutes")]
+    TooManyFlags,
     #[error("agent is too busy processing events")]
     Busy,
     #[error("response is disabled on this node")]
@@ -63,6 +69,7 @@ pub struct Requests {
     /// Locked for the duration of a search, so only one runs at a time.
     search_budget: Mutex<TimeBudget>,
     detect: Recipient<ListProcesses>,
+    flagger: Flagger,
     scope: Scope,
     redactor: Option<Redactor>,
     responder: Option<ResponderHandle>,
@@ -74,12 +81,14 @@ impl Requests {
     pub fn new(
         config: &Config,
         detect: Recipient<ListProcesses>,
+        flagger: Flagger,
         responder: Option<ResponderHandle>,
     ) -> Self {
         Self {
             journal: config.active_journal().map(Reader::new),
             search_budget: Mutex::default(),
             detect,
+            flagger,
             scope: config.capture.scope.clone(),
             redactor: config.redactor.clone(),
             responder,
@@ -88,6 +97,40 @@ impl Requests {
     }
 
     fn search(&self, text: &str, deadline: Instant) -> Result<v1::JournalMatches, RequestError> {
+        self.read_journal(deadline, |reader| {
+            let deadline = deadline.min(Instant::now() + SEARCH_TIMEOUT);
+            tiercel_agent_journal::search(reader, text, deadline)
+        })
+    }
+
+    fn excerpt(
+        &self,
+        id: v1::EntryId,
+        deadline: Instant,
+    ) -> Result<v1::JournalExcerpt, RequestError> {
+        let excerpt = self.read_journal(deadline, |reader| {
+            // An excerpt takes two passes over the journal.
+            let deadline = deadline.min(Instant::now() + 2 * SEARCH_TIMEOUT);
+            tiercel_agent_journal::read_excerpt(reader, id, deadline)
+        })?;
+        excerpt.ok_or(RequestError::NoSuchEntry)
+    }
+
+    fn flag(&self, request: v1::FlagEntry, deadline: Instant) -> Result<v1::EntryId, RequestError> {
+        let id = request.entry.ok_or(RequestError::NoSuchEntry)?;
+        let table = self.process_table(deadline)?;
+        let excerpt = self.excerpt(id, deadline)?;
+        self.flagger
+            .flag(request, excerpt, &table, self.responder.as_ref(), deadline)?;
+        Ok(id)
+    }
+
+    /// Runs `read` and charges its duration to the search budget.
+    fn read_journal<T>(
+        &self,
+        deadline: Instant,
+        read: impl FnOnce(&Reader) -> io::Result<T>,
+    ) -> Result<T, RequestError> {
         let reader = self.journal.as_ref().ok_or(RequestError::JournalDisabled)?;
 
         // A search stuck on a hung disk must not block later requests past their deadline.
@@ -101,8 +144,7 @@ impl Requests {
             return Err(RequestError::SearchBudgetExceeded);
         }
 
-        let result =
-            tiercel_agent_journal::search(reader, text, deadline.min(started + SEARCH_TIMEOUT));
+        let result = read(reader);
         budget.charge(started.elapsed() * SEARCH_COST_FACTOR, started);
         result.map_err(RequestError::Journal)
     }
@@ -163,6 +205,12 @@ impl RequestHandler for Requests {
             agent_request::Kind::SearchJournal(request) => self
                 .search(&request.text, deadline)
                 .map(agent_response::Kind::JournalMatches),
+            agent_request::Kind::ReadJournal(id) => self
+                .excerpt(id, deadline)
+                .map(agent_response::Kind::JournalExcerpt),
+            agent_request::Kind::FlagEntry(request) => self
+                .flag(request, deadline)
+                .map(agent_response::Kind::FlaggedEntry),
             agent_request::Kind::ListProcesses(request) => self
                 .list_processes(&request, deadline)
                 .map(agent_response::Kind::RunningProcesses),

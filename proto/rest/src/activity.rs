@@ -49,6 +49,9 @@ pub struct Command {
     pub findings: Vec<usize>,
     /// Addresses and ports that the command connected to or tried to connect to.
     pub connections: Vec<String>,
+    /// The command's SSH connections, as `CLIENT->SERVER@UNIX_MILLIS`. Search the journals for one
+    /// to find the login that it led to.
+    pub ssh_connections: Vec<String>,
     /// Addresses and ports that the command listened on.
     pub listeners: Vec<String>,
     /// Domains that the command resolved.
@@ -81,6 +84,7 @@ impl Command {
             ("read", &self.secrets),
             ("resolved", &self.domains),
             ("connected to", &self.connections),
+            ("opened SSH connection", &self.ssh_connections),
             ("listened on", &self.listeners),
             ("wrote", &self.written),
         ];
@@ -211,7 +215,8 @@ pub struct RunningProcess {
 #[serde(deny_unknown_fields)]
 pub struct NewActivitySearch {
     /// A SHA-256 hash, a domain, an IP address, or a substring of a command line or path. Must be 3
-    /// to 512 bytes long. A domain also matches its subdomains.
+    /// to 512 bytes long. A domain also matches its subdomains. One of a command's
+    /// `ssh_connections` matches the login that it led to.
     pub text: String,
 }
 
@@ -253,6 +258,12 @@ pub struct ActivityMatch {
     /// The latest entry's command line, followed by its file, domain or address if the command line
     /// doesn't already include it.
     pub activity: String,
+    /// The latest entry's ID, for reading the surrounding activity or flagging it.
+    pub entry: String,
+    /// The origin's latest unresolved incident, if the caller can see it.
+    pub incident: Option<String>,
+    /// Whether this login matches only part of the SSH connection that was searched for.
+    pub uncertain: bool,
 }
 
 /// A host whose journal was searched.
@@ -266,4 +277,62 @@ pub struct SearchedHost {
     /// Reasons why the search may have missed entries after `searched_since`, such as
     /// `its journal has gaps`.
     pub warnings: Vec<String>,
+}
+
+/// The result of searching the activity that the cluster stores for unresolved incidents.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct IncidentMatches {
+    /// The matching incidents, most urgent first.
+    pub matches: Vec<IncidentMatch>,
+    /// Whether all stored activity was searched and all matches are listed.
+    pub complete: bool,
+}
+
+/// An incident whose activity contains a search term.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct IncidentMatch {
+    /// The incident's ID.
+    pub incident: String,
+    /// The incident's name, such as `web-3, service nginx`.
+    pub name: String,
+    /// The first matching command.
+    pub activity: String,
+}
+
+/// Identifies an entry in a host's journal.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EntryReference {
+    /// The host.
+    pub hostname: String,
+    /// The `entry` value from a search result.
+    pub entry: String,
+}
+
+/// An origin's activity around one journal entry.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct JournalExcerpt {
+    /// The requested entry and its origin.
+    pub hit: ActivityMatch,
+    /// The commands, ordered by start time.
+    pub commands: Vec<Command>,
+    /// The index of the command that the requested entry belongs to.
+    pub hit_index: Option<usize>,
+    /// The excerpt's limits and known gaps, one sentence each.
+    pub gaps: Vec<String>,
+    /// The entry to request for earlier activity that didn't fit.
+    pub earlier: Option<String>,
+    /// The entry to request for later activity that didn't fit.
+    pub later: Option<String>,
+}
+
+/// The result of flagging a journal entry.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FlaggedEntry {
+    /// The ID of the incident that the entry's alert opened or joined.
+    pub incident: String,
 }

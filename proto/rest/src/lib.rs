@@ -38,8 +38,9 @@ pub use accounts::{
     PasswordLink, PasswordReset, Role, Session, Token, TokenAdded, Tokens, User, UserChange, Users,
 };
 pub use activity::{
-    Activity, ActivityMatch, ActivitySearch, CleanupItem, CleanupKind, Command, Indicator,
-    IndicatorKind, NewActivitySearch, RunningProcess, RunningProcesses, SearchedHost,
+    Activity, ActivityMatch, ActivitySearch, CleanupItem, CleanupKind, Command, EntryReference,
+    FlaggedEntry, IncidentMatch, IncidentMatches, Indicator, IndicatorKind, JournalExcerpt,
+    NewActivitySearch, RunningProcess, RunningProcesses, SearchedHost,
 };
 pub use agents::{
     Agent, AgentAdded, AgentState, AgentToken, AgentTokens, Agents, MissingHost, NewAgent,

@@ -156,6 +156,8 @@ impl Aggregator {
             }
             other @ (agent_response::Kind::Error(_)
             | agent_response::Kind::JournalMatches(_)
+            | agent_response::Kind::JournalExcerpt(_)
+            | agent_response::Kind::FlaggedEntry(_)
             | agent_response::Kind::RunningProcesses(_)
             | agent_response::Kind::Suspension(_)) => format!("{other:?}"),
         }

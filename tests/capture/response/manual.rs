@@ -92,6 +92,61 @@ fn request_is_executed_and_audited_once_across_leader_failover() {
 }
 
 #[test]
+fn flagged_entry_opens_an_incident_that_only_a_user_can_act_on() {
+    let Some(fleet) = Fleet::start("response-flag", 1) else {
+        return;
+    };
+    let scope = Scope::create("response-flag").unwrap();
+    let web = fleet.start_node_with("web", 0, scope, |config| {
+        let policy =
+            json!({"rule": "Activity flagged by a user", "do": ["kill"], "dry_run": false});
+        config["response"] = permissive_config(&fleet.scratch, json!({"policies": [policy]}));
+    });
+    fleet.ctl(&["silence", "add", "hostname=web", "--comment", "a test"]);
+    let silences = fleet.cluster.get(0, "/api/v2/silences").unwrap();
+    assert_eq!(silences[0]["status"]["state"], "active");
+
+    // The flagged process exits, but leaves a child behind.
+    fleet.run(&web, "sh -c 'sleep 200 >&- 2>&- & echo $! >pid' dropper");
+    let found = fleet.search_until("dropper", "found on 1 host");
+    let entry = found["matches"][0]["entry"].as_str().unwrap();
+    let shown = fleet.ctl(&["activity", "show", "web", entry]);
+    assert!(shown.contains("script.sh"), "{shown}");
+
+    let flag = || fleet.ctl(&["activity", "flag", "web", entry]);
+    let flagged = flag();
+    let incident = flagged.trim().strip_prefix("flagged; see incident ");
+    let incident = incident.expect(&flagged);
+    let audit = fleet.cluster.get(0, "/api/v1/audit").unwrap();
+    assert_eq!(
+        column(&audit["entries"], "action")[..2],
+        ["flag activity", "read activity"]
+    );
+
+    wait_for_process(&fleet, incident, "sleep 200");
+    assert_eq!(records(&web.agent), [] as [Value; 0]);
+    let pid = fs::read_to_string(fleet.scratch.join("pid")).unwrap();
+    let pid = pid.trim();
+    let killed = fleet.ctl(&[
+        "incidents",
+        "respond",
+        incident,
+        "kill",
+        "--pid",
+        pid,
+        "--reason",
+        "a test",
+    ]);
+    assert!(killed.contains("killed"), "{killed}");
+    wait_for_exit(pid.parse().unwrap());
+
+    for _ in 1..10 {
+        assert_eq!(flag(), flagged);
+    }
+    assert!(flag().contains("too many entries were flagged"));
+}
+
+#[test]
 fn suspension_reaches_offline_agent_and_survives_restart() {
     let Some(fleet) = Fleet::start("response-suspend", 1) else {
         return;

@@ -51,6 +51,8 @@ pub(crate) fn failure_reason(
         Some(agent_response::Kind::Error(reason)) => reason,
         Some(
             agent_response::Kind::JournalMatches(_)
+            | agent_response::Kind::JournalExcerpt(_)
+            | agent_response::Kind::FlaggedEntry(_)
             | agent_response::Kind::RunningProcesses(_)
             | agent_response::Kind::ResponseResult(_)
             | agent_response::Kind::Suspension(_),

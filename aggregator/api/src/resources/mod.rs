@@ -6,6 +6,7 @@ pub(crate) mod audit;
 pub(crate) mod components;
 pub(crate) mod fair_share;
 pub(crate) mod fleet_rules;
+pub(crate) mod hits;
 pub(crate) mod incidents;
 pub(crate) mod origin_silences;
 pub(crate) mod position;

@@ -8,22 +8,20 @@ use axum::extract::State;
 use tiercel_alert::Redactor;
 use tiercel_config::pluralize;
 use tiercel_detection::search::SearchCondition;
+use tiercel_proto::journal_search::LoginMatch;
 use tiercel_proto::v1::{self, OriginFields, agent_request, agent_response};
 use tiercel_rest as rest;
-use tiercel_state::{Change, UnixMillis, UserAction};
+use tiercel_state::{Change, Incident, UnixMillis, UserAction};
 
 use crate::auth::Principal;
-use crate::resources::activity::{failure_reason, format_time, scope_error};
+use crate::resources::activity::{failure_reason, format_time};
 use crate::resources::audit::apply_user_action;
+use crate::resources::hits;
 use crate::server::extract::Json;
 use crate::{Api, ApiError};
 
 /// How long to wait for the agents. Each agent spends at most half of this time searching.
 const TIMEOUT: Duration = Duration::from_secs(8);
-
-/// The allowed length of the search string. A string below the minimum would match almost every
-/// entry.
-const TEXT_BYTES_RANGE: std::ops::RangeInclusive<usize> = 3..=512;
 
 /// Maximum number of matches per host and in total. At least one match is listed for every host
 /// that has any, even if that exceeds the total limit.
@@ -38,25 +36,8 @@ pub(crate) async fn search(
     principal: Principal,
     Json(body): Json<rest::NewActivitySearch>,
 ) -> Result<Json<rest::ActivitySearch>, ApiError> {
-    let text = body.text.trim();
-    if !TEXT_BYTES_RANGE.contains(&text.len()) {
-        let length_hint = format!(
-            "use {} to {} bytes",
-            TEXT_BYTES_RANGE.start(),
-            TEXT_BYTES_RANGE.end()
-        );
-        let reason = format!("invalid length ({} bytes)", text.len());
-        return Err(ApiError::invalid_parameter("text", reason, length_hint));
-    }
-    let scope = principal.scope()?;
-    if let Some(reason) = scope_error(scope.as_ref()) {
-        return Err(ApiError::Forbidden {
-            message: format!("you cannot search activity: {reason}"),
-            hint: "ask an admin for a scope that uses only hostname, k8s.ns.name, k8s.pod.name, \
-                 origin.kind, origin.name or origin.user"
-                .to_owned(),
-        });
-    }
+    let text = hits::search_term(&body)?;
+    let scope = hits::scope(&principal)?;
 
     // Journals reveal what people did, so commit the audit log entry before searching.
     let redacted = Redactor::default().mask(text);
@@ -68,7 +49,10 @@ pub(crate) async fn search(
     );
     apply_user_action(&api, &principal, UserAction::Audit(change)).await?;
 
-    let mut search = Search::new(&api, scope);
+    let incidents = hits::unresolved_incidents(&api, &principal)
+        .await?
+        .incidents;
+    let mut search = Search::new(&api, scope, text, incidents);
     let agents = search.agents();
     let request = agent_request::Kind::SearchJournal(v1::SearchJournal { text: text.into() });
     let mut responses = api.agents.query(agents.clone(), request, TIMEOUT).await;
@@ -84,6 +68,9 @@ struct Search<'a> {
     api: &'a Api,
     now: UnixMillis,
     scope: Option<SearchCondition>,
+    /// Set if the search term is an SSH connection.
+    connection: Option<v1::Connection>,
+    incidents: Vec<Arc<Incident>>,
     /// False if the scope uses any field other than `hostname`. The user then sees only the hosts
     /// that have a match within the scope.
     can_list_hosts: bool,
@@ -93,7 +80,12 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    fn new(api: &'a Api, scope: Option<SearchCondition>) -> Self {
+    fn new(
+        api: &'a Api,
+        scope: Option<SearchCondition>,
+        text: &str,
+        incidents: Vec<Arc<Incident>>,
+    ) -> Self {
         let mut fields = scope.iter().flat_map(SearchCondition::fields);
         let can_list_hosts = fields.all(|field| field.name() == "hostname");
         Self {
@@ -101,6 +93,8 @@ impl<'a> Search<'a> {
             now: api.view.now(),
             can_list_hosts,
             scope,
+            connection: v1::Connection::parse(text),
+            incidents,
             searched_since: Vec::new(),
             result: rest::ActivitySearch {
                 // Don't reveal whether every host was searched to a user who can't list hosts.
@@ -197,45 +191,42 @@ impl<'a> Search<'a> {
             .filter(|origin| self.is_visible(agent, origin))?;
         let latest = matches.latest.as_ref()?;
 
-        // Show the command line, followed by the journal entry's target, script or executable path
-        // if the command line doesn't already contain it. A user searching for a hash needs the
-        // executable path, which the command line usually omits.
-        let details = [&latest.target, &latest.script, &latest.exe_path];
-        let detail = details.into_iter().find(|detail| !detail.is_empty());
-        let activity = match detail.filter(|detail| !latest.command_line.contains(*detail)) {
-            Some(detail) => format!("{} → {detail}", latest.command_line),
-            None => latest.command_line.clone(),
-        };
+        let login_match = self
+            .connection
+            .as_ref()
+            .map(|connection| connection.match_login(latest));
 
         Some(rest::ActivityMatch {
-            hostname: agent.to_owned(),
-            origin: origin
-                .to_alert(agent)
-                .identity("agent", agent)
-                .origin
-                .describe(),
             entries: matches.entries,
             first_seen: format_time(matches.first_unix_micros),
-            last_seen: format_time(latest.time_unix_micros),
-            user: latest.user.clone(),
-            activity,
+            uncertain: login_match.is_some_and(|quality| quality != Some(LoginMatch::Exact)),
+            ..hits::describe(agent, origin, latest, &self.incidents)
         })
     }
 
-    fn finish(self) -> rest::ActivitySearch {
-        rest::ActivitySearch {
-            summary: self.summary(),
-            ..self.result
+    fn finish(mut self) -> rest::ActivitySearch {
+        self.result.summary = self.summary();
+        self.result
+    }
+
+    fn describe_matches(&self) -> String {
+        let matches = &self.result.matches;
+        if self.connection.is_none() {
+            return match BTreeSet::from_iter(matches.iter().map(|hit| &hit.hostname)).len() {
+                0 => "not found".to_owned(),
+                count => format!("found on {}", pluralize(count, "host")),
+            };
+        }
+        match matches.as_slice() {
+            [] => "no login found".to_owned(),
+            [login] if !login.uncertain => "found the login".to_owned(),
+            candidates => format!("found {}", pluralize(candidates.len(), "possible login")),
         }
     }
 
     fn summary(&self) -> String {
         let result = &self.result;
-        let hosts = BTreeSet::from_iter(result.matches.iter().map(|hit| &hit.hostname));
-        let found = match hosts.len() {
-            0 => "not found".to_owned(),
-            count => format!("found on {}", pluralize(count, "host")),
-        };
+        let found = self.describe_matches();
 
         if !self.can_list_hosts {
             return format!("{found} in your scope; other searched hosts are not shown");

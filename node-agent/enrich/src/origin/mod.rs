@@ -21,7 +21,9 @@ use std::sync::Arc;
 use tiercel_agent_capture::kernel_event::{Address, Exec};
 use tiercel_alert::Text;
 use tiercel_detection::event::cgroup::is_managed_by_user;
-use tiercel_detection::event::{INIT_PID, Launcher, Origin, Process, SshConnection, User};
+use tiercel_detection::event::{
+    INIT_PID, Launcher, Origin, Process, SshConnection, SshSocket, User,
+};
 
 use super::host::Host;
 pub(super) use names::address_list;
@@ -100,7 +102,7 @@ pub(super) fn reconstruct(process: &mut Process, parent: Option<&Process>, host:
         && may_accept_logins(process)
         && let Some(client) = host.ssh_client(process.key.pid)
     {
-        record_connection(process, client);
+        record_connection(process, client, None);
     }
     detect_new_login(process, parent);
 
@@ -172,9 +174,18 @@ pub(super) fn record_ssh_client(process: &mut Process, exec: &Exec) {
     if may_accept_logins(process)
         && let Some(descriptors) = &exec.descriptors
         && let Some(stdin) = &descriptors.sockets[0]
-        && let Some(Address::Ip(client, 1..)) = stdin.remote
+        && let Some(Address::Ip(client, client_port @ 1..)) = stdin.remote
     {
-        record_connection(process, client);
+        let socket = if let Some(Address::Ip(server, server_port)) = stdin.local {
+            Some(SshSocket {
+                client: (client, client_port).into(),
+                server: (server, server_port).into(),
+                accepted_at: process.started_at,
+            })
+        } else {
+            None
+        };
+        record_connection(process, client, socket);
     }
 }
 
@@ -328,10 +339,11 @@ fn may_accept_logins(process: &Process) -> bool {
         && (programs::is_system_binary(&process.exe_path) || !is_login(process))
 }
 
-fn record_connection(process: &mut Process, client: IpAddr) {
+fn record_connection(process: &mut Process, client: IpAddr, socket: Option<SshSocket>) {
     let connection = SshConnection {
         address: client.to_canonical().to_string().into(),
         server: process.key,
+        socket,
     };
     process.launcher = Some(Launcher::SshServer(Arc::new(connection)));
 }

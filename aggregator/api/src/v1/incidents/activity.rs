@@ -139,7 +139,7 @@ async fn read_from(
     .await
 }
 
-fn activity_query(incident: &Incident, filter: Filter) -> Query {
+pub(super) fn activity_query(incident: &Incident, filter: Filter) -> Query {
     Query {
         filter: incidents::with_ids(filter, [incident.id]),
         since: Some(incident.first_at),
@@ -239,7 +239,7 @@ impl StoredActivity {
 }
 
 /// Parses a stored message into its hostname and entries.
-fn parse_message(json: &str) -> (Text, Vec<JournalEntry>) {
+pub(super) fn parse_message(json: &str) -> (Text, Vec<JournalEntry>) {
     let Ok(message) = Alert::from_falco_json(json) else {
         return Default::default();
     };
@@ -328,7 +328,7 @@ fn describe_no_activity(host: &str, incident: &Incident) -> String {
 }
 
 /// Describes the gaps that agents reported, with one description per host and cause.
-fn describe_reported_gaps(entries: &[JournalRecord]) -> Vec<String> {
+pub(super) fn describe_reported_gaps(entries: &[JournalRecord]) -> Vec<String> {
     /// The agent controls the reason strings, so cap the number of descriptions.
     const GAPS_PER_HOST_MAX: usize = 6;
 

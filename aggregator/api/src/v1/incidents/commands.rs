@@ -164,6 +164,8 @@ impl<'a> Rows<'a> {
             }
         };
         command.omitted += add_all(list(command), [entry.target.clone()]);
+        let ssh_connection = entry.outgoing_ssh_connection().map(ToString::to_string);
+        command.omitted += add_all(&mut command.ssh_connections, ssh_connection);
     }
 
     /// Adds a row for the command started by an exec.
@@ -269,6 +271,7 @@ fn merge(command: &mut rest::Command, other: rest::Command) {
     add_findings(&mut command.findings, other.findings);
     command.omitted += other.omitted
         + add_all(&mut command.connections, other.connections)
+        + add_all(&mut command.ssh_connections, other.ssh_connections)
         + add_all(&mut command.listeners, other.listeners)
         + add_all(&mut command.domains, other.domains)
         + add_all(&mut command.written, other.written)

@@ -8,6 +8,7 @@ mod commands;
 mod decisions;
 mod entry_point;
 mod indicators;
+mod leads;
 mod log;
 mod markdown;
 mod related;
@@ -27,6 +28,7 @@ use tiercel_rest as rest;
 use tiercel_state::{Classification, Incident, IncidentStatus};
 
 pub(crate) use self::decisions::{propose_silence, triage};
+pub(crate) use self::leads::{flag_entry, read_excerpt, search_activity};
 use self::markdown::Markdown;
 use self::report::Report;
 pub(crate) use self::responses::{respond, undo};
