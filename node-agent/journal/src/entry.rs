@@ -261,7 +261,7 @@ pub(super) fn json_line(entry: &JournalEntry, hostname: &str) -> String {
         Kind::Gap | Kind::Eviction => ("reason", ""),
         Kind::Connect | Kind::Listen => ("address", "fd.sip.name"),
         Kind::Dns => ("dns.name", "dns.addresses"),
-        Kind::Exec | Kind::Exit | Kind::Write | Kind::ReadSecret => ("fd.name", ""),
+        Kind::Exec | Kind::Exit | Kind::Write | Kind::ReadSecret | Kind::Lineage => ("fd.name", ""),
     };
 
     let mut line = json!({

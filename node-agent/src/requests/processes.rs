@@ -18,7 +18,7 @@ const PROCESSES_MAX: usize = 100;
 const COMMAND_BYTES_MAX: usize = 400;
 
 /// Lists the running processes that belong to the requested origins, newest first. Processes in
-/// `request.preferred_pids` are moved to the front.
+/// `roots.alerted` are moved to the front.
 pub(super) fn list(
     mut table: Vec<Arc<Process>>,
     request: &v1::ListProcesses,
@@ -26,18 +26,20 @@ pub(super) fn list(
     responder: Option<&ResponderHandle>,
     deadline: Instant,
 ) -> v1::RunningProcesses {
-    let origins = Vec::from_iter(request.origins.iter().map(stable_origin));
+    let roots = request.roots.clone().unwrap_or_default();
+    let origins = Vec::from_iter(roots.origins.iter().map(stable_origin));
     table.retain(|process| origins.contains(&process_origin(process, redactor)));
 
     // The table may have missed an exit, so confirm with the kernel.
     table.retain(|process| is_running(process.key));
     table.sort_by_key(|process| {
-        let is_preferred = request.preferred_pids.contains(&process.key.pid);
+        let is_preferred = roots.alerted.iter().any(|root| root.pid == process.key.pid);
         (!is_preferred, Reverse(process.started_at))
     });
 
     let mut listing = v1::RunningProcesses {
         processes: Vec::new(),
+        open_ends: Vec::new(),
         total: u32::try_from(table.len()).unwrap_or(u32::MAX),
         response: responder.map(|responder| responder.capabilities(&origins)),
     };
@@ -77,5 +79,6 @@ fn describe(
             .flat_map(|responder| responder.allowed_targets(process))
             .map(i32::from)
             .collect(),
+        ..Default::default()
     }
 }

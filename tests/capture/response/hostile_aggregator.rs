@@ -107,8 +107,10 @@ impl Aggregator {
             fields: serde_json::from_value(origin.clone()).unwrap(),
         };
         let list_request = v1::ListProcesses {
-            origins: origins.iter().map(to_fields).collect(),
-            preferred_pids: vec![pid],
+            roots: Some(v1::LineageRoots {
+                origins: origins.iter().map(to_fields).collect(),
+                ..Default::default()
+            }),
         };
         let find = || {
             let agent_response::Kind::RunningProcesses(running) =

@@ -125,6 +125,7 @@ pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<r
             Kind::ReadSecret
             | Kind::Gap
             | Kind::Eviction
+            | Kind::Lineage
             | Kind::Exec
             | Kind::Exit
             | Kind::Connect

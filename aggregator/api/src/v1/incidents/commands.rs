@@ -135,7 +135,7 @@ impl<'a> Rows<'a> {
     fn add_entry(&mut self, JournalRecord { hostname, entry }: &'a JournalRecord) {
         let latest_row = self.find(hostname, entry.pid, entry.started_unix_millis);
         let list: fn(&mut rest::Command) -> &mut Vec<String> = match entry.kind() {
-            Kind::Gap | Kind::Eviction => return,
+            Kind::Gap | Kind::Eviction | Kind::Lineage => return,
             Kind::Exec => return self.add_exec(hostname, entry, latest_row),
             Kind::Exit => {
                 if let Some(index) =

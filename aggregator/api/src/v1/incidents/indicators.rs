@@ -81,6 +81,7 @@ impl Collector<'_> {
             Kind::Dns => self.add_domain(&entry.target, program),
             Kind::Gap
             | Kind::Eviction
+            | Kind::Lineage
             | Kind::Exit
             | Kind::Listen
             | Kind::Write

@@ -91,20 +91,26 @@ pub(super) async fn query_agent(
 ) -> Option<agent_response::Kind> {
     // One incident can have several sets of origin fields: a workload's pods share an incident, but
     // each pod has its own fields.
-    let mut query = v1::ListProcesses::default();
+    let mut query = v1::LineageRoots::default();
     for IncidentAlert { alert, .. } in alerts {
         let origin = OriginFields::from_alert(alert);
         if !query.origins.contains(&origin) {
             query.origins.push(origin);
         }
-        query.preferred_pids.push(alert.processes[0].pid);
+        query.alerted.push(v1::AlertedProcess {
+            pid: alert.processes[0].pid,
+            started_unix_millis: alert.processes[0].started_at.0 / 1_000_000,
+        });
     }
 
     if let Some(pid) = preferred_pid {
-        query.preferred_pids = vec![pid];
+        query.alerted = vec![v1::AlertedProcess {
+            pid,
+            started_unix_millis: 0,
+        }];
     }
 
-    let request = agent_request::Kind::ListProcesses(query);
+    let request = agent_request::Kind::ListProcesses(v1::ListProcesses { roots: Some(query) });
     let mut responses = api
         .agents
         .query(vec![agent.to_owned()], request, TIMEOUT)
