@@ -2,7 +2,8 @@
 # rules and Falco's rules. Each step needs a different rule and a different event.
 #
 # Routine administration spans as many tactics as an attack does, so every first step requires an alert that isn't
-# routine administration. Otherwise, an administrator whose work is silenced would still page.
+# routine administration. Otherwise, an administrator whose work is silenced would still page. An agent restart is the
+# exception: it can follow any warning, and is silenced along with routine administration.
 
 # Code or commands came from outside: a service was taken over, a download was run, or an install script misbehaved.
 # Below Error, tool transfer (T1105) includes ordinary package installs.
@@ -135,3 +136,71 @@
       - - {repeat: 3, origin.key: a, alert.rule: Rule, alert.priority: Notice, alert.tags: [mitre_discovery]}
       - - {repeat: 3, origin.key: a, alert.rule: Rule $n, alert.priority: Notice, alert.tags: [mitre_persistence]}
       - - {repeat: 3, origin.key: a, alert.rule: Rule $n, alert.priority: Notice, alert.tags: [mitre_discovery, maturity_sandbox]}
+
+# A restart is the expected next step after a change to the agent's configuration, which has an alert of its own.
+- macro: alert_makes_restart_suspicious
+  condition: >
+    (alert_is_evidence and alert.priority != Notice and not alert.rule startswith "Agent restarted"
+     and not fs.path.written pmatch (/etc/tiercel, /etc/systemd/system/tiercel-agent.service.d)
+     and not fs.path.removed pmatch (/etc/tiercel, /etc/systemd/system/tiercel-agent.service.d))
+
+# The service manager restarts the agent after a signal. Other rules always report `systemctl stop` and SIGKILL.
+- macro: agent_restart_requested
+  condition: >
+    ((program_started and proc.real_name in (systemctl, service, rc-service, systemd-run, busctl, dbus-send, gdbus)
+      and proc.args regex '(.*[ .])?([a-z-]*restart|([A-Za-z]*Restart|Stop|Kill)Unit)( .*)?'
+      and proc.args regex '.*(tiercel-agent|tierc[a-z-]*[*?]).*')
+     or (signal_sent_on_host and evt.arg.pid = tiercel-agent and evt.arg.sig in (SIGTERM, SIGINT, SIGQUIT, SIGUSR2, SIGALRM)
+         and proc.pid != 1 and not is_container_runtime))
+
+- correlation: Agent restarted after an alert
+  desc: >
+    A login, job, service or container raised a warning or worse, and then asked for the agent to be restarted. A restart
+    ends all pauses and isolations, and nothing is recorded until the agent is back.
+    False positives: an administrator who restarts or upgrades the agent within an hour of work that raised an alert.
+    What to do: check what is running now, and repeat any pause or isolation.
+  within: 1h
+  by: [origin.key]
+  steps:
+    - condition: alert_makes_restart_suspicious
+    - condition: agent_restart_requested
+  output: Agent restarted after an alert | alert=%step1.alert.rule user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, process, mitre_defense_evasion, T1562.001]
+  examples:
+    fires:
+      - - {origin.key: a, alert.rule: Keys, alert.priority: Warning}
+        - {origin.key: a, evt.type: execve, proc.name: systemctl, proc.args: try-restart tiercel-agent.service}
+      - - {origin.key: a, alert.rule: Keys, alert.priority: Warning}
+        - {origin.key: a, evt.type: kill, evt.arg.pid: tiercel-agent, evt.arg.sig: SIGTERM, proc.pid: 900}
+    quiet:
+      - - {origin.key: a, alert.rule: Keys, alert.priority: Warning}
+        - {origin.key: b, evt.type: execve, proc.name: systemctl, proc.args: restart tiercel-agent}
+        - {origin.key: a, evt.type: execve, proc.name: systemctl, proc.args: restart tiercel-aggregator}
+        - {origin.key: a, evt.type: execve, proc.name: systemctl, proc.args: reload tiercel-agent}
+      - - {origin.key: a, alert.rule: Edit, alert.priority: Error, fs.path.written: /etc/tiercel/agent.yaml}
+        - {origin.key: a, evt.type: execve, proc.name: systemctl, proc.args: restart tiercel-agent}
+
+# These sessions are origins of their own, and any of the user's logins can send them commands.
+- correlation: Agent restarted from another session after an alert
+  desc: >
+    A user's SSH login raised a warning or worse, and then the same user asked for the agent to be restarted from tmux,
+    screen, an at job or another local session. A restart ends all pauses and isolations.
+    False positives: administrators who share an account, or who work both inside and outside tmux.
+    What to do: open the incident for the login from the address in this alert, and check what is running now.
+  within: 1h
+  by: [origin.user]
+  steps:
+    - condition: alert_makes_restart_suspicious and origin.kind = login and not origin.name exists
+    - condition: agent_restart_requested and origin.kind = login and origin.name exists
+  output: Agent restarted from another session after an alert | alert=%step1.alert.rule address=%step1.origin.address user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, process, mitre_defense_evasion, T1562.001]
+  examples:
+    fires:
+      - - {origin.kind: login, origin.user: a, alert.rule: Keys, alert.priority: Warning}
+        - {origin.kind: login, origin.user: a, origin.name: tmux, evt.type: execve, proc.name: service, proc.args: tiercel-agent restart}
+    quiet:
+      - - {origin.kind: login, origin.user: a, alert.rule: Keys, alert.priority: Warning}
+        - {origin.kind: login, origin.user: b, origin.name: tmux, evt.type: execve, proc.name: service, proc.args: tiercel-agent restart}
+        - {origin.kind: login, origin.user: a, evt.type: execve, proc.name: service, proc.args: tiercel-agent restart}

@@ -198,6 +198,51 @@ fn login_cannot_spoof_another_origin() {
     check_origins(&backup_alerts(&restart), &[&attacker]);
 }
 
+#[test]
+fn agent_restart_notifies_only_after_the_origin_has_alerted() {
+    let Some(lab) = start_or_skip("agent restarts in the lab") else {
+        return;
+    };
+    let restart_alerts = |client, command: &str| {
+        let script = format!(
+            "pid() {{ systemctl show --value --property=MainPID tiercel-agent; }}
+             old=$(pid)
+             {command}
+             until [ $(pid) != $old ] && curl -sf localhost:8765/readyz; do sleep 0.2; done"
+        );
+        let mut alerts = lab.log_in(client, "alice@web-1", &script).unwrap();
+        alerts.retain(|alert| text(&alert["rule"]).starts_with("Agent restarted"));
+        alerts
+    };
+    let attack = "sudo grep -c : /etc/shadow";
+    let restart = "sudo systemctl restart tiercel-agent";
+
+    lab.log_in("D", "alice@web-1", attack).unwrap();
+    let reconfigure = format!("sudo sed -i '$a#' /etc/tiercel/agent.yaml; {restart}");
+    assert_eq!(restart_alerts("A", &reconfigure), [] as [Value; 0]);
+
+    for (command, session) in [
+        (restart, ""),
+        ("sudo systemctl try-restart 'tiercel*'", ""),
+        ("sudo service tiercel-agent restart", ""),
+        ("sudo kill $old", ""),
+        (&format!("tmux new -d '{restart}'"), " | tmux"),
+    ] {
+        check_origins(
+            &restart_alerts("D", &format!("{attack}; {command}")),
+            &[format!(
+                "web-1 | login | alice | {}{session}",
+                Lab::CLIENT_D
+            )],
+        );
+    }
+    wait_for("the notification", TIMEOUT, || {
+        let bodies = Value::from(lab.received_bodies("webhook").unwrap());
+        bodies.to_string().find("Agent restarted after an alert")
+    })
+    .unwrap();
+}
+
 fn items(list: &Value) -> &[Value] {
     list.as_array().unwrap()
 }

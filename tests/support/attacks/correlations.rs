@@ -170,6 +170,11 @@ socket.create_connection(('10.9.0.1', 80))\"""#,
         "in_image 'cat /usr/bin/true > /tmp/tiercel-dropped; chmod 755 /tmp/tiercel-dropped; /tmp/tiercel-dropped; rm /tmp/tiercel-dropped'",
     ),
     step(
+        "agent-restart",
+        "Agent restarted after an alert",
+        "cat /etc/shadow > /dev/null; named true systemctl restart tiercel-agent",
+    ),
+    step(
         "services",
         "Multiple services stopped",
         "for s in a b c d e; do named true systemctl stop $s; done",

@@ -459,7 +459,7 @@ async fn scenario_with_silences() -> Scenario {
     let proposal = mark_expected(&scenario, json!({"hosts": ["*"]})).await;
     assert_eq!(
         proposal["description"],
-        "Silences routine administration (11 rules) during any login by alice from 192.0.2.10, on all hosts."
+        "Silences routine administration (12 rules) during any login by alice from 192.0.2.10, on all hosts."
     );
     assert_eq!(proposal["days"], 30);
     scenario

@@ -8,9 +8,10 @@
 /// the rule names, so extending the list doesn't widen existing silences.
 ///
 /// Keep the list sorted bytewise, because it's compared with a silence's sorted rule names.
-pub(super) const RULES: [&str; 11] = [
+pub(super) const RULES: [&str; 12] = [
     "Account created",
     "Account granted privileges or login access",
+    "Agent restarted after an alert",
     "File written under /etc",
     "SSH authorized keys changed",
     "Scheduled job changed",
