@@ -266,7 +266,7 @@ structures! {
     }
 
     /// Creation of a process or thread.
-    ForkRecord = "fork_record", 200 bytes {
+    ForkRecord = "fork_record", 208 bytes {
         /// Describes the calling task.
         header: RecordHeader,
         child: TaskIdentity,
@@ -280,6 +280,9 @@ structures! {
         child_pid_level: u32,
         /// The low 32 `CLONE_*` bits.
         flags: u32,
+        /// A [`SocketObject`], if the creator has one thread and one accepted connection.
+        connection: Span,
+        padding: u32,
     }
 
     /// A thread exit.

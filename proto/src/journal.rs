@@ -89,13 +89,14 @@ impl OriginFields {
 
 impl JournalEntry {
     /// Returns the fields that a journal search matches against.
-    pub fn searchable_fields(&self) -> [&str; 7] {
+    pub fn searchable_fields(&self) -> [&str; 8] {
         [
             &self.command_line,
             &self.exe_path,
             &self.exe_sha256,
             &self.script,
             &self.script_sha256,
+            &self.server_client,
             &self.target,
             &self.resolution,
         ]
@@ -111,6 +112,7 @@ impl JournalEntry {
             &mut self.exe_sha256,
             &mut self.script,
             &mut self.script_sha256,
+            &mut self.server_client,
             &mut self.target,
             &mut self.resolution,
         ] {

@@ -25,6 +25,20 @@ END"#;
 const SERVER_SETUP: &str = r#"serve() { unshare -n python3 -c "import os, socket, sys
 server = socket.create_server(('', 80)); os.system(sys.argv[1])" "$1"; }"#;
 
+/// `worker CODE` runs Python code in a server. `accept(N)` accepts a connection from 127.0.0.N.
+const WORKER_SETUP: &str = r#"cat > server.py <<'END'
+import os, socket, subprocess, sys, threading
+server = socket.create_server(('127.0.0.1', 80), reuse_port=True)
+held = []
+def accept(host):
+    held.append(socket.create_connection(server.getsockname(), source_address=(f'127.0.0.{host}', 0)))
+    held.append(server.accept()[0])
+    return held[-1]
+def run(command='ls /dev/null'): subprocess.run(command, shell=True)
+exec(sys.argv[1])
+END
+worker() { unshare -n sh -c 'busybox ip link set lo up; python3 server.py "$0"' "$1"; }"#;
+
 /// Runs each script, and compares `field` in the events that match `condition` with the expected
 /// values, which are separated by spaces.
 #[track_caller]
@@ -106,6 +120,43 @@ fn descendants_cannot_shed_their_server() {
     ];
     let events = "evt.type = execve and proc.name in (ls, gzip)";
     check("proc.server.role", events, SERVER_SETUP, &cases);
+}
+
+#[test]
+fn client_is_named_only_if_one_accepted_connection_identifies_it() {
+    let cases = [
+        ("worker 'accept(2); run()'", "127.0.0.2"),
+        (
+            "worker 'os.dup2(accept(2).fileno(), 700); run()'",
+            "127.0.0.2",
+        ),
+        (
+            "worker 'first = accept(2); run(); first.close(); accept(3); run()'",
+            "127.0.0.2 127.0.0.3",
+        ),
+        (
+            r#"worker 'accept(2); run("(sleep 0.2; setsid ls /dev/null) &")' | cat"#,
+            "127.0.0.2",
+        ),
+        // The command accepts a connection of its own.
+        (
+            r#"worker 'accept(2); server.close(); run("python3 server.py \"accept(3); run()\"")'"#,
+            "127.0.0.2",
+        ),
+        (
+            r#"worker 'server.close(); run("python3 server.py \"accept(3); run()\"")'"#,
+            "",
+        ),
+        ("worker 'accept(2); accept(3); run()'", ""),
+        // Only the outbound end is left.
+        ("worker 'accept(2).close(); run()'", ""),
+        (
+            "worker 'accept(2); threading.Thread(target=run).start()'",
+            "",
+        ),
+    ];
+    let events = "evt.type = execve and proc.name = ls";
+    check("proc.server.client", events, WORKER_SETUP, &cases);
 }
 
 #[test]

@@ -84,6 +84,14 @@ pub fn add_context(alert: &mut Alert, event: &Event, context: &OutputContext) {
         }
     }
 
+    if let Some(client) = event.process.server_client() {
+        add_field(
+            alert,
+            FieldId::ProcServerClient,
+            FieldValue::Text(client.clone()),
+        );
+    }
+
     let host = event.context.host.as_ref();
     if event.context.is_incomplete || host.is_some_and(|host| host.has_timed_out(event)) {
         add_field(alert, FieldId::EvtIsIncomplete, FieldValue::Bool(true));

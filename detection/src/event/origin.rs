@@ -125,6 +125,10 @@ pub struct Server {
     /// Set while the server's only socket is a local one, and it hasn't forked as an unprivileged
     /// user. That is how a FastCGI server starts out, but also how system daemons stay.
     pub is_tentative: bool,
+    /// The remote address of the connection that the worker was handling when it forked.
+    pub client: Option<Text>,
+    /// Set once the process or an ancestor was run by a server. From then on, `client` can't change.
+    pub is_client_final: bool,
 }
 
 /// How a process relates to its [`Server`].

@@ -343,6 +343,12 @@ impl Process {
             .filter(|server| !server.is_tentative || self.user.id != 0)
     }
 
+    /// Returns the address of the client that this command was run for (`proc.server.client`).
+    pub fn server_client(&self) -> Option<&Text> {
+        let server = self.server.as_ref()?;
+        server.client.as_ref().filter(|_| server.is_client_final)
+    }
+
     /// Returns the root of this process's tree (`proc.tree`).
     pub fn tree(&self) -> ProcessKey {
         self.inherited_tree.unwrap_or(self.key)

@@ -588,6 +588,8 @@ fields! {
          argument, or stdin; excludes piped, sourced and imported scripts";
     ProcScriptSha256 "proc.script.sha256": Process Text "CHARBUF" None [ON_DEMAND] "SHA-256 hash of proc.script in lowercase hex; the event is held briefly while the hash \
          is computed";
+    ProcServerClient "proc.server.client": Process Text "CHARBUF" None [] "IP address of the client, for a command that a server's worker started and its descendants; \
+         set only if the worker had one thread and exactly one accepted connection";
     ProcServerProgram "proc.server.program": Process Text "CHARBUF" None [] "proc.program of the network server that the process is, or descends from";
     ProcServerRole "proc.server.role": Process Text "CHARBUF" None [] "server for a network server and its workers, script_step for what an installed script runs below \
          it, and command for its other descendants";

@@ -365,6 +365,8 @@ struct scratch {
 	struct file_object stdio_file;
 	struct socket_object stdio_socket;
 	struct inherited_descriptor inherited;
+	/* The first accepted connection among a new process's descriptors. */
+	u64 accepted_file;
 	/*
 	 * Compilers only emit BTF for types that a map refers to. This zero-sized field pulls in
 	 * every record type so that a test can check the layouts against abi.rs.

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /* Process and thread creation and exit. */
+#include "accepted_connection.h"
 #include "joined_host.h"
 #include "registers.h"
 #include "task.h"
@@ -127,6 +128,8 @@ static __always_inline int record_fork(u64 *ctx)
 	record->child_pid = task_pid(child);
 	record->child_tid = task_tid(child);
 	record->child_pid_level = BPF_CORE_READ(child, thread_pid, level);
+	if (!(record->flags & CLONE_THREAD))
+		record->connection = to_span(append_accepted_connection((u64)child));
 
 	inherit_scope(record->child_pid);
 	inherit_joined_host(child, record->child_pid);

@@ -205,6 +205,8 @@ struct fork_record {
 	u32 child_tid;
 	u32 child_pid_level;
 	u32 flags;
+	struct span connection;
+	u32 padding;
 };
 
 struct exit_record {

@@ -191,6 +191,8 @@ impl FieldName {
             // These hashes are missing from an alert if they weren't computed in time. Ignoring
             // them is safe because the path already identifies the program.
             "proc.exe.sha256" | "proc.script.sha256" => FieldClass::Volatile,
+            // Otherwise, a script that alerts on every request would add a finding for each visitor.
+            "proc.server.client" => FieldClass::Volatile,
             // A single DNS lookup queries multiple record types and possibly multiple servers, so
             // these fields vary between alerts for the same lookup.
             "dns.addresses" | "dns.rcode" | "dns.server" | "dns.type" => FieldClass::Volatile,

@@ -260,6 +260,10 @@ pub struct Fork {
     /// Nesting depth of the child's PID namespace; 0 for the initial namespace.
     #[serde(deserialize_with = "or_default")]
     pub child_pid_level: u32,
+    /// The connection that the creator was handling, if it has one thread and exactly one accepted
+    /// connection.
+    #[serde(deserialize_with = "or_default")]
+    pub connection: Option<Box<SocketObject>>,
 }
 
 /// A thread exited.

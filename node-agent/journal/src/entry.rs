@@ -66,6 +66,10 @@ impl EntryBuilder {
                 entry.connection = login_connection(process);
                 entry.exe_path = mask_path(&process.exe_path);
                 entry.script = process.script.as_deref().map(mask_path).unwrap_or_default();
+                entry.server_client = process
+                    .server_client()
+                    .map(ToString::to_string)
+                    .unwrap_or_default();
                 Kind::Exec
             }
             Action::Connect {
@@ -276,6 +280,7 @@ pub(super) fn json_line(entry: &JournalEntry, hostname: &str) -> String {
         ("proc.exe.sha256", &entry.exe_sha256),
         ("proc.script", &entry.script),
         ("proc.script.sha256", &entry.script_sha256),
+        ("proc.server.client", &entry.server_client),
         (target_key, &entry.target),
         (resolution_key, &entry.resolution),
     ] {

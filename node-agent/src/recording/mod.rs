@@ -24,7 +24,7 @@ pub use writer::Writer;
 const MAGIC: [u8; 8] = *b"TIERCEL\n";
 
 /// The current format version.
-const VERSION: u16 = 10;
+const VERSION: u16 = 11;
 
 /// The oldest supported version. Events in older versions are missing some trailing fields.
 const VERSION_MIN: u16 = 4;

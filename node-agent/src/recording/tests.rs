@@ -160,10 +160,10 @@ fn other_formats_and_versions_are_rejected() {
     assert_eq!(error(b""), wrong_format);
     assert_eq!(error(b"\x7fELF\x02\x01\x01\x00\x00\x00"), wrong_format);
     let mut newer = record(&[]);
-    newer[8] = 11;
+    newer[8] = 12;
     assert_eq!(
         error(&newer),
-        "failed to read capture file: unsupported format version 11; this agent supports versions 4 to 10"
+        "failed to read capture file: unsupported format version 12; this agent supports versions 4 to 11"
     );
     assert_eq!(
         error(&record(&[])[..10]),

@@ -71,6 +71,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcIsInstalled => Value::Bool(process.is_installed),
         FieldId::ProcTrustedProgram => Value::text(process.trusted_program.as_deref()?),
         FieldId::ProcTrustedLineage => trusted_lineage(view).next()?,
+        FieldId::ProcServerClient => Value::text(process.server_client()?),
         FieldId::ProcServerProgram => Value::text(&process.confirmed_server()?.program),
         FieldId::ProcServerRole => Value::text(process.confirmed_server()?.role.name()),
         FieldId::ProcDownloadChannel => Value::text(download()?.channel.name()),

@@ -158,6 +158,9 @@ fn fork(bytes: &[u8]) -> Option<KernelEventData> {
         child_started_boot_ns: record.child_started_boot_ns,
         flags: Some(record.flags),
         child_pid_level: record.child_pid_level,
+        connection: abi::SocketObject::read(tail.bytes(record.connection))
+            .and_then(|socket| tail.socket(&socket))
+            .map(Box::new),
     }))
 }
 

@@ -247,6 +247,9 @@ impl Enricher {
         process.descend_from(&creator_process);
         origin::inherit(&mut process, &creator_process);
         servers::inherit(&mut process, &creator_process);
+        if let Some(connection) = &fork.connection {
+            servers::record_client(&mut process, connection, &self.sockets);
+        }
         process.exec_count = 0;
         process.first_trusted_program = None;
 

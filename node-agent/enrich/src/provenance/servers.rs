@@ -4,9 +4,10 @@
 //! inherit the server when they're forked, so they can't shed it by daemonizing. Only a new login,
 //! job or container leaves it behind.
 
-use tiercel_detection::event::{CodeSource, FdKind, Origin, Process, Server, ServerRole};
+use tiercel_agent_capture::kernel_event::SocketObject;
+use tiercel_detection::event::{CodeSource, FdKind, Origin, Process, Role, Server, ServerRole};
 
-use crate::sockets::Listener;
+use crate::sockets::{Listener, SocketTable, endpoint};
 
 /// These listen in order to start logins or containers. Using one of the names gains
 /// nothing, because a process keeps the server that it inherited.
@@ -44,10 +45,17 @@ pub(crate) fn listen(process: &mut Process, listener: Listener) {
         return;
     }
 
+    // A command can't change its client by accepting connections of its own.
+    let is_client_final = process
+        .server
+        .as_ref()
+        .is_some_and(|server| server.is_client_final);
     process.server = Some(Server {
         program: process.program().into(),
         role: ServerRole::Server,
         is_tentative: is_local,
+        client: process.server_client().cloned(),
+        is_client_final,
     });
 }
 
@@ -58,6 +66,22 @@ pub(crate) fn inherit(child: &mut Process, creator: &Process) {
         .filter(|_| !has_entered_container(child, creator));
     if let Some(server) = &mut child.server {
         server.is_tentative &= creator.user.id == ROOT_UID;
+        server.client = creator.server_client().cloned();
+    }
+}
+
+/// Records which connection a worker was handling when it forked `child`.
+pub(crate) fn record_client(child: &mut Process, connection: &SocketObject, sockets: &SocketTable) {
+    // To the kernel, a socket that listened before it connected looks like an accepted one.
+    let is_outbound = sockets
+        .get(connection)
+        .is_some_and(|state| state.role == Role::Client);
+    if let Some(server) = &mut child.server
+        && !server.is_client_final
+        && !is_outbound
+    {
+        let client = endpoint(connection.remote.as_ref());
+        server.client = client.map(|client| client.address.to_string().into());
     }
 }
 
@@ -79,7 +103,12 @@ pub(crate) fn update_after_exec(process: &mut Process, previous: &Process) {
     if let Some(server) = inherited {
         let role = role_after_exec(server.role, process, previous);
         if role == ServerRole::Server || !server.is_tentative {
-            process.server = Some(Server { role, ..server });
+            let is_client_final = server.is_client_final || role != ServerRole::Server;
+            process.server = Some(Server {
+                role,
+                is_client_final,
+                ..server
+            });
             return;
         }
     }
