@@ -6,7 +6,7 @@ use tiercel_cli::Generate;
 use crate::client::{Client, Connection};
 use crate::commands::{
     activity, agents, alerts, cluster, config, dead_letters, findings, incidents, login,
-    notifications, receivers, response, revocations, routes, rules, silences, users,
+    notifications, receivers, response, revocations, routes, rules, silences, users, watches,
 };
 use crate::output::{Format, Output};
 
@@ -56,6 +56,9 @@ enum Command {
     /// Search process activity on all nodes.
     #[command(subcommand)]
     Activity(activity::ActivityCommand),
+    /// Watch for an attack's indicators on all nodes.
+    #[command(subcommand, alias = "watches")]
+    Watch(watches::WatchCommand),
     /// Suspend or resume response actions on all nodes.
     #[command(subcommand)]
     Response(response::ResponseCommand),
@@ -122,6 +125,7 @@ impl Cli {
         let output = &mut Output::new(self.output);
         match &self.command {
             Command::Activity(command) => activity::run(&client()?, command, output).await,
+            Command::Watch(command) => watches::run(&client()?, command, output).await,
             Command::Response(command) => response::run(&client()?, command, output).await,
             Command::Agents(command) => agents::run(&client()?, command, output).await,
             Command::Alerts(command) => alerts::run(&client()?, command, output).await,

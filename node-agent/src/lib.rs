@@ -31,7 +31,8 @@
 //!   (`inventory.rs`), pulls rules from OCI registries (`artifacts.rs`) and reports each change
 //!   (`reloader.rs`). `rules/bundles` verifies bundles from the cluster, runs their canary periods
 //!   and rolls them back if necessary.
-//! - [`indicators`] loads and reloads threat indicator lists.
+//! - [`indicators`] loads and reloads threat indicator lists. [`watches`] holds the indicators
+//!   that the cluster asks for, which `detect/watcher.rs` matches separately from the rules.
 //! - [`outputs`] gives each local output its own thread and queue.
 //! - [`self_protection`] detects tampering with the agent's process, BPF objects and files. Its
 //!   alerts enter the pipeline at [`detect`]. It also drops unneeded privileges (`privileges.rs`).
@@ -75,3 +76,4 @@ pub mod rules;
 pub mod scap;
 pub mod self_protection;
 pub mod status;
+pub mod watches;

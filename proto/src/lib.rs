@@ -30,6 +30,9 @@ pub use window::SendWindow;
 /// because every cluster member stores several descriptions. A typical description is about 45 KiB.
 pub const RULES_BYTES_MAX: usize = 256 << 10;
 
+/// Maximum number of watches in a cluster, and therefore on a node.
+pub const WATCHES_MAX: usize = 512;
+
 /// Returns the digest that identifies a rule set description in heartbeats.
 pub fn description_sha256(description: &[u8]) -> String {
     hex::encode(ring::digest::digest(&ring::digest::SHA256, description))

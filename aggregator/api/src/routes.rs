@@ -43,6 +43,7 @@ pub(crate) fn v1() -> Vec<Endpoint> {
         ("alerts", alerts()),
         ("findings", findings()),
         ("incidents", incidents()),
+        ("watches", watches()),
         ("notifications", notifications()),
         ("agents", agents()),
         ("rules", rules()),
@@ -284,6 +285,43 @@ fn notifications() -> Vec<Endpoint> {
             "Test routes",
             Read,
             explain::test_posted_alert,
+        )
+        .scope_aware(),
+    ]
+}
+
+fn watches() -> Vec<Endpoint> {
+    vec![
+        route(
+            GET,
+            "/watches",
+            "List watches",
+            Read,
+            incidents::watches::list,
+        )
+        .scope_aware(),
+        route(
+            GET,
+            "/incidents/{id}/watch-candidates",
+            "List watch candidates",
+            Read,
+            incidents::watches::list_candidates,
+        )
+        .scope_aware(),
+        route(
+            POST,
+            "/incidents/{id}/watches",
+            "Start watches",
+            Acknowledge,
+            incidents::watches::start,
+        )
+        .scope_aware(),
+        route(
+            DELETE,
+            "/incidents/{id}/watches",
+            "End watches",
+            Acknowledge,
+            incidents::watches::end,
         )
         .scope_aware(),
     ]

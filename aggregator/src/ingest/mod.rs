@@ -16,9 +16,9 @@ mod proposer;
 mod rules;
 mod service;
 mod session;
+mod settings;
 mod shared_certificates;
 mod submit;
-mod suspension;
 mod windows;
 
 pub(crate) use admission::REVOCATION_COMPONENT;

@@ -28,8 +28,9 @@ use tracing::{debug, info, trace, warn};
 use super::admission::{Rejection, is_revoked};
 use super::bundles::{BundleSync, PendingStatus, limit_status};
 use super::parse_queue::{BatchOutline, ParseQueue, decode_batch};
+use super::settings::ReportedSettings;
 use super::submit::AlertSubmitter;
-use super::{EarlierBatch, activity, heartbeats, rules, suspension};
+use super::{EarlierBatch, activity, heartbeats, rules};
 use crate::grpc::{self, MessageReader};
 use crate::history::Peers;
 use crate::requests::Registration;
@@ -93,8 +94,8 @@ pub(super) struct Session {
     rules_requested: bool,
     /// Passes the latest bundle status to [`BundleSync`].
     bundle_status: watch::Sender<PendingStatus>,
-    /// The most recent task spawned by `sync_suspension`.
-    suspension_task: Option<JoinHandle<()>>,
+    /// The most recent task spawned by `sync_settings`.
+    settings_task: Option<JoinHandle<()>>,
 }
 
 /// The lane that a response refers to.
@@ -130,7 +131,7 @@ impl Session {
             last_heartbeat_at: None,
             rules_requested: false,
             bundle_status: watch::Sender::default(),
-            suspension_task: None,
+            settings_task: None,
         }
     }
 
@@ -365,7 +366,10 @@ impl Session {
 
         self.send_members();
         self.request_rules();
-        self.sync_suspension(heartbeat.is_response_suspended);
+        self.sync_settings(ReportedSettings {
+            is_response_suspended: heartbeat.is_response_suspended,
+            watches_version: heartbeat.watches_version,
+        });
         let bundle = heartbeat
             .bundle
             .map(|status| limit_status(&self.agent, status));
@@ -379,20 +383,16 @@ impl Session {
         Ok(())
     }
 
-    /// Tells the agent whether response actions are suspended. Does nothing if the agent already
-    /// `reported` the correct value or an update is in flight. `reported` is `None` if the agent
-    /// has no responder.
-    fn sync_suspension(&mut self, reported: Option<bool>) {
-        let differs = |is_suspended| {
-            is_suspended != self.submitter.cluster.read(State::is_response_suspended)
-        };
+    /// Updates the agent's outdated settings, unless an update is already in flight.
+    fn sync_settings(&mut self, reported: ReportedSettings) {
         let is_idle = self
-            .suspension_task
+            .settings_task
             .as_ref()
             .is_none_or(JoinHandle::is_finished);
-        if is_idle && reported.is_some_and(differs) {
-            let task = suspension::sync(self.submitter.clone(), self.agent.clone());
-            self.suspension_task = Some(tokio::spawn(task));
+        let is_outdated = |state: &State| !reported.updates(state).is_empty();
+        if is_idle && self.submitter.cluster.read(is_outdated) {
+            let task = reported.sync(self.submitter.clone(), self.agent.clone());
+            self.settings_task = Some(tokio::spawn(task));
         }
     }
 

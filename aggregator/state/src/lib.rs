@@ -97,6 +97,7 @@ pub use fleet::rule_bundles::{
     Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage,
 };
 pub use fleet::rule_sets::{RuleSet, RuleSets};
+pub use fleet::watches::{Watch, WatchChange, Watches};
 pub use handover::{KeyGrant, KeyHandover};
 pub use keys::{GroupKey, InhibitionKey, MessageKey};
 pub use notification::{

@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::{
     AccountChange, AgentTokenChange, BundleChange, Change, Decision, KeyHandover, NewConfig,
     NewRevocation, NotificationId, RuleSet, SecretHash, SeenIncident, Silence, UnixMillis,
+    WatchChange,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,4 +87,5 @@ pub enum UserAction {
     },
     /// Gives someone access to the cluster's keys and raises an alert.
     HandOverKeys(Box<KeyHandover>),
+    ChangeWatches(WatchChange),
 }

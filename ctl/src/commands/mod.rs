@@ -17,3 +17,4 @@ pub(crate) mod routes;
 pub(crate) mod rules;
 pub(crate) mod silences;
 pub(crate) mod users;
+pub(crate) mod watches;

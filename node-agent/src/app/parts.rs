@@ -29,6 +29,7 @@ use crate::rules::{
 use crate::self_protection::privileges::PrivilegedThread;
 use crate::self_protection::{FileWatch, MonitorOptions, RuleWriterWatch, protected_paths};
 use crate::status;
+use crate::watches::Watches;
 
 /// Resources that must be opened before the agent drops privileges.
 pub(super) struct PrivilegedResources {
@@ -164,6 +165,9 @@ impl Parts {
         detector.set_hash_timeout(config.hash_timeout);
         if let Some(journal) = &journal {
             detector.set_journal(journal.recorder());
+        }
+        if let Some(uplink) = &config.uplink {
+            detector.set_watches(Watches::load(&uplink.spool.directory));
         }
         let responder = connect_responder(config, privileged.as_mut())?;
         if let Some(responder) = responder.clone() {

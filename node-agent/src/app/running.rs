@@ -90,6 +90,7 @@ impl RunningAgent {
                 config,
                 detect.clone().recipient(),
                 flagger,
+                detect.clone().recipient(),
                 responder.clone(),
             );
             uplink.set_request_handler(Arc::new(requests));

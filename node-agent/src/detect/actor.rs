@@ -33,6 +33,7 @@ use crate::kubernetes_audit::AuditBatch;
 use crate::messages::InternalAlert;
 use crate::outputs::Outputs;
 use crate::rules::{ExpressLane, LoadedRules, ReplaceRules, Request, UsageMeter};
+use crate::watches::Watches;
 
 /// Mailbox capacity, which bounds memory use. Each batch holds the events from one read of the ring
 /// buffers.
@@ -50,6 +51,11 @@ pub struct Finish {
 #[derive(Debug, Message)]
 #[rtype(result = "Vec<Arc<Process>>")]
 pub struct ListProcesses;
+
+/// Replaces the watches.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub struct SetWatches(pub Watches);
 
 /// Subscribes the capture actor to rule changes, so that it's notified of the syscalls that new
 /// rules need.
@@ -304,10 +310,15 @@ impl DetectActor {
         Stage::Detect.report_progress();
         self.detector.refresh_metadata();
         self.metrics.publish(&mut self.detector);
+        self.refresh_capture();
+        self.update_node_report();
+    }
+
+    fn refresh_capture(&mut self) {
+        self.syscall_update_pending |= self.detector.refresh_watches(now());
         if self.syscall_update_pending {
             self.notify_capture();
         }
-        self.update_node_report();
     }
 
     /// Updates the node report that the uplink includes in its heartbeats.
@@ -325,6 +336,7 @@ impl DetectActor {
         report.events_total = self.detector.counters().evaluated;
         report.lost_total = self.dropped.total();
         report.is_response_suspended = self.detector.is_response_suspended();
+        report.watches_version = self.detector.watches_version();
         report.dropped_by_class = self.dropped.by_class().into();
         if !uplink.try_report(report.clone()) {
             debug!("uplink is busy; deferring the node report until the next heartbeat");
@@ -365,6 +377,7 @@ impl Actor for DetectActor {
     fn started(&mut self, ctx: &mut Self::Context) {
         Stage::Detect.report_progress();
         ctx.set_mailbox_capacity(MAILBOX_BATCHES_MAX);
+        self.refresh_capture();
 
         run_when_notified(ticker::every(HEARTBEAT_INTERVAL), ctx, Self::wake);
         run_when_notified(self.express.request_queued(), ctx, Self::wake);
@@ -433,6 +446,7 @@ impl Handler<CaptureSubscription> for DetectActor {
 
     fn handle(&mut self, subscription: CaptureSubscription, _: &mut Self::Context) {
         self.subscription = Some(subscription);
+        self.refresh_capture();
     }
 }
 
@@ -458,6 +472,16 @@ impl Handler<ListProcesses> for DetectActor {
 
     fn handle(&mut self, _: ListProcesses, _: &mut Self::Context) -> Self::Result {
         MessageResult(self.detector.processes())
+    }
+}
+
+impl Handler<SetWatches> for DetectActor {
+    type Result = ();
+
+    fn handle(&mut self, SetWatches(watches): SetWatches, _: &mut Self::Context) {
+        self.detector.set_watches(watches);
+        self.refresh_capture();
+        self.update_node_report();
     }
 }
 

@@ -23,6 +23,8 @@ use super::engine_pool::EnginePool;
 use super::event_drops::DroppedEvents;
 use super::pending_events::{HOST, PendingCounts, PendingEvents};
 use super::pending_hashes::PendingHashes;
+use super::watcher::Watcher;
+use crate::watches::Watches;
 
 /// How often to check delayed events when no new events arrive.
 pub const TICK: Duration = Duration::from_millis(25);
@@ -57,8 +59,9 @@ pub struct Detector {
     pending_hashes: PendingHashes,
     limits: LimitReporter,
     journal: Option<Recorder>,
-    /// Event kinds that are enriched for the journal even though no rule reads them.
-    journal_only_kinds: KindSet,
+    watcher: Watcher,
+    /// Event kinds that are enriched for the journal or the watches even though no rule reads them.
+    kinds_without_rules: KindSet,
     response_policies: Option<Policies>,
     received: u64,
     evaluated: u64,
@@ -85,6 +88,7 @@ impl Detector {
         pending_hashes.set_rules(&rules);
 
         Self {
+            watcher: Watcher::new(enricher.host_state().cloned()),
             enricher,
             engines: EnginePool::new(rules, context.clone(), threads),
             threads,
@@ -93,7 +97,7 @@ impl Detector {
             pending_hashes,
             limits: LimitReporter::default(),
             journal: None,
-            journal_only_kinds: KindSet::EMPTY,
+            kinds_without_rules: KindSet::EMPTY,
             response_policies: None,
             received: 0,
             evaluated: 0,
@@ -136,19 +140,39 @@ impl Detector {
         self.response_policies.as_ref()?.is_suspended()
     }
 
-    fn journal_kinds(&self) -> KindSet {
+    /// Replaces the watches. Call [`Self::refresh_watches`] to activate them.
+    pub fn set_watches(&mut self, watches: Watches) {
+        self.watcher.set_watches(watches);
+    }
+
+    /// Starts or stops passing events to the watches, depending on whether any is active. Returns
+    /// whether that changed [`Self::required_syscalls`].
+    pub fn refresh_watches(&mut self, now: Timestamp) -> bool {
+        let has_changed = self.watcher.update_kinds(now);
+        if has_changed {
+            self.update_event_kinds();
+        }
+        has_changed
+    }
+
+    pub fn watches_version(&self) -> u64 {
+        self.watcher.version()
+    }
+
+    /// Returns the event kinds that the journal and the watches need.
+    fn unfiltered_kinds(&self) -> KindSet {
         match self.journal {
-            Some(_) => Recorder::required_kinds(),
-            None => KindSet::EMPTY,
+            Some(_) => Recorder::required_kinds().union(self.watcher.kinds()),
+            None => self.watcher.kinds(),
         }
     }
 
     fn update_event_kinds(&mut self) {
         let rule_kinds = self.engines.rules().required_kinds();
-        let journal_kinds = self.journal_kinds();
+        let unfiltered_kinds = self.unfiltered_kinds();
         self.enricher
-            .set_event_kinds(rule_kinds.union(journal_kinds));
-        self.journal_only_kinds = journal_kinds.intersection(rule_kinds.complement());
+            .set_event_kinds(rule_kinds.union(unfiltered_kinds));
+        self.kinds_without_rules = unfiltered_kinds.intersection(rule_kinds.complement());
     }
 
     /// Processes events in timestamp order.
@@ -156,7 +180,7 @@ impl Detector {
         self.received += batch.len() as u64;
         for kernel_event in batch {
             if let Some(event) = self.enricher.handle(kernel_event) {
-                self.evaluated += u64::from(!self.journal_only_kinds.contains(event.kind));
+                self.evaluated += u64::from(!self.kinds_without_rules.contains(event.kind));
                 let evicted = self.enricher.processes_evicted();
                 self.limits
                     .check(&event, &kernel_event.data, evicted, &self.context);
@@ -180,6 +204,7 @@ impl Detector {
     pub fn needs_tick(&self) -> bool {
         self.pending_events.is_waiting()
             || !self.pending_hashes.is_empty()
+            || !self.watcher.pending_hashes.is_empty()
             || self.enricher.has_resync_lookups()
             || self
                 .response_policies
@@ -193,6 +218,7 @@ impl Detector {
         self.enricher.update_containers();
         self.enricher.continue_resync_when_idle();
         self.pending_hashes.advance_time(TICK);
+        self.watcher.pending_hashes.advance_time(TICK);
         self.pending_events.tick(|id| {
             if **id == *HOST {
                 self.enricher.has_pending_names()
@@ -263,7 +289,8 @@ impl Detector {
 
         // Releasing an event can raise an alert that then waits for the same hash, so repeat until
         // nothing is left.
-        while !self.pending_hashes.is_empty() {
+        while !self.pending_hashes.is_empty() || !self.watcher.pending_hashes.is_empty() {
+            self.watcher.pending_hashes.expire_all();
             self.pending_hashes.expire_all();
             alerts.extend(self.evaluate_delayed(Vec::new()));
         }
@@ -293,9 +320,9 @@ impl Detector {
         &mut self.engines
     }
 
-    /// Returns the system calls that the rules and the journal need.
+    /// Returns the system calls that the rules, the journal and the watches need.
     pub fn required_syscalls(&self) -> RequiredSyscalls {
-        RequiredSyscalls::for_rules_and_kinds(self.engines.rules(), self.journal_kinds())
+        RequiredSyscalls::for_rules_and_kinds(self.engines.rules(), self.unfiltered_kinds())
     }
 
     /// Returns the running processes in the capture scope.
@@ -315,7 +342,7 @@ impl Detector {
 
     /// Returns the number of alerts and events released before their hashes were ready.
     pub fn hash_timeouts(&self) -> u64 {
-        self.pending_hashes.timeouts()
+        self.pending_hashes.timeouts() + self.watcher.pending_hashes.timeouts()
     }
 
     /// Returns the event counters.
@@ -334,6 +361,7 @@ impl Detector {
         if self.enricher.awaits_metadata(&event) {
             // Request hashes now, because the process may exit before its metadata arrives.
             self.pending_hashes.request_hashes(&event);
+            self.watcher.request_hashes(&event);
             let Some(due) = self.pending_events.delay(event) else {
                 return;
             };
@@ -350,9 +378,10 @@ impl Detector {
         // metadata.
         if let Some(journal) = &mut self.journal {
             journal.record(&event);
-            if self.journal_only_kinds.contains(event.kind) {
-                return;
-            }
+        }
+        self.watcher.observe(&event, &self.context);
+        if self.kinds_without_rules.contains(event.kind) {
+            return;
         }
 
         if let Some(event) = self.pending_hashes.delay_event(event) {
@@ -392,6 +421,9 @@ impl Detector {
                 response.evaluate(raised.for_response(), &self.enricher);
             }
         }
+
+        // Watches are unsigned, so their alerts must bypass the policies.
+        raised.extend(self.watcher.take_alerts(&self.context));
         let mut alerts = self.pending_hashes.process_alerts(raised);
         alerts.extend(self.limits.take_alerts(&self.context));
         alerts

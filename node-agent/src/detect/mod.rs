@@ -11,6 +11,7 @@ mod metrics;
 mod pending_events;
 mod pending_hashes;
 mod statistics;
+mod watcher;
 
 pub use detector::{DetectCounters, Detector, TICK};
 pub use engine_pool::{EnginePool, default_threads};

@@ -83,6 +83,14 @@ impl PendingHashes {
         }
     }
 
+    /// Creates a queue in which every exec waits for its hashes.
+    pub(super) fn for_execs(host_state: Option<Arc<OnDemandState>>) -> Self {
+        Self {
+            kinds_needing_hashes: KindSet::from_iter([kinds::EXECVE]),
+            ..Self::new(host_state)
+        }
+    }
+
     pub(super) fn set_alert_timeout(&mut self, timeout: Duration) {
         self.alert_timeout = timeout;
     }

@@ -1,12 +1,13 @@
-//! Handles requests from the cluster: journal searches, process listings and manual response
-//! actions.
+//! Handles requests from the cluster: journal searches, process listings, watches and manual
+//! response actions.
 //!
-//! The uplink runs each request on a blocking thread. Results are redacted like alerts. All
-//! requests are read-only except flags, which raise an alert, and those handled by the responder,
-//! which performs only the actions that the node's configuration allows.
+//! The uplink runs each request on a blocking thread. Results are redacted like alerts. Flags and
+//! watches can only raise alerts. The responder performs only the actions that the node's
+//! configuration allows, and all other requests are read-only.
 
 mod flag;
 mod processes;
+mod watches;
 
 use std::io;
 use std::sync::Arc;
@@ -26,8 +27,9 @@ use tokio::sync::Mutex;
 use tokio::time::timeout_at;
 
 pub use self::flag::Flagger;
+use self::watches::WatchUpdater;
 use crate::config::{Config, ResponseSection};
-use crate::detect::actor::ListProcesses;
+use crate::detect::actor::{ListProcesses, SetWatches};
 
 /// Time limit for one search. Scanning a default-sized journal takes about this long on a slow
 /// machine.
@@ -55,6 +57,10 @@ enum RequestError {
     TooManyFlags,
     #[error("agent is too busy processing events")]
     Busy,
+    #[error("agent is not capturing events from the kernel")]
+    NotCapturing,
+    #[error("invalid watches: {0:#}")]
+    InvalidWatches(anyhow::Error),
     #[error("response is disabled on this node")]
     ResponseDisabled,
     #[error(transparent)]
@@ -70,6 +76,7 @@ pub struct Requests {
     search_budget: Mutex<TimeBudget>,
     detect: Recipient<ListProcesses>,
     flagger: Flagger,
+    watches: WatchUpdater,
     scope: Scope,
     redactor: Option<Redactor>,
     responder: Option<ResponderHandle>,
@@ -82,6 +89,7 @@ impl Requests {
         config: &Config,
         detect: Recipient<ListProcesses>,
         flagger: Flagger,
+        watches: Recipient<SetWatches>,
         responder: Option<ResponderHandle>,
     ) -> Self {
         Self {
@@ -89,6 +97,7 @@ impl Requests {
             search_budget: Mutex::default(),
             detect,
             flagger,
+            watches: WatchUpdater::new(config, watches),
             scope: config.capture.scope.clone(),
             redactor: config.redactor.clone(),
             responder,
@@ -221,6 +230,10 @@ impl RequestHandler for Requests {
                 .responder()
                 .and_then(|responder| Ok(responder.undo(request, deadline)?))
                 .map(agent_response::Kind::ResponseResult),
+            agent_request::Kind::SetWatches(request) => self
+                .watches
+                .update(&request, deadline)
+                .map(|()| agent_response::Kind::WatchesVersion(request.version)),
             // Without a responder, there is nothing to suspend, so the request succeeds.
             agent_request::Kind::SuspendResponse(request) => self
                 .responder

@@ -30,6 +30,7 @@ pub use files::{
 pub use high_water_mark::HighWaterMark;
 pub use loader::RuleLoader;
 pub use reloader::{Reloader, ReplaceRules, RuleWriter, TakeRuleWriter};
+pub(crate) use saved_file::SavedFile;
 pub use state::SharedRulesStatus;
 pub(crate) use usage::UsageMeter;
 pub use watch::RuleWatch;

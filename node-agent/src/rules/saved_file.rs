@@ -11,7 +11,7 @@ use tracing::warn;
 /// A file whose write errors aren't fatal. After a failed write, the `saved/NAME` health component
 /// is degraded until a later write or [`Self::retry`] succeeds.
 #[derive(Debug)]
-pub(super) struct SavedFile {
+pub(crate) struct SavedFile {
     path: PathBuf,
     component: String,
     unsaved: Option<UnsavedContent>,
@@ -24,7 +24,7 @@ struct UnsavedContent {
 }
 
 impl SavedFile {
-    pub(super) fn new(directory: &Path, name: &str) -> Self {
+    pub(crate) fn new(directory: &Path, name: &str) -> Self {
         Self {
             path: directory.join(name),
             component: format!("saved/{name}"),
@@ -37,7 +37,7 @@ impl SavedFile {
     }
 
     /// Replaces the file, or removes it if `bytes` is `None`.
-    pub(super) fn save(&mut self, bytes: Option<Vec<u8>>) {
+    pub(crate) fn save(&mut self, bytes: Option<Vec<u8>>) {
         let problem = write_or_remove(&self.path, bytes.as_deref())
             .err()
             .map(|error| {

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use nix::time::ClockId;
 use tiercel_alert::{Alert, Text};
 
+use crate::watches::WATCH_RULE;
+
 /// The cost of the rules over one period.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Usage {
@@ -42,9 +44,11 @@ impl UsageMeter {
         }
     }
 
-    /// Counts alerts by rule, ignoring internal alerts.
+    /// Counts alerts by rule, ignoring internal alerts and watches, which must not roll back a bundle.
     pub(crate) fn count(&mut self, alerts: &[Alert]) {
-        for alert in alerts.iter().filter(|alert| &*alert.source != "internal") {
+        let is_from_rule =
+            |alert: &&Alert| &*alert.source != "internal" && &*alert.rule != WATCH_RULE;
+        for alert in alerts.iter().filter(is_from_rule) {
             *self.alerts.entry(alert.rule.clone()).or_default() += 1;
         }
     }

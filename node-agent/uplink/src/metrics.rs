@@ -79,6 +79,7 @@ pub struct NodeReport {
     pub bpf_programs_sha256: String,
     /// `None` if the node has no responder.
     pub is_response_suspended: Option<bool>,
+    pub watches_version: u64,
 }
 
 impl UplinkStatus {

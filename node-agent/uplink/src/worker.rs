@@ -674,6 +674,7 @@ impl Worker {
             rules_description_sha256,
             bpf_programs_sha256: report.bpf_programs_sha256,
             is_response_suspended: report.is_response_suspended,
+            watches_version: report.watches_version,
             not_monitored: report
                 .not_monitored
                 .into_iter()

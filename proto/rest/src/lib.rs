@@ -70,6 +70,7 @@ pub use incidents::decisions::{
 pub use incidents::queue::{
     IncidentGroup, OmittedGroups, Queue, QueueCounts, QueueIncident, QueueRule,
 };
+pub use incidents::watches::{NewWatches, Watch, WatchCandidate, WatchCandidates, Watches};
 pub use incidents::{
     Advice, Artifact, ArtifactKind, Artifacts, Classification, Incident, IncidentDetails,
     IncidentRule, IncidentStatus, Incidents, LogEntry, LogEntryKind, Origin, OriginKind,

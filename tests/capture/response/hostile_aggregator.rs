@@ -161,7 +161,8 @@ impl Aggregator {
             | agent_response::Kind::JournalExcerpt(_)
             | agent_response::Kind::FlaggedEntry(_)
             | agent_response::Kind::RunningProcesses(_)
-            | agent_response::Kind::Suspension(_)) => format!("{other:?}"),
+            | agent_response::Kind::Suspension(_)
+            | agent_response::Kind::WatchesVersion(_)) => format!("{other:?}"),
         }
     }
 }

@@ -219,46 +219,8 @@ fn scoped_responder_cannot_act_outside_scope() {
         return;
     };
     let (_web, mut implant, incident, process) = start_implant(&fleet, 0);
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    drop(rustls::crypto::ring::default_provider().install_default());
-    let client = reqwest::Client::builder()
-        .danger_accept_invalid_certs(true)
-        .no_proxy()
-        .build()
-        .unwrap();
-    let url = |path: &str| format!("https://{}/api/v1{path}", fleet.cluster.api_addresses()[0]);
-
-    // Sends a request as a new user with the given scope, and returns the response status and body.
-    let post_as = |scope: &str, path: &str, body: &Value| {
-        let login = json!({ "name": format!("u{}", rand::random::<u32>()), "password": "test-only password" });
-        let mut user = login.clone();
-        (user["role"], user["scope"]) = ("responder".into(), scope.into());
-        fleet.cluster.post(0, "/api/v1/users", &user).unwrap();
-
-        runtime.block_on(async {
-            let session = client
-                .post(url("/session"))
-                .json(&login)
-                .send()
-                .await
-                .unwrap();
-            let cookie = session.headers()["set-cookie"]
-                .to_str()
-                .unwrap()
-                .split(';')
-                .next()
-                .unwrap();
-            let request = client
-                .post(url(path))
-                .header("cookie", cookie)
-                .header("sec-fetch-site", "same-origin");
-            let response = request.json(body).send().await.unwrap();
-            (response.status().as_u16(), response.text().await.unwrap())
-        })
-    };
+    let post_as =
+        |scope: &str, path: &str, body: &Value| post_with_scope(&fleet, scope, path, body);
 
     let path = format!("/incidents/{incident}/responses");
     let kill = action_request(&process, "kill", "process");

@@ -55,7 +55,8 @@ pub(crate) fn failure_reason(
             | agent_response::Kind::FlaggedEntry(_)
             | agent_response::Kind::RunningProcesses(_)
             | agent_response::Kind::ResponseResult(_)
-            | agent_response::Kind::Suspension(_),
+            | agent_response::Kind::Suspension(_)
+            | agent_response::Kind::WatchesVersion(_),
         ) => "it sent an unexpected response".to_owned(),
         None => describe_downtime(api, agent, TIME_MAX)
             .unwrap_or_else(|| "it is not connected to a reachable member".to_owned()),

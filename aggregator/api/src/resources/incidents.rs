@@ -101,7 +101,7 @@ pub(crate) fn by_ids<'a>(
         .collect()
 }
 
-fn parse_id(text: &str) -> Result<AlertId, ApiError> {
+pub(crate) fn parse_id(text: &str) -> Result<AlertId, ApiError> {
     text.parse().map_err(|error| {
         ApiError::invalid_parameter(
             "id",

@@ -51,7 +51,7 @@ use crate::{
     Admission, AgentChange, AgentToken, AgentUpdates, ApplyResult, Archives, AuthorKind, Batch,
     BatchReply, Command, ConfigVersions, Counters, DIRECT_SPOOL, Effect, Incident, IncidentStatus,
     Item, LinkKey, Numbering, Policy, Reply, Revocations, RuleSets, SecretHash, Sender, Silence,
-    StoredAlert, UnixMillis, User,
+    StoredAlert, UnixMillis, User, Watches,
 };
 
 /// How often to remove old silences, incidents, agents and producers from the state.
@@ -104,6 +104,7 @@ pub struct State {
     rule_bundles: RuleBundles,
     revocations: Revocations,
     is_response_suspended: bool,
+    watches: Watches,
 
     // The cluster and its users.
     pub(super) membership: Membership,
@@ -238,6 +239,10 @@ impl State {
     /// Returns whether all nodes must treat response actions as dry runs.
     pub fn is_response_suspended(&self) -> bool {
         self.is_response_suspended
+    }
+
+    pub fn watches(&self) -> &Watches {
+        &self.watches
     }
 
     /// Returns the audit log entries, newest first.

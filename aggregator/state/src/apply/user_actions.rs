@@ -122,6 +122,7 @@ impl State {
                 };
                 Change::new(action, "all nodes", "", "")
             }
+            UserAction::ChangeWatches(change) => self.watches.apply(change, now)?,
             UserAction::HandOverKeys(handover) => {
                 match self.hand_over_keys(*handover, &author, effects)? {
                     Some(change) => change,

@@ -139,15 +139,15 @@ fn commands() -> Vec<Command> {
         .chain(variants())
         .map(UserAction::ChangeAgentToken);
     let bundles = variants().into_iter().map(UserAction::ChangeBundles);
-    let nested_actions =
-        accounts
-            .chain(agent_tokens)
-            .chain(bundles)
-            .map(|action| Command::UserAction {
-                at,
-                author: ada(),
-                action,
-            });
+    let nested_actions = accounts
+        .chain(agent_tokens)
+        .chain(bundles)
+        .chain(variants().into_iter().map(UserAction::ChangeWatches))
+        .map(|action| Command::UserAction {
+            at,
+            author: ada(),
+            action,
+        });
     let actions = variants().into_iter().map(|action| Command::UserAction {
         at,
         author: ada(),
@@ -437,6 +437,7 @@ fn type_layouts() -> String {
         crate::ConfigOwner,
         crate::ConfigSource,
         BundleChange,
+        WatchChange,
         crate::KeyGrant,
         UserAction
     );

@@ -6,3 +6,4 @@ pub(crate) mod producers;
 pub(crate) mod revocations;
 pub(crate) mod rule_bundles;
 pub(crate) mod rule_sets;
+pub(crate) mod watches;

@@ -16,6 +16,7 @@ use tiercel_rest::{
 use super::{INCIDENTS, activity};
 use crate::client::Client;
 use crate::commands::silences::{SILENCES, format_end};
+use crate::commands::watches;
 use crate::output::{Output, message, warn};
 
 /// The maximum number of incidents per decision. Matches the server's limit.
@@ -48,6 +49,11 @@ pub(crate) struct ResolveArguments {
     /// Whether this was an attack, authorized activity or a false alarm.
     #[arg(long, value_parser = ["true_positive", "benign", "false_positive"])]
     classification: String,
+
+    /// Also watch for the attack's recommended indicators on all nodes. Specify a duration such as
+    /// 14days. To choose the indicators, use `watch start`.
+    #[arg(long, value_name = "DURATION", conflicts_with = "silence")]
+    watch: Option<humantime::Duration>,
 
     /// Also silence the same activity from the same origin. Specify a duration such as 30days, or
     /// `forever`.
@@ -217,6 +223,10 @@ pub(super) async fn resolve(
 ) -> anyhow::Result<()> {
     let classification = Classification::from(arguments.classification.as_str());
     let is_attack = classification == Classification::TruePositive;
+    ensure!(
+        is_attack || arguments.watch.is_none(),
+        "--watch requires --classification true_positive"
+    );
 
     let mut decision = arguments
         .decision
@@ -226,7 +236,11 @@ pub(super) async fn resolve(
     warn_about_running_processes(client, &decision).await;
 
     let Some(ends_at) = &arguments.silence else {
-        return submit(client, &decision, output).await;
+        submit(client, &decision, output).await?;
+        if is_attack {
+            watch_indicators(client, &decision, arguments.watch, output).await?;
+        }
+        return Ok(());
     };
 
     ensure!(
@@ -280,6 +294,33 @@ pub(super) async fn resolve(
             added.silence_id
         )]
     })
+}
+
+/// Watches each incident's recommended indicators or, without a duration, explains how to.
+async fn watch_indicators(
+    client: &Client,
+    decision: &NewDecision,
+    duration: Option<humantime::Duration>,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let mut has_failed = false;
+    for SeenIncident { id, .. } in &decision.incidents {
+        let Some(duration) = duration else {
+            message(&format!(
+                "to be alerted if this attacker returns, run `tiercelctl watch start {id}`"
+            ));
+            continue;
+        };
+        if let Err(error) = watches::start(client, id, Vec::new(), duration, output).await {
+            warn(&[format!("{id}: {error:#}")]);
+            has_failed = true;
+        }
+    }
+    ensure!(
+        !has_failed,
+        "resolved the incidents, but failed to start some watches"
+    );
+    Ok(())
 }
 
 fn silence_comment(note: &str) -> String {

@@ -2,6 +2,7 @@
 
 pub(crate) mod decisions;
 pub(crate) mod queue;
+pub(crate) mod watches;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -16,6 +16,7 @@ mod report;
 mod responses;
 mod running;
 mod silenced;
+pub(crate) mod watches;
 
 use std::cmp::Reverse;
 use std::sync::Arc;

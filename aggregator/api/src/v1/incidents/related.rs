@@ -58,18 +58,22 @@ enum Link {
     },
     SameAddress(IpAddr),
     SameIndicator(rest::Indicator),
+    /// This incident matched a watch for one of the other incident's indicators.
+    Watched(String),
     SameGroup,
 }
 
 /// Nodes indexed by the IP addresses that their agents report.
 struct NodesByAddress<'a>(BTreeMap<IpAddr, BTreeSet<&'a Text>>);
 
-/// Returns the related incidents that are visible to the user.
+/// Returns the related incidents that are visible to the user. `watched` maps earlier incidents to
+/// the watched value that this incident matched.
 pub(super) async fn find(
     api: &Api,
     principal: &Principal,
     incident: &Incident,
     indicators: &[rest::Indicator],
+    mut watched: HashMap<AlertId, String>,
 ) -> Result<RelatedIncidents, ApiError> {
     let mut shared = find_by_indicators(api, principal, incident, indicators).await?;
     let mut links: HashMap<AlertId, Link> = HashMap::new();
@@ -81,7 +85,8 @@ pub(super) async fn find(
             let link = strongest_link(incident, other, &nodes);
             let strong = link.clone().filter(|link| *link != Link::SameGroup);
             let same_indicator = shared.remove(&other.id).map(Link::SameIndicator);
-            if let Some(link) = strong.or(same_indicator).or(link) {
+            let watch = watched.remove(&other.id).map(Link::Watched);
+            if let Some(link) = watch.or(strong).or(same_indicator).or(link) {
                 links.insert(other.id, link);
                 candidates.push(Arc::clone(other));
             }
@@ -283,6 +288,10 @@ impl Link {
                 } else {
                     format!("also used {}", indicator.value)
                 },
+            ),
+            Self::Watched(value) => (
+                rest::Relation::SameIndicator,
+                format!("the earlier attack, since which {value} has been watched"),
             ),
             Self::SameGroup => (
                 rest::Relation::SameGroup,

@@ -7,6 +7,7 @@ use tiercel_alert::{Alert, Fingerprint, Priority};
 use tiercel_history::{
     Backend, FindingCounts, HistoryAlert, HistoryError, IncidentCounts, Page, Query,
 };
+use tiercel_proto::AlertId;
 use tiercel_rest as rest;
 use tiercel_state::{Incident, UnixMillis};
 
@@ -136,7 +137,19 @@ impl Report {
         }
 
         let advice = advice::find(api, &self.incident).await?;
-        let related = related::find(api, principal, &self.incident, &activity.indicators).await?;
+        let watched = self
+            .entries
+            .iter()
+            .filter_map(TimelineEntry::matched_watch)
+            .collect();
+        let related = related::find(
+            api,
+            principal,
+            &self.incident,
+            &activity.indicators,
+            watched,
+        )
+        .await?;
 
         let entries = self.entries.iter().zip(process_indexes);
         Ok(rest::IncidentDetails {
@@ -251,6 +264,12 @@ impl Report {
 }
 
 impl TimelineEntry {
+    /// Returns the incident and value of the watch that raised the alert.
+    fn matched_watch(&self) -> Option<(AlertId, String)> {
+        let incident = self.alert.text("watch.incident")?.parse().ok()?;
+        Some((incident, self.alert.text("watch.value")?.to_owned()))
+    }
+
     fn describe(&self, process: Option<usize>) -> rest::TimelineEntry {
         rest::TimelineEntry {
             alert: alerts::describe(&self.stored),

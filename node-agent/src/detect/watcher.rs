@@ -1,0 +1,199 @@
+//! Raises alerts for the cluster's watches.
+//!
+//! Watches aren't signed, so they are kept apart from the rules. The watcher works on copies of
+//! events, and no rule, correlation or response policy sees its matches or waits for it.
+//!
+//! Overflow policy: in each [`WINDOW_NS`], a watch alerts once per login or process tree, for up to
+//! [`ALERTS_PER_WINDOW_MAX`] of them. Additional ones degrade the `watches` component.
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock};
+
+use tiercel_agent_enrich::OnDemandState;
+use tiercel_agent_host::health::components;
+use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
+use tiercel_detection::OutputContext;
+use tiercel_detection::engine::add_context;
+use tiercel_detection::event::{
+    Event, HashedFile, HostState as _, KindSet, Origin, ProcessKey, kinds,
+};
+use tiercel_detection::field::EventView;
+use tiercel_detection::output::Format;
+use tiercel_health::LOSS_WARNING_DURATION;
+
+use super::pending_hashes::{PendingHashes, RaisedAlert};
+use crate::watches::{WATCH_RULE, Watch, Watches};
+
+const WINDOW_NS: u64 = 60_000_000_000;
+const ALERTS_PER_WINDOW_MAX: usize = 20;
+
+static OUTPUT: LazyLock<Format> = LazyLock::new(|| {
+    Format::parse(
+        "*connection=%fd.name server=%fd.sip name=%dns.name user=%user.name program=%proc.name \
+         command=%proc.cmdline pid=%proc.pid exe=%proc.exepath script=%proc.script \
+         parent=%proc.pname container_id=%container.id container_name=%container.name \
+         container_image_repository=%container.image.repository k8s_pod_name=%k8s.pod.name \
+         k8s_ns_name=%k8s.ns.name",
+    )
+    .expect("the format is valid")
+});
+
+#[derive(Debug, Default)]
+pub(super) struct Watcher {
+    watches: Watches,
+    /// The event kinds to capture. Empty unless a watch is active.
+    kinds: KindSet,
+    host_state: Option<Arc<OnDemandState>>,
+    pub(super) pending_hashes: PendingHashes,
+    window_start: Timestamp,
+    /// The logins and process trees that were reported in this window, by watch index.
+    reported: HashMap<usize, Vec<ProcessKey>>,
+    alerts: Vec<RaisedAlert>,
+}
+
+impl Watcher {
+    pub(super) fn new(host_state: Option<Arc<OnDemandState>>) -> Self {
+        Self {
+            pending_hashes: PendingHashes::for_execs(host_state.clone()),
+            host_state,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn set_watches(&mut self, watches: Watches) {
+        self.watches = watches;
+        self.reported.clear();
+    }
+
+    pub(super) fn version(&self) -> u64 {
+        self.watches.version
+    }
+
+    pub(super) fn kinds(&self) -> KindSet {
+        self.kinds
+    }
+
+    /// Returns whether [`Self::kinds`] changed.
+    pub(super) fn update_kinds(&mut self, now: Timestamp) -> bool {
+        let required = if self.watches.any_active(now) {
+            // DNS responses supply the domain behind a connection.
+            KindSet::from_iter([kinds::EXECVE, kinds::CONNECT, kinds::DNS_QUERY, kinds::DNS])
+        } else {
+            KindSet::EMPTY
+        };
+        std::mem::replace(&mut self.kinds, required) != required
+    }
+
+    #[inline]
+    pub(super) fn observe(&mut self, event: &Event, context: &OutputContext) {
+        if !self.kinds.contains(event.kind) || !is_watchable(event) {
+            return;
+        }
+        if !self.request_hashes(event) || self.pending_hashes.delay_event(event.clone()).is_some() {
+            self.evaluate(event, context);
+        }
+    }
+
+    /// Returns whether a hash that the watches need is still pending.
+    pub(super) fn request_hashes(&self, event: &Event) -> bool {
+        self.kinds.contains(event.kind)
+            && self.watches.has_hashes()
+            && self.pending_hashes.request_hashes(event)
+    }
+
+    pub(super) fn take_alerts(&mut self, context: &OutputContext) -> Vec<RaisedAlert> {
+        for event in self.pending_hashes.take_ready_events() {
+            self.evaluate(&event, context);
+        }
+        std::mem::take(&mut self.alerts)
+    }
+
+    fn evaluate(&mut self, event: &Event, context: &OutputContext) {
+        if event.time.0.abs_diff(self.window_start.0) >= WINDOW_NS {
+            self.window_start = event.time;
+            self.reported.clear();
+        }
+
+        let sha256 = |file: HashedFile| self.host_state.as_ref()?.sha256(event, file);
+        for (index, watch) in self.watches.find(event, sha256) {
+            let subject = login_or_tree(event);
+            let reported = self.reported.entry(index).or_default();
+            if reported.contains(&subject) {
+                continue;
+            }
+
+            let alert = build_alert(watch, event, context);
+            if watch
+                .scope
+                .as_ref()
+                .is_some_and(|scope| !scope.matches_alert(&alert))
+            {
+                continue;
+            }
+            if reported.len() < ALERTS_PER_WINDOW_MAX {
+                reported.push(subject);
+                self.alerts.push(RaisedAlert::new(alert, event));
+            } else {
+                let reason = format!(
+                    "the watch for {} matches too often, so some matches were not reported",
+                    watch.value
+                );
+                components().warn("watches", &reason, LOSS_WARNING_DURATION);
+            }
+        }
+    }
+}
+
+fn is_watchable(event: &Event) -> bool {
+    match event.kind {
+        kinds::EXECVE => event.result == Some(0),
+        kinds::CONNECT => event.fd.as_ref().is_some_and(|fd| fd.socket.is_some()),
+        kind => kind == kinds::DNS_QUERY,
+    }
+}
+
+fn login_or_tree(event: &Event) -> ProcessKey {
+    if let Some(Origin::RemoteLogin { connection, .. }) = event.process.origin.as_deref() {
+        connection.server
+    } else {
+        event.process.tree()
+    }
+}
+
+fn build_alert(watch: &Watch, event: &Event, context: &OutputContext) -> Alert {
+    let priority = Priority::Critical;
+    let rendered = OUTPUT
+        .render(&EventView::new(event, context))
+        .expect("the format tolerates missing fields");
+    let output = format!(
+        "{}: {} {WATCH_RULE} | indicator={} earlier_incident={} {}",
+        context.format_timestamp(event.time),
+        priority.name(),
+        watch.value,
+        watch.incident,
+        rendered.text
+    );
+
+    let mut alert = Alert {
+        time: event.time,
+        rule: WATCH_RULE.into(),
+        priority,
+        source: "syscall".into(),
+        hostname: context.hostname.clone(),
+        output: output.into(),
+        fields: rendered.fields,
+        tags: [].into(),
+        processes: Vec::new(),
+    };
+    alert
+        .fields
+        .sort_by(|(left, _), (right, _)| left.cmp(right));
+    for (name, value) in [
+        ("watch.value", &watch.value),
+        ("watch.incident", &watch.incident),
+    ] {
+        alert.add_field(name, FieldValue::Text(value.as_str().into()));
+    }
+    add_context(&mut alert, event, context);
+    alert
+}
