@@ -4,6 +4,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use rustc_hash::FxHashMap;
+use tiercel_alert::OriginKind;
 use tiercel_proto::AlertId;
 use tiercel_state::{Incident, IncidentStatus, UnixMillis};
 
@@ -56,9 +57,10 @@ impl Hold {
     }
 }
 
-/// Uses the last log entry, because a user can push the verdict's own entry out of the log.
+/// Uses the last log entry, because a user can push the verdict's own entry out of the log. A
+/// security incident that was resolved without a verdict counts too.
 fn was_recently_dismissed(incident: &Incident, now: UnixMillis) -> bool {
-    incident.classification.is_some()
+    (incident.classification.is_some() || incident.origin.kind != OriginKind::Component)
         && incident
             .log
             .last()

@@ -65,7 +65,10 @@ pub(super) fn silence(now: UnixMillis, rule_count: u64) -> UserAction {
 }
 
 pub(super) fn resolve(finding: &Finding) -> UserAction {
-    decide(finding, Decision::Resolve(Classification::TruePositive))
+    decide(
+        finding,
+        Decision::Resolve(Some(Classification::TruePositive)),
+    )
 }
 
 pub(super) fn acknowledge(finding: &Finding) -> UserAction {

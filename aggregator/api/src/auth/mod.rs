@@ -395,6 +395,15 @@ fn check_permission(
     Ok(())
 }
 
+/// Identifies the caller on a route that needs no login. A cross-site request is anonymous, so that
+/// another site can't act in a user's name.
+pub(crate) async fn optional_author(api: &Arc<Api>, request: &Parts) -> Option<Author> {
+    if !is_same_origin(api, request) {
+        return None;
+    }
+    Some(authenticate(api, request).await.ok()?.author)
+}
+
 /// Identifies the caller. Passwords, tokens and sessions take precedence over the client
 /// certificate, because browsers send certificates automatically.
 async fn authenticate(api: &Arc<Api>, request: &Parts) -> Result<Principal, ApiError> {
@@ -573,17 +582,7 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
 /// `Origin` and are let through. DNS rebinding isn't a concern, because our certificate isn't valid
 /// for the attacker's hostname.
 fn check_origin(api: &Api, request: &Parts) -> Result<(), ApiError> {
-    let is_same_origin = match (
-        header(request, "sec-fetch-site"),
-        header(request, ORIGIN.as_str()),
-    ) {
-        // `none` means that the user initiated the request, for example from a bookmark.
-        (Some(site), _) => matches!(site, "same-origin" | "none"),
-        // Over plain HTTP, browsers send `Origin` but not `Sec-Fetch-Site`.
-        (None, Some(origin)) => is_our_origin(api, request, origin),
-        (None, None) => true,
-    };
-    if !is_same_origin {
+    if !is_same_origin(api, request) {
         return Err(ApiError::Forbidden {
             message: "cross-origin requests are not allowed".to_owned(),
             hint: "use this cluster's web UI; if it is behind a proxy, set `external_url` to the \
@@ -601,6 +600,19 @@ fn check_origin(api: &Api, request: &Parts) -> Result<(), ApiError> {
         ));
     }
     Ok(())
+}
+
+fn is_same_origin(api: &Api, request: &Parts) -> bool {
+    match (
+        header(request, "sec-fetch-site"),
+        header(request, ORIGIN.as_str()),
+    ) {
+        // `none` means that the user initiated the request, for example from a bookmark.
+        (Some(site), _) => matches!(site, "same-origin" | "none"),
+        // Over plain HTTP, browsers send `Origin` but not `Sec-Fetch-Site`.
+        (None, Some(origin)) => is_our_origin(api, request, origin),
+        (None, None) => true,
+    }
 }
 
 /// Returns whether `origin` matches the request's host or `external_url`.

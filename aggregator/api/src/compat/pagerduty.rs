@@ -10,8 +10,7 @@ use serde_json::Value;
 use tiercel_notify::Notifier as _;
 use tiercel_rest as rest;
 use tiercel_state::{
-    Author, AuthorKind, Classification, Decision, IncidentStatus, SeenIncident, UserAction,
-    UserActionError,
+    Author, AuthorKind, Decision, IncidentStatus, SeenIncident, UserAction, UserActionError,
 };
 
 use crate::server::body::bounded_text;
@@ -65,10 +64,8 @@ pub(crate) async fn handle_webhook(
             .unwrap_or_default()
     };
     let decision = match string_at("/event/event_type") {
-        "incident.acknowledged" => Decision::Acknowledge,
-        // PagerDuty doesn't classify resolved incidents. A true positive is the safe choice,
-        // because it does not mark the activity as expected.
-        "incident.resolved" => Decision::Resolve(Classification::TruePositive),
+        "incident.acknowledged" => Decision::AcknowledgeFromMessage,
+        "incident.resolved" => Decision::Resolve(None),
         _ => return Ok(Json(rest::Empty {})),
     };
 
@@ -89,8 +86,7 @@ pub(crate) async fn handle_webhook(
 }
 
 /// Returns the Tiercel incidents that were sent to `receiver` under `incident_key`, each at the
-/// revision that was sent. Skips resolved incidents so that PagerDuty doesn't overwrite a user's
-/// classification.
+/// revision that was sent. Skips resolved incidents, whose unseen findings no longer matter.
 fn unresolved_incidents(api: &Api, receiver: &str, incident_key: &str) -> Vec<SeenIncident> {
     // The PagerDuty service may also have incidents from other sources, whose keys aren't in our
     // format.
@@ -140,7 +136,7 @@ async fn decide(
         .apply_user_action(author.clone(), action(decision, ""))
         .await?;
     if result == Err(UserActionError::UnseenFindings) {
-        let acknowledge = action(Decision::Acknowledge, UNSEEN_FINDINGS_NOTE);
+        let acknowledge = action(Decision::AcknowledgeFromMessage, UNSEEN_FINDINGS_NOTE);
         result = api.view.apply_user_action(author, acknowledge).await?;
     }
 

@@ -408,7 +408,8 @@ async fn filters_and_sorts_incident_list() {
     scenario
         .resolve(&[scenario.incident("hostname = db-1").await], "benign")
         .await;
-    let assign = json!({"action": "assign", "assignee": "zoe"});
+    scenario.server.add_user(ClientRole::Analyst);
+    let assign = json!({"action": "assign", "assignee": "analyst"});
     scenario
         .decide(&[scenario.incident("hostname = web-2").await], assign)
         .await;
@@ -419,7 +420,7 @@ async fn filters_and_sorts_incident_list() {
         (("status", "resolved"), json!(["db-1", "web-1"])),
         (("status", "open,expired"), json!(["web-2"])),
         (("classification", "true_positive"), json!(["web-1"])),
-        (("assignee", "zoe"), json!(["web-2"])),
+        (("assignee", "analyst"), json!(["web-2"])),
         (("group", &group), json!(["web-2", "web-1"])),
         (("since", "1h"), json!(["db-1", "web-2"])),
         (("until", "1h"), json!(["web-1"])),
@@ -504,6 +505,7 @@ async fn invalid_decision_changes_nothing() {
 #[tokio::test]
 async fn incident_log_records_each_triage_step() {
     let mut scenario = Scenario::new();
+    scenario.server.add_user(ClientRole::Analyst);
     scenario.send(&[web_shell(60, "web-1")]);
     let incident = [scenario.incident("hostname = web-1").await];
 
@@ -513,12 +515,12 @@ async fn incident_log_records_each_triage_step() {
             json!(["acknowledged", "admin"]),
         ),
         (
-            json!({"action": "assign", "assignee": "zoe"}),
-            json!(["acknowledged", "zoe"]),
+            json!({"action": "assign", "assignee": "analyst"}),
+            json!(["acknowledged", "analyst"]),
         ),
         (
             json!({"action": "comment", "note": "isolated"}),
-            json!(["acknowledged", "zoe"]),
+            json!(["acknowledged", "analyst"]),
         ),
         (json!({"action": "reopen"}), json!(["open", null])),
     ] {
@@ -833,5 +835,50 @@ async fn dismissed_incident_keeps_its_evidence_for_a_day() {
             tiercel_history::Hold::for_incident(incident, NOW.plus_ms(hours * 3_600_000)).is_some()
         };
         assert_eq!([23, 25].map(is_held_after), expected, "{classification}");
+    }
+}
+
+#[tokio::test]
+async fn assignee_must_identify_one_user() {
+    let mut scenario = Scenario::new();
+    scenario.send(&[web_shell(60, "web-1")]);
+    let incidents = scenario.incidents(&[]).await;
+
+    scenario.server.add_user(ClientRole::Analyst);
+    for (account, name) in [
+        ("zoe~1", "zoe"),
+        ("kim~1", "kim"),
+        ("kim~2", "kim"),
+        ("eve~1", "analyst"),
+    ] {
+        let change = AccountChange::AddUser {
+            user: account.into(),
+            access: Access::default(),
+            login: LoginMethod::Oidc(tiercel_state::OidcIdentity {
+                issuer: "https://sso.example.org".into(),
+                subject: account.into(),
+                name: name.into(),
+            }),
+        };
+        let mut state = scenario.server.cluster.state.lock().unwrap();
+        state.apply(Command::UserAction {
+            at: NOW,
+            author: Author::new(AuthorKind::Certificate, "admin"),
+            action: UserAction::ChangeAccount(change),
+        });
+    }
+
+    for (name, expected) in [
+        ("zoe", Some("zoe~1")),
+        ("kim~2", Some("kim~2")),
+        ("analyst", Some("analyst")),
+        ("admin", Some("admin")),
+        ("kim", None),
+        ("nobody", None),
+    ] {
+        let assign = json!({"action": "assign", "assignee": name});
+        let (status, body) = scenario.try_decide(&incidents, assign).await;
+        assert_eq!(status.is_success(), expected.is_some(), "{body}");
+        assert_eq!(body["incidents"][0]["assignee"].as_str(), expected);
     }
 }

@@ -350,8 +350,9 @@ async fn pagerduty_triage_keeps_existing_classification() {
         .resolve(&[scenario.incident("hostname = db-1").await], "benign")
         .await;
     send_webhook(&scenario, "resolved").await;
-    for (host, classification) in [("db-1", "benign"), ("db-2", "true_positive")] {
+    for (host, classification) in [("db-1", json!("benign")), ("db-2", Value::Null)] {
         let incident = scenario.incident(&format!("hostname = {host}")).await;
+        assert_eq!(incident["status"], "resolved", "{host}");
         assert_eq!(incident["classification"], classification, "{host}");
     }
 }
@@ -380,5 +381,74 @@ async fn pagerduty_cannot_resolve_incident_with_unsent_finding() {
     assert_eq!(
         json!([incident["status"], incident["assignee"]]),
         json!(["open", "Ada Lovelace (PagerDuty)"])
+    );
+}
+
+#[tokio::test]
+async fn link_names_a_logged_in_user_and_keeps_the_assignee() {
+    let anonymous = "link in notification 17 to chat";
+    for (site, assignee, expected) in [
+        ("same-origin", "", json!(["analyst", "analyst"])),
+        ("same-origin", "admin", json!(["analyst", "admin"])),
+        ("cross-site", "", json!([anonymous, null])),
+        ("cross-site", "admin", json!([anonymous, "admin"])),
+    ] {
+        let mut scenario = Scenario::new();
+        scenario.send(&backup_alerts(60, &["db-1"]));
+        let [(_, session), _] = scenario.server.add_user(ClientRole::Analyst);
+        let incident = scenario.incident("hostname = db-1").await;
+        let assign = json!({"action": "assign", "assignee": assignee});
+        scenario
+            .decide(std::slice::from_ref(&incident), assign)
+            .await;
+
+        let incidents = vec![id(&incident)];
+        let url = link(&scenario, LinkAction::Acknowledge { incidents });
+        let request = scenario.server.anonymous().post(&url);
+        let request = request
+            .header("cookie", format!("__Host-tiercel-session={session}"))
+            .header("sec-fetch-site", site);
+        let page = request.send().await.unwrap().text().await.unwrap();
+
+        let href = format!("href=\"../incidents/{}\"", id(&incident));
+        assert!(page.contains("Done") && page.contains(&href), "{page}");
+        assert!(open(&scenario, &url).await.contains(&href));
+
+        let details = scenario.details(&incident).await;
+        let last = details["log"].as_array().unwrap().last().unwrap();
+        assert_eq!(
+            json!([last["author"], details["incident"]["assignee"]]),
+            expected
+        );
+    }
+}
+
+#[tokio::test]
+async fn pagerduty_keeps_the_assignee_and_leaves_the_verdict_to_a_user() {
+    let mut scenario = Scenario::new();
+    scenario.send(&backup_alerts(600, &["db-1"]));
+    scenario.run_timers(NOW);
+    let incidents = scenario.incidents(&[]).await;
+    scenario
+        .decide(&incidents, json!({"action": "assign", "assignee": "admin"}))
+        .await;
+
+    for status in ["acknowledged", "resolved"] {
+        send_webhook(&scenario, status).await;
+        let incident = scenario.incident("hostname = db-1").await;
+        assert_eq!(
+            json!([
+                incident["status"],
+                incident["assignee"],
+                incident["classification"]
+            ]),
+            json!([status, "admin", null])
+        );
+    }
+
+    scenario.resolve(&incidents, "benign").await;
+    assert_eq!(
+        scenario.incident("hostname = db-1").await["classification"],
+        "benign"
     );
 }

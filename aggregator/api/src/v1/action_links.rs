@@ -5,6 +5,7 @@
 //! The page lists what the link will change, and its form posts that list back. This keeps the
 //! confirmation from applying to anything that arrived after the page was loaded.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::LazyLock;
@@ -14,6 +15,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_SECURITY_POLICY;
+use axum::http::request::Parts;
 use axum::response::Html;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -31,6 +33,7 @@ use tiercel_state::{
 };
 use uuid::Uuid;
 
+use crate::auth::optional_author;
 use crate::resources::incidents::{self, TRIAGE_BATCH_MAX};
 use crate::resources::origin_silences;
 use crate::server::body::bounded_text;
@@ -94,12 +97,17 @@ async fn show(State(api): State<Arc<Api>>, Path(token): Path<String>) -> Respons
         Err(error) => return render_page(StatusCode::FORBIDDEN, &error.to_string(), ""),
     };
 
+    let footer = incident_link(&api, &link.action);
     match Target::resolve(&api, &link.action).await {
-        Ok(target) => render_page(StatusCode::OK, target.explanation(), &target.render_form()),
+        Ok(target) => render_page(
+            StatusCode::OK,
+            target.explanation(),
+            &(target.render_form() + &footer),
+        ),
         Err(error) => render_page(
             error.status_code(),
             &format!("This action isn't available: {error}."),
-            "",
+            &footer,
         ),
     }
 }
@@ -108,6 +116,7 @@ async fn show(State(api): State<Arc<Api>>, Path(token): Path<String>) -> Respons
 async fn apply(
     State(api): State<Arc<Api>>,
     Path(token): Path<String>,
+    request: Parts,
     RawBody(form): RawBody,
 ) -> Response {
     let link = match verify(&api, &token) {
@@ -122,11 +131,17 @@ async fn apply(
         );
     };
 
-    match commit(&api, &link, confirmation).await {
-        Ok(message) => render_page(StatusCode::OK, message, ""),
+    let author = optional_author(&api, &request).await.unwrap_or_else(|| {
+        let name = format!("in notification {} to {}", link.notification, link.receiver);
+        Author::new(AuthorKind::Link, name)
+    });
+
+    let footer = incident_link(&api, &link.action);
+    match commit(&api, &link, author, confirmation).await {
+        Ok(message) => render_page(StatusCode::OK, message, &footer),
         Err(error) => {
             let status = error.status_code();
-            render_page(status, &format!("No changes were made: {error}."), "")
+            render_page(status, &format!("No changes were made: {error}."), &footer)
         }
     }
 }
@@ -137,24 +152,54 @@ fn verify(api: &Api, token: &str) -> Result<ActionLink, LinkError> {
     ActionLink::verify(token, &key.ok_or(LinkError::Invalid)?, api.view.now())
 }
 
+/// Renders a link to the action's most urgent incident, if it has any. The URL is relative because
+/// a proxy may add a path prefix.
+fn incident_link(api: &Api, action: &LinkAction) -> String {
+    let covered = covered_incidents(api, action);
+    let most_urgent = covered
+        .iter()
+        .min_by_key(|incident| (incident.status, Reverse(incident.last_at)));
+    most_urgent.map_or_else(String::new, |incident| {
+        format!(
+            "<p><a href=\"../incidents/{}\">Open the incident</a></p>",
+            incident.id
+        )
+    })
+}
+
+fn covered_incidents(api: &Api, action: &LinkAction) -> Vec<Arc<Incident>> {
+    let ids = match action {
+        LinkAction::Acknowledge { incidents } => incidents.as_slice(),
+        LinkAction::Silence { incident, .. } => incident.as_slice(),
+        LinkAction::AcknowledgeIncidentGroup {
+            incident_group,
+            until,
+        } => {
+            return incidents::select(api, |incident| {
+                incident.incident_group == *incident_group && incident.first_at <= *until
+            });
+        }
+    };
+    ids.iter()
+        .filter_map(|id| incidents::get(api, *id))
+        .collect()
+}
+
 /// Performs the link's action and returns the message for the result page.
 async fn commit(
     api: &Api,
     link: &ActionLink,
+    author: Author,
     confirmation: Confirmation,
 ) -> Result<&'static str, ApiError> {
     let note: Text = bounded_text("note", confirmation.note)?.into();
-    let author = Author::new(
-        AuthorKind::Link,
-        format!("in notification {} to {}", link.notification, link.receiver),
-    );
 
     api.operations.catch_up().await?;
     let target = Target::resolve(api, &link.action).await?;
     let current_version = target.version();
     let seen_version = confirmation.seen.unwrap_or_else(|| current_version.clone());
 
-    let mut message = "Done. You can close this page.";
+    let mut message = "Done.";
     match &target {
         Target::Incidents(incidents) => {
             acknowledge(api, &author, incidents, &seen_version, note).await?;
@@ -173,7 +218,7 @@ async fn commit(
         }
     }
 
-    tracing::info!(%author, action = target.button_label(), "notification link used");
+    tracing::info!(%author, notification = %link.notification, action = target.button_label(), "notification link used");
     Ok(message)
 }
 
@@ -208,7 +253,7 @@ async fn acknowledge(
 
     let action = UserAction::Decide {
         incidents,
-        decision: Decision::Acknowledge,
+        decision: Decision::AcknowledgeFromMessage,
         note,
     };
     Ok(api.view.apply_user_action(author.clone(), action).await??)
@@ -248,20 +293,11 @@ impl Target {
                 let silences = silence_matchers(api, rule, hostname, *priority, *incident).await?;
                 return Ok(Self::Silences(silences));
             }
-            LinkAction::Acknowledge { incidents } => incidents
-                .iter()
-                .filter_map(|id| incidents::get(api, *id))
-                .filter(|incident| !incident.status.is_closed())
-                .collect(),
-            LinkAction::AcknowledgeIncidentGroup {
-                incident_group,
-                until,
-            } => incidents::select(api, |incident| {
-                incident.incident_group == *incident_group
-                    && incident.status == IncidentStatus::Open
-                    && incident.first_at <= *until
-            }),
+            LinkAction::Acknowledge { .. } | LinkAction::AcknowledgeIncidentGroup { .. } => {
+                covered_incidents(api, action)
+            }
         };
+        pending.retain(|incident| incident.status == IncidentStatus::Open);
         if pending.is_empty() {
             return Err(rejected("this notification's incidents are no longer open"));
         }

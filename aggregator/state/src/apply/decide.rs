@@ -89,7 +89,10 @@ impl State {
     fn suppressed_by(&self, triaged: &TriagedAlert<'_>) -> Option<AlertOutcome> {
         let incident = self.incidents.get(triaged.incident)?;
         if incident.status == IncidentStatus::Acknowledged && triaged.is_repeat() {
-            let by = incident.assignee.clone().unwrap_or_default();
+            let by = incident
+                .assignee
+                .clone()
+                .unwrap_or_else(|| "a notification link".into());
             return Some(AlertOutcome::Acknowledged { by });
         }
 

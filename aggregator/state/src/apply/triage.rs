@@ -6,8 +6,8 @@ use tiercel_alert::{OriginKind, Priority, Text};
 use tiercel_proto::AlertId;
 
 use crate::{
-    Author, AuthorKind, Change, Classification, Decision, Effect, Incident, MessageKey,
-    SeenIncident, State, StoredAlert, UnixMillis, UserActionError,
+    Author, AuthorKind, Change, Decision, Effect, Incident, MessageKey, SeenIncident, State,
+    StoredAlert, UnixMillis, UserActionError,
 };
 
 /// The origin name for incidents about two machines sharing an agent certificate.
@@ -26,17 +26,17 @@ impl State {
     ) -> Result<Option<Change>, UserActionError> {
         self.check_decision(seen, decision)?;
 
-        let author: Text = author.to_string().into();
+        let name: Text = author.to_string().into();
         let now = self.now;
         let mut changed = BTreeSet::new();
         for SeenIncident { id, revision } in seen {
             let would_change = self
                 .incidents
                 .get(*id)
-                .is_some_and(|incident| incident.is_changed_by(decision, &author));
+                .is_some_and(|incident| incident.is_changed_by(decision, &name));
             if would_change && changed.insert(*id) {
                 self.incidents.update(*id, |incident| {
-                    incident.decide(decision, &author, note, *revision, now);
+                    incident.decide(decision, author, note, *revision, now);
                 });
             }
         }
@@ -45,7 +45,9 @@ impl State {
         }
 
         match decision {
-            Decision::Acknowledge => self.announce_decision(&changed, effects),
+            Decision::Acknowledge | Decision::AcknowledgeFromMessage => {
+                self.announce_decision(&changed, effects)
+            }
             Decision::Resolve(_) => {
                 self.cancel_resolved(&changed);
                 self.announce_decision(&changed, effects);
@@ -90,8 +92,13 @@ impl State {
         note: &Text,
     ) -> Change {
         let (action, result) = match decision {
-            Decision::Acknowledge => ("acknowledge incident", ""),
-            Decision::Resolve(classification) => ("resolve incident", classification.name()),
+            Decision::Acknowledge | Decision::AcknowledgeFromMessage => {
+                ("acknowledge incident", "")
+            }
+            Decision::Resolve(classification) => (
+                "resolve incident",
+                classification.map_or("", |verdict| verdict.name()),
+            ),
             Decision::Reopen => ("reopen incident", ""),
             Decision::Assign(assignee) => ("assign incident", assignee.as_deref().unwrap_or("")),
             Decision::Comment => ("comment on incident", ""),
@@ -164,7 +171,7 @@ impl State {
             })
             .collect();
         if !outages.is_empty() {
-            let decision = Decision::Resolve(Classification::Benign);
+            let decision = Decision::Resolve(None);
             self.apply_decision(&outages, &decision, &note.into(), author, effects)?;
         }
         Ok(())

@@ -63,8 +63,8 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
     let decision = select(vec![
         Decision::Acknowledge,
         Decision::Acknowledge,
-        Decision::Resolve(Classification::Benign),
-        Decision::Resolve(Classification::TruePositive),
+        Decision::Resolve(Some(Classification::Benign)),
+        Decision::Resolve(Some(Classification::TruePositive)),
         Decision::Reopen,
     ]);
     let outcome = select(vec![

@@ -537,7 +537,7 @@ fn decision_does_not_cover_unseen_findings() {
 
     // The resolution is rejected for both incidents.
     let at = UnixMillis(2_000);
-    let resolution = Decision::Resolve(Classification::Benign);
+    let resolution = Decision::Resolve(Some(Classification::Benign));
     let result = state.apply(decide(at, seen.into(), resolution, ""));
     assert_eq!(
         result.reply,
@@ -592,7 +592,7 @@ fn resolution_is_logged_and_audited() {
 
     let resolved = IncidentEvent::Decided {
         author: "ada".into(),
-        decision: Decision::Resolve(Classification::TruePositive),
+        decision: Decision::Resolve(Some(Classification::TruePositive)),
         note: "known".into(),
     };
     let receiver = "pager".into();

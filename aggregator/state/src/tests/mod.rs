@@ -125,7 +125,7 @@ pub(crate) fn command_for(state: &State, at: UnixMillis, verb: &str, args: &[&st
             let classification = classifications
                 .find(|class| class.name() == args[1])
                 .unwrap();
-            (Decision::Resolve(classification), "known")
+            (Decision::Resolve(Some(classification)), "known")
         }
         _ => return command(at, verb, args),
     };

@@ -79,10 +79,13 @@ pub enum Decision {
     /// The decision's author takes ownership and becomes the assignee. This has no effect on a
     /// closed incident. An incident with findings that the author hasn't seen reopens immediately.
     Acknowledge,
+    /// Like `Acknowledge`, but keeps an existing assignee, whom a chat message or page doesn't show.
+    AcknowledgeFromMessage,
     /// Closes the incident, or reclassifies a closed one. The origin's next alert opens a new
     /// incident. The decision is rejected for all selected incidents if any of them has findings
-    /// that the author hasn't seen.
-    Resolve(Classification),
+    /// that the author hasn't seen. Without a classification, it has no effect on a resolved
+    /// incident.
+    Resolve(Option<Classification>),
     /// Returns an acknowledged or closed incident to the open status, clearing its assignee and
     /// classification.
     Reopen,

@@ -11,8 +11,8 @@ use super::finding::{FINDING_BYTES, Finding, Occurrence};
 use crate::collections::persistent_map::PersistentMap;
 use crate::collections::quotas::Quotas;
 use crate::{
-    Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, SeenIncident, Sender,
-    StoredAlert, UnixMillis,
+    Author, AuthorKind, Classification, Decision, IncidentEvent, IncidentStatus, LogEntry,
+    SeenIncident, Sender, StoredAlert, UnixMillis,
 };
 
 const HOUR_MS: u64 = 3_600_000;
@@ -89,7 +89,7 @@ pub struct Incident {
 
     pub status: IncidentStatus,
     pub assignee: Option<Text>,
-    /// The verdict, if a user resolved the incident.
+    /// The verdict, if the user who resolved the incident gave one.
     pub classification: Option<Classification>,
     /// The incident's log, oldest entry first.
     pub log: Vec<LogEntry>,
@@ -443,7 +443,9 @@ impl Incident {
                 IncidentStatus::Acknowledged => self.assignee.as_ref() != Some(author),
                 IncidentStatus::Expired | IncidentStatus::Resolved => false,
             },
-            Decision::Resolve(classification) => self.classification != Some(*classification),
+            Decision::AcknowledgeFromMessage => self.status == IncidentStatus::Open,
+            Decision::Resolve(None) => self.status != IncidentStatus::Resolved,
+            Decision::Resolve(classification) => self.classification != *classification,
             Decision::Reopen => self.status != IncidentStatus::Open,
             Decision::Assign(assignee) => self.assignee != *assignee,
             Decision::Comment => true,
@@ -454,20 +456,27 @@ impl Incident {
     pub(crate) fn decide(
         &mut self,
         decision: &Decision,
-        author: &Text,
+        author: &Author,
         note: &Text,
         revision: Option<u64>,
         now: UnixMillis,
     ) {
+        let name: Text = author.to_string().into();
+        let person = (author.kind != AuthorKind::Link).then(|| name.clone());
+
         match decision {
             Decision::Acknowledge => {
                 self.status = IncidentStatus::Acknowledged;
-                self.assignee = Some(author.clone());
+                self.assignee = person;
+            }
+            Decision::AcknowledgeFromMessage => {
+                self.status = IncidentStatus::Acknowledged;
+                self.assignee = self.assignee.take().or(person);
             }
             Decision::Resolve(classification) => {
                 self.close(IncidentStatus::Resolved, now);
-                self.classification = Some(*classification);
-                self.assignee.get_or_insert_with(|| author.clone());
+                self.classification = *classification;
+                self.assignee = self.assignee.take().or(person);
             }
             Decision::Reopen => {
                 self.status = IncidentStatus::Open;
@@ -479,13 +488,17 @@ impl Incident {
         }
 
         let event = IncidentEvent::Decided {
-            author: author.clone(),
+            author: name,
             decision: decision.clone(),
             note: note.clone(),
         };
         self.log(event, now);
 
-        if *decision == Decision::Acknowledge && self.has_findings_since(revision) {
+        let is_acknowledgment = matches!(
+            decision,
+            Decision::Acknowledge | Decision::AcknowledgeFromMessage
+        );
+        if is_acknowledgment && self.has_findings_since(revision) {
             self.reopen_for_new_findings(None, now);
         }
     }

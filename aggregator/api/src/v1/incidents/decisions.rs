@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
-use tiercel_alert::Priority;
+use tiercel_alert::{Priority, Text};
 use tiercel_rest as rest;
-use tiercel_state::{Decision, Incident, SeenIncident, UserAction};
+use tiercel_state::{AuthorKind, Decision, Incident, SeenIncident, UserAction};
 
 use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
@@ -29,13 +29,16 @@ pub(crate) async fn triage(
     principal: Principal,
     Json(body): Json<rest::NewDecision>,
 ) -> Result<Json<rest::DecisionResult>, ApiError> {
-    let decision = parse_decision(&body)?;
+    let mut decision = parse_decision(&body)?;
     let note = bounded_text("note", body.note)?.into();
 
     api.operations.catch_up().await?;
     let ids = body.incidents.iter().map(|seen| seen.id.as_str());
     let current = incidents::by_ids(&api, ids)?;
     check_visible(&api, &principal, &current).await?;
+    if let Decision::Assign(Some(name)) = &mut decision {
+        *name = find_assignee(&api, &principal, name)?;
+    }
 
     let mut seen = Vec::new();
     for (incident, requested) in current.iter().zip(&body.incidents) {
@@ -115,9 +118,9 @@ fn parse_decision(body: &rest::NewDecision) -> Result<Decision, ApiError> {
         rest::DecisionAction::Reopen => Ok(Decision::Reopen),
         rest::DecisionAction::Resolve => {
             let name = body.classification.clone().unwrap_or_default();
-            Ok(Decision::Resolve(incidents::parse_classification(
+            Ok(Decision::Resolve(Some(incidents::parse_classification(
                 name.as_str(),
-            )?))
+            )?)))
         }
         rest::DecisionAction::Assign => {
             let name = body.assignee.as_deref().unwrap_or_default().trim();
@@ -132,6 +135,38 @@ fn parse_decision(body: &rest::NewDecision) -> Result<Decision, ApiError> {
             "action",
             format!("unknown value `{action}`"),
             "expected acknowledge, resolve, reopen, assign or comment",
+        )),
+    }
+}
+
+/// Returns the enabled account with this name, or else the only one that has it as its single
+/// sign-on name. Certificate holders have no account, so they can be assigned only by themselves.
+fn find_assignee(api: &Api, principal: &Principal, name: &Text) -> Result<Text, ApiError> {
+    if principal.author.kind == AuthorKind::Certificate && principal.author.name == *name {
+        return Ok(name.clone());
+    }
+
+    let mut accounts = Vec::new();
+    api.view.read(&mut |state| {
+        let is_account_name = state.user(name).is_some();
+        let matching = state.users().filter(|(account, user)| {
+            let has_sso_name = user.oidc().is_some_and(|identity| identity.name == *name);
+            !user.is_disabled && (*account == name || (has_sso_name && !is_account_name))
+        });
+        accounts = matching.map(|(account, _)| account.clone()).collect();
+    });
+
+    match accounts.as_slice() {
+        [account] => Ok(account.clone()),
+        [] => Err(ApiError::invalid_parameter(
+            "assignee",
+            format!("user `{name}` does not exist or is disabled"),
+            "check the spelling; a single sign-on user must have logged in once",
+        )),
+        _ => Err(ApiError::invalid_parameter(
+            "assignee",
+            format!("several users are named `{name}`: {}", accounts.join(", ")),
+            "use one of these account names",
         )),
     }
 }

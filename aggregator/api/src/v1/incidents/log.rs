@@ -44,7 +44,7 @@ fn describe_entry(entry: &LogEntry, incident: &Incident, principal: &Principal) 
     {
         result.author = Some(author.to_string());
         if let Decision::Resolve(classification) = decision {
-            result.classification = Some(to_rest::classification(*classification));
+            result.classification = classification.map(to_rest::classification);
         }
 
         // Other users' notes can reveal out-of-scope details.
@@ -107,7 +107,15 @@ fn describe_event(event: &IncidentEvent, incident: &Incident) -> (LogEntryKind, 
 fn describe_decision(decision: &Decision) -> (LogEntryKind, String) {
     match decision {
         Decision::Acknowledge => (LogEntryKind::Acknowledged, "acknowledged it".to_owned()),
-        Decision::Resolve(classification) => {
+        Decision::AcknowledgeFromMessage => (
+            LogEntryKind::Acknowledged,
+            "acknowledged it from a message".to_owned(),
+        ),
+        Decision::Resolve(None) => (
+            LogEntryKind::Resolved,
+            "resolved it without a verdict".to_owned(),
+        ),
+        Decision::Resolve(Some(classification)) => {
             let verdict = match classification {
                 Classification::TruePositive => "an attack",
                 Classification::Benign => "expected",

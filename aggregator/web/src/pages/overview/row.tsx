@@ -27,7 +27,8 @@ export function Row({ group, isGone, index, showNewPrograms, onFocus }: Props) {
 
   const undelivered =
     group.undelivered.length > 0 && `not delivered: ${group.undelivered.join(", ")}`;
-  const status = isGone ? "triaged" : undelivered || sanitize(group.assignees.join(", ")) || "open";
+  const assignees = sanitize(group.assignees.join(", "));
+  const status = isGone ? "triaged" : undelivered || assignees || group.status;
   const statusClass = undelivered ? "bad" : "quiet";
 
   return (
