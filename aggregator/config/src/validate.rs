@@ -644,6 +644,10 @@ fn route(
             &settings.receiver,
             settings.thread_by_incident,
         ),
+        wants_changes: definitions
+            .receiver_names
+            .receivers
+            .may_want_changes(&settings.receiver),
         receiver: settings.receiver,
         continue_matching: raw.r#continue,
         children,

@@ -10,7 +10,7 @@ url: https://slack.com/api/chat.postMessage
 body: |
   {
     {% if options.username %}"username": {{ options.username }},{% endif %}
-    {% if thread %}"channel": {{ thread.channel }}, "thread_ts": {{ thread.ts }}, "reply_broadcast": {{ event == "alert" and not (tiercel.incident and tiercel.incident.reply) }},
+    {% if thread %}"channel": {{ thread.channel }}, "thread_ts": {{ thread.ts }}, "reply_broadcast": {{ event == "alert" and not (tiercel.thread and tiercel.thread.reply) }},
     {% elif reference %}"channel": {{ reference.channel }}, "ts": {{ reference.ts }},
     {% elif options.channel %}"channel": {{ options.channel }},{% endif %}
     {% if thread or not reference %}"unfurl_links": false, "unfurl_media": false,{% endif %}

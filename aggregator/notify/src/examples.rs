@@ -163,6 +163,7 @@ pub(super) fn into_reply(
         "origin": {"key": 0, "kind": kind, "host": "web-1", "user": user, "address": address, "name": ""},
         "tactics": 0, "first_at": 0, "last_at": 0, "ends_at": 0, "alerts": 2, "rules": [], "revision": 1,
         "locations": Vec::from_iter((0..pods).map(location)), "status": "Open", "log": [], "findings": {},
+        "recipients": [],
         "contributors": [], "extra_occurrences": {}, "activity_messages": 0, "has_unreported_findings": false,
     });
 

@@ -106,6 +106,11 @@ pub trait Notifier: Receiver {
         notification.event == NotificationEvent::Alert
     }
 
+    /// Whether the receiver subscribes to changes in an incident's status or assignee.
+    fn wants_changes(&self) -> bool {
+        false
+    }
+
     /// Takes the latest nonfatal error, such as a rejected recipient or a template failure.
     fn take_warning(&self) -> Option<String> {
         None

@@ -163,7 +163,7 @@ impl RemovedReceivers {
         deadline: Instant,
         suspect_content: bool,
     ) -> Outcome<Delivered> {
-        use NotificationEvent::{Acknowledged, Alert, Expired, Open, Resolved};
+        use NotificationEvent::{Acknowledged, Alert, Changed, Expired, Open, Resolved};
 
         match notification.event {
             Alert if is_last_message(notification) => {}
@@ -178,7 +178,7 @@ impl RemovedReceivers {
                 };
                 return attempt::notify(substitute, &message, deadline, suspect_content).await;
             }
-            Open | Expired | Acknowledged { .. } | Resolved { .. } => {
+            Open | Expired | Changed(_) | Acknowledged { .. } | Resolved { .. } => {
                 return Outcome::unsent(Ok(Delivered::default()));
             }
         }

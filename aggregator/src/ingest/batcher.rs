@@ -528,6 +528,7 @@ mod tests {
             Target {
                 receiver,
                 audience: tiercel_state::Audience::People,
+                wants_changes: false,
                 group: n.is_multiple_of(2).then(|| group.clone()),
             }
         };

@@ -132,6 +132,8 @@ pub struct StoredAlert {
 pub struct Target {
     pub receiver: Text,
     pub audience: Audience,
+    /// Whether the receiver is notified when the incident's status or assignee changes.
+    pub wants_changes: bool,
     /// The notification group that the alert joins, if its route sets `group_by`.
     pub group: Option<Arc<Grouping>>,
 }
@@ -159,6 +161,7 @@ impl Target {
         Self {
             receiver: receiver.into(),
             audience: Audience::Integrations,
+            wants_changes: false,
             group: None,
         }
     }
@@ -227,6 +230,12 @@ impl StoredAlert {
             processes: Bytes::new(),
             response: None,
         }
+    }
+
+    /// Creates an alert that the state itself sends to receivers.
+    pub(crate) fn from_cluster(alert: &Alert) -> Self {
+        let body = v1::Alert::from(alert).encode_to_vec();
+        Self::new(alert, Sender::cluster(), body.into())
     }
 
     /// Returns the sender whose quotas and rate limits apply to this alert.

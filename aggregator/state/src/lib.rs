@@ -101,8 +101,8 @@ pub use fleet::watches::{Watch, WatchChange, Watches};
 pub use handover::{KeyGrant, KeyHandover};
 pub use keys::{GroupKey, InhibitionKey, MessageKey};
 pub use notification::{
-    Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, LinkKey,
-    Notification, NotificationEvent, NotificationId, RateLimitSummary,
+    Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentChange, IncidentThread,
+    LinkKey, Notification, NotificationEvent, NotificationId, RateLimitSummary,
 };
 pub use policy::Policy;
 pub use routing::route::{GroupBy, InhibitRule, Route, RouteResult, Targets};

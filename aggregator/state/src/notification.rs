@@ -11,8 +11,8 @@ use tiercel_proto::{Generation, Lane, Sequence};
 use uuid::Uuid;
 
 use super::{
-    DIRECT_SPOOL, DecodeAlertError, Incident, IncidentEvent, IncidentStatus, MessageKey, Sender,
-    StoredAlert, UnixMillis, internal_alert,
+    Classification, DIRECT_SPOOL, DecodeAlertError, Incident, IncidentEvent, IncidentStatus,
+    MessageKey, Sender, StoredAlert, UnixMillis, internal_alert,
 };
 
 /// The rule name shown in a [minimal notification](Notification::minimal).
@@ -80,7 +80,7 @@ pub struct IncidentThread {
     pub priority: Option<Priority>,
 }
 
-/// Why a notification is sent. All events except `Alert` update an earlier message.
+/// Why a notification is sent. All events except `Alert` and `Changed` update an earlier message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NotificationEvent {
     /// There are new alerts.
@@ -94,6 +94,19 @@ pub enum NotificationEvent {
     Resolved { by: Text, note: Text },
     /// All of the message's incidents are closed, and at least one expired without being resolved.
     Expired,
+    /// An incident's status, assignee or classification changed. Only subscribers get this event.
+    Changed(Box<IncidentChange>),
+}
+
+/// An incident's triage state right after a change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IncidentChange {
+    pub status: IncidentStatus,
+    pub assignee: Option<Text>,
+    pub classification: Option<Classification>,
+    /// `None` if the change was automatic.
+    pub by: Option<Text>,
+    pub note: Text,
 }
 
 impl NotificationEvent {
@@ -127,6 +140,7 @@ impl NotificationEvent {
             Self::Alert | Self::Open => IncidentStatus::Open,
             Self::Acknowledged { .. } => IncidentStatus::Acknowledged,
             Self::Expired => IncidentStatus::Expired,
+            Self::Changed(change) => change.status,
             Self::Resolved { .. } => IncidentStatus::Resolved,
         }
     }

@@ -11,7 +11,7 @@ use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 use tiercel_config::pluralize;
 use tiercel_state::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, Notification,
-    RateLimitSummary, Sender, UnixMillis, rfc3339,
+    NotificationEvent, RateLimitSummary, Sender, UnixMillis, rfc3339,
 };
 
 /// The event source for synthetic alerts that represent a group or rate-limit summary.
@@ -37,9 +37,12 @@ struct Envelope<'a> {
     last_seen: String,
     /// Number of alerts in this notification.
     alerts: u64,
-    /// The incident, if the receiver uses one thread per incident.
+    /// The incident's ID. For a group, this is the incident of the most severe finding.
     #[serde(skip_serializing_if = "Option::is_none")]
-    incident: Option<Value>,
+    incident: Option<String>,
+    /// Set if the receiver uses one thread per incident group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    thread: Option<Value>,
     #[serde(flatten)]
     content: EnvelopeContent<'a>,
 }
@@ -58,6 +61,9 @@ enum EnvelopeContent<'a> {
         suppressed_before: u64,
         sender: Value,
     },
+    Change {
+        change: Value,
+    },
     RateLimitSummary {
         samples: Vec<String>,
     },
@@ -65,6 +71,8 @@ enum EnvelopeContent<'a> {
         /// Labels that the findings have in common.
         group: BTreeMap<String, String>,
         findings: Vec<GroupEntry<'a>>,
+        /// The IDs of all the findings' incidents.
+        incidents: Vec<String>,
         /// The number of additional findings that aren't listed.
         omitted: u64,
     },
@@ -84,6 +92,7 @@ struct GroupEntry<'a> {
 #[derive(Debug, Serialize)]
 struct Example {
     alert_id: String,
+    incident: Option<String>,
     fingerprint: String,
     resource: String,
     received_at: String,
@@ -139,11 +148,23 @@ pub(crate) fn as_alert(notification: &Notification) -> Cow<'_, Alert> {
 }
 
 fn envelope(notification: &Notification) -> Envelope<'_> {
-    let parts = match &notification.content {
+    let mut parts = match &notification.content {
         Content::Finding(finding) => finding_content(finding),
         Content::RateLimitSummary(summary) => summary_content(summary),
         Content::Group(group) => group_content(group),
     };
+    if let NotificationEvent::Changed(change) = &notification.event {
+        let change = json!({
+            "status": change.status.name(),
+            "assignee": change.assignee.as_deref(),
+            "classification": change.classification.map(|verdict| verdict.name()),
+            "by": change.by.as_deref(),
+            "note": &*change.note,
+        });
+        parts.kind = "incident_change";
+        parts.alerts = 0;
+        parts.content = EnvelopeContent::Change { change };
+    }
 
     Envelope {
         kind: parts.kind,
@@ -156,14 +177,26 @@ fn envelope(notification: &Notification) -> Envelope<'_> {
         first_seen: rfc3339(parts.first_seen),
         last_seen: rfc3339(parts.last_seen),
         alerts: parts.alerts,
-        incident: notification.incident.as_ref().map(incident_json),
+        incident: incident_id(&notification.content),
+        thread: notification.incident.as_ref().map(thread_json),
         content: parts.content,
     }
 }
 
-fn incident_json(thread: &IncidentThread) -> Value {
+fn incident_id(content: &Content) -> Option<String> {
+    let id = match content {
+        Content::Finding(finding) => finding.incident,
+        Content::Group(group) => group
+            .spreads
+            .iter()
+            .find_map(|spread| spread.example.as_ref()?.incident),
+        Content::RateLimitSummary(_) => None,
+    };
+    id.map(|id| id.to_string())
+}
+
+fn thread_json(thread: &IncidentThread) -> Value {
     json!({
-        "id": thread.incident.id.to_string(),
         "name": thread.incident.origin.to_string(),
         "findings": thread.incident.finding_count(),
         "reply": thread.is_reply,
@@ -217,6 +250,7 @@ fn group_content(group: &FindingGroup) -> ContentParts<'_> {
             .map(|(name, value)| (name.to_string(), value.to_string()))
             .collect(),
         findings: group.spreads.iter().map(group_entry).collect(),
+        incidents: group.incidents.iter().map(ToString::to_string).collect(),
         omitted: group.omitted,
     };
 
@@ -245,6 +279,7 @@ fn group_entry(spread: &FindingSpread) -> GroupEntry<'_> {
 fn example(finding: &Finding) -> Example {
     Example {
         alert_id: finding.alert_id.to_string(),
+        incident: finding.incident.map(|id| id.to_string()),
         fingerprint: finding.fingerprint.to_string(),
         resource: finding.resource.to_string(),
         received_at: rfc3339(finding.received_at),

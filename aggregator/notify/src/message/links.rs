@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tiercel_alert::{Alert, FieldValue, IncidentGroupKey, Priority, Text};
 use tiercel_proto::AlertId;
-use tiercel_state::{Content, IncidentStatus, LinkKey, Notification, NotificationId, UnixMillis};
+use tiercel_state::{
+    Content, Finding, IncidentStatus, LinkKey, Notification, NotificationId, UnixMillis,
+};
 
 use super::percent_encode;
 
@@ -126,6 +128,12 @@ pub(super) fn web_ui_url(external_url: &str, notification: &Notification, alert:
     }
 
     if let Content::Finding(finding) = &notification.content
+        && let Some(incident) = incident_of_notice(finding)
+    {
+        return format!("{external_url}/incidents/{incident}");
+    }
+
+    if let Content::Finding(finding) = &notification.content
         // Watchdog alerts (sequence number 0) aren't stored in the history.
         && finding.alert_id.sequence.0 > 0
     {
@@ -142,6 +150,14 @@ pub(super) fn web_ui_url(external_url: &str, notification: &Notification, alert:
         "{external_url}/alerts?q={}",
         percent_encode(&condition.join(" and "))
     )
+}
+
+/// Returns the incident if the finding is a notice about it, such as a status change. A notice has
+/// no stored alert to show, and no rule to silence.
+fn incident_of_notice(finding: &Finding) -> Option<AlertId> {
+    finding
+        .incident
+        .filter(|_| finding.alert_id.sequence.0 == 0)
 }
 
 /// Returns a notification's web UI, action and runbook links.
@@ -236,7 +252,8 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
     // that doesn't match any of them, so no silence is offered.
     let has_one_rule = match &notification.content {
         Content::Group(group) => group.spreads.iter().any(|spread| spread.rule == alert.rule),
-        Content::Finding(_) | Content::RateLimitSummary(_) => true,
+        Content::Finding(finding) => incident_of_notice(finding).is_none(),
+        Content::RateLimitSummary(_) => true,
     };
     if has_one_rule && !status.is_closed() {
         let silence = LinkAction::Silence {

@@ -62,7 +62,7 @@ pub(crate) struct Message {
     /// The web UI, acknowledge, silence and runbook links, each with a `text` and `url`.
     links: Vec<Link>,
     /// Either `"alert"` or a status change: `"open"`, `"acknowledged"`, `"resolved"` or
-    /// `"expired"`.
+    /// `"expired"`. A webhook with `incident_changes` gets `"changed"` instead.
     event: &'static str,
     /// A status line that says who acknowledged or resolved the incident, or that it expired.
     status: Option<String>,
@@ -151,8 +151,13 @@ impl Message {
             *text = markup.escape(text);
         }
 
-        if let Some(name) = self.document.pointer_mut("/tiercel/incident/name") {
+        if let Some(name) = self.document.pointer_mut("/tiercel/thread/name") {
             markup.escape_all(name);
+        }
+        if let Some(change) = self.document.pointer_mut("/tiercel/change") {
+            for key in ["assignee", "by", "note"] {
+                markup.escape_all(&mut change[key]);
+            }
         }
         for key in ["output", "output_fields", "hostname"] {
             if let Some(value) = self.document.get_mut(key) {
@@ -313,6 +318,7 @@ pub(crate) fn event_name(event: &NotificationEvent) -> &'static str {
         NotificationEvent::Acknowledged { .. } => "acknowledged",
         NotificationEvent::Resolved { .. } => "resolved",
         NotificationEvent::Expired => "expired",
+        NotificationEvent::Changed(_) => "changed",
     }
 }
 
@@ -326,7 +332,9 @@ fn parse_reference(reference: Option<&Text>) -> serde_json::Value {
 
 fn status(event: &NotificationEvent) -> Option<String> {
     let (status, by, note) = match event {
-        NotificationEvent::Alert | NotificationEvent::Open => return None,
+        NotificationEvent::Alert | NotificationEvent::Open | NotificationEvent::Changed(_) => {
+            return None;
+        }
         NotificationEvent::Expired => return Some("Expired without triage".to_owned()),
         NotificationEvent::Acknowledged { by, note } => ("Acknowledged", by, note),
         NotificationEvent::Resolved { by, note } => ("Resolved", by, note),

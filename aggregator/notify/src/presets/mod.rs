@@ -458,6 +458,7 @@ impl Preset {
             signer: None,
             templates: Some(templates),
             updates,
+            wants_changes: false,
             webhook_key,
         })
     }

@@ -110,6 +110,15 @@ impl Receivers {
         self.kind(name) == "pagerduty"
     }
 
+    /// Whether to queue incident changes for a receiver. If a webhook is unavailable on this member,
+    /// its options are unknown, so the member that delivers a change decides whether to send it.
+    pub fn may_want_changes(&self, name: &str) -> bool {
+        match self.notifier(name) {
+            Some(notifier) => notifier.wants_changes(),
+            None => self.kind(name) == "webhook",
+        }
+    }
+
     /// Returns a receiver's type, such as `webhook`.
     pub fn kind(&self, name: &str) -> &'static str {
         self.kinds.get(name).map_or("", |(kind, _)| kind)
@@ -279,6 +288,10 @@ impl Notifier for InstrumentedNotifier {
 
     fn sends(&self, notification: &Notification) -> bool {
         self.inner.sends(notification)
+    }
+
+    fn wants_changes(&self) -> bool {
+        self.inner.wants_changes()
     }
 
     fn take_warning(&self) -> Option<String> {

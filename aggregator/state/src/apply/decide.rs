@@ -64,7 +64,7 @@ impl State {
         self.counters.overflowed += u64::from(triaged.is_overflow());
         self.counters.incidents += u64::from(triaged.is_first_warning);
         if triaged.reopened_incident {
-            self.update_messages_about(&[triaged.incident].into(), effects);
+            self.announce_reopening(triaged.incident, effects);
         }
 
         record.incident = Some(triaged.incident);

@@ -3,6 +3,7 @@
 
 mod activity;
 mod cancel;
+mod changes;
 mod content;
 mod decide;
 mod delivery;

@@ -353,7 +353,12 @@ impl State {
         conversation
     }
 
-    fn charge_quota(&mut self, receiver: &Text, entry: &DigestEntry, extra_bytes: usize) {
+    pub(super) fn charge_quota(
+        &mut self,
+        receiver: &Text,
+        entry: &DigestEntry,
+        extra_bytes: usize,
+    ) {
         let quotas = &mut self.conversations.receiver_mut(receiver).quotas;
         quotas.charge(&entry.quota_owner(), entry.bytes() + extra_bytes);
     }

@@ -13,6 +13,7 @@ use crate::delivery::conversation::{
 use crate::delivery::conversations::Timer;
 use crate::delivery::digest::{Digest, DigestEntry};
 use crate::delivery::outbox::{OutboxEntry, Purpose};
+use crate::triage::incident::Recipient;
 use crate::{Effect, MessageKey, NotificationId, State, StoredAlert, direct_id};
 
 /// The retry interval for findings that are blocked by a pending notification. They're normally
@@ -149,7 +150,12 @@ impl State {
         }
     }
 
-    fn flush(&mut self, receiver: &Text, subject: &SubjectKey, effects: &mut Vec<Effect>) {
+    pub(super) fn flush(
+        &mut self,
+        receiver: &Text,
+        subject: &SubjectKey,
+        effects: &mut Vec<Effect>,
+    ) {
         let now = self.now;
         let Some(conversation) = self.conversations.get_mut(receiver, subject) else {
             return;
@@ -197,6 +203,16 @@ impl State {
         };
         let view = self.conversation_view(receiver, key);
         let (purpose, message) = view.choose_message(&subject, &digest, find_message);
+
+        let recipient = Recipient {
+            receiver: receiver.clone(),
+            audience: subject.audience,
+            wants_changes: subject.wants_changes,
+            first_message: message,
+        };
+        for incident in digest.incidents.keys() {
+            self.incidents.add_recipient(*incident, &recipient);
+        }
 
         let digest = Arc::new(digest);
         let outbox_entry = OutboxEntry::new(

@@ -55,6 +55,9 @@ impl State {
             Decision::Reopen => self.update_messages_about(&changed, effects),
             Decision::Assign(_) | Decision::Comment => {}
         }
+        if *decision != Decision::Comment {
+            self.publish_changes(&changed, Some((&name, note)), effects);
+        }
         Ok(Some(self.describe_decision(&changed, decision, note)))
     }
 
@@ -140,6 +143,7 @@ impl State {
         let recovered = BTreeSet::from([id]);
         self.cancel_resolved(&recovered);
         self.announce_decision(&recovered, effects);
+        self.publish_changes(&recovered, None, effects);
     }
 
     /// Removes an agent and resolves its outage incidents, which would otherwise stay open forever.
@@ -188,11 +192,18 @@ impl State {
             let change = self.describe_change("expire incident", &expired, &reason);
             self.record_change(Author::new(AuthorKind::Member, "leader"), change);
             self.mark_decided(&expired);
+            self.publish_changes(&expired, None, effects);
         }
 
         // Check every message, not just those about expired incidents. A message may still show as
         // open only because of a low-priority incident that the sweep just removed.
         self.update_messages(|_| true, effects);
+    }
+
+    pub(super) fn announce_reopening(&mut self, id: AlertId, effects: &mut Vec<Effect>) {
+        let reopened = BTreeSet::from([id]);
+        self.update_messages_about(&reopened, effects);
+        self.publish_changes(&reopened, None, effects);
     }
 
     fn announce_decision(&mut self, incidents: &BTreeSet<AlertId>, effects: &mut Vec<Effect>) {

@@ -50,6 +50,8 @@ const PAGE_RAISE_AGE_MS_MAX: u64 = 300_000;
 pub(crate) struct Subject {
     pub(crate) key: SubjectKey,
     pub(crate) audience: Audience,
+    /// See [`Target::wants_changes`].
+    pub(crate) wants_changes: bool,
     /// The labels to show in a notification with multiple findings.
     pub(crate) labels: Vec<(Text, Text)>,
     /// How long the first finding in a batch waits for others.
@@ -140,12 +142,16 @@ impl Subject {
         entry: &DigestEntry,
         policy: &Policy,
     ) -> Self {
-        match (&target.group, target.audience) {
+        let subject = match (&target.group, target.audience) {
             (Some(grouping), audience) => Self::group(grouping, audience, policy),
             (None, Audience::People | Audience::EscalatingPager) => {
                 Self::incident_group(incident_group, target.audience, policy)
             }
             (None, Audience::Integrations) => Self::activity(entry, policy.dedup_window_ms),
+        };
+        Self {
+            wants_changes: target.wants_changes,
+            ..subject
         }
     }
 
@@ -153,6 +159,7 @@ impl Subject {
         Self {
             key: SubjectKey::IncidentGroup(key),
             audience,
+            wants_changes: false,
             labels: Vec::new(),
             wait_ms: WAIT_MS,
             interval_ms: INTERVAL_MS,
@@ -166,6 +173,7 @@ impl Subject {
         Self {
             key: SubjectKey::Activity(entry.spread_key),
             audience: Audience::Integrations,
+            wants_changes: false,
             labels: vec![("rule".into(), entry.rule.clone())],
             wait_ms: WAIT_MS,
             interval_ms: INTERVAL_MS,
@@ -179,6 +187,7 @@ impl Subject {
         Self {
             key: SubjectKey::Group(grouping.key),
             audience,
+            wants_changes: false,
             labels: grouping.labels.clone(),
             wait_ms: grouping.wait_ms,
             interval_ms: grouping.interval_ms,
@@ -192,6 +201,7 @@ impl Subject {
         Self {
             key: SubjectKey::RateLimit(rule),
             audience: Audience::Integrations,
+            wants_changes: false,
             labels: Vec::new(),
             wait_ms: policy.summary_interval_ms,
             interval_ms: 0,

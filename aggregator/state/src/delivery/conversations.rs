@@ -182,10 +182,9 @@ impl Conversations {
         });
 
         for (_, entry) in outbox.iter() {
-            if let Some(receiver) = self.by_receiver.get_mut(&entry.receiver) {
-                receiver.quotas.charge(&entry.owner, RECORD_BYTES);
-                entry.digest.charge_to(&mut receiver.quotas, &entry.owner);
-            }
+            let quotas = &mut self.receiver_mut(&entry.receiver).quotas;
+            quotas.charge(&entry.owner, RECORD_BYTES);
+            entry.digest.charge_to(quotas, &entry.owner);
         }
 
         let receivers = self.by_receiver.iter_mut();

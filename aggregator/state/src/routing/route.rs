@@ -36,6 +36,8 @@ pub struct Route {
     /// How findings are grouped, or `None` to use the receiver's default grouping.
     pub group_by: Option<GroupBy>,
     pub audience: Audience,
+    /// See [`Target::wants_changes`].
+    pub wants_changes: bool,
     /// `continue`: whether to keep evaluating siblings after this route matches.
     pub continue_matching: bool,
     /// Child routes in evaluation order.
@@ -91,6 +93,7 @@ impl Route {
             receiver,
             group_by: None,
             audience: Audience::Integrations,
+            wants_changes: false,
             continue_matching: false,
             children,
         }
@@ -243,6 +246,7 @@ impl Route {
         Target {
             receiver: self.receiver.clone(),
             audience: self.audience,
+            wants_changes: self.wants_changes,
             group,
         }
     }
@@ -543,7 +547,7 @@ mod tests {
             default [""] ChildMatched
             chat ["", ""] Muted("night")
             shells ["", "rule = A, proc.name = sh"] NotMatched("proc.name = sh")
-            pager ["", "rule = A, priority <= error"] Selected(Target { receiver: "pager", audience: Integrations, group: None })
+            pager ["", "rule = A, priority <= error"] Selected(Target { receiver: "pager", audience: Integrations, wants_changes: false, group: None })
             databases ["", "rule = A, priority <= error", "hostname =~ db.*"] NotMatched("hostname =~ db.*")
             rest ["", ""] NotReached"#]].assert_eq(&results.join("\n"));
 

@@ -98,6 +98,7 @@ fn describe_notification(notification: &Notification) -> String {
         event @ (NotificationEvent::Open
         | NotificationEvent::Acknowledged { .. }
         | NotificationEvent::Resolved { .. }
+        | NotificationEvent::Changed(_)
         | NotificationEvent::Expired) => event.status().name().to_owned(),
     }
 }

@@ -3,6 +3,7 @@
 //! alert.
 
 mod agents;
+mod changes;
 mod conversations;
 mod groups;
 mod handovers;
@@ -145,6 +146,30 @@ fn decide(at: UnixMillis, incidents: Vec<SeenIncident>, decision: Decision, note
         author: ada(),
         action,
     }
+}
+
+fn run_script(state: &mut State, script: &[&str]) {
+    for line in script {
+        run_line(state, line, &mut String::new());
+    }
+}
+
+/// Delivers a receiver's due notifications in the worst order that the outbox allows, newest first.
+fn deliver_due(state: &mut State, receiver: &str, reference: Option<&str>) -> Vec<Notification> {
+    let at = state.now();
+    let mut delivered = Vec::new();
+    while let Some(id) = state.due(&receiver.into(), at, usize::MAX).pop() {
+        state.apply(command(at, "claim", &[&id.to_string()]));
+        let notification = state.notification(id).unwrap().unwrap();
+        let attempt = format!("{id}/{}", notification.attempt);
+        state.apply(match reference {
+            Some(reference) => command(at, "sent", &[&attempt, reference]),
+            None => command(at, "delivered", &[&attempt]),
+        });
+        delivered.push(notification);
+    }
+    assert_eq!(state.imbalance(), 0);
+    delivered
 }
 
 fn latest_incident<'a>(state: &'a State, origin: &str) -> Option<&'a Arc<Incident>> {
@@ -523,7 +548,7 @@ pub(crate) fn alert_from(node: &str, rule: &str) -> StoredAlert {
 /// `group_wait` of 10 seconds, a `group_interval` of 1 minute and a `repeat_interval` of 10
 /// minutes. `desk` is the same but has no `group_wait`. `pager`, `slack` and `inbox` are read by
 /// people, `pagerduty` can also raise a page's priority, and all other receivers are
-/// integrations.
+/// integrations. `tickets` subscribes to incident changes.
 fn target(receiver: &str) -> Target {
     let wait_ms = match receiver {
         "chat" => 10_000,
@@ -537,6 +562,12 @@ fn target(receiver: &str) -> Target {
         "pagerduty" => {
             return Target {
                 audience: Audience::EscalatingPager,
+                ..Target::ungrouped(receiver)
+            };
+        }
+        "tickets" => {
+            return Target {
+                wants_changes: true,
                 ..Target::ungrouped(receiver)
             };
         }
@@ -554,6 +585,7 @@ fn target(receiver: &str) -> Target {
     Target {
         receiver: receiver.into(),
         audience: Audience::Integrations,
+        wants_changes: false,
         group: Some(Arc::new(group)),
     }
 }

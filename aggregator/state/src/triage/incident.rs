@@ -11,8 +11,8 @@ use super::finding::{FINDING_BYTES, Finding, Occurrence};
 use crate::collections::persistent_map::PersistentMap;
 use crate::collections::quotas::Quotas;
 use crate::{
-    Author, AuthorKind, Classification, Decision, IncidentEvent, IncidentStatus, LogEntry,
-    SeenIncident, Sender, StoredAlert, UnixMillis,
+    Audience, Author, AuthorKind, Classification, Decision, IncidentEvent, IncidentStatus,
+    LogEntry, MessageKey, SeenIncident, Sender, StoredAlert, UnixMillis,
 };
 
 const HOUR_MS: u64 = 3_600_000;
@@ -103,6 +103,17 @@ pub struct Incident {
     /// was muted, inhibited or included only in a count. If so, even someone who read every
     /// notification may have missed the finding.
     pub(crate) has_unreported_findings: bool,
+    /// At most one entry per configured receiver.
+    pub(crate) recipients: Vec<Recipient>,
+}
+
+/// A receiver that has a delivered or pending notification about an incident.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Recipient {
+    pub(crate) receiver: Text,
+    pub(crate) audience: Audience,
+    pub(crate) wants_changes: bool,
+    pub(crate) first_message: MessageKey,
 }
 
 /// A summary of one rule's alerts in an incident.
@@ -240,6 +251,7 @@ impl Incident {
             findings: PersistentMap::default(),
             extra_occurrences: PersistentMap::default(),
             has_unreported_findings: false,
+            recipients: Vec::new(),
         };
         quotas.charge(sender, incident.base_bytes());
         incident

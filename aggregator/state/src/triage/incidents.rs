@@ -17,7 +17,7 @@ use tiercel_proto::envelope::{AlertId, Generation, Lane, Sequence};
 use tiercel_proto::response::Record;
 
 use super::finding::Finding;
-use super::incident::Novelty;
+use super::incident::{Novelty, Recipient};
 use crate::collections::persistent_map::PersistentMap;
 use crate::collections::quotas::{QuotaLimits, Quotas, TableLimits};
 use crate::keys::hash_strings;
@@ -155,6 +155,24 @@ impl Incidents {
     pub(crate) fn count_activity(&mut self, id: AlertId) {
         if let Some(incident) = self.by_id.get_mut(id) {
             Arc::make_mut(incident).activity_messages += 1;
+        }
+    }
+
+    /// Adds a recipient to an incident, or updates a known recipient's subscription.
+    pub(crate) fn add_recipient(&mut self, id: AlertId, recipient: &Recipient) {
+        let Some(incident) = self.by_id.get_mut(id) else {
+            return;
+        };
+        let recipients = &mut Arc::make_mut(incident).recipients;
+        match recipients
+            .iter_mut()
+            .find(|known| known.receiver == recipient.receiver)
+        {
+            Some(known) => known.wants_changes = recipient.wants_changes,
+            None => {
+                recipients.reserve_exact(1);
+                recipients.push(recipient.clone());
+            }
         }
     }
 

@@ -49,6 +49,9 @@ pub(crate) struct WebhookConfig {
     /// can't inject links through a command line. `alert` and `alerts` are not escaped. Default:
     /// `plain`.
     pub(super) markup: Option<Markup>,
+    /// Whether to also post when the status, assignee or classification changes for an incident
+    /// that this receiver was notified about. Default: false.
+    pub(super) incident_changes: Option<bool>,
     /// Maximum number of alerts per request in `archive` mode, up to 1000. If greater than 1, the
     /// body is an array. Default: 1.
     pub(super) batch_size: Option<NonZeroUsize>,
@@ -67,7 +70,10 @@ impl ReceiverConfig for WebhookConfig {
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let inapplicable_keys = match context.mode {
             Mode::Notify => vec![("batch_size", self.batch_size.is_some())],
-            Mode::Archive => self.notify_only_keys().collect(),
+            Mode::Archive => self
+                .template_keys()
+                .chain([("incident_changes", self.incident_changes.is_some())])
+                .collect(),
         };
         if let Some((key, _)) = inapplicable_keys.into_iter().find(|(_, is_set)| *is_set) {
             return Err(OptionError {
@@ -113,6 +119,7 @@ impl WebhookConfig {
             signer,
             templates: self.templates(external_url)?,
             updates: None,
+            wants_changes: self.incident_changes == Some(true),
             webhook_key: None,
         };
         Ok(Webhook { destination, body })
@@ -143,7 +150,7 @@ impl WebhookConfig {
         external_url: Option<&str>,
     ) -> Result<Option<MessageTemplates>, OptionError> {
         let Some(body) = &self.body else {
-            return match self.notify_only_keys().find(|(_, is_set)| *is_set) {
+            return match self.template_keys().find(|(_, is_set)| *is_set) {
                 None => Ok(None),
                 Some((key, _)) => Err(OptionError {
                     key,
@@ -163,8 +170,8 @@ impl WebhookConfig {
         .map(Some)
     }
 
-    /// Returns the notification-only keys and whether each is set.
-    fn notify_only_keys(&self) -> impl Iterator<Item = (&'static str, bool)> {
+    /// Returns the keys that customize a notification's `body`, and whether each is set.
+    fn template_keys(&self) -> impl Iterator<Item = (&'static str, bool)> {
         [
             ("title", self.title.is_some()),
             ("text", self.text.is_some()),

@@ -35,6 +35,7 @@ pub(crate) struct NotificationBody {
     /// notification's JSON document.
     pub(crate) templates: Option<MessageTemplates>,
     pub(crate) updates: Option<Updates>,
+    pub(crate) wants_changes: bool,
     pub(crate) webhook_key: Option<hmac::Key>,
 }
 
@@ -163,6 +164,10 @@ impl Notifier for Webhook<NotificationBody> {
     }
 
     fn sends(&self, notification: &Notification) -> bool {
+        if matches!(notification.event, NotificationEvent::Changed(_)) {
+            return self.wants_changes();
+        }
+
         let is_supported = self
             .body
             .updates
@@ -170,6 +175,10 @@ impl Notifier for Webhook<NotificationBody> {
             .is_some_and(|updates| updates.supports(notification));
         notification.event == NotificationEvent::Alert
             || (is_supported && notification.reference.is_some())
+    }
+
+    fn wants_changes(&self) -> bool {
+        self.body.wants_changes
     }
 
     fn take_warning(&self) -> Option<String> {

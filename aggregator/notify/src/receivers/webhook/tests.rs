@@ -192,3 +192,37 @@ async fn action_links_are_optional_and_updates_are_skipped() {
         );
     }
 }
+
+#[tokio::test]
+async fn only_a_subscriber_gets_incident_changes() {
+    let change = tiercel_state::IncidentChange {
+        status: tiercel_state::IncidentStatus::Resolved,
+        assignee: Some("zoe".into()),
+        classification: None,
+        by: Some("ada".into()),
+        note: "done".into(),
+    };
+    let notification = Notification {
+        event: NotificationEvent::Changed(Box::new(change)),
+        ..examples::finding()
+    };
+    let (url, requests) = serve(|| StatusCode::NO_CONTENT.into_response());
+    assert!(!notifier(&url).sends(&notification));
+
+    let config = WebhookConfig {
+        incident_changes: Some(true),
+        ..WebhookConfig::default()
+    };
+    let subscriber = config.notifier(&http(&url), None).unwrap();
+    assert!(subscriber.sends(&notification));
+    subscriber.deliver(&notification).await.unwrap();
+
+    let (_, body) = requests.lock().unwrap().pop().unwrap();
+    let envelope = &crate::message::parse_document(&body)["tiercel"];
+    assert_eq!(envelope["kind"], "incident_change");
+    assert_eq!(envelope["incident"], "5Dw8mHX2wYZfADG6WaEB0l-3-1-1");
+    assert_eq!(
+        envelope["change"].to_string(),
+        r#"{"status":"resolved","assignee":"zoe","classification":null,"by":"ada","note":"done"}"#
+    );
+}
