@@ -284,13 +284,20 @@ pub const COMPONENT_STATE_FIELD: &str = "component.state";
 
 pub(crate) const KEY_HANDOVER_RULE: &str = "Tiercel internal: cluster keys handed over";
 
+/// The rule name in the notice that a pause or isolation ended although nobody asked for that.
+pub const CONTAINMENT_ENDED_RULE: &str = "Containment ended";
+
 /// Silences don't apply to key handovers. Otherwise, an analyst who found a join token could
-/// silence the alert before using the token. They don't apply to flagged activity either, because
-/// a user explicitly asked for its incident.
+/// silence the alert before using the token. Nor do they apply to the end of a containment, because
+/// hosts are often silenced during the maintenance that causes it. They don't apply to flagged
+/// activity either, because a user explicitly asked for its incident.
 pub(crate) fn can_be_silenced(sender: &Sender, rule: &str) -> bool {
     !matches!(
         (sender.kind, rule),
-        (SenderKind::Cluster, KEY_HANDOVER_RULE) | (SenderKind::Agent, FLAGGED_RULE)
+        (
+            SenderKind::Cluster,
+            KEY_HANDOVER_RULE | CONTAINMENT_ENDED_RULE
+        ) | (SenderKind::Agent, FLAGGED_RULE)
     )
 }
 

@@ -69,8 +69,8 @@ pub use accounts::{
     SecretHash, User,
 };
 pub use alert::{
-    Audience, COMPONENT_STATE_FIELD, DecodeAlertError, Grouping, Inhibition, Sender, SenderKind,
-    StoredAlert, Target, decode_alert, internal_alert,
+    Audience, COMPONENT_STATE_FIELD, CONTAINMENT_ENDED_RULE, DecodeAlertError, Grouping,
+    Inhibition, Sender, SenderKind, StoredAlert, Target, decode_alert, internal_alert,
 };
 pub use apply::{
     Attempt, Backlog, Deliveries, Explanation, LastError, LoggedNotification, NewCluster,

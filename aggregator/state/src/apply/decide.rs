@@ -38,7 +38,7 @@ impl State {
         };
 
         if let Some(response) = record.alert.response.as_deref().cloned() {
-            self.log_response(&record.alert, response);
+            self.log_response(&record.alert, &response, policy, effects);
         } else if let Some(silence) = self.silences.suppress(&record.alert, self.now) {
             // A silenced alert is stored but doesn't open or update an incident.
             record.outcome = AlertOutcome::Silenced {

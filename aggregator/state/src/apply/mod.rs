@@ -47,6 +47,7 @@ use crate::fleet::rule_bundles::RuleBundles;
 use crate::suppress::inhibition::InhibitionSources;
 use crate::suppress::rate_limits::RateLimits;
 use crate::suppress::silences::Silences;
+use crate::triage::containments::Containments;
 use crate::triage::incidents::Incidents;
 use crate::{
     Admission, AgentChange, AgentToken, AgentUpdates, ApplyResult, Archives, AuthorKind, Batch,
@@ -79,6 +80,7 @@ pub struct State {
 
     // Triage.
     pub(crate) incidents: Incidents,
+    containments: Containments,
 
     // Suppression.
     pub(crate) silences: Silences,

@@ -21,7 +21,7 @@ static SHARED_SUMMARY_RULE: LazyLock<Text> = LazyLock::new(|| OTHER_RULES.into()
 
 /// How a finding reaches one receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Action {
+pub(super) enum Action {
     /// Send it in its own notification.
     SendNow,
     /// Send it as soon as the conversation's pending notification completes.
@@ -166,7 +166,7 @@ impl State {
 
     /// Returns whether the entry's sender is within its quota. If it isn't, sweeps the
     /// conversations to free up quota and checks again.
-    fn make_room_for(&mut self, receiver: &Text, entry: &DigestEntry) -> bool {
+    pub(super) fn make_room_for(&mut self, receiver: &Text, entry: &DigestEntry) -> bool {
         let sender = entry.quota_owner();
         if self.conversations.has_room(receiver, &sender) {
             return true;
@@ -178,7 +178,7 @@ impl State {
         self.conversations.has_room(receiver, &sender)
     }
 
-    fn charge_rate_limit(&mut self, alert: &StoredAlert, policy: &Policy) -> Action {
+    pub(super) fn charge_rate_limit(&mut self, alert: &StoredAlert, policy: &Policy) -> Action {
         match self.rate_limits.take(alert, self.now, policy) {
             Ok(()) => Action::SendNow,
             Err(limited) => Action::RateLimit(limited),
@@ -186,7 +186,7 @@ impl State {
     }
 
     /// Returns whether a notification will name the finding, as opposed to only counting it.
-    fn perform_action(
+    pub(super) fn perform_action(
         &mut self,
         action: Action,
         receiver: &Text,

@@ -186,6 +186,8 @@ impl State {
     /// log.
     pub(super) fn sweep_incidents(&mut self, time: UnixMillis, effects: &mut Vec<Effect>) {
         let expired = BTreeSet::from_iter(self.incidents.sweep(time));
+        self.containments
+            .retain_incidents(|id| self.incidents.get(id).is_some());
         if !expired.is_empty() {
             self.counters.incidents_expired += expired.len() as u64;
             let reason = format!("{} expired without triage to free up space", expired.len());

@@ -155,7 +155,11 @@ impl Subject {
         }
     }
 
-    fn incident_group(key: IncidentGroupKey, audience: Audience, policy: &Policy) -> Self {
+    pub(crate) fn incident_group(
+        key: IncidentGroupKey,
+        audience: Audience,
+        policy: &Policy,
+    ) -> Self {
         Self {
             key: SubjectKey::IncidentGroup(key),
             audience,
@@ -438,6 +442,12 @@ impl Message {
         self.reference
             .as_ref()
             .is_some_and(|reference| !reference.is_empty())
+    }
+
+    /// Returns whether people would see a reply. A pager ignores additions to an acknowledged page.
+    pub(crate) fn shows_replies(&self) -> bool {
+        let is_page = self.reference.as_deref() == Some("");
+        self.subject.audience.is_human() && !(is_page && self.is_decided)
     }
 
     /// Returns how long to wait after a delivery before checking whether the message's alert count

@@ -118,3 +118,92 @@ fn spoofed_record_is_an_ordinary_finding() {
     assert_eq!(logged_outcomes(&state), []);
     assert_eq!(state.incidents().next().unwrap().rules.len(), 2);
 }
+
+fn pause(id: u32, outcome: Outcome) -> Record {
+    Record {
+        action: Action::Pause,
+        ..record(id, outcome)
+    }
+}
+
+/// Returns the notices about ended containments that Slack, a pager and a mailbox get.
+fn deliver_notices(state: &mut State) -> [Vec<Notification>; 3] {
+    [("slack", Some("ts")), ("pager", Some("")), ("inbox", None)].map(|(receiver, reference)| {
+        let mut delivered = deliver_due(state, receiver, reference);
+        delivered.retain(|notification| notification.content.rule() == CONTAINMENT_ENDED_RULE);
+        delivered
+    })
+}
+
+fn paused_incident() -> (State, StoredAlert) {
+    let mut state = State::default();
+    let attack = alert("a/miner^", "slack,pager,inbox");
+    admit_alert(&mut state, attack.clone());
+    admit_record(&mut state, &attack, "web-1", &pause(1, Outcome::Applied));
+    assert!(deliver_notices(&mut state).iter().all(Vec::is_empty));
+    (state, attack)
+}
+
+#[test]
+fn expiry_replies_once_despite_a_full_log_and_a_silence() {
+    let (mut state, attack) = paused_incident();
+    run_script(&mut state, &["1s silence 1 0 1000 hostname=web-1"]);
+    for id in 2..100 {
+        admit_record(&mut state, &attack, "web-1", &record(id, Outcome::Applied));
+    }
+    for outcome in [Outcome::Expired, Outcome::Applied, Outcome::Expired] {
+        admit_record(&mut state, &attack, "web-1", &pause(1, outcome));
+    }
+
+    for notices in deliver_notices(&mut state) {
+        assert_eq!(notices.len(), 1);
+        assert!(notices[0].incident.as_ref().unwrap().is_reply);
+    }
+}
+
+#[test]
+fn expiry_reopens_an_ended_incident_and_pages_again() {
+    let (mut state, attack) = paused_incident();
+    run_script(&mut state, &["1s acknowledge a"]);
+    deliver_notices(&mut state);
+    run_script(&mut state, &["20000s tick"]);
+    admit_record(&mut state, &attack, "web-1", &pause(1, Outcome::Expired));
+
+    let [slack, pager, inbox] = deliver_notices(&mut state);
+    assert_eq!([slack.len(), pager.len(), inbox.len()], [1; 3]);
+    assert_eq!(slack[0].thread.as_deref(), Some("ts"));
+    assert_eq!(pager[0].thread, None);
+    assert_eq!(pager[0].thread_priority(), Priority::Critical);
+
+    let incident = latest_incident(&state, "a").unwrap();
+    assert_eq!(incident.status, IncidentStatus::Open);
+    assert_eq!(incident.assignee.as_deref(), Some("ada"));
+}
+
+#[test]
+fn undo_foreign_expiry_and_expiry_after_resolution_are_quiet() {
+    let (mut state, attack) = paused_incident();
+    admit_record(&mut state, &attack, "web-1", &pause(2, Outcome::Undone));
+    admit_record(&mut state, &attack, "evil", &pause(1, Outcome::Expired));
+    run_script(&mut state, &["1s resolve a benign"]);
+    admit_record(&mut state, &attack, "web-1", &pause(1, Outcome::Expired));
+
+    assert!(deliver_notices(&mut state).iter().all(Vec::is_empty));
+}
+
+#[test]
+fn flood_of_expiries_is_summarized() {
+    let (mut state, attack) = paused_incident();
+    for id in 0..300 {
+        admit_record(&mut state, &attack, "web-1", &pause(id, Outcome::Expired));
+    }
+    run_script(&mut state, &["100s tick"]);
+
+    let [slack, ..] = deliver_notices(&mut state);
+    assert!(slack.len() < 20, "{}", slack.len());
+    assert!(
+        slack
+            .iter()
+            .any(|notice| matches!(notice.content, Content::RateLimitSummary(_)))
+    );
+}

@@ -308,7 +308,7 @@ impl Incident {
         if novelty != Novelty::Repeat && alert.priority.is_at_least(Priority::Notice) {
             self.revision += 1;
             if self.status == IncidentStatus::Acknowledged {
-                self.reopen_for_new_findings(Some(alert.rule.clone()), now);
+                self.reopen_keeping_assignee(Some(alert.rule.clone()), now);
             }
         }
         novelty
@@ -511,12 +511,11 @@ impl Incident {
             Decision::Acknowledge | Decision::AcknowledgeFromMessage
         );
         if is_acknowledgment && self.has_findings_since(revision) {
-            self.reopen_for_new_findings(None, now);
+            self.reopen_keeping_assignee(None, now);
         }
     }
 
-    /// Reopens an acknowledged incident, keeping its assignee.
-    fn reopen_for_new_findings(&mut self, rule: Option<Text>, now: UnixMillis) {
+    pub(crate) fn reopen_keeping_assignee(&mut self, rule: Option<Text>, now: UnixMillis) {
         self.status = IncidentStatus::Open;
         self.log(IncidentEvent::Reopened { rule }, now);
     }

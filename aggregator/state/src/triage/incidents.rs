@@ -114,8 +114,7 @@ impl Incidents {
         self.latest_by_origin.get(origin).copied()
     }
 
-    /// Adds a response record to an incident's log, provided that the agent is one of the
-    /// incident's contributors and is within its quota.
+    /// Adds a response record to an incident's log, provided that the agent is within its quota.
     pub(crate) fn log_response(
         &mut self,
         id: AlertId,
@@ -124,9 +123,7 @@ impl Incidents {
         now: UnixMillis,
     ) {
         // An expired incident doesn't count against any quota, so it must not grow.
-        let accepts_record = |incident: &Arc<Incident>| {
-            incident.has_contributor(agent) && incident.status != IncidentStatus::Expired
-        };
+        let accepts_record = |incident: &Arc<Incident>| incident.status != IncidentStatus::Expired;
         if !self.get(id).is_some_and(accepts_record)
             || !self.quotas.has_room(agent, LIMITS.for_sender(agent))
         {

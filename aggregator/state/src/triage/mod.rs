@@ -1,5 +1,6 @@
 //! Triage state: incidents, their findings and users' decisions.
 
+pub(crate) mod containments;
 pub(crate) mod decision;
 pub(crate) mod finding;
 pub(crate) mod incident;

@@ -1,8 +1,10 @@
 //! Renders an incident's log, filtered by the user's scope.
 
-use tiercel_proto::response::Requester;
+use tiercel_proto::response::{Outcome, Requester};
 use tiercel_rest::{self as rest, LogEntryKind};
-use tiercel_state::{Classification, Decision, Incident, IncidentEvent, LogEntry, rfc3339};
+use tiercel_state::{
+    CONTAINMENT_ENDED_RULE, Classification, Decision, Incident, IncidentEvent, LogEntry, rfc3339,
+};
 
 use crate::auth::Principal;
 use crate::resources::to_rest;
@@ -52,7 +54,9 @@ fn describe_entry(entry: &LogEntry, incident: &Incident, principal: &Principal) 
             result.note = note.to_string();
         }
     }
-    if let IncidentEvent::Responded { record, .. } = &entry.event {
+    if let IncidentEvent::Responded { record, .. } = &entry.event
+        && record.outcome != Outcome::Expired
+    {
         result.author = Some(record.requester.to_string());
         if let Requester::User { note, .. } = &record.requester {
             result.note.clone_from(note);
@@ -72,6 +76,10 @@ fn describe_event(event: &IncidentEvent, incident: &Incident) -> (LogEntryKind, 
             let (kind, action) = describe_decision(decision);
             (kind, format!("{author} {action}"))
         }
+        IncidentEvent::Reopened { rule } if rule.as_deref() == Some(CONTAINMENT_ENDED_RULE) => (
+            LogEntryKind::Reopened,
+            "reopened because a pause or isolation ended".to_owned(),
+        ),
         IncidentEvent::Reopened { rule } => {
             // Only name the rule if the user can see one of its alerts.
             let visible = incident
@@ -84,6 +92,10 @@ fn describe_event(event: &IncidentEvent, incident: &Incident) -> (LogEntryKind, 
             };
             (LogEntryKind::NewFindings, text)
         }
+        IncidentEvent::Responded { agent, record } if record.outcome == Outcome::Expired => (
+            LogEntryKind::Response,
+            format!("{}: {}", agent.name, record.describe()),
+        ),
         IncidentEvent::Responded { agent, record } => (
             LogEntryKind::Response,
             format!(
