@@ -12,11 +12,11 @@ body: |
     "embeds": [{
       "title": {{ title | shorten(250) }},
       {% if link %}"url": {{ link }},{% endif %}
-      "description": {{ [summary, advice, text] | select | join("\n\n") | shorten(2000) }},
+      "description": {{ [summary, advice, "" if brief else text] | select | join("\n\n") | shorten(2000) }},
       "color": {{ color | color_number }},
       "timestamp": {{ time }},
       "fields": [
-        {% for field in fields[:12] %}
+        {% for field in (fields | rejectattr("redundant") | list)[:12] %}
         {"name": {{ field.name | shorten(50) }}, "value": {{ field.value | shorten(170) }}, "inline": {{ field.short }}},
         {% endfor %}
         {"name": "\u200b", "value": {{ links | format_links("[{text}]({url})") | default("\u200b", true) | shorten(1000) }}}

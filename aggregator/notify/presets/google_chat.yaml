@@ -15,8 +15,8 @@ body: |
           "widgets": [
             {"textParagraph": {"text": {{ summary | escape_html | shorten_bytes(3000) }}}},
             {% if links %}{"buttonList": {"buttons": [{% for link in links %}{"text": {{ link.text }}, "onClick": {"openLink": {"url": {{ link.url }}}}}{% if not loop.last %},{% endif %}{% endfor %}]}},{% endif %}
-            {"textParagraph": {"text": {{ [advice, text] | select | join("\n\n") | escape_html | shorten_bytes(5000) }}}}
-            {% for field in fields[:30] %}
+            {"textParagraph": {"text": {{ [advice, "" if brief else text] | select | join("\n\n") | default(" ", true) | escape_html | shorten_bytes(5000) }}}}
+            {% for field in (fields | rejectattr("redundant") | list)[:30] %}
             , {"decoratedText": {"topLabel": {{ field.name | escape_html }}, "text": {{ field.value | escape_html | shorten_bytes(500) }}, "wrapText": true}}
             {% endfor %}
           ]

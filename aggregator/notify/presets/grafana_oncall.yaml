@@ -8,7 +8,7 @@ body: |
     "title": {{ title }},
     "state": {{ "ok" if event == "resolved" else "alerting" }},
     {% if link %}"link_to_upstream_details": {{ link }},{% endif %}
-    "message": {{ [summary, advice, text] | select | join("\n\n") }}
+    "message": {{ [summary, advice, "" if brief else text] | select | join("\n\n") }}
   }
 update: {on: [open, resolved]}
 example: "url_file: /etc/tiercel/secrets/oncall-url"

@@ -9,7 +9,7 @@ body: |
   {
     "topic": {{ options.topic }},
     "title": {{ title | shorten(250) }},
-    "message": {{ [summary, advice, text] | select | join("\n\n") | shorten_bytes(4000) }},
+    "message": {{ [summary, advice, "" if brief else text] | select | join("\n\n") | shorten_bytes(4000) }},
     {% if link %}"click": {{ link }},{% endif %}
     "actions": [{% for link in links[:3] %}{"action": "view", "label": {{ link.text }}, "url": {{ link.url }}}{% if not loop.last %},{% endif %}{% endfor %}],
     "tags": [{{ priority | lower }}],

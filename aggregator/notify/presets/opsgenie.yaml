@@ -10,7 +10,7 @@ body: |
     {% if event in ["acknowledged", "resolved"] %}"source": "Tiercel", "note": {{ status | escape_html | shorten(25000) }}{% else %}
     "message": {{ title | shorten(130) }},
     "alias": {{ key }},
-    "description": {{ [summary, advice, text] | select | join("\n\n") | escape_html | shorten(15000) }},
+    "description": {{ [summary, advice, "" if brief else text] | select | join("\n\n") | escape_html | shorten(15000) }},
     "entity": {{ hostname | shorten(500) }},
     "source": "Tiercel",
     "tags": [{% for tag in tags[:20] %}{{ tag | shorten(50) }}{% if not loop.last %},{% endif %}{% endfor %}],

@@ -25,8 +25,8 @@ body: |
     ],
     "attachments": [{
       "color": {{ "#2da44e" if event == "resolved" else color }},
-      "blocks": [{"type": "context", "elements": [{"type": "mrkdwn", "verbatim": true, "text": {{ text | default("-", true) | shorten(3000) }}}]},
-        {"type": "section", "fields": [{% for field in fields[:10] %}
+      "blocks": [{% if not brief %}{"type": "context", "elements": [{"type": "mrkdwn", "verbatim": true, "text": {{ text | default("-", true) | shorten(3000) }}}]},{% endif %}
+        {"type": "section", "fields": [{% for field in (fields | rejectattr("redundant") | list)[:10] %}
           {"type": "mrkdwn", "verbatim": true, "text": {{ ("*" ~ field.name ~ "*\n" ~ field.value) | shorten(1000) }}}{% if not loop.last %},{% endif %}
         {% endfor %}]}]
     }]

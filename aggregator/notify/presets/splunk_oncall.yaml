@@ -6,7 +6,7 @@ body: |
     "message_type": {{ {"acknowledged": "ACKNOWLEDGEMENT", "resolved": "RECOVERY"}[event] | default({"Warning": "WARNING", "Notice": "INFO", "Informational": "INFO", "Debug": "INFO"}[thread_priority]) | default("CRITICAL") }},
     "entity_id": {{ key }},
     "entity_display_name": {{ title }},
-    "state_message": {{ [summary, advice, text] | select | join("\n\n") | shorten(15000) }},
+    "state_message": {{ [summary, advice, "" if brief else text] | select | join("\n\n") | shorten(15000) }},
     "monitoring_tool": "Tiercel"
   }
 error: "{{ text if response.result == 'failure' }}"

@@ -16,10 +16,10 @@ body: |
         "body": [
           {"type": "TextBlock", "size": "Medium", "weight": "Bolder", "wrap": true, "text": {{ title | shorten_bytes(500) }},
            "color": {{ {"Notice": "accent", "Informational": "default", "Debug": "default", "Warning": "warning"}[priority] | default("attention") }}},
-          {"type": "TextBlock", "wrap": true, "text": {{ summary | replace("\n", "\n\n") | shorten_bytes(4000) }}},
-          {% if links %}{"type": "ActionSet", "actions": [{% for link in links %}{"type": "Action.OpenUrl", "title": {{ link.text }}, "url": {{ link.url }}}{% if not loop.last %},{% endif %}{% endfor %}]},{% endif %}
-          {% if advice %}{"type": "TextBlock", "wrap": true, "text": {{ advice | shorten_bytes(600) }}},{% endif %}
-          {"type": "TextBlock", "wrap": true, "isSubtle": true, "size": "Small", "separator": true, "text": {{ text | shorten_bytes(4000) }}}
+          {"type": "TextBlock", "wrap": true, "text": {{ summary | replace("\n", "\n\n") | shorten_bytes(4000) }}}
+          {% if links %}, {"type": "ActionSet", "actions": [{% for link in links %}{"type": "Action.OpenUrl", "title": {{ link.text }}, "url": {{ link.url }}}{% if not loop.last %},{% endif %}{% endfor %}]}{% endif %}
+          {% if advice %}, {"type": "TextBlock", "wrap": true, "text": {{ advice | shorten_bytes(600) }}}{% endif %}
+          {% if not brief %}, {"type": "TextBlock", "wrap": true, "isSubtle": true, "size": "Small", "separator": true, "text": {{ text | shorten_bytes(4000) }}}{% endif %}
         ],
         "actions": [{"type": "Action.ShowCard", "title": "Fields", "card": {"type": "AdaptiveCard", "body": [
           {"type": "FactSet", "facts": [

@@ -17,7 +17,7 @@ body: |
     "text": {{ (title | escape_html | shorten(300)) ~ "\n" ~ (summary | escape_html | shorten(1500))
       ~ "\n\n" ~ (links | format_links("<a href=\"{url}\">{text}</a>"))
       ~ ("\n\n" ~ ((status or advice) | escape_html | shorten(300)) if status or advice else "")
-      ~ "\n\n" ~ (text | escape_html | shorten(1500)) }}
+      ~ ("" if brief else "\n\n" ~ (text | escape_html | shorten(1500))) }}
   }
 error: "{{ response.description if response.ok == false }}"
 update:

@@ -159,7 +159,7 @@ pub(super) fn into_reply(
     let [kind, user, address] = origin;
     let location = |pod| serde_json::json!({"hostname": "node-3", "pod": format!("cart-{pod}"), "sender": finding.sender});
     let incident = serde_json::json!({
-        "id": finding.alert_id, "incident_group": 0, "sender": finding.sender, "priority": finding.alert.priority,
+        "id": finding.incident, "incident_group": 0, "sender": finding.sender, "priority": finding.alert.priority,
         "origin": {"key": 0, "kind": kind, "host": "web-1", "user": user, "address": address, "name": ""},
         "tactics": 0, "first_at": 0, "last_at": 0, "ends_at": 0, "alerts": 2, "rules": [], "revision": 1,
         "locations": Vec::from_iter((0..pods).map(location)), "status": "Open", "log": [], "findings": {},

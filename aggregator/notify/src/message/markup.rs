@@ -37,6 +37,20 @@ impl Markup {
     }
 }
 
+/// Replaces control characters, whitespace and backticks in untrusted alert text with harmless
+/// characters.
+///
+/// An attacker could use a line break to spoof a line of the notification, or a backtick to make
+/// part of a command appear outside its code span.
+pub(super) fn sanitize(text: &str) -> String {
+    let changes_direction = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    text.replace(
+        |c: char| c.is_control() || c.is_whitespace() || changes_direction(c),
+        " ",
+    )
+    .replace('`', "ˋ")
+}
+
 /// Escapes `&`, `<` and `>` for HTML. This also neutralizes Slack links and mentions.
 pub fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;")

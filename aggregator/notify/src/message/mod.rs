@@ -5,6 +5,7 @@ pub(crate) mod document;
 mod filters;
 pub(crate) mod links;
 mod markup;
+mod sentence;
 mod template;
 mod wording;
 
@@ -12,13 +13,16 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::json;
 use tiercel_alert::{Alert, Priority, Text};
-use tiercel_state::{ArchiveAlert, Content, Notification, NotificationEvent};
+use tiercel_state::{
+    ArchiveAlert, CONTAINMENT_ENDED_RULE, Content, Notification, NotificationEvent,
+};
 use uuid::Uuid;
 
 pub(crate) use filters::{shorten, slugify};
 use links::Link;
 pub(crate) use markup::Markup;
 pub use markup::{escape_html, escape_markdown};
+pub use sentence::summarize;
 #[cfg(feature = "smtp")]
 pub(crate) use template::Warning;
 pub use template::{AlertTemplate, TemplateError};
@@ -49,6 +53,8 @@ pub(crate) struct Message {
     pub(crate) text: String,
     /// Rule, priority, source, host, tags, sender and the output fields.
     pub(crate) fields: Vec<Field>,
+    /// Whether `summary` makes `text` and most of `fields` redundant for a human reader.
+    brief: bool,
     /// A key shared by all notifications for a finding or group, so that services can correlate
     /// them.
     pub(crate) key: String,
@@ -87,6 +93,8 @@ pub(crate) struct Field {
     value: String,
     /// Whether the value is short enough to share a row with another field.
     short: bool,
+    /// Whether a brief message leaves the field out.
+    redundant: bool,
 }
 
 impl Message {
@@ -110,13 +118,18 @@ impl Message {
             .as_ref()
             .map(|advice| format!("What to do: {}", shorten(advice, ADVICE_CHARS_MAX)));
 
+        // The summary covers syscall alerts and containment notices, but not other sources' fields.
+        let brief = notification.incident.is_some()
+            && (&*details.source == "syscall" || &*details.rule == CONTAINMENT_ENDED_RULE);
+
         Self {
             title: format!("{subject}{}", count_suffix(notification, &document)),
             subject: wording::reply_subject(notification).unwrap_or(subject),
             summary: wording::summary(notification),
             advice: advice.unwrap_or_default(),
             text: details.output.to_string(),
-            fields: fields(details, &document),
+            fields: fields(details, &document, brief),
+            brief,
             key: document::key(notification),
             thread_priority: notification.thread_priority().name(),
             color: color(alert.priority),
@@ -257,7 +270,7 @@ fn count_suffix(notification: &Notification, document: &serde_json::Value) -> St
 }
 
 /// Builds the field table from the alert's properties and its nonempty output fields.
-fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
+fn fields(alert: &Alert, document: &serde_json::Value, brief: bool) -> Vec<Field> {
     let sender = &document["tiercel"]["sender"];
     let [kind, name] = ["kind", "name"].map(|key| sender[key].as_str().unwrap_or_default());
 
@@ -292,6 +305,8 @@ fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
         .map(|(name, value)| Field {
             name: name.to_owned(),
             key: name.to_owned(),
+            // Custom fields, such as `cluster`, have no dot.
+            redundant: brief && (name.contains('.') || matches!(name, "rule" | "source" | "tags")),
             short: value.chars().count() <= SHORT_FIELD_CHARS_MAX,
             value,
         })
@@ -383,7 +398,7 @@ mod tests {
         let message = Message::new(&examples::finding(), Some("https://tiercel.example/"));
         assert_eq!(
             message.title,
-            "Warning: Read sensitive file on web-1 (5 alerts)"
+            "Warning priority: Read sensitive file on web-1 (5 alerts)"
         );
         assert_eq!(
             message.text,
@@ -428,13 +443,13 @@ mod tests {
         assert_eq!(
             (&*group.title, group.link),
             (
-                "Warning: Read sensitive file on 2 resources (13 alerts)",
+                "Warning priority: Read sensitive file on 2 resources (13 alerts)",
                 None
             )
         );
         assert_eq!(
             Message::new(&examples::summary(), None).title,
-            "Warning: Read sensitive file (1234 alerts)"
+            "Warning priority: Read sensitive file (1234 alerts)"
         );
     }
 

@@ -477,6 +477,7 @@ impl MessageTemplates {
 
         message.escape(self.markup);
         message.title = title.unwrap_or(message.title);
+        message.brief &= text.is_none();
         message.text = text.unwrap_or(message.text);
         self.body.render_or_warn("body", &message)
     }

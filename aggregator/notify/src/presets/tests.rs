@@ -120,6 +120,29 @@ async fn preset_requests_match_snapshot() {
 }
 
 #[tokio::test]
+async fn threads_show_the_sentence_instead_of_raw_fields() {
+    let reply = examples::into_reply(examples::finding(), ["Login", "carol", ""], 1);
+    let mut with_raw_output = Vec::new();
+    for preset in all().iter().filter(|preset| preset.file.human_facing) {
+        let (_, body) = send(preset, &reply).await;
+        assert!(
+            body.contains("User carol on web-1 accessed /etc/shadow."),
+            "{body}"
+        );
+        if body.contains("Sensitive file opened") {
+            with_raw_output.push(preset.name.to_string());
+        }
+    }
+
+    // PagerDuty folds the output away, and the others keep falcosidekick's attachments.
+    with_raw_output.sort();
+    assert_eq!(
+        with_raw_output,
+        ["cliq", "mattermost", "pagerduty", "rocketchat"]
+    );
+}
+
+#[tokio::test]
 async fn warning_reply_keeps_a_page_critical() {
     let mut reply = examples::into_reply(examples::finding(), ["Host", "", ""], 1);
     reply.incident.as_mut().unwrap().priority = Some(tiercel_alert::Priority::Critical);
@@ -566,18 +589,18 @@ async fn finding_lifecycle_updates_a_single_message() {
     // messages, incidents or alerts after the finding recurs.
     expect_test::expect![[r#"
         slack
-          alert: Warning: Read sensitive file on web-1 (5 alerts) []
-          alert: Warning: Read sensitive file on web-1 (5 alerts) []
-          open: Warning: Read sensitive file on web-1 (5 alerts) []
-          acknowledged: Warning: Read sensitive file on web-1 (5 alerts) [Acknowledged by ada: restore &lt;test&gt;], Acknowledged by ada: restore &lt;test&gt; []
-          resolved: Warning: Read sensitive file on web-1 (5 alerts) [Resolved by ada], Acknowledged by ada: restore &lt;test&gt; [], Resolved by ada []
+          alert: Warning priority: Read sensitive file on web-1 (5 alerts) []
+          alert: Warning priority: Read sensitive file on web-1 (5 alerts) []
+          open: Warning priority: Read sensitive file on web-1 (5 alerts) []
+          acknowledged: Warning priority: Read sensitive file on web-1 (5 alerts) [Acknowledged by ada: restore &lt;test&gt;], Acknowledged by ada: restore &lt;test&gt; []
+          resolved: Warning priority: Read sensitive file on web-1 (5 alerts) [Resolved by ada], Acknowledged by ada: restore &lt;test&gt; [], Resolved by ada []
           again: 4 in total
         telegram
-          alert: Warning: Read sensitive file on web-1 (5 alerts) []
-          alert: Warning: Read sensitive file on web-1 (5 alerts) []
-          open: Warning: Read sensitive file on web-1 (5 alerts) []
-          acknowledged: Warning: Read sensitive file on web-1 (5 alerts) [Acknowledged by ada: restore &lt;test&gt;]
-          resolved: Warning: Read sensitive file on web-1 (5 alerts) [Resolved by ada]
+          alert: Warning priority: Read sensitive file on web-1 (5 alerts) []
+          alert: Warning priority: Read sensitive file on web-1 (5 alerts) []
+          open: Warning priority: Read sensitive file on web-1 (5 alerts) []
+          acknowledged: Warning priority: Read sensitive file on web-1 (5 alerts) [Acknowledged by ada: restore &lt;test&gt;]
+          resolved: Warning priority: Read sensitive file on web-1 (5 alerts) [Resolved by ada]
           again: 2 in total
         pagerduty
           alert: trigger

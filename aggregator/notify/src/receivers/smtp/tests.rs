@@ -127,7 +127,7 @@ async fn threads_emails_by_finding_with_server() {
     expect![[r#"
         security@example.org oncall@example.org
         From: Tiercel <tiercel@example.org>
-        Subject: Warning: Read sensitive file on web-1
+        Subject: Warning priority: Read sensitive file on web-1
         Message-ID: <00000000-0000-0000-0000-000000001234@example.org>
         In-Reply-To: <cea4e0d0-14f8-55ac-b3e9-47e1ad971fc6@example.org>
         References: <cea4e0d0-14f8-55ac-b3e9-47e1ad971fc6@example.org>
@@ -365,7 +365,7 @@ async fn mailpit_decodes_email_with_server() {
         .unwrap();
     let mail: serde_json::Value = serde_json::from_str(&mail).unwrap();
     assert_eq!(mail["To"][0]["Address"], "security@example.org");
-    assert_eq!(mail["Subject"], "Warning: Geöffnet <a> on web-1");
+    assert_eq!(mail["Subject"], "Warning priority: Geöffnet <a> on web-1");
     assert!(
         mail["Text"].as_str().unwrap().contains("Geöffnet <a>"),
         "{mail}"
