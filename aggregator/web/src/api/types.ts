@@ -97,3 +97,6 @@ export interface Silence {
   /** Both fields are durations, such as `1day` and `2h`. */
   recurrence?: { every: string; duration: string };
 }
+export type WatchCandidate = Schemas["WatchCandidate"];
+export type WatchCandidates = Schemas["WatchCandidates"];
+export type Watches = Schemas["Watches"];

@@ -9,9 +9,15 @@ import { DecisionDialog, NOTE_LENGTH_MAX } from "./dialog";
 import { ResolveDialog } from "./resolve-dialog";
 import { proposeSilence } from "./silence-offer";
 import { decide, type Subject } from "./subject";
+import { WatchDialog } from "./watch-offer";
 import "./decisions.css";
 
-const DIALOGS = { resolve: ResolveDialog, note: NoteDialog, assign: AssignDialog };
+const DIALOGS = {
+  resolve: ResolveDialog,
+  note: NoteDialog,
+  assign: AssignDialog,
+  watch: WatchDialog,
+};
 
 const activeDialog = signal<{ kind: keyof typeof DIALOGS; subject: Subject } | null>(null);
 

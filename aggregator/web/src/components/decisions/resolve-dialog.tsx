@@ -1,6 +1,6 @@
 /**
  * The Resolve dialog. A decision doesn't carry over to future incidents, so the dialog offers to
- * silence expected activity.
+ * silence expected activity, or to watch for an attack's indicators.
  */
 import { useState } from "preact/hooks";
 import {
@@ -19,6 +19,7 @@ import { type SilenceDraft, SilenceOffer } from "./silence-offer";
 import { StillRunning } from "./still-running";
 import { DECISIONS_PATH, decisionRequest, type Subject } from "./subject";
 import { loadUnseenFindings, type UnseenFindings, UnseenFindingsNotice } from "./unseen-findings";
+import { startWatches, useWatchOffer, WatchOffer } from "./watch-offer";
 
 const RESOLUTIONS = [
   ["true_positive", "Confirmed attack", "The attack is over and has been cleaned up."],
@@ -38,6 +39,8 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
   const resolutions = RESOLUTIONS.filter(([value]) => value !== "silence" || can("silence"));
   const hasSilence = resolution === "silence";
   const [silence, setSilence] = useState<SilenceDraft | null>(null);
+  const isAttack = resolution === "true_positive";
+  const watchOffer = useWatchOffer(isAttack ? subject : null);
 
   // Also clears the resolution, because the user chose it before seeing the new findings.
   const showUnseen = (findings: UnseenFindings) => {
@@ -53,6 +56,7 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
     const classification = data.has("false_positive") ? "false_positive" : verdict;
     if (!classification || !(await resolve(subject, { classification, note }, showUnseen)))
       return false;
+    if (isAttack) return startWatches(subject, data);
 
     const action = "create the silence for the resolved incident";
     return !hasSilence || change(action, "POST", "/v2/silences", { ...silence, comment: note });
@@ -64,7 +68,7 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
     <DecisionDialog
       title={`Resolve ${sanitize(subject.name)}`}
       submitLabel={hasSilence ? "Resolve and silence" : "Resolve"}
-      isDisabled={hasSilence && silence === null}
+      isDisabled={(hasSilence && silence === null) || (isAttack && watchOffer === null)}
       send={send}
       onClose={props.onClose}
     >
@@ -90,6 +94,7 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
           </label>
         ))}
       </fieldset>
+      {isAttack && <WatchOffer offer={watchOffer} />}
       {hasSilence && <SilenceOffer subject={subject} onChange={setSilence} />}
       {(hasSilence || resolution === "benign") && (
         <label class="field choice-row">

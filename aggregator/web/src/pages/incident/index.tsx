@@ -6,6 +6,7 @@ import { type Data, useData } from "../../api/data";
 import type { Artifacts as ArtifactsType, IncidentDetails } from "../../api/types";
 import { DecisionButtons, useDecisionKeys } from "../../components/decisions";
 import { subjectFromIncidents } from "../../components/decisions/subject";
+import { WatchList } from "../../components/decisions/watch-list";
 import { Menu } from "../../components/menu";
 import { ProcessTree } from "../../components/process-tree";
 import { Loader, Notice } from "../../components/states";
@@ -96,6 +97,7 @@ function Report({
       <div class={hasSecondColumn ? "report" : ""}>
         <div>
           <Running id={incident.id} hasMultipleHosts={hasMultipleHosts} />
+          <WatchList incident={incident} />
           <Advice advice={advice} />
         </div>
         <div class="events">

@@ -3,6 +3,7 @@ import { priorityClass } from "../../api/alerts";
 import { useData } from "../../api/data";
 import { VERDICTS } from "../../api/incidents";
 import type { Classification, Rule, RuleBundles, Rules } from "../../api/types";
+import { WatchList } from "../../components/decisions/watch-list";
 import { Loader, Message, Notice } from "../../components/states";
 import { count, plural, sanitize, shortTime } from "../../format";
 import { href, link, param, path, replaceParams } from "../../url";
@@ -31,6 +32,7 @@ export function RulesPage() {
     <div class={selected || bundle ? "split rules" : "rules"}>
       <main>
         {bundles.length > 0 && <BundleTable bundles={bundles} selected={bundle} />}
+        <WatchList />
         <Loader data={rules} rows={12}>
           {(value) => <RuleTable rules={value} selected={selected} mayDiffer={mayDiffer} />}
         </Loader>
