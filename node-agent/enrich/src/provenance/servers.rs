@@ -4,6 +4,8 @@
 //! inherit the server when they're forked, so they can't shed it by daemonizing. Only a new login,
 //! job or container leaves it behind.
 
+use std::sync::Arc;
+
 use tiercel_agent_capture::kernel_event::SocketObject;
 use tiercel_detection::event::{CodeSource, FdKind, Origin, Process, Role, Server, ServerRole};
 
@@ -43,6 +45,20 @@ pub(crate) fn listen(process: &mut Process, listener: Listener) {
     let is_launcher = is_systemd(process) || LAUNCHERS.contains(&&*process.real_name);
     if is_launcher || (is_local && (is_in_login || process.server.is_some())) {
         return;
+    }
+
+    // A service's first listener is its daemon, so whatever led to it was only a launcher.
+    // Scripts and new programs don't qualify, or any command could shed its entry point.
+    if process.server.is_none()
+        && process.is_installed
+        && process.code_source().is_none()
+        && let Some(Origin::Service {
+            name,
+            entry: Some(_),
+        }) = process.origin.as_deref()
+    {
+        let name = name.clone();
+        process.origin = Some(Arc::new(Origin::Service { name, entry: None }));
     }
 
     // A command can't change its client by accepting connections of its own.
