@@ -10,7 +10,7 @@ use flate2::write::DeflateEncoder;
 use prost::Message as _;
 use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
 
-use crate::v1::{Activity, JournalEntry, OriginFields};
+use crate::v1::{Activity, JournalEntry, OriginFields, Relation};
 
 /// Maximum encoded size of the entries in one [`Activity`].
 pub const ACTIVITY_BYTES_MAX: usize = 32 << 10;
@@ -35,7 +35,7 @@ pub const FLAGGED_RULE: &str = "Activity flagged by a user";
 
 /// Directories where packages install programs. `update-motd.d` is included because its scripts run
 /// on every login.
-const SYSTEM_DIRECTORIES: [&str; 10] = [
+const SYSTEM_DIRECTORIES: [&str; 11] = [
     "/bin/",
     "/etc/update-motd.d/",
     "/lib/",
@@ -46,6 +46,7 @@ const SYSTEM_DIRECTORIES: [&str; 10] = [
     "/usr/lib64/",
     "/usr/libexec/",
     "/usr/sbin/",
+    "/usr/share/",
 ];
 
 const URL_SCHEMES: [&str; 4] = ["http", "https", "ftp", "tftp"];
@@ -122,6 +123,12 @@ impl JournalEntry {
             truncate_with_ellipsis(&mut connection.client, bytes_max);
             truncate_with_ellipsis(&mut connection.server, bytes_max);
         }
+    }
+
+    /// Returns whether the process is in the incident's lineage, other than as its server or as
+    /// part of login startup.
+    pub fn is_involved(&self) -> bool {
+        matches!(self.relation(), Relation::Descendant | Relation::Handoff)
     }
 
     /// Returns the path and hash of the executable and the script, skipping any that weren't

@@ -6,6 +6,7 @@
 //! sends it again later.
 
 use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use tiercel_proto::journal::{
     self, ACTIVITY_BYTES_MAX, ACTIVITY_ENTRIES_MAX, ENTRIES_FIELD, TEXT_BYTES_MAX,
 };
 use tiercel_proto::v1::activity_ack::Outcome;
+use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{self, JournalEntry, OriginFields};
 use tiercel_state::{Batch, Item, Numbering, Sender, SenderKind, StoredAlert};
 use tokio::time::sleep;
@@ -32,7 +34,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The maximum message size, including the entries, their framing and the origin.
 const MESSAGE_BYTES_MAX: usize = 2 * ACTIVITY_BYTES_MAX;
 
-/// Per-message limits on tags. Tags are the hashes and URLs used to find related incidents.
+/// Per-message limits on tags. Tags are the indicators used to find related incidents.
 const TAGS_MAX: usize = 64;
 const TAG_BYTES_MAX: usize = 512;
 
@@ -114,25 +116,65 @@ fn wrap_in_alert(
     })
 }
 
-/// Collects the URLs and program hashes from `entries`, skipping the hashes of system programs.
+/// Collects the lineage's URLs, outside addresses and program hashes, except for system programs.
 fn tags(entries: &[JournalEntry]) -> Arc<[Text]> {
-    let files = entries.iter().flat_map(JournalEntry::hashed_files);
+    let entries = || entries.iter().filter(|entry| entry.is_involved());
+    let files = entries().flat_map(JournalEntry::hashed_files);
     let hashes =
         files.filter_map(|(path, hash)| (!journal::is_system_program(path)).then_some(hash));
-    let urls = entries
-        .iter()
-        .flat_map(|entry| journal::urls(&entry.command_line));
+    let urls = entries().flat_map(|entry| journal::urls(&entry.command_line));
+    let servers = entries()
+        .filter(|entry| entry.kind() == Kind::Connect)
+        .filter_map(|entry| entry.target.parse::<SocketAddr>().ok())
+        .map(|server| server.ip());
+    let clients = entries().filter_map(|entry| entry.server_client.parse::<IpAddr>().ok());
+    let addresses = servers
+        .chain(clients)
+        .map(|address| address.to_canonical())
+        .filter(|address| is_outside(*address))
+        .map(|address| Text::from(address.to_string()));
 
     let mut tags = BTreeSet::new();
-    for tag in hashes.chain(urls).filter(|tag| tag.len() <= TAG_BYTES_MAX) {
-        if tags.len() < TAGS_MAX {
+    for tag in hashes.chain(urls).map(Text::from).chain(addresses) {
+        if tag.len() <= TAG_BYTES_MAX && tags.len() < TAGS_MAX {
             tags.insert(tag);
         }
     }
-    tags.into_iter().map(Text::from).collect()
+    tags.into_iter().collect()
+}
+
+fn is_outside(address: IpAddr) -> bool {
+    let is_private = match address {
+        IpAddr::V4(address) => address.is_private() || address.is_link_local(),
+        IpAddr::V6(address) => address.is_unique_local() || address.is_unicast_link_local(),
+    };
+    !(is_private || address.is_loopback() || address.is_unspecified())
 }
 
 /// Returns whether a message is larger than a well-behaved agent would send.
 pub(super) fn is_too_large(activity: &v1::Activity) -> bool {
     activity.entries.len() > ACTIVITY_ENTRIES_MAX || activity.encoded_len() > MESSAGE_BYTES_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tags_skip_private_addresses_system_programs_and_bystanders() {
+        let connect = |relation: v1::Relation, target: &str| JournalEntry {
+            kind: Kind::Connect.into(),
+            relation: relation.into(),
+            target: target.to_owned(),
+            script: "/usr/share/postgresql-common/pg_wrapper".to_owned(),
+            script_sha256: "a".repeat(64),
+            ..JournalEntry::default()
+        };
+        let entries = [
+            connect(v1::Relation::Handoff, "[::ffff:203.0.113.80]:80"),
+            connect(v1::Relation::Descendant, "10.0.0.7:22"),
+            connect(v1::Relation::Server, "198.51.100.1:443"),
+        ];
+        assert_eq!(*tags(&entries), [Text::from("203.0.113.80")]);
+    }
 }

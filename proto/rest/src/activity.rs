@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::string_enum::string_enum;
 use crate::{HostResponse, MissingHost, ResponseTarget};
 
-/// The activity of an incident's origin, reconstructed from alerts and host journals.
+/// An incident's activity, reconstructed from alerts and host journals.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Activity {
@@ -19,6 +19,22 @@ pub struct Activity {
     pub indicators: Vec<Indicator>,
     /// Files that were changed or read and may need to be removed, restored or replaced.
     pub cleanup: Vec<CleanupItem>,
+    /// Number of files omitted from `cleanup`.
+    pub cleanup_omitted: usize,
+}
+
+string_enum! {
+    /// How a process relates to an incident's lineage. `descendant`: a root of the lineage, or one
+    /// of its descendants. `handoff`: inferred to have been started at the lineage's request.
+    /// `session_startup`: part of setting up a login. `server`: the server that was the entry
+    /// point. `unrelated`: not known to be involved.
+    pub enum LineageRelation {
+        Unrelated = "unrelated",
+        Server = "server",
+        SessionStartup = "session_startup",
+        Descendant = "descendant",
+        Handoff = "handoff",
+    }
 }
 
 /// One or more runs of the same command. Each list holds at most 20 items.
@@ -43,6 +59,10 @@ pub struct Command {
     pub started_earlier: bool,
     /// Path to the script, or to the executable if there is no script. Empty if unknown.
     pub program: String,
+    /// How the process relates to the incident's lineage.
+    pub relation: LineageRelation,
+    /// The reason for an inferred link, such as `started by the at job that PID 412 created`.
+    pub handoff: Option<String>,
     /// How the last run exited if it failed, such as `exit status 1` or `signal 9`.
     pub failure: Option<String>,
     /// The findings that the command triggered, as indexes into the incident's `timeline`.
@@ -66,6 +86,12 @@ pub struct Command {
 }
 
 impl Command {
+    /// Returns whether the command triggered no alert and is login startup or outside the lineage.
+    pub fn is_background(&self) -> bool {
+        use LineageRelation::{Server, SessionStartup, Unrelated};
+        self.findings.is_empty() && matches!(self.relation, Unrelated | Server | SessionStartup)
+    }
+
     /// Returns whether the given file or address appears in the command line, or in the command's
     /// files, connections or listeners.
     pub fn mentions(&self, object: &str) -> bool {
@@ -102,6 +128,7 @@ impl Command {
             ));
         }
         details.extend(self.failure.clone());
+        details.extend(self.handoff.clone());
         details
     }
 }
@@ -149,8 +176,9 @@ string_enum! {
     /// Why a file needs attention. A `secret` is a credential file that was read. The other kinds
     /// are files that were written: `key` (SSH authorized keys), `job` (a scheduled job), `unit` (a
     /// service or timer), `account` (users, groups or privileges), `startup` (a file that is read
-    /// at every login or program start), `program` (a file that was also executed or made setuid)
-    /// and `copy` (a copy of a secret, made by a program such as `cp`).
+    /// at every login or program start, or a Git hook), `program` (a file that was also executed or
+    /// made setuid), `config` (a configuration file), `copy` (a copy of a secret, made by a program
+    /// such as `cp`) and `other`.
     pub enum CleanupKind {
         Key = "key",
         Job = "job",
@@ -158,30 +186,93 @@ string_enum! {
         Account = "account",
         Startup = "startup",
         Program = "program",
+        Config = "config",
         Secret = "secret",
         Copy = "copy",
+        Other = "other",
     }
 }
 
-/// Processes from an incident's origin that are still running.
+/// Processes in an incident's lineage that are still running.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RunningProcesses {
+    /// The overall result of the check.
+    pub status: LineageStatus,
+    /// The status as a sentence that follows the incident's `summary`, such as `It is still
+    /// running.` Empty if the status is `not_applicable`.
+    pub summary: String,
     /// When the agents were queried.
     pub checked_at: String,
-    /// Up to 100 processes per host. Processes that triggered an alert are listed first.
+    /// Up to 100 processes per host. Processes that triggered an alert are listed first, and
+    /// other server processes last.
     pub processes: Vec<RunningProcess>,
     /// Total number of processes, including any that aren't listed.
     pub total: u64,
+    /// Reasons why the list may be incomplete, or why more processes may start.
+    pub open_ends: Vec<OpenEnd>,
     /// Number of hosts that responded.
     pub hosts_checked: usize,
-    /// Whether the check covered all of the incident's alerts. If not, `alerted` may be false for a
-    /// process that triggered an alert, and some hosts may not have been queried.
+    /// Whether the check covered all of the incident's alerts. If not, processes and hosts may be
+    /// missing.
     pub alerts_complete: bool,
     /// Hosts involved in the incident whose processes couldn't be listed.
     pub missing: Vec<MissingHost>,
     /// The manual response actions available on each host that responded.
     pub response: Vec<HostResponse>,
+}
+
+impl RunningProcesses {
+    /// Describes the open ends and everything that couldn't be checked.
+    pub fn caveats(&self) -> Vec<String> {
+        let mut caveats = Vec::new();
+        for end in &self.open_ends {
+            caveats.push(format!("{}: {}", end.hostname, end.description));
+        }
+        for host in &self.missing {
+            caveats.push(format!("couldn't check {}: {}", host.hostname, host.reason));
+        }
+        if !self.alerts_complete {
+            caveats.push("only some of the incident's alerts were checked".to_owned());
+        }
+        caveats
+    }
+}
+
+string_enum! {
+    /// Whether an incident's lineage is still active. `pending`: no process was found, but a job or
+    /// unit can start one. `inconclusive`: no process was found, but the check was incomplete.
+    /// `stopped`: a complete check found no process and no open end. `not_applicable`: the alerts
+    /// aren't about processes.
+    pub enum LineageStatus {
+        Running = "running",
+        Pending = "pending",
+        Inconclusive = "inconclusive",
+        Stopped = "stopped",
+        NotApplicable = "not_applicable",
+    }
+}
+
+/// A place where an incident's lineage may continue.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct OpenEnd {
+    /// The host.
+    pub hostname: String,
+    /// The type of open end.
+    pub kind: OpenEndKind,
+    /// What is pending or unknown.
+    pub description: String,
+}
+
+string_enum! {
+    /// The type of an open end: a job, timer or unit that can start a process, a handoff that
+    /// couldn't be followed, or missing data.
+    pub enum OpenEndKind {
+        PendingJob = "pending_job",
+        UnfollowedHandoff = "unfollowed_handoff",
+        MissingData = "missing_data",
+    }
 }
 
 /// A running process.
@@ -203,11 +294,36 @@ pub struct RunningProcess {
     pub sockets: Vec<String>,
     /// Whether the process triggered one of the incident's alerts.
     pub alerted: bool,
+    /// How the process relates to the incident's lineage.
+    pub relation: LineageRelation,
+    /// The reason for an inferred link, such as `started by the at job that PID 412 created`.
+    pub handoff: Option<String>,
     /// An ID for targeting the process in response actions. Unlike a PID, it is not reused on the
     /// host.
     pub id: String,
     /// The response targets that the host allows for this process.
     pub targets: Vec<ResponseTarget>,
+}
+
+impl RunningProcess {
+    /// Returns whether this is a server that triggered no alert. It is expected to keep running.
+    pub fn is_only_entry_point(&self) -> bool {
+        self.relation == LineageRelation::Server && !self.alerted
+    }
+
+    /// Describes the process in phrases such as `PID 412 on web-1`.
+    pub fn details(&self) -> Vec<String> {
+        let is_server = self.relation == LineageRelation::Server;
+        let mut details = vec![
+            format!("PID {} on {}", self.pid, self.hostname),
+            self.user.clone(),
+        ];
+        details.extend(self.sockets.iter().cloned());
+        details.extend(is_server.then(|| "entry point".to_owned()));
+        details.extend(self.handoff.clone());
+        details.extend(self.alerted.then(|| "alerted".to_owned()));
+        details
+    }
 }
 
 /// Searches the journals of all agents.

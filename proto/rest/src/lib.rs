@@ -40,7 +40,8 @@ pub use accounts::{
 pub use activity::{
     Activity, ActivityMatch, ActivitySearch, CleanupItem, CleanupKind, Command, EntryReference,
     FlaggedEntry, IncidentMatch, IncidentMatches, Indicator, IndicatorKind, JournalExcerpt,
-    NewActivitySearch, RunningProcess, RunningProcesses, SearchedHost,
+    LineageRelation, LineageStatus, NewActivitySearch, OpenEnd, OpenEndKind, RunningProcess,
+    RunningProcesses, SearchedHost,
 };
 pub use agents::{
     Agent, AgentAdded, AgentState, AgentToken, AgentTokens, Agents, MissingHost, NewAgent,

@@ -2,7 +2,8 @@
 //! timestamps and agent error messages.
 
 use tiercel_detection::search::SearchCondition;
-use tiercel_proto::v1::agent_response;
+use tiercel_proto::v1::{Relation, agent_response};
+use tiercel_rest::LineageRelation;
 use tiercel_state::{AgentState, UnixMillis, rfc3339};
 
 use crate::Api;
@@ -39,6 +40,16 @@ pub(crate) fn scope_error(scope: Option<&SearchCondition>) -> Option<String> {
 /// Formats an untrusted timestamp from an agent, clamping it to a valid range.
 pub(crate) fn format_time(unix_micros: u64) -> String {
     rfc3339(TIME_MAX.min(UnixMillis(unix_micros / 1_000)))
+}
+
+pub(crate) fn describe_relation(relation: Relation) -> LineageRelation {
+    match relation {
+        Relation::Unrelated => LineageRelation::Unrelated,
+        Relation::Server => LineageRelation::Server,
+        Relation::SessionStartup => LineageRelation::SessionStartup,
+        Relation::Descendant => LineageRelation::Descendant,
+        Relation::Handoff => LineageRelation::Handoff,
+    }
 }
 
 /// Explains why an agent didn't return the expected type of response.

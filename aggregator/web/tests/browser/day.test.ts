@@ -187,7 +187,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     await page.getByText("Report as Markdown").click();
     const report = readFileSync(await (await download).path(), "utf8");
     expect(report).toMatch(
-      /^# Critical: app-.*Host isolated.*Dynamic loader preload file changed/s,
+      /^# app-.*Priority: Critical.*Host isolated.*Dynamic loader preload file changed/s,
     );
     expect(ctl("incidents", "export", id)).toBe(report);
     expect(ctl("incidents", "export", id, "--format=ndjson")).toContain("/etc/ld.so.preload");

@@ -4,6 +4,7 @@ use tiercel_rest::{Activity, IncidentDetails, RunningProcess, RunningProcesses};
 
 use super::INCIDENTS;
 use crate::client::Client;
+use crate::output::warn;
 use crate::table::Table;
 
 /// The length of an RFC 3339 timestamp without fractional seconds or a time zone.
@@ -15,12 +16,22 @@ pub(super) async fn fetch_running(client: &Client, id: &str) -> anyhow::Result<R
     Ok(client.get(&path, &[]).await?)
 }
 
+pub(super) async fn fetch_running_or_warn(client: &Client, id: &str) -> Option<RunningProcesses> {
+    fetch_running(client, id)
+        .await
+        .inspect_err(|error| warn(&[format!("failed to check for running processes: {error:#}")]))
+        .ok()
+}
+
 /// Returns one row per command, each followed by rows for the command's activity and alerts.
 pub(super) fn timeline(details: &IncidentDetails) -> Table {
     let has_several_hosts = details.incident.hostnames.len() > 1;
     let mut table = Table::new(&["TIME", "USER", "COMMAND"]);
 
-    for command in &details.activity.commands {
+    let commands = details.activity.commands.iter();
+    let (background, commands): (Vec<_>, Vec<_>) =
+        commands.partition(|command| command.is_background());
+    for command in commands {
         let user = if has_several_hosts {
             format!("{}@{}", command.user, command.hostname)
         } else {
@@ -61,6 +72,12 @@ pub(super) fn timeline(details: &IncidentDetails) -> Table {
             table.row(&["", "", &alert]);
         }
     }
+
+    if !background.is_empty() {
+        let count = background.len();
+        let hint = format!("and {count} more (background activity); see `incidents export`");
+        table.row(&["", "", &hint]);
+    }
     table
 }
 
@@ -72,22 +89,14 @@ pub(super) fn running_lines(running: &RunningProcesses) -> Vec<String> {
     }
 
     if running.hosts_checked > 0 {
-        let result = if lines.is_empty() { "none, " } else { "" };
+        let result = if lines.is_empty() { "none found, " } else { "" };
         lines.push(format!("{result}checked at {}", running.checked_at));
     }
-    let missing = running.missing.iter();
-    lines.extend(missing.map(|host| format!("couldn't check {}: {}", host.hostname, host.reason)));
     lines
 }
 
 pub(super) fn describe_process(process: &RunningProcess) -> String {
-    let mut details = vec![
-        format!("PID {} on {}", process.pid, process.hostname),
-        process.user.clone(),
-    ];
-    details.extend(process.sockets.iter().cloned());
-    details.extend(process.alerted.then(|| "alerted".to_owned()));
-    format!("{} ({})", process.command, details.join(", "))
+    format!("{} ({})", process.command, process.details().join(", "))
 }
 
 /// Returns one line per indicator, except that routine indicators, such as system binaries, are
@@ -116,7 +125,11 @@ pub(super) fn indicator_lines(activity: &Activity) -> Vec<String> {
 
 pub(super) fn cleanup_lines(activity: &Activity) -> Vec<String> {
     let files = activity.cleanup.iter();
-    files
-        .map(|file| format!("{:7}  {} on {}", file.kind, file.path, file.hostname))
-        .collect()
+    let mut lines = Vec::from_iter(
+        files.map(|file| format!("{:7}  {} on {}", file.kind, file.path, file.hostname)),
+    );
+    if activity.cleanup_omitted > 0 {
+        lines.push(format!("and {} more", activity.cleanup_omitted));
+    }
+    lines
 }

@@ -8,9 +8,8 @@ use clap::Args;
 use tiercel_cli::escape_controls;
 use tiercel_config::pluralize;
 use tiercel_rest::{
-    Classification, DecisionAction, DecisionResult, Incident, IncidentStatus, Incidents,
-    MissingHost, NO_END, NewDecision, NewSilence, NewSilenceProposal, SeenIncident, SilenceAdded,
-    SilenceProposal,
+    Classification, DecisionAction, DecisionResult, Incident, IncidentStatus, Incidents, NO_END,
+    NewDecision, NewSilence, NewSilenceProposal, SeenIncident, SilenceAdded, SilenceProposal,
 };
 
 use super::{INCIDENTS, activity};
@@ -192,25 +191,26 @@ pub(super) async fn submit(
     Ok(())
 }
 
-/// Warns about processes that triggered alerts and are still running, and about hosts that couldn't
-/// be queried. A failed check doesn't block the decision.
+/// Warns about running processes and open ends. A failed check doesn't block the decision.
 async fn warn_about_running_processes(client: &Client, decision: &NewDecision) {
+    if decision.incidents.len() > PROCESS_CHECKS_MAX {
+        warn(&[format!(
+            "only the first {PROCESS_CHECKS_MAX} incidents were checked for running processes"
+        )]);
+    }
     for incident in decision.incidents.iter().take(PROCESS_CHECKS_MAX) {
-        let Ok(running) = activity::fetch_running(client, &incident.id).await else {
+        let Some(running) = activity::fetch_running_or_warn(client, &incident.id).await else {
             continue;
         };
-        // If the alert list is incomplete, any process may have triggered an alert.
         let processes = running.processes.iter();
-        for process in processes.filter(|process| process.alerted || !running.alerts_complete) {
+        for process in processes.filter(|process| !process.is_only_entry_point()) {
             warn(&[format!(
                 "still running: {}",
                 activity::describe_process(process)
             )]);
         }
-        for MissingHost { hostname, reason } in &running.missing {
-            warn(&[format!(
-                "processes may still be running on {hostname}: {reason}"
-            )]);
+        for caveat in running.caveats() {
+            warn(&[format!("open end: {caveat}")]);
         }
     }
 }

@@ -5,7 +5,9 @@ mod decide;
 mod respond;
 
 use clap::{Args, Subcommand};
-use tiercel_rest::{DecisionAction, Incident, IncidentDetails, IncidentGroup, Incidents, Queue};
+use tiercel_rest::{
+    DecisionAction, Incident, IncidentDetails, IncidentGroup, Incidents, Queue, RunningProcesses,
+};
 
 use self::decide::{DecisionArguments, ResolveArguments};
 use crate::client::{Client, query};
@@ -311,30 +313,29 @@ async fn show(client: &Client, selection: &Selection, output: &mut Output) -> an
     warn(details.missing.as_slice());
 
     // Show the incident even if its running processes can't be fetched.
-    let mut running = Vec::new();
+    let mut running = None;
     if !output.is_structured() {
-        running = match activity::fetch_running(client, &details.incident.id).await {
-            Ok(running) => [
-                activity::running_lines(&running),
-                respond::active_lines(&running),
-            ]
-            .concat(),
-            Err(error) => vec![format!("unknown: {error:#}")],
-        };
+        running = activity::fetch_running_or_warn(client, &details.incident.id).await;
     }
-    output.document(&details, |details| format_report(details, running))
+    output.document(&details, |details| format_report(details, running.as_ref()))
 }
 
-fn format_report(details: &IncidentDetails, running_lines: Vec<String>) -> Vec<String> {
+fn format_report(details: &IncidentDetails, running: Option<&RunningProcesses>) -> Vec<String> {
+    let status = running.map_or("It may still be running.", |running| &running.summary);
     let incident = &details.incident;
     let mut lines = vec![
+        format!("{} {status}", details.summary).trim().to_owned(),
+        String::new(),
         format!("Incident: {}", incident.name),
         format!("ID: {}@{}", incident.id, incident.revision),
-        format!("Priority: {}", incident.priority),
+        format!("Priority: {}", details.describe_priority()),
         format!("Status: {}", format_status(incident)),
     ];
     if !details.entry_point.is_empty() {
         lines.push(format!("Entry point: {}", details.entry_point));
+    }
+    if !details.clients.is_empty() {
+        lines.push(format!("Client: {}", details.clients.join(", ")));
     }
 
     lines.push(String::new());
@@ -342,7 +343,14 @@ fn format_report(details: &IncidentDetails, running_lines: Vec<String>) -> Vec<S
 
     let activity = &details.activity;
     add_section(&mut lines, "Data gaps", activity.gaps.clone());
-    add_section(&mut lines, "Still running", running_lines);
+    if let Some(running) = running {
+        let items = [
+            activity::running_lines(running),
+            respond::active_lines(running),
+        ];
+        add_section(&mut lines, "Still running", items.concat());
+        add_section(&mut lines, "Open ends", running.caveats());
+    }
     add_section(
         &mut lines,
         "Indicators",
@@ -441,6 +449,7 @@ mod tests {
                 "id": "a-1-1-7", "revision": 3, "name": "web-1, service apache2", "priority": "Critical",
                 "status": "resolved", "classification": "true_positive", "assignee": "ada",
             },
+            "summary": "Apache on web-1 started a shell.",
             "entry_point": "apache2, CGI program lookup, as www-data",
             "related": [{"incident": {"id": "b-1-1-2", "name": "db-1", "status": "open"}, "reason": "login from web-1"}],
             "related_total": 2,
@@ -451,6 +460,8 @@ mod tests {
         }));
 
         let expected = [
+            "Apache on web-1 started a shell. It may still be running.",
+            "",
             "Incident: web-1, service apache2",
             "ID: a-1-1-7@3",
             "Priority: Critical",
@@ -467,7 +478,7 @@ mod tests {
             "  2026-11-23T10:00:00.000Z  pager was notified",
             "  2026-11-23T10:30:00.000Z  ada resolved it as an attack: reinstalled",
         ];
-        assert_eq!(format_report(&details.unwrap(), Vec::new()), expected);
+        assert_eq!(format_report(&details.unwrap(), None), expected);
     }
 
     #[test]

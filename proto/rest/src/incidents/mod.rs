@@ -146,9 +146,16 @@ pub struct IncidentRule {
 pub struct IncidentDetails {
     /// The incident.
     pub incident: Incident,
+    /// What happened, in one sentence. Empty if none of the alerts are stored.
+    pub summary: String,
+    /// The rule that gave the incident its priority. An escalation also names the rules that it
+    /// combines.
+    pub priority_reason: String,
     /// Where the incident started, such as `apache2, CGI program lookup, as www-data`. Empty if
     /// this can't be determined from the alerts.
     pub entry_point: String,
+    /// The addresses of the remote clients for which a server ran the commands that alerted.
+    pub clients: Vec<String>,
     /// Recommended actions from the incident's rules, most severe rule first.
     pub advice: Vec<Advice>,
     /// The incident's history, excluding alerts, oldest first.
@@ -161,13 +168,23 @@ pub struct IncidentDetails {
     /// One entry for each finding, sorted by the time of its first event. Only the 200 most severe
     /// findings are included.
     pub timeline: Vec<TimelineEntry>,
-    /// All of the origin's commands, whether or not they triggered alerts, and the information
+    /// The incident's commands, whether or not they triggered alerts, and the information
     /// derived from them. Empty if the request sets `activity=false`.
     pub activity: Activity,
     /// The processes that appear in the incident's alerts.
     pub tree: ProcessTree,
     /// Why the timeline is incomplete. Absent if it is complete.
     pub missing: Option<String>,
+}
+
+impl IncidentDetails {
+    /// Returns the incident's priority, followed by its reason if that is known.
+    pub fn describe_priority(&self) -> String {
+        match &*self.priority_reason {
+            "" => self.incident.priority.to_string(),
+            reason => format!("{} ({reason})", self.incident.priority),
+        }
+    }
 }
 
 /// The text that follows `What to do:` in a rule's description.
@@ -233,8 +250,8 @@ string_enum! {
     /// How another incident is related to this one. `login_source`: the other incident is on the
     /// node that this login came from. `login_target`: the other incident is a login from this
     /// incident's node. `same_address`: both are logins from the same address. `same_indicator`:
-    /// both involve the same executed file or URL, and few other incidents do. `same_group`: both
-    /// are the same activity in different locations.
+    /// both involve the same executed file, URL or outside address, and few other incidents do.
+    /// `same_group`: both are the same activity in different locations.
     pub enum Relation {
         LoginSource = "login_source",
         LoginTarget = "login_target",

@@ -12,8 +12,8 @@ use tiercel_alert::{Alert, Text};
 use tiercel_detection::search::{SearchCondition, quote};
 use tiercel_history::{Backend, Filter, HistoryError, Query};
 use tiercel_proto::journal::{self, ENTRIES_FIELD};
-use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
+use tiercel_proto::v1::{JournalEntry, Relation};
 use tiercel_rest as rest;
 use tiercel_state::{Incident, SenderKind, UnixMillis, rfc3339};
 use tokio::task::spawn_blocking;
@@ -72,9 +72,11 @@ pub(super) async fn read(
                 "{omitted} commands without alerts were omitted from the middle of the list."
             ));
         }
+        let (cleanup, cleanup_omitted) = cleanup::find(&stored.entries, &alerts);
         rest::Activity {
             indicators: indicators::find(&origin, &stored.entries, &alerts),
-            cleanup: cleanup::find(&stored.entries, &alerts),
+            cleanup,
+            cleanup_omitted,
             commands,
             gaps,
         }
@@ -187,6 +189,16 @@ impl StoredActivity {
             stored.read_partition(history, query, partitions.len())?;
         }
 
+        // An entry is sent again when its process joins the lineage. Keep the closest relation.
+        stored
+            .entries
+            .sort_by_key(|record| match record.entry.relation() {
+                Relation::Descendant => 0,
+                Relation::Handoff => 1,
+                Relation::SessionStartup => 2,
+                Relation::Server => 3,
+                Relation::Unrelated => 4,
+            });
         stored.entries.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
         stored.entries.dedup_by(|a, b| sort_key(a) == sort_key(b));
         Ok(stored)

@@ -1,15 +1,27 @@
 //! Builds an incident's cleanup list: persistence mechanisms, programs that the attacker planted,
-//! and secrets that were read or copied.
+//! secrets that were read or copied, and the other files that the lineage wrote.
 
 use std::collections::HashSet;
 
 use tiercel_proto::journal::is_secret_file;
+use tiercel_proto::v1::Relation;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest::{self as rest, CleanupKind};
 
 use super::commands::{IncidentAlert, JournalRecord};
 
 const FILES_PER_KIND_MAX: usize = 50;
+
+/// Lower than the other kinds' limit, because a build or a package manager writes thousands.
+const OTHER_FILES_MAX: usize = 10;
+
+/// How long before the first alert a server's own changes are suspect. An attacker often makes the
+/// server change its configuration first, and the alert comes when the change takes effect.
+const SERVER_LOOKBACK_MICROS: u64 = 600_000_000;
+
+const CONFIG_SUFFIXES: [&str; 5] = [".cfg", ".cnf", ".conf", ".htaccess", ".ini"];
+
+const UNIT_DIRECTORIES: [&str; 3] = ["/systemd/system/", "/systemd/transient/", "/systemd/user/"];
 
 const ACCOUNT_FILES: [&str; 5] = [
     "/etc/passwd",
@@ -89,12 +101,24 @@ const COPIERS: [&str; 10] = [
     "base64", "cat", "cp", "dd", "gzip", "install", "rsync", "tar", "xz", "zip",
 ];
 
-/// Returns the files to clean up, sorted by kind. Within a kind, files from the journal come first,
-/// in order of first use.
-pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<rest::CleanupItem> {
+/// Returns the files to clean up, sorted by kind, and how many were omitted. Within a kind, files
+/// from the journal come first, in order of first use.
+pub(super) fn find(
+    entries: &[JournalRecord],
+    alerts: &[IncidentAlert],
+) -> (Vec<rest::CleanupItem>, usize) {
     let execs = entries
         .iter()
-        .filter(|record| record.entry.kind() == Kind::Exec);
+        .filter(|record| record.entry.kind() == Kind::Exec && record.entry.is_involved());
+    let words: HashSet<&str> = execs
+        .clone()
+        .flat_map(|record| {
+            record
+                .entry
+                .command_line
+                .split([' ', '/', ';', '@', '>', '='])
+        })
+        .collect();
     let programs: HashSet<&str> = execs
         .flat_map(|record| [&*record.entry.exe_path, &*record.entry.script])
         .collect();
@@ -112,17 +136,30 @@ pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<r
         .map(|record| (&record.hostname, record.entry.pid))
         .collect();
 
+    let first_alert_micros = alerts.iter().map(|item| item.alert.time.0 / 1_000).min();
+    let suspect_since = first_alert_micros
+        .unwrap_or_default()
+        .saturating_sub(SERVER_LOOKBACK_MICROS);
+
     let mut files = Vec::new();
     for JournalRecord { hostname, entry } in entries {
         // A process controls its own name, so an attacker can pose as an authenticator to keep a
         // secret off the cleanup list. The read still appears in the incident's command list.
         let is_authenticator = runs_one_of(&AUTHENTICATORS, &entry.command_line);
         let is_copying = copying_processes.contains(&(hostname, entry.pid));
+        let is_suspect =
+            entry.relation() != Relation::SessionStartup && entry.time_unix_micros >= suspect_since;
 
         let kind = match entry.kind() {
-            Kind::Write => written_kind(&entry.target).or(is_copying.then_some(CleanupKind::Copy)),
-            Kind::ReadSecret if !is_authenticator => Some(CleanupKind::Secret),
-            Kind::ReadSecret
+            Kind::Write if entry.is_involved() => written_kind(&entry.target)
+                .or(is_copying.then_some(CleanupKind::Copy))
+                .or(Some(CleanupKind::Other)),
+            Kind::Write if is_suspect => written_kind(&entry.target),
+            Kind::ReadSecret if entry.is_involved() && !is_authenticator => {
+                Some(CleanupKind::Secret)
+            }
+            Kind::Write
+            | Kind::ReadSecret
             | Kind::Gap
             | Kind::Eviction
             | Kind::Lineage
@@ -181,12 +218,48 @@ pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<r
         }
     }
 
-    files.sort_by_key(|file| {
-        CleanupKind::NAMES
+    remove_redundant(&mut files);
+
+    // A file that a command names, such as a dump, matters more than a program's working files.
+    files.sort_by_cached_key(|file| {
+        let rank = CleanupKind::NAMES
             .iter()
-            .position(|name| *name == file.kind.as_str())
+            .position(|name| *name == file.kind.as_str());
+        let name = file.path.rsplit('/').next().unwrap_or_default();
+        (
+            rank,
+            file.kind == CleanupKind::Other && !words.contains(name),
+        )
     });
-    files
+
+    let mut listed = Vec::new();
+    for same_kind in files.chunk_by(|a, b| a.kind == b.kind) {
+        let limit = if same_kind[0].kind == CleanupKind::Other {
+            OTHER_FILES_MAX
+        } else {
+            FILES_PER_KIND_MAX
+        };
+        listed.extend(same_kind.iter().take(limit).cloned());
+    }
+    let omitted = files.len() - listed.len();
+    (listed, omitted)
+}
+
+/// Removes duplicates, and `other` items that are listed under a specific kind or are only the
+/// directory of another item.
+fn remove_redundant(files: &mut Vec<rest::CleanupItem>) {
+    let key =
+        |kind: &CleanupKind, host: &str, path: &str| [kind.as_str(), host, path].map(str::to_owned);
+
+    let mut seen = HashSet::new();
+    for file in &*files {
+        let (directory, _) = file.path.rsplit_once('/').unwrap_or_default();
+        seen.insert(key(&CleanupKind::Other, &file.hostname, directory));
+        if file.kind != CleanupKind::Other {
+            seen.insert(key(&CleanupKind::Other, &file.hostname, &file.path));
+        }
+    }
+    files.retain(|file| seen.insert(key(&file.kind, &file.hostname, &file.path)));
 }
 
 fn add_file(
@@ -196,13 +269,7 @@ fn add_file(
     host: &str,
     command: &str,
 ) {
-    let Some(kind) = kind else {
-        return;
-    };
-    let same_kind = || files.iter().filter(|file| file.kind == kind);
-    let is_duplicate = same_kind().any(|file| file.path == path && file.hostname == host);
-
-    if !is_duplicate && same_kind().count() < FILES_PER_KIND_MAX {
+    if let Some(kind) = kind.filter(|kind| *kind == CleanupKind::Program || !is_bookkeeping(path)) {
         files.push(rest::CleanupItem {
             kind,
             path: path.to_owned(),
@@ -212,16 +279,24 @@ fn add_file(
     }
 }
 
+/// Returns whether `path` is a temporary or shared file of crontab(1), at(1) or systemd.
+fn is_bookkeeping(path: &str) -> bool {
+    let (directory, name) = path.rsplit_once('/').unwrap_or_default();
+    let is_spool_file = name.starts_with("tmp.")
+        || name.starts_with('=')
+        || name == ".SEQ"
+        || directory.ends_with("/atspool");
+    name.starts_with(".#") || (directory.starts_with("/var/spool/") && is_spool_file)
+}
+
 fn classify_written_file(path: &str) -> Option<CleanupKind> {
     let (directory, name) = path.rsplit_once('/')?;
-    let is_unit = (path.contains("/systemd/system/") || path.contains("/systemd/user/"))
+    let is_unit = UNIT_DIRECTORIES.iter().any(|units| path.contains(units))
         && !directory.starts_with("/sys/");
+    let is_git_hook = directory.ends_with(".git/hooks") && !name.ends_with(".sample");
+    let is_config = CONFIG_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
 
-    // crontab(1) and systemctl write to a temporary file first.
-    let is_temporary = name.starts_with(".#")
-        || (directory.starts_with("/var/spool/") && name.starts_with("tmp."));
-
-    if is_temporary {
+    if is_bookkeeping(path) {
         None
     } else if name.starts_with("authorized_keys") {
         Some(CleanupKind::Key)
@@ -229,17 +304,80 @@ fn classify_written_file(path: &str) -> Option<CleanupKind> {
         Some(CleanupKind::Unit)
     } else if ACCOUNT_FILES.contains(&path) {
         Some(CleanupKind::Account)
-    } else if SHELL_FILES.contains(&name) {
+    } else if SHELL_FILES.contains(&name) || is_git_hook {
         Some(CleanupKind::Startup)
     } else {
         let mut kinds = PREFIXES.into_iter();
         let found =
             kinds.find(|(_, prefixes)| prefixes.iter().any(|prefix| path.starts_with(prefix)));
-        found.map(|(kind, _)| kind)
+        found
+            .map(|(kind, _)| kind)
+            .or(is_config.then_some(CleanupKind::Config))
     }
 }
 
 fn runs_one_of(programs: &[&str], command_line: &str) -> bool {
     let program = command_line.split([' ', ':', '-']).next();
     program.is_some_and(|program| programs.contains(&program))
+}
+
+#[cfg(test)]
+mod tests {
+    use tiercel_proto::v1::JournalEntry;
+
+    use super::*;
+
+    fn record(relation: Relation, kind: Kind, text: &str) -> JournalRecord {
+        JournalRecord {
+            hostname: "db-1".into(),
+            entry: JournalEntry {
+                kind: kind.into(),
+                relation: relation.into(),
+                command_line: text.to_owned(),
+                target: text.to_owned(),
+                ..JournalEntry::default()
+            },
+        }
+    }
+
+    #[test]
+    fn lists_what_the_lineage_wrote_and_what_the_server_reconfigured() {
+        let write = |relation, path| record(relation, Kind::Write, path);
+        let (files, _) = find(
+            &[
+                record(Relation::Unrelated, Kind::ReadSecret, "/etc/shadow"),
+                write(Relation::SessionStartup, "/run/motd.dynamic"),
+                write(Relation::Server, "/data/base/1262"),
+                write(Relation::Server, "/data/postgresql.auto.conf"),
+                write(Relation::Descendant, "/var/tmp/x"),
+                write(Relation::Descendant, "/var/tmp/x/d.gz"),
+                write(Relation::Descendant, "/var/spool/cron/atjobs/.SEQ"),
+                write(Relation::Descendant, "/var/spool/cron/atjobs/a01"),
+                write(Relation::Descendant, "/src/.git/hooks/pre-push"),
+                write(Relation::Handoff, "/run/systemd/transient/x.timer"),
+            ],
+            &[],
+        );
+
+        assert_eq!(
+            Vec::from_iter(files.iter().map(|file| (file.kind.as_str(), &*file.path))),
+            [
+                ("job", "/var/spool/cron/atjobs/a01"),
+                ("unit", "/run/systemd/transient/x.timer"),
+                ("startup", "/src/.git/hooks/pre-push"),
+                ("config", "/data/postgresql.auto.conf"),
+                ("other", "/var/tmp/x/d.gz"),
+            ]
+        );
+    }
+
+    #[test]
+    fn working_files_do_not_displace_a_file_that_a_command_names() {
+        let write = |number| record(Relation::Descendant, Kind::Write, &format!("/tmp/{number}"));
+        let mut entries = Vec::from_iter((0..100).map(write));
+        entries.push(record(Relation::Descendant, Kind::Exec, "curl -d @99"));
+
+        let (files, omitted) = find(&entries, &[]);
+        assert_eq!((&*files[0].path, files.len() + omitted), ("/tmp/99", 100));
+    }
 }

@@ -13,9 +13,10 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest as rest;
 use tiercel_state::{Sender, SenderKind};
 
-use crate::resources::activity::format_time;
+use crate::resources::activity::{describe_relation, format_time};
 
 /// When this limit is exceeded, only the earliest and latest commands without alerts are kept.
+/// Background commands are counted separately, so that they can't displace the lineage's.
 const COMMANDS_WITHOUT_ALERTS_MAX: usize = 1_000;
 
 /// Maximum length of each per-command list, such as connections or written files.
@@ -25,6 +26,9 @@ const LIST_MAX: usize = 20;
 /// folded into the last row to keep loops short, and consecutive runs share a row even below this
 /// limit. A run with a new finding always gets its own row.
 const ROWS_PER_COMMAND_MAX: usize = 3;
+
+/// Programs that PAM and systemd run before every `sudo`, job or unit.
+const STARTUP_HELPERS: [&str; 2] = ["/usr/sbin/unix_chkpwd", "/usr/lib/systemd/systemd-executor"];
 
 /// A journal entry and the host that recorded it.
 #[derive(Debug, Clone)]
@@ -94,7 +98,19 @@ pub(super) fn build(
     let mut rows = rows.rows;
     rows.retain(|row| !row.is_merged);
     rows.sort_by_key(|row| row.time_micros);
-    truncate_middle(fold(rows.into_iter().map(|row| row.command)))
+    for Row { command, .. } in &mut rows {
+        let has_effects = !command.written.is_empty() || !command.connections.is_empty();
+        if STARTUP_HELPERS.contains(&&*command.program) && !has_effects {
+            command.relation = rest::LineageRelation::SessionStartup;
+        }
+    }
+
+    let mut commands = fold(rows.into_iter().map(|row| row.command));
+    let omitted = truncate_middle(&mut commands, rest::Command::is_background)
+        + truncate_middle(&mut commands, |command| {
+            command.findings.is_empty() && !command.is_background()
+        });
+    (commands, omitted)
 }
 
 impl<'a> Rows<'a> {
@@ -152,13 +168,14 @@ impl<'a> Rows<'a> {
             Kind::ReadSecret => |command| &mut command.secrets,
         };
 
-        let command = match latest_row.filter(|index| !self.rows[*index].has_children) {
+        let relation = describe_relation(entry.relation());
+        let is_current = |row: &Row| !row.has_children && row.command.relation == relation;
+        let command = match latest_row.filter(|index| is_current(&self.rows[*index])) {
             Some(index) => &mut self.rows[index].command,
             None => {
                 let process = (entry.pid, entry.started_unix_millis);
                 let command = self.push(hostname, Some(process), entry.time_unix_micros);
-                command.user.clone_from(&entry.user);
-                command.command.clone_from(&entry.command_line);
+                set_process(command, entry);
                 command.started_earlier = true;
                 command
             }
@@ -192,8 +209,7 @@ impl<'a> Rows<'a> {
 
         let process = (entry.pid, entry.started_unix_millis);
         let command = self.push(host, Some(process), entry.time_unix_micros);
-        command.user.clone_from(&entry.user);
-        command.command.clone_from(&entry.command_line);
+        set_process(command, entry);
         command.program = match &*entry.script {
             "" => entry.exe_path.clone(),
             script => script.to_owned(),
@@ -224,8 +240,16 @@ impl<'a> Rows<'a> {
             .command()
             .map_or_else(|| alert.activity(), str::to_owned);
         command.started_earlier = latest_row.is_some();
+        command.relation = rest::LineageRelation::Descendant;
         command.findings.push(item.finding_index);
     }
+}
+
+fn set_process(command: &mut rest::Command, entry: &JournalEntry) {
+    command.user.clone_from(&entry.user);
+    command.command.clone_from(&entry.command_line);
+    command.relation = describe_relation(entry.relation());
+    command.handoff = Some(entry.handoff.clone()).filter(|reason| !reason.is_empty());
 }
 
 fn pid_and_start(process: &ProcessSummary) -> (u32, u64) {
@@ -291,7 +315,7 @@ fn add_findings(findings: &mut Vec<usize>, more: impl IntoIterator<Item = usize>
 /// Folds repeated runs of the same command into one row.
 fn fold(commands: impl Iterator<Item = rest::Command>) -> Vec<rest::Command> {
     let mut folded: Vec<rest::Command> = Vec::new();
-    let mut rows_by_command: HashMap<[String; 4], Vec<usize>> = HashMap::new();
+    let mut rows_by_command: HashMap<[String; 5], Vec<usize>> = HashMap::new();
 
     for command in commands {
         let identity = [
@@ -299,6 +323,7 @@ fn fold(commands: impl Iterator<Item = rest::Command>) -> Vec<rest::Command> {
             &command.user,
             &command.command,
             &command.program,
+            &command.relation.to_string(),
         ];
         let rows = rows_by_command
             .entry(identity.map(String::clone))
@@ -330,31 +355,30 @@ fn fold(commands: impl Iterator<Item = rest::Command>) -> Vec<rest::Command> {
     folded
 }
 
-/// Drops excess commands without alerts from the middle of the list. Also returns how many were
-/// dropped.
-fn truncate_middle(mut commands: Vec<rest::Command>) -> (Vec<rest::Command>, usize) {
-    let count_without_alerts = commands
-        .iter()
-        .filter(|command| command.findings.is_empty())
-        .count();
-    let omitted = count_without_alerts.saturating_sub(COMMANDS_WITHOUT_ALERTS_MAX);
+/// Drops excess matching commands from the middle of the list, and returns how many were dropped.
+fn truncate_middle(
+    commands: &mut Vec<rest::Command>,
+    matches: fn(&rest::Command) -> bool,
+) -> usize {
+    let count = commands.iter().filter(|command| matches(command)).count();
+    let omitted = count.saturating_sub(COMMANDS_WITHOUT_ALERTS_MAX);
     let middle = COMMANDS_WITHOUT_ALERTS_MAX / 2..COMMANDS_WITHOUT_ALERTS_MAX / 2 + omitted;
 
     let mut position = 0;
     commands.retain(|command| {
-        let has_no_alerts = command.findings.is_empty();
-        let is_omitted = has_no_alerts && middle.contains(&position);
-        position += usize::from(has_no_alerts);
+        let is_match = matches(command);
+        let is_omitted = is_match && middle.contains(&position);
+        position += usize::from(is_match);
         !is_omitted
     });
-    (commands, omitted)
+    omitted
 }
 
 #[cfg(test)]
 mod tests {
     use expect_test::{Expect, expect};
     use tiercel_alert::Timestamp;
-    use tiercel_proto::v1::OriginFields;
+    use tiercel_proto::v1::{OriginFields, Relation};
 
     use super::*;
 
@@ -484,6 +508,29 @@ mod tests {
                 date [0]
                 id [] ran 2 times, last at 00.013Z
             "#]],
+        );
+    }
+
+    #[test]
+    fn busy_server_cannot_hide_the_lineage_or_an_alert() {
+        let mut entries = Vec::from_iter((0..3_000).map(|pid| JournalRecord {
+            hostname: "web-1".into(),
+            entry: JournalEntry {
+                time_unix_micros: u64::from(pid) * 1_000,
+                kind: Kind::Exec.into(),
+                pid,
+                command_line: format!("job {}", pid / 2),
+                ..JournalEntry::default()
+            },
+        }));
+        entries[1_501].entry.set_relation(Relation::Handoff);
+        let alert = incident_alert(1_600, 1_600, "job 800", 0, true);
+
+        let (commands, _) = build(&entries, &[alert]);
+        let shown = commands.iter().filter(|command| !command.is_background());
+        assert_eq!(
+            Vec::from_iter(shown.map(|command| &*command.command)),
+            ["job 750", "job 800"]
         );
     }
 

@@ -1,5 +1,7 @@
 //! Describes an incident's entry point: the program and user behind its first alert.
 
+use std::net::IpAddr;
+
 use tiercel_alert::{Alert, Origin, OriginKind};
 
 /// Shells only relay a command, so they don't indicate where it came from.
@@ -50,6 +52,11 @@ pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
         parts.push(format!("image {image}"));
     }
     parts.join(", ")
+}
+
+/// Returns the remote client for which a server ran the alert's command.
+pub(super) fn client(alert: &Alert) -> Option<IpAddr> {
+    alert.text("proc.server.client")?.parse().ok()
 }
 
 /// Returns the name of the nearest non-shell ancestor of the alert's process. Falls back to the

@@ -13,6 +13,7 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest::{self as rest, IndicatorKind};
 
 use super::commands::{IncidentAlert, JournalRecord};
+use super::entry_point;
 
 /// Maximum number of indicators of each kind. Routine and non-routine indicators are counted
 /// separately.
@@ -49,7 +50,9 @@ pub(super) fn find(
     alerts
         .iter()
         .for_each(|item| collector.add_alert(&item.alert));
-    entries().for_each(|entry| collector.add_entry(entry));
+    entries()
+        .filter(|entry| entry.is_involved())
+        .for_each(|entry| collector.add_entry(entry));
 
     let rank = |kind: &IndicatorKind| {
         IndicatorKind::NAMES
@@ -105,6 +108,9 @@ impl Collector<'_> {
         if let Some(address) = alert.text("fd.sip").and_then(|value| value.parse().ok()) {
             self.add_address(address, program);
         }
+        if let Some(address) = entry_point::client(alert) {
+            self.add_address(address, "the client");
+        }
         let domain = alert.first_text(&["dns.name", "fd.sip.name"]);
         self.add_domain(domain.unwrap_or_default(), program);
 
@@ -141,6 +147,7 @@ impl Collector<'_> {
     }
 
     fn add_address(&mut self, address: IpAddr, source: &str) {
+        let address = address.to_canonical();
         let is_routine = address.is_loopback() || address.is_unspecified();
         self.add(
             IndicatorKind::Address,

@@ -15,7 +15,13 @@ impl Markdown {
         artifacts: &rest::Artifacts,
         running: &rest::RunningProcesses,
     ) -> Self {
-        let mut lines = summary(details);
+        let mut lines = summary(details, running);
+        add_section(&mut lines, "Still running", running_lines(running));
+        let caveats = running
+            .caveats()
+            .into_iter()
+            .map(|caveat| format!("- {}", escape(&caveat)));
+        add_section(&mut lines, "Open ends", caveats.collect());
         add_section(
             &mut lines,
             "Log",
@@ -28,30 +34,21 @@ impl Markdown {
         );
         add_section(&mut lines, "Related incidents", related_lines(details));
 
-        lines.push("\n## Timeline\n".to_owned());
-        lines.push("| Time | Host | User | Command | Activity | Alerts |".to_owned());
-        lines.push("|---|---|---|---|---|---|".to_owned());
         let activity = &details.activity;
-        lines.extend(
-            activity
-                .commands
-                .iter()
-                .map(|command| command_row(command, &details.timeline)),
-        );
+        let (background, commands): (Vec<_>, Vec<_>) = activity
+            .commands
+            .iter()
+            .partition(|command| command.is_background());
+        add_section(&mut lines, "Timeline", command_table(&commands, details));
 
         let gaps = activity.gaps.iter().map(|gap| format!("- {}", escape(gap)));
         add_section(&mut lines, "Data gaps", gaps.collect());
-        add_section(&mut lines, "Still running", running_lines(running));
         add_section(
             &mut lines,
             "Indicators",
             indicator_lines(&activity.indicators),
         );
-        add_section(
-            &mut lines,
-            "Cleanup",
-            activity.cleanup.iter().map(cleanup_line).collect(),
-        );
+        add_section(&mut lines, "Cleanup", cleanup_lines(activity));
 
         let artifacts = artifacts.artifacts.iter().map(artifact_line).collect();
         add_section(
@@ -64,13 +61,18 @@ impl Markdown {
             "Processes",
             process_lines(&details.tree.processes),
         );
+        add_section(
+            &mut lines,
+            "Background activity",
+            command_table(&background, details),
+        );
 
         Self(lines.join("\n") + "\n")
     }
 }
 
 /// Returns the report's title and summary list.
-fn summary(details: &rest::IncidentDetails) -> Vec<String> {
+fn summary(details: &rest::IncidentDetails, running: &rest::RunningProcesses) -> Vec<String> {
     let incident = &details.incident;
     let verdict = match &incident.classification {
         Some(classification) => format!(" as `{classification}`"),
@@ -83,7 +85,12 @@ fn summary(details: &rest::IncidentDetails) -> Vec<String> {
     let tactics = incident.tactics.join(", ").replace('_', " ");
 
     let mut lines = vec![
-        format!("# {}: {}\n", incident.priority, escape(&incident.name)),
+        format!("# {}\n", escape(&incident.name)),
+        format!(
+            "{}\n",
+            escape(format!("{} {}", details.summary, running.summary).trim())
+        ),
+        format!("- Priority: {}", escape(&details.describe_priority())),
         format!("- Incident: {}", incident.id),
         format!("- Status: {}{verdict}{since}", incident.status),
     ];
@@ -92,6 +99,9 @@ fn summary(details: &rest::IncidentDetails) -> Vec<String> {
     }
     if !details.entry_point.is_empty() {
         lines.push(format!("- Entry point: {}", escape(&details.entry_point)));
+    }
+    if !details.clients.is_empty() {
+        lines.push(format!("- Client: {}", details.clients.join(", ")));
     }
     lines.extend([
         format!(
@@ -113,6 +123,22 @@ fn add_section(lines: &mut Vec<String>, title: &str, items: Vec<String>) {
         lines.push(format!("\n## {title}\n"));
         lines.extend(items);
     }
+}
+
+fn command_table(commands: &[&rest::Command], details: &rest::IncidentDetails) -> Vec<String> {
+    if commands.is_empty() {
+        return Vec::new();
+    }
+    let mut lines = vec![
+        "| Time | Host | User | Command | Activity | Alerts |".to_owned(),
+        "|---|---|---|---|---|---|".to_owned(),
+    ];
+    lines.extend(
+        commands
+            .iter()
+            .map(|command| command_row(command, &details.timeline)),
+    );
+    lines
 }
 
 fn command_row(command: &rest::Command, timeline: &[rest::TimelineEntry]) -> String {
@@ -157,24 +183,11 @@ fn running_lines(running: &rest::RunningProcesses) -> Vec<String> {
     }
 
     for process in &running.processes {
-        let details = [
-            process.hostname.clone(),
-            format!("pid {}", process.pid),
-            process.user.clone(),
-        ];
-        let details = Vec::from_iter(details.into_iter().chain(process.sockets.clone())).join(", ");
-        let marker = if process.alerted { " **alerted**" } else { "" };
+        let details = process.details().join(", ");
         lines.push(format!(
-            "- {} ({}){marker}",
+            "- {} ({})",
             escape(&process.command),
             escape(&details)
-        ));
-    }
-    for host in &running.missing {
-        lines.push(format!(
-            "- Couldn't check {}: {}",
-            escape(&host.hostname),
-            escape(&host.reason)
         ));
     }
     lines
@@ -192,6 +205,14 @@ fn indicator_lines(indicators: &[rest::Indicator]) -> Vec<String> {
             )
         })
         .collect()
+}
+
+fn cleanup_lines(activity: &rest::Activity) -> Vec<String> {
+    let mut lines = Vec::from_iter(activity.cleanup.iter().map(cleanup_line));
+    if activity.cleanup_omitted > 0 {
+        lines.push(format!("- and {} more", activity.cleanup_omitted));
+    }
+    lines
 }
 
 fn cleanup_line(file: &rest::CleanupItem) -> String {

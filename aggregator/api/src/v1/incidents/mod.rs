@@ -204,7 +204,7 @@ pub(crate) async fn list_artifacts(
     Ok(Json(artifacts))
 }
 
-/// Lists the processes from an incident's origin that are still running, by querying the agents.
+/// Lists the processes in an incident's lineage that are still running, by querying the agents.
 pub(crate) async fn list_processes(
     State(api): State<Arc<Api>>,
     principal: Principal,

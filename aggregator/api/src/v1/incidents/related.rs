@@ -28,10 +28,10 @@ const LINK_WINDOW_MS: u64 = HOUR_MS;
 /// administrator does would be related.
 const SAME_ADDRESS_WINDOW_MS: u64 = 24 * HOUR_MS;
 
-/// A hash or URL that appears in more than this many other incidents is too common to link them.
+/// An indicator that appears in more than this many other incidents is too common to link them.
 const INDICATOR_MATCHES_MAX: usize = 10;
-/// Maximum number of hashes and URLs to look up per incident.
-const LOOKUPS_MAX: usize = 12;
+/// Maximum number of indicators of each kind to look up per incident.
+const LOOKUPS_PER_KIND_MAX: usize = 8;
 
 /// Maximum number of related incidents in a response.
 const RELATED_MAX: usize = 50;
@@ -114,28 +114,25 @@ pub(super) async fn find(
     })
 }
 
-/// Finds other incidents that share a rare hash or URL with `incident`. Maps each incident's ID to
-/// the first indicator that it shares.
+/// Finds other incidents that share a rare hash, URL or outside address with `incident`. Maps each
+/// incident's ID to the first indicator that it shares.
 async fn find_by_indicators(
     api: &Api,
     principal: &Principal,
     incident: &Incident,
     indicators: &[rest::Indicator],
 ) -> Result<HashMap<AlertId, rest::Indicator>, ApiError> {
-    let is_searchable = |indicator: &&rest::Indicator| {
-        !indicator.routine
-            && matches!(
-                indicator.kind,
-                rest::IndicatorKind::Hash | rest::IndicatorKind::Url
-            )
-    };
-    let candidates = Vec::from_iter(
-        indicators
+    let mut candidates = Vec::new();
+    for kind in [
+        rest::IndicatorKind::Hash,
+        rest::IndicatorKind::Url,
+        rest::IndicatorKind::Address,
+    ] {
+        let notable = indicators
             .iter()
-            .filter(is_searchable)
-            .take(LOOKUPS_MAX)
-            .cloned(),
-    );
+            .filter(|indicator| indicator.kind == kind && !indicator.routine);
+        candidates.extend(notable.take(LOOKUPS_PER_KIND_MAX).cloned());
+    }
     if candidates.is_empty() || scope_error(principal.scope()?.as_ref()).is_some() {
         return Ok(HashMap::new());
     }
@@ -146,7 +143,7 @@ async fn find_by_indicators(
         ..Query::default()
     };
     let find_shared = move |history: &dyn Backend, query: &Query| -> Result<_, HistoryError> {
-        // Stored activity is tagged with its hashes and URLs.
+        // Stored activity is tagged with its indicators.
         let find_other_incidents = |indicators: &[rest::Indicator]| {
             let tags = Vec::from_iter(indicators.iter().map(|indicator| quote(&indicator.value)))
                 .join(",");

@@ -130,9 +130,18 @@ impl Report {
     ) -> Result<rest::IncidentDetails, ApiError> {
         let repeats = self.read_repeats(api).await?;
         let (tree, process_indexes) = self.process_tree(&repeats);
+
+        let alerts = self.known_alerts(&repeats);
+        let unsilenced: Vec<&Alert> = alerts
+            .iter()
+            .filter(|item| self.entries[item.finding_index].stored.incident.is_some())
+            .map(|item| &item.alert)
+            .collect();
+        let summary = tiercel_notify::summarize(&self.incident.origin, &unsilenced);
+        let clients = BTreeSet::from_iter(unsilenced.into_iter().filter_map(entry_point::client));
+
         let mut activity = rest::Activity::default();
         if with_activity {
-            let alerts = self.known_alerts(&repeats);
             activity = activity::read(api, principal, &self.incident, alerts).await?;
         }
 
@@ -154,7 +163,10 @@ impl Report {
         let entries = self.entries.iter().zip(process_indexes);
         Ok(rest::IncidentDetails {
             incident: incidents::describe(&self.incident),
+            summary,
+            priority_reason: self.priority_reason().unwrap_or_default(),
             entry_point: self.entry_point(),
+            clients: clients.iter().map(ToString::to_string).collect(),
             advice,
             log: log::describe(&self.incident, principal),
             related: related.incidents,
@@ -168,17 +180,21 @@ impl Report {
         })
     }
 
-    /// Queries the incident's agents for processes from its origin that are still running.
+    /// Queries the incident's agents for processes in its lineage that are still running.
     pub(super) async fn running_processes(
         &self,
         api: &Api,
         principal: &Principal,
     ) -> Result<rest::RunningProcesses, ApiError> {
         let repeats = self.read_repeats(api).await?;
-        Ok(rest::RunningProcesses {
-            alerts_complete: self.incomplete_reason.is_none() && repeats.next_cursor.is_none(),
-            ..running::find(api, principal, &self.known_alerts(&repeats)).await?
-        })
+        let alerts_complete = self.incomplete_reason.is_none() && repeats.next_cursor.is_none();
+        running::find(
+            api,
+            principal,
+            &self.known_alerts(&repeats),
+            alerts_complete,
+        )
+        .await
     }
 
     /// Returns the alerts that identify the incident's processes and hosts.
@@ -247,6 +263,20 @@ impl Report {
             complete: self.incomplete_reason.is_none() && repeats.next_cursor.is_none(),
         };
         (tree, indexes)
+    }
+
+    fn priority_reason(&self) -> Option<String> {
+        let TimelineEntry { alert, .. } = self.entries.iter().find(|entry| {
+            entry.stored.incident.is_some() && entry.counts.priority == self.incident.priority
+        })?;
+        let combined: Vec<&str> = (1..=alert.fields.len())
+            .map_while(|step| alert.text(&format!("step{step}.alert.rule")))
+            .collect();
+        Some(if combined.is_empty() {
+            alert.rule.to_string()
+        } else {
+            format!("{}: {}", alert.rule, combined.join(" + "))
+        })
     }
 
     fn entry_point(&self) -> String {

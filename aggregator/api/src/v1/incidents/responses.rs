@@ -60,7 +60,7 @@ pub(crate) async fn respond(
         ));
     }
 
-    let host = Host::query(&api, &principal, &incident, &body.hostname, Some(pid)).await?;
+    let host = Host::query(&api, &principal, &incident, &body.hostname).await?;
     let requester = host.requester(&principal, body.reason)?;
     let is_target = |process: &&v1::RunningProcess| {
         process.pid == pid && process.started_boot_nanos == started_boot_nanos
@@ -109,7 +109,7 @@ pub(crate) async fn undo(
     Path(incident): Path<String>,
     Json(body): Json<rest::UndoRequest>,
 ) -> Result<Json<rest::ResponseResult>, ApiError> {
-    let host = Host::query(&api, &principal, &incident, &body.hostname, None).await?;
+    let host = Host::query(&api, &principal, &incident, &body.hostname).await?;
     let requester = host.requester(&principal, body.reason)?;
 
     let mut active = host
@@ -167,14 +167,12 @@ struct Host {
 }
 
 impl Host {
-    /// Queries an agent for the incident's running processes. The agent may truncate the list, but
-    /// never drops the process with the given `pid`.
+    /// Queries an agent for the incident's running processes.
     async fn query(
         api: &Api,
         principal: &Principal,
         incident: &str,
         name: &str,
-        pid: Option<u32>,
     ) -> Result<Self, ApiError> {
         if let Some(reason) = scope_error(principal.scope()?.as_ref()) {
             return Err(ApiError::Forbidden {
@@ -199,7 +197,7 @@ impl Host {
             ));
         }
 
-        let response = running::query_agent(api, name, &host_alerts, pid).await;
+        let response = running::query_agent(api, name, &host_alerts).await;
         let Some(agent_response::Kind::RunningProcesses(running)) = response else {
             return Err(agent_error(
                 api,

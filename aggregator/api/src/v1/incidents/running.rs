@@ -1,18 +1,17 @@
-//! Queries agents for the running processes that share an incident's origin.
+//! Queries agents for the running processes and open ends of an incident's lineage.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tiercel_alert::Timestamp;
 use tiercel_proto::response::{Action, Target};
-use tiercel_proto::v1::{self, OriginFields, agent_request, agent_response};
-use tiercel_rest as rest;
+use tiercel_proto::v1::{self, OriginFields, agent_request, agent_response, open_end};
+use tiercel_rest::{self as rest, LineageStatus, OpenEndKind};
 use tiercel_state::{SenderKind, rfc3339};
 
 use super::commands::IncidentAlert;
 use crate::auth::Principal;
-use crate::resources::activity::{failure_reason, format_time, scope_error};
+use crate::resources::activity::{describe_relation, failure_reason, format_time, scope_error};
 use crate::{Api, ApiError};
 
 /// Agent request timeout. Users wait for this check before resolving an incident.
@@ -26,6 +25,7 @@ pub(super) async fn find(
     api: &Api,
     principal: &Principal,
     alerts: &[IncidentAlert],
+    alerts_complete: bool,
 ) -> Result<rest::RunningProcesses, ApiError> {
     let denial_reason = scope_error(principal.scope()?.as_ref());
     let mut missing = BTreeMap::new();
@@ -48,15 +48,16 @@ pub(super) async fn find(
 
     let mut running = rest::RunningProcesses {
         checked_at: rfc3339(api.view.now()),
+        alerts_complete,
         ..rest::RunningProcesses::default()
     };
     let responses = join_all(
         by_agent
             .iter()
-            .map(|(agent, alerts)| query_agent(api, agent, alerts, None)),
+            .map(|(agent, alerts)| query_agent(api, agent, alerts)),
     )
     .await;
-    for ((agent, alerts), response) in by_agent.iter().zip(responses) {
+    for (agent, response) in by_agent.keys().zip(responses) {
         let Some(agent_response::Kind::RunningProcesses(list)) = response else {
             missing.insert((*agent).to_owned(), failure_reason(api, agent, response));
             continue;
@@ -70,47 +71,100 @@ pub(super) async fn find(
         running.total += u64::from(list.total).max(listed.len() as u64);
         running
             .processes
-            .extend(listed.map(|process| describe(process, agent, alerts)));
+            .extend(listed.map(|process| describe(process, agent)));
+        let open_ends = list.open_ends.into_iter();
+        running
+            .open_ends
+            .extend(open_ends.map(|end| describe_open_end(end, agent)));
     }
 
-    running.processes.sort_by_key(|process| !process.alerted);
+    running
+        .processes
+        .sort_by_key(|process| (!process.alerted, process.is_only_entry_point()));
     running.missing = missing
         .into_iter()
         .map(|(hostname, reason)| rest::MissingHost { hostname, reason })
         .collect();
-    Ok(running)
+
+    let (status, summary) = assess(&running);
+    Ok(rest::RunningProcesses {
+        status,
+        summary: summary.to_owned(),
+        ..running
+    })
 }
 
-/// Queries one agent for running processes that share an origin with these alerts. The response
-/// starts with `preferred_pid` if given, or with the alerting processes otherwise.
+fn assess(running: &rest::RunningProcesses) -> (LineageStatus, &'static str) {
+    let rest::RunningProcesses {
+        processes,
+        open_ends,
+        missing,
+        ..
+    } = running;
+    let is_complete = running.alerts_complete
+        && missing.is_empty()
+        && open_ends.is_empty()
+        && running.total == processes.len() as u64;
+
+    if processes.iter().any(|process| process.alerted) {
+        (LineageStatus::Running, "It is still running.")
+    } else if !processes
+        .iter()
+        .all(rest::RunningProcess::is_only_entry_point)
+    {
+        (
+            LineageStatus::Running,
+            "Some of its processes are still running.",
+        )
+    } else if open_ends
+        .iter()
+        .any(|end| end.kind == OpenEndKind::PendingJob)
+    {
+        (LineageStatus::Pending, "It can start again.")
+    } else if !is_complete {
+        (LineageStatus::Inconclusive, "It may still be running.")
+    } else if running.hosts_checked == 0 {
+        (LineageStatus::NotApplicable, "")
+    } else {
+        (LineageStatus::Stopped, "Its processes have exited.")
+    }
+}
+
+/// Returns the roots of the lineage behind one agent's alerts, which must all have a process.
+pub(super) fn roots(alerts: &[&IncidentAlert]) -> v1::LineageRoots {
+    let times = alerts.iter().map(|item| item.alert.time.0 / 1_000);
+    let mut roots = v1::LineageRoots {
+        since_unix_micros: times.min().unwrap_or_default(),
+        ..v1::LineageRoots::default()
+    };
+
+    for IncidentAlert { alert, .. } in alerts {
+        // A workload's pods share an incident, but each pod has its own origin fields.
+        let origin = OriginFields::from_alert(alert);
+        if !roots.origins.contains(&origin) {
+            roots.origins.push(origin);
+        }
+
+        let process = v1::AlertedProcess {
+            pid: alert.processes[0].pid,
+            started_unix_millis: alert.processes[0].started_at.0 / 1_000_000,
+        };
+        if !roots.alerted.contains(&process) {
+            roots.alerted.push(process);
+        }
+    }
+    roots
+}
+
+/// Queries one agent for the running processes in the lineage behind these alerts.
 pub(super) async fn query_agent(
     api: &Api,
     agent: &str,
     alerts: &[&IncidentAlert],
-    preferred_pid: Option<u32>,
 ) -> Option<agent_response::Kind> {
-    // One incident can have several sets of origin fields: a workload's pods share an incident, but
-    // each pod has its own fields.
-    let mut query = v1::LineageRoots::default();
-    for IncidentAlert { alert, .. } in alerts {
-        let origin = OriginFields::from_alert(alert);
-        if !query.origins.contains(&origin) {
-            query.origins.push(origin);
-        }
-        query.alerted.push(v1::AlertedProcess {
-            pid: alert.processes[0].pid,
-            started_unix_millis: alert.processes[0].started_at.0 / 1_000_000,
-        });
-    }
-
-    if let Some(pid) = preferred_pid {
-        query.alerted = vec![v1::AlertedProcess {
-            pid,
-            started_unix_millis: 0,
-        }];
-    }
-
-    let request = agent_request::Kind::ListProcesses(v1::ListProcesses { roots: Some(query) });
+    let request = agent_request::Kind::ListProcesses(v1::ListProcesses {
+        roots: Some(roots(alerts)),
+    });
     let mut responses = api
         .agents
         .query(vec![agent.to_owned()], request, TIMEOUT)
@@ -118,20 +172,26 @@ pub(super) async fn query_agent(
     responses.remove(agent)
 }
 
-fn describe(
-    process: v1::RunningProcess,
-    agent: &str,
-    alerts: &[&IncidentAlert],
-) -> rest::RunningProcess {
-    let started_at = Timestamp(process.started_unix_millis.saturating_mul(1_000_000));
-    let mut alerting_processes = alerts.iter().map(|item| &item.alert.processes[0]);
+fn describe_open_end(end: v1::OpenEnd, agent: &str) -> rest::OpenEnd {
+    rest::OpenEnd {
+        hostname: agent.to_owned(),
+        kind: match end.kind() {
+            open_end::Kind::PendingJob => OpenEndKind::PendingJob,
+            open_end::Kind::UnfollowedHandoff => OpenEndKind::UnfollowedHandoff,
+            open_end::Kind::MissingData => OpenEndKind::MissingData,
+        },
+        description: end.description,
+    }
+}
 
+fn describe(process: v1::RunningProcess, agent: &str) -> rest::RunningProcess {
     rest::RunningProcess {
         hostname: agent.to_owned(),
         pid: process.pid,
-        started_at: format_time(started_at.0 / 1_000),
-        alerted: alerting_processes
-            .any(|alerting| alerting.pid == process.pid && alerting.started_near(started_at)),
+        started_at: format_time(process.started_unix_millis.saturating_mul(1_000)),
+        alerted: process.alerted,
+        relation: describe_relation(process.relation()),
+        handoff: Some(process.handoff).filter(|reason| !reason.is_empty()),
         user: process.user,
         command: process.command_line,
         sockets: process.sockets,
@@ -190,5 +250,46 @@ fn describe_capabilities(
         dry_run: Some(capabilities.dry_run).filter(|reason| !reason.is_empty()),
         error: Some(capabilities.error).filter(|error| !error.is_empty()),
         active: active.collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_a_complete_check_gives_the_all_clear() {
+        for (field, value, expected) in [
+            ("open_ends", json!([]), "stopped"),
+            ("open_ends", json!([{"kind": "pending_job"}]), "pending"),
+            (
+                "open_ends",
+                json!([{"kind": "missing_data"}]),
+                "inconclusive",
+            ),
+            (
+                "missing",
+                json!([{"hostname": "b", "reason": ""}]),
+                "inconclusive",
+            ),
+            ("alerts_complete", json!(false), "inconclusive"),
+            ("total", json!(2), "inconclusive"),
+            ("processes", json!([{"relation": "handoff"}]), "running"),
+            (
+                "processes",
+                json!([{"relation": "server", "alerted": true}]),
+                "running",
+            ),
+        ] {
+            let mut running = json!({
+                "hosts_checked": 1, "alerts_complete": true,
+                "processes": [{"relation": "server"}], "total": 1,
+            });
+            running[field] = value;
+            let (status, _) = assess(&from_value(running.clone()).unwrap());
+            assert_eq!(status.as_str(), expected, "{running}");
+        }
     }
 }
