@@ -4,7 +4,7 @@ import type { Agent, Alert, HealthReport, Process } from "../src/api/types";
 import { collapsedVisibility, indentGuides } from "../src/components/process-tree";
 import { agentState, eventRate } from "../src/pages/agents/state";
 import { headline } from "../src/pages/cluster/headline";
-import { hiddenRuns } from "../src/pages/incident/timeline";
+import { hiddenRuns, isBackground } from "../src/pages/incident/timeline";
 import { type QueueRow, updateInPlace } from "../src/pages/overview/queue";
 import { redirectTarget, withParams } from "../src/url";
 
@@ -131,9 +131,24 @@ test("a connected agent has the worst state of its components", () => {
   ]);
 });
 
+test("keeps the first alert near the top of the timeline", () => {
+  const hidden = hiddenRuns([...Array(20).fill({ findings: [] }), { findings: [0] }]);
+  expect(hidden).toEqual([...Array(10).fill(10), ...Array(11).fill(0)]);
+});
+
+test.each(["unrelated", "server", "session_startup"] as const)(
+  "folds a %s command unless it alerted",
+  (relation) => {
+    expect(isBackground({ relation, findings: [] })).toBe(true);
+    expect(isBackground({ relation, findings: [0] })).toBe(false);
+  },
+);
+
 test("collapses only the middle of a long run of commands without alerts", () => {
   const run = (length: number) => Array.from({ length }, () => ({ findings: [] }));
-  const hidden = hiddenRuns([...run(30), { findings: [0] }, ...run(31)]);
+  const hidden = hiddenRuns([{ findings: [0] }, ...run(30), { findings: [0] }, ...run(31)]).slice(
+    1,
+  );
 
   expect(hidden.slice(0, 39)).toEqual(Array(39).fill(0));
   expect(hidden.slice(39)).toEqual([...Array(15).fill(15), ...Array(8).fill(0)]);

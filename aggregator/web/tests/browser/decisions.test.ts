@@ -401,7 +401,7 @@ test("a Falco incident shows its data gaps and supports indicator search", async
   await checkAccessibility(page, "incident-falco");
 
   await page.keyboard.press("r");
-  await dialog().getByText("Couldn't confirm that all processes").waitFor();
+  await dialog().getByText("Couldn't confirm that it has stopped").waitFor();
 });
 
 test("no script errors, CSP violations or external requests occurred", () => {

@@ -3,7 +3,11 @@ import { useEffect, useState } from "preact/hooks";
 import { priorityClass } from "../../api/alerts";
 import { query } from "../../api/client";
 import { type Data, useData } from "../../api/data";
-import type { Artifacts as ArtifactsType, IncidentDetails } from "../../api/types";
+import type {
+  Artifacts as ArtifactsType,
+  IncidentDetails,
+  RunningProcesses,
+} from "../../api/types";
 import { DecisionButtons, useDecisionKeys } from "../../components/decisions";
 import { subjectFromIncidents } from "../../components/decisions/subject";
 import { WatchList } from "../../components/decisions/watch-list";
@@ -16,11 +20,13 @@ import { Artifacts, useArtifacts } from "./artifacts";
 import { Cleanup, Indicators } from "./indicators";
 import { Related } from "./related";
 import { Running } from "./running";
-import { Summary } from "./summary";
+import { Lead, Summary } from "./summary";
 import { IncidentTimeline } from "./timeline";
 import "./incident.css";
 
 const REFRESH_MS = 10_000;
+/** Longer, because each check makes the agents read their journals. */
+const RUNNING_REFRESH_MS = 30_000;
 
 const COLLAPSED_ADVICE_MAX = 2;
 
@@ -58,7 +64,11 @@ function Report({
 }) {
   const { incident, related, advice, activity, tree, missing } = details;
   const hasMultipleHosts = incident.hostnames.length > 1;
-  const hasSecondColumn = [tree.processes, advice, activity.indicators].some(
+  const running = useData<RunningProcesses>(
+    `/v1/incidents/${incident.id}/processes`,
+    RUNNING_REFRESH_MS,
+  );
+  const hasSecondColumn = [tree.processes, related, advice, activity.indicators].some(
     (list) => list.length > 0,
   );
   // The index of the process highlighted in both the tree and the timeline.
@@ -76,7 +86,7 @@ function Report({
       <header class={priorityClass(incident.priority)}>
         <div class="page-head">
           <h1>
-            <span class="priority">{incident.priority}</span> {sanitize(incident.name)}
+            <span class="priority">{incident.priority} priority</span> {sanitize(incident.name)}
           </h1>
           <div class="end buttons">
             <DecisionButtons
@@ -86,6 +96,7 @@ function Report({
             <ExportMenu incident={incident} />
           </div>
         </div>
+        <Lead summary={details.summary} running={running} />
         <Summary details={details} subject={subject} />
       </header>
       {missing && (
@@ -93,12 +104,12 @@ function Report({
           <p>Some alerts are missing: {missing}.</p>
         </Notice>
       )}
-      <Related details={details} selected={selected} onSelect={select} />
       <div class={hasSecondColumn ? "report" : ""}>
         <div>
-          <Running id={incident.id} hasMultipleHosts={hasMultipleHosts} />
+          <Running id={incident.id} data={running} hasMultipleHosts={hasMultipleHosts} />
           <WatchList incident={incident} />
           <Advice advice={advice} />
+          <Related details={details} selected={selected} onSelect={select} />
         </div>
         <div class="events">
           <h2>
@@ -116,7 +127,11 @@ function Report({
           <Artifacts incident={incident} data={artifacts} />
         </div>
         <div class="evidence">
-          <Cleanup files={activity.cleanup} hasMultipleHosts={hasMultipleHosts} />
+          <Cleanup
+            files={activity.cleanup}
+            omitted={activity.cleanup_omitted}
+            hasMultipleHosts={hasMultipleHosts}
+          />
           <Indicators indicators={activity.indicators} />
           {tree.processes.length > 0 && (
             <section class="processes">

@@ -15,7 +15,9 @@ const FILE_LABELS = {
   startup: "Startup",
   program: "Program",
   secret: "Secret",
+  config: "Config",
   copy: "Secret copy",
+  other: "File",
 };
 
 /** The maximum number of hosts to list per search warning. */
@@ -135,12 +137,14 @@ function SearchResults({
   );
 }
 
-/** Lists the files modified for persistence and the secrets read during the incident. */
+/** Lists the files written and the secrets read during the incident. */
 export function Cleanup({
   files,
+  omitted,
   hasMultipleHosts,
 }: {
   files: CleanupItem[];
+  omitted: number;
   hasMultipleHosts: boolean;
 }) {
   if (files.length === 0) return null;
@@ -164,6 +168,7 @@ export function Cleanup({
           </div>
         ))}
       </dl>
+      {omitted > 0 && <p class="dim">{plural(omitted, "more file")} not listed</p>}
     </section>
   );
 }

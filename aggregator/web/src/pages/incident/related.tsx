@@ -93,12 +93,12 @@ function Item({ item: { incident, reason }, isSelected, onToggle }: ItemProps) {
           {sanitize(incident.name)}
         </a>{" "}
         {sanitize(reason)}
-        <p class="quiet">{ruleChain(incident)}</p>
+        <p class="quiet">
+          {statusText(incident.status, incident.classification)} ·{" "}
+          {plural(incident.findings, "finding")} · {age(incident.last_seen)} ago ·{" "}
+          {ruleChain(incident)}
+        </p>
       </div>
-      <span class="quiet">
-        {statusText(incident.status, incident.classification)} ·{" "}
-        {plural(incident.findings, "finding")} · {age(incident.last_seen)} ago
-      </span>
     </li>
   );
 }

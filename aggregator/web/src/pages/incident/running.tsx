@@ -1,8 +1,9 @@
-/** Running processes from an incident's origin, queried live from the agents. */
+/** The running processes and open ends of an incident's lineage, queried live from the agents. */
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { refreshCount } from "../../api/client";
-import { useData } from "../../api/data";
+import type { Data } from "../../api/data";
+import { caveats, isOnlyEntryPoint } from "../../api/incidents";
 import type { ResponseResult, RunningProcess, RunningProcesses } from "../../api/types";
 import { Loader } from "../../components/states";
 import { clock, count, sanitize, shortTime } from "../../format";
@@ -16,8 +17,13 @@ const COLLAPSED_ROWS_MAX = 5;
  */
 const SETTLE_DELAY_MS = 1_000;
 
-export function Running({ id, hasMultipleHosts }: { id: string; hasMultipleHosts: boolean }) {
-  const data = useData<RunningProcesses>(`/v1/incidents/${id}/processes`);
+interface Props {
+  id: string;
+  data: Data<RunningProcesses>;
+  hasMultipleHosts: boolean;
+}
+
+export function Running({ id, data, hasMultipleHosts }: Props) {
   const [isExpanded, setExpanded] = useState(false);
   const [pending, setPending] = useState<PendingAction | null>(null);
   const [result, setResult] = useState<ResponseResult | null>(null);
@@ -30,7 +36,7 @@ export function Running({ id, hasMultipleHosts }: { id: string; hasMultipleHosts
 
   // An incident about audit events or about Tiercel itself has no processes.
   const { value } = data;
-  if (value?.hosts_checked === 0 && value.missing.length === 0) return null;
+  if (value?.status === "not_applicable") return null;
 
   return (
     <section class="running">
@@ -57,14 +63,17 @@ export function Running({ id, hasMultipleHosts }: { id: string; hasMultipleHosts
         />
       )}
       <Loader data={data} rows={1}>
-        {({ processes, total, hosts_checked, missing, response }) => {
-          const shown = isExpanded ? processes : processes.slice(0, COLLAPSED_ROWS_MAX);
+        {(running) => {
+          const { processes, total, hosts_checked, status, response } = running;
+          const members = processes.filter((process) => !isOnlyEntryPoint(process));
+          const shown = isExpanded ? members : members.slice(0, COLLAPSED_ROWS_MAX);
           return (
             <>
-              {hosts_checked > 0 && total === 0 && (
+              {hosts_checked > 0 && members.length === 0 && (
                 <p class="quiet">
-                  No running processes from this origin
-                  {missing.length > 0 && " on the hosts that were checked"}.
+                  {status === "stopped"
+                    ? "No running processes."
+                    : "No processes were found, but there are open ends."}
                 </p>
               )}
               <ul>
@@ -87,15 +96,17 @@ export function Running({ id, hasMultipleHosts }: { id: string; hasMultipleHosts
                   </ProcessRow>
                 ))}
               </ul>
-              {shown.length < processes.length ? (
+              {shown.length < members.length ? (
                 <button type="button" class="link" onClick={() => setExpanded(true)}>
-                  Show {count(processes.length - shown.length)} more
+                  Show {count(members.length - shown.length)} more
                 </button>
               ) : (
-                total > shown.length && (
-                  <p class="dim">{count(total - shown.length)} more not shown</p>
+                total > processes.length && (
+                  <p class="dim">{count(total - processes.length)} more not shown</p>
                 )
               )}
+              <OpenEnds descriptions={caveats(running)} />
+              <Servers servers={processes.filter(isOnlyEntryPoint)} showHost={hasMultipleHosts} />
               {response.map((host) => (
                 <HostResponseStatus
                   key={host.hostname}
@@ -105,11 +116,6 @@ export function Running({ id, hasMultipleHosts }: { id: string; hasMultipleHosts
                   onDone={setResult}
                 />
               ))}
-              {missing.map(({ hostname, reason }) => (
-                <p key={hostname} class="quiet">
-                  Couldn't check {sanitize(hostname)}: {sanitize(reason)}.
-                </p>
-              ))}
             </>
           );
         }}
@@ -118,11 +124,49 @@ export function Running({ id, hasMultipleHosts }: { id: string; hasMultipleHosts
   );
 }
 
+function OpenEnds({ descriptions }: { descriptions: string[] }) {
+  if (descriptions.length === 0) return null;
+
+  return (
+    <div class="open-ends">
+      <b>Open ends</b>
+      <ul>
+        {descriptions.map((text) => (
+          <li key={text}>{sanitize(text)}</li>
+        ))}
+      </ul>
+    </div>
+  );
+}
+
+function Servers({ servers, showHost }: { servers: RunningProcess[]; showHost: boolean }) {
+  if (servers.length === 0) return null;
+
+  const programs = new Set(servers.map(({ command }) => command.split(" ")[0]));
+  return (
+    <details class="servers quiet">
+      <summary>
+        Entry point: <code>{sanitize([...programs].join(", "))}</code>. Killing it would interrupt
+        the service.
+      </summary>
+      <ul>
+        {servers.map((server) => (
+          <ProcessRow
+            key={`${server.hostname} ${server.pid}`}
+            process={server}
+            showHost={showHost}
+          />
+        ))}
+      </ul>
+    </details>
+  );
+}
+
 interface ProcessRowProps {
   process: RunningProcess;
   showHost: boolean;
   /** The response buttons. */
-  children: ComponentChildren;
+  children?: ComponentChildren;
 }
 
 function ProcessRow({ process, showHost, children }: ProcessRowProps) {
@@ -131,6 +175,8 @@ function ProcessRow({ process, showHost, children }: ProcessRowProps) {
     showHost && `on ${process.hostname}`,
     process.user,
     `since ${shortTime(process.started_at)}`,
+    process.relation === "server" && "entry point",
+    process.handoff,
   ];
 
   return (

@@ -1,8 +1,9 @@
-/** The summary under an incident's title: its origin and triage status. */
+/** The summary under an incident's title: what happened, its origin and its triage status. */
 import type { ComponentChildren } from "preact";
+import type { Data } from "../../api/data";
 import { EXPIRED_EXPLANATION, isBelowTriageThreshold, statusText } from "../../api/incidents";
 import { can, session } from "../../api/session";
-import type { Incident, IncidentDetails, LogEntry } from "../../api/types";
+import type { Incident, IncidentDetails, LogEntry, RunningProcesses } from "../../api/types";
 import { openDialog } from "../../components/decisions";
 import { decide, type Subject } from "../../components/decisions/subject";
 import { equals } from "../../condition";
@@ -19,6 +20,8 @@ const STATUS_CHANGES: LogEntry["kind"][] = [
   "expired",
 ];
 
+const CLIENTS_MAX = 5;
+
 const ORIGIN_LABELS: Record<Incident["origin"]["kind"], string> = {
   login: "Login",
   job: "Scheduled job",
@@ -31,9 +34,28 @@ const ORIGIN_LABELS: Record<Incident["origin"]["kind"], string> = {
   overflow: "Multiple origins",
 };
 
+const STATUS_CLASSES: Partial<Record<RunningProcesses["status"], string>> = {
+  running: "bad",
+  stopped: "quiet",
+};
+
+/** What happened, and whether it's still running. A failed check overrides an earlier result. */
+export function Lead({ summary, running }: { summary: string; running: Data<RunningProcesses> }) {
+  const check = running.error
+    ? ({ status: "inconclusive", summary: "It may still be running." } as const)
+    : running.value;
+
+  return (
+    <p class="lead">
+      {sanitize(summary)}{" "}
+      {check && <b class={STATUS_CLASSES[check.status] ?? "warn"}>{check.summary}</b>}
+    </p>
+  );
+}
+
 /** `subject` includes the incident and any selected related incidents. */
 export function Summary({ details, subject }: { details: IncidentDetails; subject: Subject }) {
-  const { incident, entry_point, log } = details;
+  const { incident, entry_point, clients, priority_reason, log } = details;
 
   // For logins and jobs, the entry point starts with the origin, so show both on one line.
   const { description } = incident.origin;
@@ -54,9 +76,22 @@ export function Summary({ details, subject }: { details: IncidentDetails; subjec
             <b>{sanitize(entry_point)}</b>
           </Fact>
         )}
+        {clients.length > 0 && (
+          <Fact name="Client">
+            {clients.slice(0, CLIENTS_MAX).map((address) => (
+              <OriginPart key={address} field="proc.server.client" value={address} />
+            ))}
+            {clients.length > CLIENTS_MAX && ` and ${clients.length - CLIENTS_MAX} more`}
+          </Fact>
+        )}
         <Fact name="Time">{formatTimeSpan(details)}</Fact>
       </dl>
       <dl>
+        {incident.rules.length > 1 && priority_reason && (
+          <Fact name="Priority">
+            {incident.priority} <span class="quiet">({sanitize(priority_reason)})</span>
+          </Fact>
+        )}
         <Fact name="Status">
           <Status incident={incident} log={log} />
         </Fact>

@@ -9,15 +9,27 @@ import { alertsHref, href } from "../../url";
 const QUIET_RUN_MAX = 30;
 /** The number of commands that remain visible at each end of a collapsed run. */
 const QUIET_RUN_CONTEXT = 8;
+/** The number of commands that remain visible before the first alert, to keep it on screen. */
+const LEAD_IN_MAX = 10;
 
 /** Commands and lists are truncated to this length, which is roughly three lines. */
 const TEXT_LENGTH_MAX = 300;
+
+const PROGRAMS_MAX = 6;
 
 interface Props {
   details: IncidentDetails;
   /** The index of the highlighted process in the process tree. */
   highlighted: number | null;
   highlight: (process: number | null) => void;
+}
+
+/** Returns whether a command triggered no alert and is login startup or outside the lineage. */
+export function isBackground({
+  findings,
+  relation,
+}: Pick<Command, "findings" | "relation">): boolean {
+  return findings.length === 0 && ["unrelated", "server", "session_startup"].includes(relation);
 }
 
 /** Returns the length of the hidden run that each command belongs to, or 0 if it's visible. */
@@ -28,7 +40,9 @@ export function hiddenRuns(commands: Pick<Command, "findings">[]): number[] {
     if (commands[end]?.findings.length === 0) continue;
 
     const length = end - start;
-    if (length > QUIET_RUN_MAX)
+    if (start === 0 && length > LEAD_IN_MAX + 1)
+      hidden.fill(length - LEAD_IN_MAX, 0, end - LEAD_IN_MAX);
+    else if (length > QUIET_RUN_MAX)
       hidden.fill(
         length - 2 * QUIET_RUN_CONTEXT,
         start + QUIET_RUN_CONTEXT,
@@ -41,18 +55,30 @@ export function hiddenRuns(commands: Pick<Command, "findings">[]): number[] {
 
 export function IncidentTimeline({ details, highlighted, highlight }: Props) {
   const [isExpanded, setExpanded] = useState(false);
-  const { commands } = details.activity;
-  const hidden = isExpanded ? [] : hiddenRuns(commands);
+  const [showsBackground, setShowsBackground] = useState(false);
+  const background = details.activity.commands.filter(isBackground);
+  const commands = details.activity.commands.filter(
+    (command) => showsBackground || !isBackground(command),
+  );
+  const hidden = isExpanded || showsBackground ? [] : hiddenRuns(commands);
 
   const rows = [
     ...commands.map((command, index) => ({ at: command.time, command, index })),
-    ...details.log.map((entry, index) => ({ at: entry.at, entry, index })),
+    ...joinNotifications(details.log).map((entry, index) => ({ at: entry.at, entry, index })),
   ];
   rows.sort((left, right) => Date.parse(left.at) - Date.parse(right.at));
   const start = rows[0]?.at ?? "";
 
   return (
     <ol class="entries">
+      {background.length > 0 && (
+        <li class="collapsed">
+          <button type="button" class="link" onClick={() => setShowsBackground(!showsBackground)}>
+            {showsBackground ? "Hide" : "Show"} {plural(background.length, "background command")}
+          </button>{" "}
+          <span class="dim">({describeBackground(background, details)})</span>
+        </li>
+      )}
       {rows.map((row) => {
         if ("entry" in row)
           return <LogRow key={`log ${row.index}`} entry={row.entry} start={start} />;
@@ -83,6 +109,36 @@ export function IncidentTimeline({ details, highlighted, highlight }: Props) {
   );
 }
 
+/** Puts the notifications that were delivered in the same second on one row. */
+function joinNotifications(log: LogEntry[]): LogEntry[] {
+  const joined: LogEntry[] = [];
+  for (const entry of log) {
+    const last = joined.at(-1);
+    if (
+      entry.kind === "notified" &&
+      last?.kind === "notified" &&
+      Date.parse(entry.at) - Date.parse(last.at) < 1_000
+    )
+      last.text += ` · ${entry.text}`;
+    else joined.push({ ...entry });
+  }
+  return joined;
+}
+
+/** Names the programs that ran after the first alert, because the attacker could be behind them. */
+function describeBackground(background: Command[], { timeline }: IncidentDetails): string {
+  const firstAlert = Date.parse(timeline[0]?.alert.time ?? "");
+  const later = background.filter(
+    ({ relation, started_earlier, last_time }) =>
+      relation === "unrelated" && !started_earlier && Date.parse(last_time) >= firstAlert,
+  );
+  if (later.length === 0) return "startup and other activity without alerts";
+
+  const programs = [...new Set(later.map(({ command }) => command.split(" ")[0]))];
+  const more = programs.length > PROGRAMS_MAX ? ", …" : "";
+  return `since the first alert: ${sanitize(programs.slice(0, PROGRAMS_MAX).join(", "))}${more}`;
+}
+
 /** A command with its findings and effects. Commands without findings are grayed out. */
 function CommandRow({ command, details, highlighted, highlight }: Props & { command: Command }) {
   const { incident, timeline, tree } = details;
@@ -104,6 +160,7 @@ function CommandRow({ command, details, highlighted, highlight }: Props & { comm
     command.runs > 1 &&
       `${count(command.runs)} runs until ${clockOrDateTime(command.time, command.last_time)}`,
     command.failure,
+    isBackground(command) && "background",
     findings.length === 0 && command.user !== incident.origin.user && command.user,
     findings.length === 0 && incident.hostnames.length > 1 && `on ${command.hostname}`,
   ];
@@ -126,6 +183,7 @@ function CommandRow({ command, details, highlighted, highlight }: Props & { comm
           <TruncatedText text={command.command} title={command.program} />{" "}
           <span class="dim">{sanitize(annotations.filter(Boolean).join(" · "))}</span>
         </p>
+        {command.handoff && <p class="effects handoff">{sanitize(command.handoff)}</p>}
         <Effects command={command} />
       </div>
     </li>
@@ -208,7 +266,7 @@ function Finding({ entry, command, details }: FindingProps) {
   ];
 
   return (
-    <p class={priorityClass(alert.priority)}>
+    <p class={`finding ${priorityClass(alert.priority)}`}>
       <span class="priority" title={alert.priority}>
         <span class="sr-only">{alert.priority}</span>
       </span>
