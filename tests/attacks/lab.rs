@@ -426,6 +426,52 @@ fn two_host_intrusion_creates_three_linked_groups() {
 }
 
 #[test]
+fn database_incident_shows_the_attack_and_folds_the_server() {
+    let Some(lab) = start_or_skip("a database incident in the lab") else {
+        return;
+    };
+    let restart = "sudo systemctl restart 'postgresql@*'";
+    lab.log_in("A", "alice@db-1", restart).unwrap();
+    let alerts = lab.run_scenario("database-takeover").unwrap();
+    let alert = alerts
+        .iter()
+        .find(|alert| alert["rule"] == "Program started by a database server");
+    let path = format!("/api/v1/incidents/{}", text(&alert.unwrap()["incident"]));
+    let has_run_at = |details: &Value| {
+        details["activity"]["indicators"]
+            .to_string()
+            .contains("/at\"")
+    };
+    let details = wait_for("the last command", TIMEOUT, || {
+        lab.get(&path).ok().filter(has_run_at)
+    })
+    .unwrap();
+
+    assert!(
+        text(&details["summary"]).starts_with("PostgreSQL on db-1"),
+        "{details}"
+    );
+    assert!(
+        text(&details["entry_point"]).contains("command curl"),
+        "{details}"
+    );
+    assert_eq!(details["clients"], json!(["127.0.0.1"]));
+
+    let mut commands = items(&details["activity"]["commands"]).iter();
+    let first = commands
+        .find(|command| command["relation"] == "descendant")
+        .unwrap();
+    assert_ne!(first["findings"], json!([]), "{first}");
+
+    let cleanup = details["activity"]["cleanup"].to_string();
+    assert!(
+        cleanup.contains(r#""path":"/var/lib/postgresql/vacuumd""#)
+            && !cleanup.contains("/etc/shadow"),
+        "{cleanup}"
+    );
+}
+
+#[test]
 fn multi_stage_intrusions_are_critical_and_outrank_routine_work() {
     let Some(lab) = start_or_skip("multi-stage intrusions in the lab") else {
         return;
@@ -640,7 +686,8 @@ fn long_intrusion_activity_survives_loss_of_agent_and_journal() {
             "/tmp/fontd",
             "/home/deploy/.ssh/id_ed25519",
             "/etc/shadow",
-            "/home/deploy/.cache/fonts/k"
+            "/home/deploy/.cache/fonts/k",
+            "/home/deploy/.cache/fonts/e.tgz"
         ]
     );
 
