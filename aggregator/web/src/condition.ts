@@ -166,3 +166,14 @@ export function equals(field: string, value: string): string {
 export function excludes(field: string, value: string): string {
   return `not ${equals(field, value)}`;
 }
+
+/** Returns the text to search activity for, or "" if `input` is a condition or is too short. */
+export function activityTerm(input: string): string {
+  const text = input.trim();
+  const quoted = /^"((?:[^"\\]|\\.)*)"$/.exec(text)?.[1]?.replace(/\\(["\\])/g, "$1");
+  const isCondition =
+    /[=<>"(]|(^|\s)(and|or|not)\s/.test(text) || OPERATORS.includes(text.split(/\s+/)[1] ?? "");
+
+  const term = quoted ?? (isCondition ? "" : text);
+  return term.length >= 3 ? term : "";
+}

@@ -94,6 +94,11 @@ export function incidentUrl(id: string): string {
   return `/incidents/${id}`;
 }
 
+/** Returns the URL of the activity around a journal entry. */
+export function activityUrl(host: string, entry: string): string {
+  return link("/activity", { host, entry });
+}
+
 /** Returns the URL of the silence form, prefilled with `matchers`. */
 export function newSilenceUrl(matchers: string[]): string {
   const values = new URLSearchParams(matchers.map((matcher) => ["new", matcher]));

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { completionAt, equals, tokenize, withTerm } from "../src/condition";
+import { activityTerm, completionAt, equals, tokenize, withTerm } from "../src/condition";
 
 test("tokenizing is lossless and identifies fields", () => {
   const text = `proc.name in (cat, "a \\" b") and not fd.name startswith /etc or rule="x" and proc.aname[2]!=sh`;
@@ -46,4 +46,12 @@ test("adding a term preserves the condition's meaning", () => {
   expect(withTerm("a.b = 1 or a.c = 2", equals("rule", `New "x" rule`))).toBe(
     `(a.b = 1 or a.c = 2) and rule = "New \\"x\\" rule"`,
   );
+});
+
+test("only plain or quoted text searches activity", () => {
+  for (const text of ["pad-utils-1.0.1", "2001:db8::1", "npm install pad", "/tmp/x"])
+    expect(activityTerm(` ${text} `)).toBe(text);
+  expect(activityTerm('"http://a.test/?b=c"')).toBe("http://a.test/?b=c");
+  for (const text of ["ab", "proc.name=sh", "rule contains x", "fd.name exists", "not curl"])
+    expect(activityTerm(text)).toBe("");
 });

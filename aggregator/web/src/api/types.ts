@@ -3,6 +3,7 @@ import type { components } from "./schema";
 
 type Schemas = components["schemas"];
 
+export type ActivityMatch = Schemas["ActivityMatch"];
 export type ActivitySearch = Schemas["ActivitySearch"];
 export type Advice = Schemas["Advice"];
 export type Agent = Schemas["Agent"];
@@ -33,12 +34,15 @@ export type Fields = Schemas["Fields"];
 export type Finding = Schemas["Finding"];
 export type Findings = Schemas["Findings"];
 export type HealthReport = Schemas["HealthReport"];
+export type FlaggedEntry = Schemas["FlaggedEntry"];
 export type Histogram = Schemas["Histogram"];
 export type Incident = Schemas["Incident"];
 export type IncidentDetails = Schemas["IncidentDetails"];
 export type IncidentGroup = Schemas["IncidentGroup"];
+export type IncidentMatches = Schemas["IncidentMatches"];
 export type Incidents = Schemas["Incidents"];
 export type Indicator = Schemas["Indicator"];
+export type JournalExcerpt = Schemas["JournalExcerpt"];
 export type LogEntry = Schemas["LogEntry"];
 export type LoginOptions = Schemas["LoginOptions"];
 export type MatchedRoute = Schemas["MatchedRoute"];

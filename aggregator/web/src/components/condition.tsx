@@ -22,6 +22,13 @@ const DEBOUNCE_MS = 250;
 const RECENT_MAX = 50;
 const SUGGESTIONS_MAX = 8;
 
+interface Props {
+  hint?: string;
+  error?: string;
+  /** Called when the user presses Enter on valid input or pastes it, but not while they type. */
+  onSubmit: (text: string) => void;
+}
+
 interface Suggestion {
   text: string;
   insert: string;
@@ -36,9 +43,10 @@ interface Suggestion {
  * An `<input>` can't color individual tokens, so the input is transparent and sits on top of a
  * highlighted copy of its text.
  */
-export function ConditionField({ hint, error: requestError }: { hint?: string; error?: string }) {
+export function ConditionField({ hint, error: requestError, onSubmit }: Props) {
   const input = useRef<HTMLInputElement>(null);
   const backdrop = useRef<HTMLDivElement>(null);
+  const pasted = useRef("");
   const urlCondition = param("q");
   const [text, setText] = useState(urlCondition);
   const [errors, setErrors] = useState<ConditionError[]>([]);
@@ -66,6 +74,9 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
     if (input.current?.value !== text) return; // The user kept typing during validation.
     setErrors(newErrors);
     if (newErrors.length > 0) return;
+
+    if (isFinal || text.trim() === pasted.current) onSubmit(text);
+    pasted.current = "";
 
     // Keep partially typed conditions out of the recent list and the browser history.
     if (isFinal) saveRecent(text.trim());
@@ -136,14 +147,17 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
         autocomplete="off"
         autocapitalize="off"
         spellcheck={false}
-        placeholder="All alerts. Filter with a rule condition, for example: k8s.ns.name = shop and proc.tty != 0"
+        placeholder="Search alerts and journals for text, or filter alerts with a condition such as k8s.ns.name = shop"
         value={text}
         onInput={(event) => {
           setText(event.currentTarget.value);
           setCaret(event.currentTarget.selectionStart);
           select(-1);
         }}
-        onPaste={pasteAsOneLine}
+        onPaste={(event) => {
+          pasted.current = event.clipboardData?.getData("text/plain").trim() ?? "";
+          pasteAsOneLine(event);
+        }}
         onKeyDown={onKeyDown}
         onScroll={(event) => backdrop.current?.scrollTo(event.currentTarget.scrollLeft, 0)}
         onFocus={() => setWasFocused(true)}

@@ -1,10 +1,13 @@
 /** The condition field and time range picker above alert and incident lists. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
+import { searchJournals } from "../api/activity";
 import { query } from "../api/client";
+import { activityTerm } from "../condition";
 import { fromInputTime, toInputTime, weekdayTime, zoneName } from "../format";
 import { useKeys } from "../keys";
 import { defaultSince, param, setParams, timeRange } from "../url";
+import { ActivityMatches } from "./activity/matches";
 import { ConditionField } from "./condition";
 import { Menu } from "./menu";
 
@@ -16,12 +19,20 @@ interface Props {
 }
 
 export function SearchBar({ hint, error, hasRange = true, children }: Props) {
+  const term = activityTerm(param("q"));
   return (
-    <div class="search-bar" role="search">
-      <ConditionField {...(hint ? { hint } : {})} {...(error ? { error } : {})} />
-      {hasRange && <TimeRange />}
-      {children}
-    </div>
+    <>
+      <div class="search-bar" role="search">
+        <ConditionField
+          onSubmit={(text) => searchJournals(activityTerm(text))}
+          {...(hint ? { hint } : {})}
+          {...(error ? { error } : {})}
+        />
+        {hasRange && <TimeRange />}
+        {children}
+      </div>
+      {term && <ActivityMatches text={term} />}
+    </>
   );
 }
 

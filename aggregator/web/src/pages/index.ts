@@ -1,5 +1,6 @@
 /** Maps URL paths to pages. */
 import type { ComponentType } from "preact";
+import { ActivityPage } from "./activity";
 import { AdminPage } from "./admin";
 import { AgentsPage } from "./agents";
 import { AlertPage, AlertsPage } from "./alerts";
@@ -40,6 +41,7 @@ export function findPage(path: string): Page | undefined {
     return { name: "Alert", path: "/alerts", key: "", component: AlertPage };
   if (path.startsWith("/incidents/"))
     return { name: "Incident", path: "/incidents", key: "", component: IncidentPage };
+  if (path === "/activity") return { name: "Activity", path, key: "", component: ActivityPage };
   if (path === "/audit") return { name: "Audit log", path, key: "", component: AuditPage };
   if (path === "/admin") return { name: "Admin", path, key: "", component: AdminPage };
   return PAGES.find(

@@ -1,9 +1,10 @@
 /** The Indicators section, with its fleet-wide journal search, and the Cleanup section. */
 import { useState } from "preact/hooks";
-import { errorMessage, request } from "../../api/client";
+import { postActivity, type Reply } from "../../api/activity";
 import { can, missingPermission } from "../../api/session";
 import type { ActivitySearch, CleanupItem, Indicator } from "../../api/types";
-import { count, plural, sanitize, shortTime } from "../../format";
+import { JournalResults } from "../../components/activity/journal-results";
+import { plural, sanitize } from "../../format";
 
 const INDICATOR_LABELS = { hash: "SHA-256", url: "URL", domain: "Domain", address: "Address" };
 
@@ -19,9 +20,6 @@ const FILE_LABELS = {
   copy: "Secret copy",
   other: "File",
 };
-
-/** The maximum number of hosts to list per search warning. */
-const HOSTS_MAX = 10;
 
 /** Indicators common to every host, such as the hash of `cat`, are collapsed by default. */
 export function Indicators({ indicators }: { indicators: Indicator[] }) {
@@ -56,16 +54,12 @@ export function Indicators({ indicators }: { indicators: Indicator[] }) {
 }
 
 function IndicatorRow({ indicator: { kind, value, source } }: { indicator: Indicator }) {
-  // A string is a progress or error message.
-  const [result, setResult] = useState<ActivitySearch | string | null>(null);
-  const [isSearching, setSearching] = useState(false);
+  const [reply, setReply] = useState<Reply<ActivitySearch> | null>(null);
+  const isSearching = reply !== null && !reply.value && !reply.error;
 
   const search = async () => {
-    setSearching(true);
-    setResult("Searching journals on all hosts…");
-    const response = request<ActivitySearch>("POST", "/v1/activity/search", { text: value });
-    setResult(await response.catch((error) => `Search failed: ${errorMessage(error)}`));
-    setSearching(false);
+    setReply({});
+    setReply(await postActivity("search", { text: value }));
   };
 
   return (
@@ -87,52 +81,8 @@ function IndicatorRow({ indicator: { kind, value, source } }: { indicator: Indic
             Where else?
           </button>
         </span>
-        <div role="status">
-          {typeof result === "string" ? (
-            <p class="search-results quiet">{sanitize(result)}</p>
-          ) : (
-            result && <SearchResults search={result} />
-          )}
-        </div>
+        <div role="status">{reply && <JournalResults reply={reply} />}</div>
       </dd>
-    </div>
-  );
-}
-
-/** Lists the matches and any hosts that weren't fully searched. */
-function SearchResults({
-  search: { summary, matches, searched, missing },
-}: {
-  search: ActivitySearch;
-}) {
-  const hostsByWarning = new Map<string, string[]>();
-  const add = (message: string, host: string) =>
-    hostsByWarning.set(message, [...(hostsByWarning.get(message) ?? []), host]);
-  for (const { hostname, reason } of missing) add(`Not searched (${reason})`, hostname);
-  for (const { hostname, warnings } of searched)
-    for (const warning of warnings) add(`Partially searched (${warning})`, hostname);
-
-  return (
-    <div class="search-results">
-      <b>{sanitize(summary)}</b>
-      <ul>
-        {matches.map(({ hostname, origin, user, activity, entries, last_seen }, index) => (
-          <li key={index}>
-            {sanitize([hostname, origin].filter(Boolean).join(", "))}:{" "}
-            <code>{sanitize(activity)}</code>{" "}
-            <span class="dim">
-              {sanitize(user)} · {entries > 1 && `${count(entries)} entries, last `}
-              {shortTime(last_seen)}
-            </span>
-          </li>
-        ))}
-      </ul>
-      {[...hostsByWarning].map(([message, hosts]) => (
-        <p key={message} class="quiet">
-          {sanitize(`${message}: ${hosts.slice(0, HOSTS_MAX).join(", ")}`)}
-          {hosts.length > HOSTS_MAX && ` and ${count(hosts.length - HOSTS_MAX)} more`}
-        </p>
-      ))}
     </div>
   );
 }

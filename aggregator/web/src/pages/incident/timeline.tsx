@@ -2,6 +2,7 @@
 import { useState } from "preact/hooks";
 import { combinedRules, PRIORITIES, priorityClass } from "../../api/alerts";
 import type { Command, IncidentDetails, LogEntry, TimelineEntry } from "../../api/types";
+import { CommandDetails } from "../../components/activity/command";
 import { clock, clockOrDateTime, count, day, humanize, plural, sanitize } from "../../format";
 import { alertsHref, href } from "../../url";
 
@@ -11,9 +12,6 @@ const QUIET_RUN_MAX = 30;
 const QUIET_RUN_CONTEXT = 8;
 /** The number of commands that remain visible before the first alert, to keep it on screen. */
 const LEAD_IN_MAX = 10;
-
-/** Commands and lists are truncated to this length, which is roughly three lines. */
-const TEXT_LENGTH_MAX = 300;
 
 const PROGRAMS_MAX = 6;
 
@@ -156,10 +154,6 @@ function CommandRow({ command, details, highlighted, highlight }: Props & { comm
   );
 
   const annotations = [
-    command.started_earlier && "started earlier",
-    command.runs > 1 &&
-      `${count(command.runs)} runs until ${clockOrDateTime(command.time, command.last_time)}`,
-    command.failure,
     isBackground(command) && "background",
     findings.length === 0 && command.user !== incident.origin.user && command.user,
     findings.length === 0 && incident.hostnames.length > 1 && `on ${command.hostname}`,
@@ -179,57 +173,9 @@ function CommandRow({ command, details, highlighted, highlight }: Props & { comm
         {findings.map((entry) => (
           <Finding key={entry.alert.id} entry={entry} command={command} details={details} />
         ))}
-        <p class="command">
-          <TruncatedText text={command.command} title={command.program} />{" "}
-          <span class="dim">{sanitize(annotations.filter(Boolean).join(" · "))}</span>
-        </p>
-        {command.handoff && <p class="effects handoff">{sanitize(command.handoff)}</p>}
-        <Effects command={command} />
+        <CommandDetails command={command} annotations={annotations} />
       </div>
     </li>
-  );
-}
-
-/** Truncates a long command or list, with a button to expand it. */
-function TruncatedText({ text, title }: { text: string; title?: string }) {
-  const [isExpanded, setExpanded] = useState(false);
-  const isTruncated = !isExpanded && text.length > TEXT_LENGTH_MAX;
-
-  return (
-    <>
-      <code title={title && sanitize(title)}>
-        {sanitize(isTruncated ? text.slice(0, TEXT_LENGTH_MAX) : text)}
-      </code>
-      {isTruncated && (
-        <button type="button" class="link" onClick={() => setExpanded(true)}>
-          … show all
-        </button>
-      )}
-    </>
-  );
-}
-
-/** The files, domains and addresses that a command accessed. */
-function Effects({ command }: { command: Command }) {
-  const lists = [
-    ["read", command.secrets],
-    ["resolved", command.domains],
-    ["connected to", command.connections],
-    ["listened on", command.listeners],
-    ["wrote", command.written],
-  ] as const;
-  const nonEmpty = lists.filter(([, items]) => items.length > 0);
-  if (nonEmpty.length === 0) return null;
-
-  return (
-    <p class="effects quiet">
-      {nonEmpty.map(([verb, items]) => (
-        <span key={verb}>
-          {verb} <TruncatedText text={items.join(", ")} />{" "}
-        </span>
-      ))}
-      {command.omitted > 0 && `and ${count(command.omitted)} more`}
-    </p>
   );
 }
 

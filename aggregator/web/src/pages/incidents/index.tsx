@@ -205,7 +205,7 @@ function NoIncidents() {
 
   const clearFilters = () => setParams(Object.fromEntries(filters.map((name) => [name, null])));
   return (
-    <Message title="No matching incidents">
+    <Message title={param("q") ? "No incidents with matching alerts" : "No matching incidents"}>
       <p>Try different filters or a wider time range.</p>
       <div class="buttons">
         <button type="button" onClick={clearFilters}>

@@ -166,10 +166,10 @@ function EmptyQueue() {
   }
 
   return (
-    <Message title="Nothing to triage">
+    <Message title={param("q") ? "No matching alerts to triage" : "Nothing to triage"}>
       <p>
         No open incidents with warning priority or higher
-        {param("q") && " match the condition"}. <a href={href("/incidents")}>Past incidents</a>{" "}
+        {param("q") && " have a matching alert"}. <a href={href("/incidents")}>Past incidents</a>{" "}
         <a href={href("/silences")}>Silences</a>
       </p>
     </Message>

@@ -1,0 +1,54 @@
+/** Activity requests. They're expensive and most are audited, so none of them is ever polled. */
+import { effect, signal } from "@preact/signals";
+import { useEffect, useState } from "preact/hooks";
+import { errorMessage, request } from "./client";
+import { can, session } from "./session";
+import type { ActivitySearch } from "./types";
+
+/** Both properties are missing while the request is in flight. */
+export interface Reply<T> {
+  value?: T;
+  error?: string;
+}
+
+export function postActivity<T>(
+  path: string,
+  body: object,
+  abort?: AbortSignal,
+): Promise<Reply<T>> {
+  return request<T>("POST", `/v1/activity/${path}`, body, abort).then(
+    (value) => ({ value }),
+    (error) => ({ error: errorMessage(error) }),
+  );
+}
+
+/** Sends a request once, when the component mounts. Use a `key` to send another. */
+export function useActivity<T>(path: string, body: object): Reply<T> {
+  const [reply, setReply] = useState<Reply<T>>({});
+  useEffect(() => {
+    const controller = new AbortController();
+    postActivity<T>(path, body, controller.signal).then(setReply);
+    return () => controller.abort();
+  }, []);
+  return reply;
+}
+
+/** The search bar's last journal search. It outlives the page, so that Back doesn't repeat it. */
+export const lastSearch = signal<({ text: string; at: string } & Reply<ActivitySearch>) | null>(
+  null,
+);
+
+effect(() => {
+  if (!session.value) lastSearch.value = null;
+});
+
+export async function searchJournals(text: string): Promise<void> {
+  const last = lastSearch.value;
+  const isInFlight = last?.text === text && !last.value && !last.error;
+  if (!text || isInFlight || !can("search_activity")) return;
+
+  const search = { text, at: new Date().toISOString() };
+  lastSearch.value = search;
+  const reply = await postActivity<ActivitySearch>("search", { text });
+  if (lastSearch.value === search) lastSearch.value = { ...search, ...reply };
+}

@@ -1,0 +1,86 @@
+/** A command line and its effects, as shown in timelines. */
+import { useState } from "preact/hooks";
+import { can } from "../../api/session";
+import type { Command } from "../../api/types";
+import { clockOrDateTime, count, sanitize } from "../../format";
+import { href, link } from "../../url";
+
+/** Commands and lists are truncated to this length, which is roughly three lines. */
+const TEXT_LENGTH_MAX = 300;
+
+interface Props {
+  command: Command;
+  annotations: (string | false)[];
+}
+
+export function CommandDetails({ command, annotations }: Props) {
+  const notes = [
+    command.started_earlier && "started earlier",
+    command.runs > 1 &&
+      `${count(command.runs)} runs until ${clockOrDateTime(command.time, command.last_time)}`,
+    command.failure,
+    ...annotations,
+  ];
+
+  return (
+    <>
+      <p class="command">
+        <TruncatedText text={command.command} title={command.program} />{" "}
+        <span class="dim">{sanitize(notes.filter(Boolean).join(" · "))}</span>
+      </p>
+      {command.handoff && <p class="effects handoff">{sanitize(command.handoff)}</p>}
+      <Effects command={command} />
+    </>
+  );
+}
+
+/** Truncates a long command or list, with a button to expand it. */
+function TruncatedText({ text, title }: { text: string; title?: string }) {
+  const [isExpanded, setExpanded] = useState(false);
+  const isTruncated = !isExpanded && text.length > TEXT_LENGTH_MAX;
+
+  return (
+    <>
+      <code title={title && sanitize(title)}>
+        {sanitize(isTruncated ? text.slice(0, TEXT_LENGTH_MAX) : text)}
+      </code>
+      {isTruncated && (
+        <button type="button" class="link" onClick={() => setExpanded(true)}>
+          … show all
+        </button>
+      )}
+    </>
+  );
+}
+
+/** The files, domains and addresses that a command accessed. */
+function Effects({ command }: { command: Command }) {
+  const lists = [
+    ["read", command.secrets],
+    ["resolved", command.domains],
+    ["connected to", command.connections],
+    ["listened on", command.listeners],
+    ["wrote", command.written],
+  ] as const;
+  const nonEmpty = lists.filter(([, items]) => items.length > 0);
+  if (nonEmpty.length === 0) return null;
+
+  return (
+    <p class="effects quiet">
+      {nonEmpty.map(([verb, items]) => (
+        <span key={verb}>
+          {verb} <TruncatedText text={items.join(", ")} />{" "}
+        </span>
+      ))}
+      {can("search_activity") &&
+        command.ssh_connections.map((ssh, index, all) => (
+          <span key={ssh}>
+            <a href={href(link("/activity", { ssh }))} title={sanitize(ssh)}>
+              Follow SSH login{all.length > 1 && ` ${index + 1}`}
+            </a>{" "}
+          </span>
+        ))}
+      {command.omitted > 0 && `and ${count(command.omitted)} more`}
+    </p>
+  );
+}
