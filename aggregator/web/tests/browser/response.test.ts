@@ -102,3 +102,36 @@ test("a responder can isolate a container, undo the isolation and kill the conta
   ]);
   expect(problems).toEqual([]);
 });
+
+test("an analyst can follow a search to a journal entry and flag it", async () => {
+  const [page, id] = await openIncident("analyst");
+  const searchCount = async () => {
+    const { entries } = await api<AuditLog>(page, "/audit");
+    return entries.filter(({ action }) => action === "search activity").length;
+  };
+
+  // Typing finds the incident without querying the agents.
+  await page.goto("/");
+  const field = page.getByRole("combobox", { name: "Condition" });
+  const matches = page.getByRole("region", { name: "Matching activity" });
+  await field.fill("sleep 600");
+  await matches.locator(`a[href="/incidents/${id}"]`).waitFor();
+  expect(await searchCount()).toBe(0);
+
+  await field.press("Enter");
+  await matches.getByText(/found on 1 host/).waitFor();
+  await checkAccessibility(page, "activity-search");
+  await matches
+    .getByRole("link", { name: /^web-1, container/ })
+    .last()
+    .click();
+  await page.locator(".entries .highlighted", { hasText: "sleep 600" }).waitFor();
+  await checkAccessibility(page, "activity");
+
+  await page.getByRole("button", { name: "Flag as incident" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Flag" }).click();
+  await page.waitForURL(`**/incidents/${id}`);
+  await page.getByRole("link", { name: "Activity flagged by a user" }).first().waitFor();
+  expect(await searchCount()).toBe(1);
+  expect(problems).toEqual([]);
+});
