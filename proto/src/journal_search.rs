@@ -64,7 +64,7 @@ impl Needle {
     /// Returns whether any of an entry's searchable fields contains the term.
     pub fn matches_entry(&self, entry: &JournalEntry) -> bool {
         let fields = entry.searchable_fields();
-        fields.iter().any(|text| self.matches(text))
+        entry.id().is_some() && fields.iter().any(|text| self.matches(text))
     }
 }
 
@@ -155,9 +155,13 @@ impl fmt::Display for EntryId {
 }
 
 impl JournalEntry {
-    /// Returns the entry's ID. Entries without a command, such as exits and gaps, have none.
+    /// Returns the entry's ID. Exits, gaps and lineage records have none, because they aren't
+    /// listed as commands.
     pub fn id(&self) -> Option<EntryId> {
-        let has_command = !matches!(self.kind(), Kind::Gap | Kind::Eviction | Kind::Exit);
+        let has_command = !matches!(
+            self.kind(),
+            Kind::Gap | Kind::Eviction | Kind::Exit | Kind::Lineage
+        );
         has_command.then_some(EntryId {
             time_unix_micros: self.time_unix_micros,
             pid: self.pid,

@@ -176,12 +176,7 @@ fn ancestry(
             .cloned()
     };
 
-    // The journal doesn't record when a tree's root started.
-    let process = ProcessSummary {
-        tree: Some(format!("{}:0", entry.tree_pid).into()),
-        ..summarize(entry)
-    };
-    std::iter::successors(Some((process, entry.parent_pid)), parent_of)
+    std::iter::successors(Some((summarize(entry), entry.parent_pid)), parent_of)
         .take(1 + ANCESTORS_MAX)
         .map(|(process, _)| process)
         .collect()

@@ -91,9 +91,7 @@ fn search_incident(
         let page = history.query(&query)?;
         let messages = page.alerts.iter();
         let mut entries = messages.flat_map(|message| parse_message(&message.alert_json).1);
-        if let Some(entry) =
-            entries.find(|entry| entry.id().is_some() && needle.matches_entry(entry))
-        {
+        if let Some(entry) = entries.find(|entry| needle.matches_entry(entry)) {
             result.matches.push(rest::IncidentMatch {
                 incident: incident.id.to_string(),
                 name: incident.origin.to_string(),
