@@ -186,10 +186,11 @@ fuzz: ## fuzz every parser that handles external input (FUZZ_SECONDS=600 per tar
 
 ##@ Benchmarks
 
-bench: ## benchmark rule evaluation, syscall overhead, the replicated state machine and history search
+bench: ## benchmark rule evaluation, syscall overhead, lineages, the replicated state machine and history search
 	@dev/setup.sh build
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-detection --bench engine
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-agent
+	TIERCEL_BENCH=1 $(CARGO) test --profile $(PROFILE) --locked -p tiercel-agent-journal lineage_from_a_full_journal -- --nocapture
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-aggregator --bench state
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-history --bench search
 

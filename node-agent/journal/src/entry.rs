@@ -12,8 +12,10 @@ use tiercel_detection::event::{Endpoint, Origin, Process};
 use tiercel_detection::field::{FieldId, origin_value};
 use tiercel_proto::journal::{TEXT_BYTES_MAX, truncate_with_ellipsis};
 use tiercel_proto::v1::journal_entry::Kind;
+use tiercel_proto::v1::lineage_facts::Event;
 use tiercel_proto::v1::{Connection, JournalEntry, OriginFields};
 
+use super::facts::{self, process_id};
 use super::recorder::{Action, Observation};
 
 /// The placeholder origin for entries about the journal itself.
@@ -47,7 +49,6 @@ impl EntryBuilder {
             origin: self.origin(&observation.process),
             pid: process.key.pid,
             started_unix_millis: process.started_at.0 / 1_000_000,
-            tree_pid: process.tree().pid,
             ..JournalEntry::default()
         };
 
@@ -56,13 +57,23 @@ impl EntryBuilder {
             let masked = redactor.and_then(|redactor| redactor.mask_path(path));
             masked.unwrap_or_else(|| path.to_owned())
         };
+
+        // Exits are kept small, except that a daemon's exit must show which unit it ran in.
+        let is_brief = matches!(observation.action, Action::Exit(_)) && process.parent_pid != 1;
+        let mut facts = if is_brief {
+            facts::identify(process)
+        } else {
+            facts::describe(process)
+        };
         let kind = match &observation.action {
             Action::Exit(status) => {
                 entry.set_kind(Kind::Exit);
                 entry.exit_status = *status;
+                entry.facts = Some(facts);
                 return entry;
             }
-            Action::Exec => {
+            Action::Exec { parent } => {
+                facts.set_parent_role(*parent);
                 entry.connection = login_connection(process);
                 entry.exe_path = mask_path(&process.exe_path);
                 entry.script = process.script.as_deref().map(mask_path).unwrap_or_default();
@@ -84,6 +95,11 @@ impl EntryBuilder {
                         observation.time.0 / 1_000_000,
                     )
                 });
+                if server.address.is_loopback()
+                    || client.is_some_and(|client| client.address == server.address)
+                {
+                    facts.set_event(Event::Request);
+                }
                 entry.target = format_address(*server);
                 entry.resolution = domain.as_deref().map(mask_path).unwrap_or_default();
                 Kind::Connect
@@ -106,9 +122,26 @@ impl EntryBuilder {
                 entry.target = mask_path(path);
                 Kind::ReadSecret
             }
+            Action::Alert { rule, root } => {
+                entry.target = rule.to_string();
+                facts.set_event(Event::Alert);
+                facts.root = root.process.map_or(0, process_id);
+                facts.servers = root.servers.iter().copied().map(process_id).collect();
+                Kind::Lineage
+            }
+            Action::Fork => {
+                facts.set_event(Event::Fork);
+                Kind::Lineage
+            }
+            Action::UsePath(event, path) => {
+                entry.target = mask_path(path);
+                facts.set_event(*event);
+                Kind::Lineage
+            }
         };
 
         entry.set_kind(kind);
+        entry.facts = Some(facts);
         entry.parent_pid = u32::try_from(process.parent_pid).unwrap_or_default();
         entry.user = user_name(process);
         entry.command_line = mask_secrets(&process.command_line, redactor);

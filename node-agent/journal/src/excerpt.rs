@@ -138,11 +138,9 @@ impl Neighbors {
                 }
             } else if entry.origin == self.center.origin
                 && self.period.contains(&time)
-                && entry.kind() != Kind::Lineage
                 && entry != self.center
             {
                 entry.origin = Default::default();
-                entry.facts = None;
                 self.entries.push(entry);
             }
         }
@@ -191,7 +189,6 @@ impl Neighbors {
 
         self.excerpt.origin = Some(decode_origin(&self.center));
         self.center.origin.clear();
-        self.center.facts = None;
         required.push(self.center.clone());
         self.excerpt.entries = required;
         self.keep_closest(RESPONSE_PAYLOAD_BYTES_MAX.saturating_sub(self.excerpt.encoded_len()));

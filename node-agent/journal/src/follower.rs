@@ -6,6 +6,9 @@
 //! no active incident. The origin's earlier entries (its *backlog*) are sent first, then new ones
 //! as they arrive. A *gap* entry marks where entries are missing.
 //!
+//! The activity consists of the origin's entries and those of its lineage. When an alert adds a root
+//! to the lineage, the follower *catches up*: it sends that root's earlier entries again.
+//!
 //! Entries are buffered in memory, so they're sent even if root deletes the journal files or the
 //! disk is full.
 
@@ -17,15 +20,19 @@ use prost::Message as _;
 use rustc_hash::{FxBuildHasher, FxHashSet};
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Text, Timestamp, TokenBucket};
-use tiercel_proto::journal::{ACTIVITY_BYTES_MAX, ACTIVITY_ENTRIES_MAX};
+use tiercel_proto::journal::{ACTIVITY_BYTES_MAX, ACTIVITY_ENTRIES_MAX, FLAGGED_RULE};
 use tiercel_proto::v1::activity_ack::Outcome;
 use tiercel_proto::v1::journal_entry::Kind;
-use tiercel_proto::v1::{Activity, JournalEntry, OriginFields};
+use tiercel_proto::v1::lineage_facts::Event;
+use tiercel_proto::v1::{Activity, AlertedProcess, JournalEntry, LineageRoots, OriginFields};
 
-use super::backlog::BacklogQuery;
+use super::backlog::{Backlog, BacklogQuery};
 use super::entry::{encode_origin, gap, micros};
+use super::facts::facts;
+use super::lineage::Tracer;
 use super::lost_entries;
 use super::recorder::Trigger;
+use super::replay::REORDER_WINDOW_MICROS;
 
 const SECOND_MICROS: u64 = 1_000_000;
 
@@ -40,13 +47,13 @@ const ORIGINS_MAX: usize = 100;
 /// pending entries are smaller in total than the remaining free space.
 const PENDING_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum number of process trees, and of rules, tracked per origin.
+/// The maximum number of alerting processes, and of rules, tracked per origin.
 const TRACKED_MAX: usize = 32;
 
 /// The rate and burst for each of an origin's three token buckets, which are tried in order. The
 /// first admits any entry. The second admits only new entries (not duplicates), so a command in a
-/// loop can't drown out other commands. The third admits only new entries from process trees that
-/// raised an alert, so a busy service can't drown out an attacker.
+/// loop can't drown out other commands. The third admits only new entries from the lineage,
+/// so a busy service can't drown out an attacker.
 const ENTRIES_PER_SECOND: f64 = 0.5;
 const ENTRIES_BURST: f64 = 1_000.0;
 
@@ -67,16 +74,16 @@ const GAP_INTERVAL_MICROS: u64 = 10 * SECOND_MICROS;
 const BACKOFF_MICROS_MIN: u64 = 2 * SECOND_MICROS;
 const BACKOFF_MICROS_MAX: u64 = 300 * SECOND_MICROS;
 
-/// How far entries can be out of order, which happens when events wait for container metadata.
-/// After a restart, sending resumes this long before the latest entry that the cluster stored.
-const REORDER_WINDOW_MICROS: u64 = 15 * SECOND_MICROS;
+/// The minimum interval between catch-ups, each of which rereads part of the journal.
+const CATCH_UP_INTERVAL_MICROS: u64 = SECOND_MICROS;
 
 /// The per-origin state that persists across agent restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
     fields: BTreeMap<String, String>,
-    tree_pids: Vec<u32>,
-    began_micros: u64,
+    /// The PID and start time, in milliseconds, of the first process to match each rule.
+    alerted: Vec<(u32, u64)>,
+    first_alert_micros: u64,
     last_alert_micros: u64,
     /// The timestamp of the latest entry that the cluster has stored.
     stored_micros: u64,
@@ -99,6 +106,9 @@ enum Phase {
 struct FollowedOrigin {
     progress: Progress,
     phase: Phase,
+    tracer: Tracer,
+    /// The time from which entries must be observed again.
+    catch_up_from: Option<u64>,
     rules: Vec<Text>,
     backoff_micros: u64,
     /// Whether a warning that may have opened a new incident arrived after the last message was
@@ -124,6 +134,7 @@ pub(super) struct Follower {
     origins: BTreeMap<Bytes, FollowedOrigin>,
     /// The origin and entry count of the message in flight.
     in_flight: Option<(Bytes, usize)>,
+    caught_up_micros: u64,
 }
 
 impl Follower {
@@ -138,7 +149,7 @@ impl Follower {
         });
         Self {
             origins: origins.collect(),
-            in_flight: None,
+            ..Self::default()
         }
     }
 
@@ -159,7 +170,7 @@ impl Follower {
         if trigger.is_warning_or_higher && !self.origins.contains_key(&origin) {
             self.make_room(now_micros);
             let progress = Progress {
-                began_micros: micros(trigger.tree_started_at),
+                first_alert_micros: micros(trigger.time),
                 ..Progress::default()
             };
             self.origins
@@ -219,8 +230,7 @@ impl Follower {
         let (origin, followed) = origins.find(|(_, state)| state.phase == Phase::Starting)?;
         Some(BacklogQuery {
             origin: origin.clone(),
-            tree_pids: followed.progress.tree_pids.clone(),
-            tree_started_micros: followed.progress.began_micros,
+            roots: followed.progress.roots(),
             after_micros: followed
                 .progress
                 .stored_micros
@@ -229,7 +239,7 @@ impl Follower {
     }
 
     /// Starts sending an origin's activity, beginning with its backlog.
-    pub(super) fn start(&mut self, origin: &Bytes, backlog: Vec<JournalEntry>) {
+    pub(super) fn start(&mut self, origin: &Bytes, backlog: Backlog) {
         let mut free_bytes = self.free_bytes();
         let Some(followed) = self.origins.get_mut(origin) else {
             return;
@@ -237,24 +247,56 @@ impl Follower {
 
         // If the backlog doesn't fit, keep the newest entries.
         followed.phase = Phase::Sending;
-        for entry in backlog.into_iter().rev() {
+        followed.tracer = backlog.tracer;
+        let queued = followed.pending.len();
+        for entry in backlog.entries.into_iter().rev() {
             followed.enqueue(entry, &mut free_bytes);
         }
-        followed.pending.make_contiguous().reverse();
+        followed.pending.make_contiguous()[queued..].reverse();
     }
 
     /// Queues new entries for the followed origins. A gap applies to all of them.
     pub(super) fn offer(&mut self, entries: &[JournalEntry]) {
         let mut free_bytes = self.free_bytes();
         for entry in entries {
-            if entry.kind() == Kind::Gap {
-                for followed in self.origins.values_mut() {
-                    followed.offer(entry, &mut free_bytes);
-                }
-            } else if let Some(followed) = self.origins.get_mut(&entry.origin) {
-                followed.offer(entry, &mut free_bytes);
+            for (origin, followed) in &mut self.origins {
+                followed.offer(origin, entry, &mut free_bytes);
             }
         }
+    }
+
+    /// Catches up if that is due. `replay` must visit the journal's entries since the given time.
+    pub(super) fn catch_up(
+        &mut self,
+        now_micros: u64,
+        replay: impl FnOnce(u64, &mut dyn FnMut(&JournalEntry)),
+    ) {
+        if now_micros.abs_diff(self.caught_up_micros) < CATCH_UP_INTERVAL_MICROS {
+            return;
+        }
+        let mut free_bytes = self.free_bytes();
+        let mut behind =
+            Vec::from_iter(self.origins.iter_mut().filter_map(|(origin, followed)| {
+                Some((followed.catch_up_from.take()?, origin, followed))
+            }));
+        let Some(start) = behind.iter().map(|(start, ..)| *start).min() else {
+            return;
+        };
+
+        self.caught_up_micros = now_micros;
+        replay(start, &mut |entry| {
+            for (start, origin, followed) in &mut behind {
+                if entry.time_unix_micros < *start {
+                    continue;
+                }
+                let attribution = followed.tracer.observe(entry);
+                if (attribution.is_member() || entry.kind() == Kind::Gap)
+                    && let Some(entry) = attribution.activity(entry, origin)
+                {
+                    followed.admit(entry, attribution.is_member(), &mut free_bytes);
+                }
+            }
+        });
     }
 
     fn free_bytes(&self) -> usize {
@@ -321,11 +363,31 @@ impl Follower {
     }
 }
 
+impl Progress {
+    fn roots(&self) -> LineageRoots {
+        let alerted = self.alerted.iter().copied();
+        LineageRoots {
+            origins: vec![OriginFields {
+                fields: self.fields.clone(),
+            }],
+            alerted: alerted
+                .map(|(pid, started_unix_millis)| AlertedProcess {
+                    pid,
+                    started_unix_millis,
+                })
+                .collect(),
+            since_unix_micros: self.first_alert_micros,
+        }
+    }
+}
+
 impl FollowedOrigin {
     fn new(progress: Progress) -> Self {
         Self {
             progress,
             phase: Phase::Starting,
+            tracer: Tracer::default(),
+            catch_up_from: None,
             rules: Vec::new(),
             backoff_micros: BACKOFF_MICROS_MIN,
             has_new_warning: false,
@@ -340,7 +402,7 @@ impl FollowedOrigin {
     }
 
     fn has_work(&self) -> bool {
-        self.phase == Phase::Starting || !self.pending.is_empty()
+        self.phase == Phase::Starting || !self.pending.is_empty() || self.catch_up_from.is_some()
     }
 
     fn is_rejected(&self) -> bool {
@@ -365,8 +427,22 @@ impl FollowedOrigin {
         // In a shared session such as tmux, `origin.address` changes over time, so the latest
         // warning determines which incident gets the activity.
         self.progress.fields = trigger.origin.fields;
-        insert_bounded(&mut self.progress.tree_pids, trigger.tree_pid);
+        let is_flag = &*trigger.rule == FLAGGED_RULE;
         let is_new_rule = insert_bounded(&mut self.rules, trigger.rule);
+        let progress = &mut self.progress;
+        if is_new_rule || is_flag || progress.alerted.is_empty() {
+            insert_bounded(
+                &mut progress.alerted,
+                (trigger.pid, trigger.started_at.0 / 1_000_000),
+            );
+        }
+        progress.first_alert_micros = progress.first_alert_micros.min(micros(trigger.time));
+
+        // A user can flag activity from long before the backlog.
+        if is_flag {
+            progress.stored_micros = 0;
+            self.phase = Phase::Starting;
+        }
         match &mut self.phase {
             Phase::Rejected { .. } if is_new_rule => self.phase = Phase::Starting,
             Phase::Rejected { has_warning, .. } => *has_warning = true,
@@ -402,25 +478,42 @@ impl FollowedOrigin {
         }
     }
 
-    fn offer(&mut self, entry: &JournalEntry, free_bytes: &mut usize) {
+    fn offer(&mut self, origin: &Bytes, entry: &JournalEntry, free_bytes: &mut usize) {
         if self.phase != Phase::Sending || !self.is_active(entry.time_unix_micros) {
             return;
         }
 
+        if facts(entry).event() == Event::Alert
+            && entry.origin == *origin
+            && let Some(start) = self.tracer.add_root(entry)
+        {
+            self.catch_up_from = Some(self.catch_up_from.unwrap_or(start).min(start));
+        }
+        let attribution = self.tracer.observe(entry);
+        if let Some(entry) = attribution.activity(entry, origin) {
+            self.admit(entry, attribution.is_member(), free_bytes);
+        }
+    }
+
+    fn admit(&mut self, entry: JournalEntry, is_member: bool, free_bytes: &mut usize) {
         if self.seen.len() >= SEEN_MAX {
             self.seen.clear();
         }
-        let content = (entry.kind, &entry.command_line, &entry.target);
+        let content = (
+            entry.kind,
+            entry.relation,
+            &entry.command_line,
+            &entry.target,
+        );
         let is_new = self.seen.insert(FxBuildHasher.hash_one(content));
-        let in_alerting_tree = self.progress.tree_pids.contains(&entry.tree_pid);
 
         let time = Timestamp(entry.time_unix_micros.saturating_mul(1_000));
-        let [any_bucket, new_bucket, alerting_tree_bucket] = &mut self.buckets;
+        let [any_bucket, new_bucket, lineage_bucket] = &mut self.buckets;
         let is_admitted = any_bucket.take(time)
             || (is_new && new_bucket.take(time))
-            || (is_new && in_alerting_tree && alerting_tree_bucket.take(time));
+            || (is_new && is_member && lineage_bucket.take(time));
         if is_admitted {
-            self.enqueue(entry.clone(), free_bytes);
+            self.enqueue(entry, free_bytes);
         } else {
             self.skipped += 1;
         }
@@ -469,6 +562,8 @@ impl FollowedOrigin {
             // A later incident gets its own backlog.
             ..Self::new(Progress {
                 stored_micros: 0,
+                alerted: Vec::new(),
+                first_alert_micros: u64::MAX,
                 ..self.progress.clone()
             })
         };

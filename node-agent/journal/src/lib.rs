@@ -18,6 +18,9 @@
 //! divides the space among origins, `follower.rs` decides what to send, and `backlog.rs` finds an
 //! origin's activity from before its first warning.
 //!
+//! A [`Tracer`] derives an incident's lineage (`lineage/`) by replaying entries (`replay.rs`).
+//! `facts.rs` and `root.rs` determine what is recorded for it.
+//!
 //! Overflow policy: detection never blocks on the journal. Entries that can't be recorded or sent
 //! are counted and replaced by a `GAP` entry.
 
@@ -25,9 +28,13 @@ mod backlog;
 mod config;
 mod entry;
 mod excerpt;
+mod facts;
 mod follower;
+mod lineage;
 mod quotas;
 mod recorder;
+mod replay;
+mod root;
 mod search;
 mod store;
 #[cfg(test)]
@@ -48,7 +55,9 @@ use tiercel_alert::Redactor;
 pub use config::JournalConfig;
 pub use entry::{have_same_origin, mask_secrets, process_origin, stable_origin};
 pub use excerpt::read_excerpt;
+pub use lineage::{Lineage, Member, Tracer};
 pub use recorder::{Recorder, Trigger};
+pub use replay::Snapshot;
 pub use search::search;
 pub use store::Reader;
 
@@ -74,6 +83,7 @@ pub struct Journal {
     queue: Arc<recorder::Queue>,
     status: Arc<writer::Status>,
     hashes: Arc<Hashes>,
+    reader: Reader,
 }
 
 impl Journal {
@@ -87,6 +97,7 @@ impl Journal {
             queue: Arc::default(),
             status: Arc::default(),
             hashes: Arc::new(Hashes::for_journal()),
+            reader: Reader::new(config),
         };
         let writer = writer::Writer::new(
             config,
@@ -104,6 +115,20 @@ impl Journal {
     /// Returns a recorder for use on the detection thread.
     pub fn recorder(&self) -> Recorder {
         Recorder::new(Arc::clone(&self.queue), Arc::clone(&self.hashes))
+    }
+
+    pub fn reader(&self) -> &Reader {
+        &self.reader
+    }
+
+    /// Returns everything that has been recorded, or `None` if the journal thread doesn't answer in
+    /// time.
+    pub fn snapshot(&self, timeout: Duration) -> Option<Snapshot> {
+        let unwritten = self.queue.request_unwritten().recv_timeout(timeout).ok()?;
+        Some(Snapshot {
+            reader: self.reader.clone(),
+            unwritten,
+        })
     }
 
     /// Updates the health component. Journal problems only degrade the agent, because alerts don't

@@ -3,23 +3,32 @@
 
 use std::hash::{BuildHasher as _, Hash};
 use std::net::IpAddr;
+use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use parking_lot::{Mutex, MutexGuard};
-use rustc_hash::FxSeededState;
-use tiercel_agent_enrich::Hashes;
+use rustc_hash::{FxHashMap, FxSeededState};
+use tiercel_agent_enrich::{Enricher, Hashes};
 use tiercel_alert::{Alert, Priority, Text, Timestamp, TokenBucket};
 use tiercel_detection::OutputContext;
-use tiercel_detection::event::{Endpoint, Event, HashedFile, KindSet, L4Protocol, Process, kinds};
+use tiercel_detection::event::{
+    Endpoint, Event, FdKind, HashedFile, KindSet, L4Protocol, Process, ProcessKey, kinds,
+};
 use tiercel_detection::field::{EventView, FieldId, FieldRef, Fields as _, Value};
 use tiercel_proto::journal::is_secret_file;
-use tiercel_proto::v1::OriginFields;
+use tiercel_proto::v1::lineage_facts::{Event as LineageEvent, Role};
+use tiercel_proto::v1::{JournalEntry, OriginFields};
+
+use super::entry::micros;
+use super::facts::{JobFile, is_passive_socket, role};
+use super::replay::REORDER_WINDOW_MICROS;
+use super::root::{self, Root};
 
 /// The memory limit for the [`Queue`], enough for about 10,000 events. The journal thread drains it
-/// ten times per second. Once the queue is half full, it accepts only execs.
+/// ten times per second. Once the queue is half full, it accepts only execs and alerts.
 const QUEUE_BYTES_MAX: usize = 12 << 20;
 
 /// Estimated memory usage per process (excluding strings), and per argument or environment
@@ -42,10 +51,21 @@ const HASHES_BURST: f64 = 500.0;
 /// UDP connections to this port are skipped, because the DNS responses are more informative.
 const DNS_PORT: u16 = 53;
 
+/// A process's connections to a Unix socket are recorded once per interval.
+const REQUEST_INTERVAL_NS: u64 = 60_000_000_000;
+
+/// The cache of each service's oldest process is cleared at this size.
+const SERVICES_MAX: usize = 256;
+
+/// The maximum number of readers waiting for unwritten entries.
+const READERS_MAX: usize = 16;
+
 /// An action taken by a process.
 #[derive(Debug)]
 pub(super) enum Action {
-    Exec,
+    Exec {
+        parent: Role,
+    },
     /// The wait(2) status.
     Exit(i32),
     Connect {
@@ -58,6 +78,13 @@ pub(super) enum Action {
     Resolve(Text, Vec<IpAddr>),
     Write(String),
     ReadSecret(Text),
+    Alert {
+        rule: Text,
+        root: Root,
+    },
+    Fork,
+    /// A lineage event that involves a Unix socket or a job file.
+    UsePath(LineageEvent, String),
 }
 
 /// An event queued for the journal.
@@ -75,10 +102,9 @@ pub struct Trigger {
     pub(super) rule: Text,
     /// Alerts with priority Warning or higher open an incident. Other alerts only extend one.
     pub(super) is_warning_or_higher: bool,
-    /// The root of the alerting process's tree.
-    pub(super) tree_pid: u32,
-    /// The root process's start time, falling back to the alerting process's.
-    pub(super) tree_started_at: Timestamp,
+    pub(super) time: Timestamp,
+    pub(super) pid: u32,
+    pub(super) started_at: Timestamp,
 }
 
 /// Pending work for the journal thread.
@@ -91,6 +117,8 @@ pub(super) struct Batch {
     /// The number of observations dropped because the queue was full.
     pub(super) overflowed: u64,
     pub(super) has_kernel_drops: bool,
+    /// Readers that need the entries that aren't on disk after this batch.
+    pub(super) readers: Vec<SyncSender<Vec<JournalEntry>>>,
     pub(super) is_closed: bool,
 }
 
@@ -98,6 +126,7 @@ impl Batch {
     fn is_empty(&self) -> bool {
         self.observations.is_empty()
             && self.triggers.is_empty()
+            && self.readers.is_empty()
             && !self.has_kernel_drops
             && !self.is_closed
     }
@@ -141,8 +170,20 @@ impl Queue {
         self.lock_and_wake().is_closed = true;
     }
 
+    pub(super) fn request_unwritten(&self) -> Receiver<Vec<JournalEntry>> {
+        let (sender, receiver) = mpsc::sync_channel(1);
+        let mut batch = self.lock_and_wake();
+        if batch.readers.len() < READERS_MAX {
+            batch.readers.push(sender);
+        }
+        receiver
+    }
+
     pub(super) fn push(&self, observation: Observation) {
-        let limit = if matches!(observation.action, Action::Exec) {
+        let limit = if matches!(
+            observation.action,
+            Action::Exec { .. } | Action::Alert { .. }
+        ) {
             QUEUE_BYTES_MAX
         } else {
             QUEUE_BYTES_MAX / 2
@@ -175,6 +216,7 @@ pub struct Recorder {
     /// One rate limiter per element of [`HashedFile::ALL`].
     hash_limits: [TokenBucket; 2],
     dropped_events: u64,
+    oldest_by_service: FxHashMap<Text, ProcessKey>,
 }
 
 impl Recorder {
@@ -187,6 +229,7 @@ impl Recorder {
             seed: rand::random::<u32>() as usize,
             hash_limits: [(); 2].map(|()| TokenBucket::new(HASHES_PER_SECOND, HASHES_BURST)),
             dropped_events: 0,
+            oldest_by_service: FxHashMap::default(),
         }
     }
 
@@ -206,12 +249,56 @@ impl Recorder {
 
     /// Records an event if it belongs in the journal.
     pub fn record(&mut self, event: &Event) {
-        let Some(action) = self.action_for(event) else {
+        if let Some(action) = self.action_for(event) {
+            self.push(event.time, &event.process, action);
+        }
+    }
+
+    /// Records a process's ancestry, which would otherwise be lost.
+    pub fn record_fork(&self, process: &Arc<Process>, time: Timestamp) {
+        self.push(time, process, Action::Fork);
+    }
+
+    /// Records where an alerting process's lineage begins, while its ancestors are still known.
+    pub fn record_alert(&mut self, alert: &Alert, process: &Arc<Process>, enricher: &Enricher) {
+        // A long-running process can be part of several incidents, and each needs its own entry.
+        let interval = micros(alert.time) / REORDER_WINDOW_MICROS;
+        if !insert_recent(
+            &mut self.recent,
+            self.seed,
+            process,
+            (&alert.rule, interval),
+        ) {
             return;
-        };
+        }
+
+        let root = root::find(
+            process,
+            |key| enricher.process(key),
+            |name| self.oldest_in_service(name, enricher),
+        );
+        let rule = alert.rule.clone();
+        self.push(alert.time, process, Action::Alert { rule, root });
+    }
+
+    fn oldest_in_service(&mut self, name: &Text, enricher: &Enricher) -> Option<ProcessKey> {
+        let cached = self.oldest_by_service.get(name).copied();
+        if cached.is_some_and(|key| enricher.is_running(key)) {
+            return cached;
+        }
+        if self.oldest_by_service.len() >= SERVICES_MAX {
+            self.oldest_by_service.clear();
+        }
+
+        let oldest = root::oldest_in_service(name, enricher.processes())?;
+        self.oldest_by_service.insert(name.clone(), oldest);
+        Some(oldest)
+    }
+
+    fn push(&self, time: Timestamp, process: &Arc<Process>, action: Action) {
         self.queue.push(Observation {
-            time: event.time,
-            process: Arc::clone(&event.process),
+            time,
+            process: Arc::clone(process),
             action,
         });
     }
@@ -247,13 +334,19 @@ impl Recorder {
         match event.kind {
             kinds::EXECVE if succeeded => {
                 self.request_hashes(event);
-                Some(Action::Exec)
+                let parent = event.lineage.first().map(|parent| role(parent));
+                Some(Action::Exec {
+                    parent: parent.unwrap_or_default(),
+                })
             }
             kinds::PROCEXIT => {
-                let is_program_exit =
-                    event.thread_id == event.process.pid && event.process.exec_count > 0;
+                let is_program_exit = event.thread_id == event.process.pid
+                    && (event.process.exec_count > 0 || event.process.parent_pid == 1);
                 let status = i32::try_from(event.result?).ok()?;
                 is_program_exit.then_some(Action::Exit(status))
+            }
+            kinds::CONNECT | kinds::LISTEN if socket.is_none() && succeeded => {
+                self.unix_action_for(event)
             }
             kinds::CONNECT => {
                 let server = socket?.server()?;
@@ -285,6 +378,24 @@ impl Recorder {
         }
     }
 
+    fn unix_action_for(&mut self, event: &Event) -> Option<Action> {
+        // The name has the form `POINTER->POINTER PATH`. An alias has the path that the server bound.
+        let fd = event
+            .fd
+            .as_ref()
+            .filter(|fd| fd.kind == Some(FdKind::Unix))?;
+        let (_, path) = fd.aliases.last().unwrap_or(&fd.name).split_once(' ')?;
+        let usage = if event.kind == kinds::LISTEN {
+            LineageEvent::Serve
+        } else {
+            LineageEvent::Request
+        };
+
+        let interval = event.time.0 / REQUEST_INTERVAL_NS;
+        let should_record = !is_passive_socket(path) && self.is_new(event, (usage, path, interval));
+        should_record.then(|| Action::UsePath(usage, path.to_owned()))
+    }
+
     fn file_action_for(&mut self, event: &Event) -> Option<Action> {
         // The path that the program passed could hide the file behind a link or `/proc/self/root`.
         // The resolved path is the first alias for an opened file, and the last alias otherwise.
@@ -296,9 +407,22 @@ impl Recorder {
         };
         let view = resolved.unwrap_or(raw);
 
+        // A rename is both a removal and a write.
+        if let Some(Value::Text(path)) = view.value(&FieldRef::plain(FieldId::FsPathRemoved))
+            && JobFile::from_path(&path).is_some()
+        {
+            self.push(
+                event.time,
+                &event.process,
+                Action::UsePath(LineageEvent::Remove, path.into_owned()),
+            );
+        }
+
         if let Some(Value::Text(path)) = view.value(&FieldRef::plain(FieldId::FsPathWritten)) {
+            // A job file may have been removed since this process last wrote it.
             let should_record = !is_pseudo_file(&path)
-                && insert_recent(&mut self.recent, self.seed, event, (true, &*path));
+                && (insert_recent(&mut self.recent, self.seed, &event.process, (true, &*path))
+                    || JobFile::from_path(&path).is_some());
             return should_record.then(|| Action::Write(path.into_owned()));
         }
 
@@ -313,7 +437,7 @@ impl Recorder {
     }
 
     fn is_new(&mut self, event: &Event, object: impl Hash) -> bool {
-        insert_recent(&mut self.recent, self.seed, event, object)
+        insert_recent(&mut self.recent, self.seed, &event.process, object)
     }
 
     /// Starts hashing a new program's executable and script immediately, before an attacker can
@@ -327,10 +451,10 @@ impl Recorder {
     }
 }
 
-/// Records that the event's program accessed `object`. Returns `false` if the access was already
+/// Records that a process's program accessed `object`. Returns `false` if the access was already
 /// recorded.
-fn insert_recent(slots: &mut [u64], seed: usize, event: &Event, object: impl Hash) -> bool {
-    let run = (event.process.key, event.process.exec_count);
+fn insert_recent(slots: &mut [u64], seed: usize, process: &Process, object: impl Hash) -> bool {
+    let run = (process.key, process.exec_count);
     let hash = FxSeededState::with_seed(seed).hash_one((run, object));
 
     let slot = usize::try_from(hash % DEDUP_SLOTS as u64).expect("slot index should fit in usize");
@@ -359,24 +483,13 @@ impl Trigger {
 
     fn from_alert(alert: &Alert) -> Self {
         let process = &alert.processes[0];
-
-        // The tree ID has the form `PID:START`.
-        let tree = process
-            .tree
-            .as_deref()
-            .and_then(|tree| tree.split_once(':'));
-        let tree_pid = tree.and_then(|(pid, _)| pid.parse().ok());
-        let root = alert
-            .processes
-            .iter()
-            .find(|ancestor| Some(ancestor.pid) == tree_pid);
-
         Self {
             origin: OriginFields::from_alert(alert),
             rule: alert.rule.clone(),
             is_warning_or_higher: alert.priority.is_at_least(Priority::Warning),
-            tree_pid: tree_pid.unwrap_or(process.pid),
-            tree_started_at: root.unwrap_or(process).started_at,
+            time: alert.time,
+            pid: process.pid,
+            started_at: process.started_at,
         }
     }
 

@@ -196,7 +196,6 @@ impl Search {
         matches.first_unix_micros = matches.first_unix_micros.min(time);
         if latest_time(matches) <= time {
             entry.origin.clear();
-            entry.facts = None;
             entry.truncate(FIELD_BYTES_MAX);
             matches.latest = Some(entry);
         }

@@ -11,12 +11,14 @@
 //! Files aren't indexed or held open. If they're deleted, the journal detects the loss and keeps
 //! running.
 
+use std::collections::VecDeque;
 use std::fs;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
+use bytes::Bytes;
 use prost::Message as _;
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::health::components;
@@ -96,9 +98,16 @@ pub(super) struct Block<'a> {
 }
 
 impl Block<'_> {
+    /// Returns the entries without the data that only serves to derive lineages.
     pub(super) fn entries(self) -> Vec<JournalEntry> {
         let mut rest = self.bytes;
-        std::iter::from_fn(|| JournalEntry::decode_length_delimited(&mut rest).ok()).collect()
+        std::iter::from_fn(|| JournalEntry::decode_length_delimited(&mut rest).ok())
+            .filter(|entry| entry.kind() != Kind::Lineage)
+            .map(|entry| JournalEntry {
+                facts: None,
+                ..entry
+            })
+            .collect()
     }
 }
 
@@ -161,6 +170,35 @@ impl Reader {
         Ok(is_intact)
     }
 
+    /// Returns a cursor that begins at or before `start_micros`, if the stream goes back that far.
+    pub(super) fn cursor(&self, stream: Stream, start_micros: u64) -> Cursor {
+        let mut cursor = Cursor {
+            start_micros,
+            ..Cursor::default()
+        };
+
+        // Read the open segment first, so that a concurrent seal can't hide entries.
+        cursor.open = cursor.read(&self.open_segment_path(stream));
+        let mut sealed = self.sealed_segments().unwrap_or_else(|error| {
+            cursor.failure = Some(format!("failed to read the journal: {error}"));
+            Vec::new()
+        });
+        sealed.retain(|segment| segment.stream == stream);
+
+        let start_time =
+            |segment: &SealedSegment| Some(length_and_start_time(&segment.path).ok()??.1);
+        cursor.oldest_micros = sealed.first().and_then(start_time).or(cursor.oldest_micros);
+        let older = sealed.iter().skip(1);
+        let skipped = older
+            .take_while(|next| start_time(next).is_some_and(|time| time <= start_micros))
+            .count();
+        cursor.sealed = sealed
+            .drain(skipped..)
+            .map(|segment| segment.path)
+            .collect();
+        cursor
+    }
+
     fn open_segment_path(&self, stream: Stream) -> PathBuf {
         self.directory.join(format!("{}.open", stream.name()))
     }
@@ -176,6 +214,74 @@ impl Reader {
             Vec::from_iter(files.filter_map(|file| SealedSegment::from_path(file.ok()?.path())));
         sealed.sort_unstable_by_key(|segment| segment.number);
         Ok(sealed)
+    }
+}
+
+/// Reads a stream's blocks, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Cursor {
+    start_micros: u64,
+    /// The current sealed segment's remaining blocks, with their first timestamps.
+    compressed: VecDeque<(u64, Bytes)>,
+    sealed: VecDeque<PathBuf>,
+    open: VecDeque<(u64, Bytes)>,
+    /// The time of the stream's first entry.
+    pub(super) oldest_micros: Option<u64>,
+    /// Why blocks were skipped.
+    pub(super) failure: Option<String>,
+}
+
+impl Cursor {
+    const CORRUPT: &str = "a journal file is corrupt";
+
+    /// Returns the next block's first timestamp and its encoded entries.
+    pub(super) fn next_block(&mut self) -> Option<(u64, Bytes)> {
+        loop {
+            if let Some((time, block)) = self.compressed.pop_front() {
+                match zstd::bulk::decompress(&block, record::PAYLOAD_BYTES_MAX) {
+                    Ok(bytes) => return Some((time, bytes.into())),
+                    Err(_) => self.failure = Some(Self::CORRUPT.to_owned()),
+                }
+            } else if let Some(path) = self.sealed.pop_front() {
+                self.compressed = self.read(&path);
+            } else {
+                return self.open.pop_front();
+            }
+        }
+    }
+
+    /// Skips all sealed segments but the last.
+    pub(super) fn skip_to_newest(&mut self) {
+        if self.sealed.len() > 1 {
+            self.sealed.drain(..self.sealed.len() - 1);
+            self.failure = Some("reading the journal took too long".to_owned());
+        }
+    }
+
+    fn read(&mut self, path: &Path) -> VecDeque<(u64, Bytes)> {
+        let file = match SegmentFile::read(path) {
+            Ok(file) => file,
+            Err(error) => {
+                self.failure = Some(format!("failed to read the journal: {error}"));
+                return VecDeque::new();
+            }
+        };
+        let (blocks, is_corrupt) = file.blocks();
+        if is_corrupt {
+            self.failure = Some(Self::CORRUPT.to_owned());
+        }
+        self.oldest_micros = self
+            .oldest_micros
+            .or(blocks.first().map(|block| block.first_unix_micros));
+
+        let later = blocks.iter().skip(1);
+        let skipped = later
+            .take_while(|next| next.first_unix_micros <= self.start_micros)
+            .count();
+        blocks[skipped..]
+            .iter()
+            .map(|block| (block.first_unix_micros, Bytes::copy_from_slice(block.bytes)))
+            .collect()
     }
 }
 

@@ -12,13 +12,17 @@ use tiercel_proto::journal::RESPONSE_PAYLOAD_BYTES_MAX;
 use tiercel_proto::journal_search::Needle;
 use tiercel_proto::v1::activity_ack::Outcome;
 use tiercel_proto::v1::journal_entry::Kind;
-use tiercel_proto::v1::{Connection, JournalEntry, JournalMatches, OriginFields};
+use tiercel_proto::v1::{
+    AlertedProcess, Connection, JournalEntry, JournalMatches, LineageFacts, LineageRoots,
+    OriginFields,
+};
 
-use super::backlog::{self, BacklogQuery};
+use super::backlog::{self, Backlog, BacklogQuery};
 use super::config::JournalConfig;
 use super::entry::{encode_origin, gap, micros};
 use super::excerpt::read_excerpt;
 use super::follower::Follower;
+use super::lineage::Tracer;
 use super::recorder::Trigger;
 use super::search::search;
 use super::store::Store;
@@ -36,13 +40,12 @@ fn origin(user: &str) -> OriginFields {
     }
 }
 
-/// An exec from a login, in process tree 1.
+/// An exec from a login.
 fn exec(user: &str, time_unix_micros: u64, command: &str) -> JournalEntry {
     JournalEntry {
         time_unix_micros,
         kind: Kind::Exec.into(),
         origin: encode_origin(&origin(user)),
-        tree_pid: 1,
         command_line: command.to_owned(),
         ..JournalEntry::default()
     }
@@ -57,8 +60,8 @@ fn summaries(entries: &[JournalEntry]) -> Vec<String> {
 }
 
 /// A temporary journal, with the minimum size by default.
-struct TestJournal {
-    store: Store,
+pub(crate) struct TestJournal {
+    pub(crate) store: Store,
     directory: TempDir,
     /// One day ago, so that test entries are in the past.
     start: u64,
@@ -69,7 +72,7 @@ impl TestJournal {
         Self::with_size(JOURNAL_BYTES_MIN)
     }
 
-    fn with_size(max_size: u64) -> Self {
+    pub(crate) fn with_size(max_size: u64) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let config = JournalConfig {
             directory: directory.path().to_owned(),
@@ -85,7 +88,7 @@ impl TestJournal {
         }
     }
 
-    fn add(&mut self, entries: &[JournalEntry]) {
+    pub(crate) fn add(&mut self, entries: &[JournalEntry]) {
         for chunk in entries.chunks(64) {
             self.store.append(chunk).unwrap();
             self.store.maintain(Instant::now()).unwrap();
@@ -93,7 +96,7 @@ impl TestJournal {
     }
 
     /// Adds 1,000 execs per second, with random arguments that compress poorly.
-    fn simulate_build(&mut self, from: u64, count: u64) {
+    pub(crate) fn simulate_build(&mut self, from: u64, count: u64) {
         let command = |number| format!("cc {number}.c {:x}", rand::random::<u128>());
         let execs =
             (0..count).map(|number| exec("builder", from + number * 1_000, &command(number)));
@@ -106,13 +109,21 @@ impl TestJournal {
     }
 
     fn backlog(&self, user: &str, now: u64) -> Vec<JournalEntry> {
+        self.backlog_for(LineageRoots {
+            origins: vec![origin(user)],
+            alerted: Vec::new(),
+            since_unix_micros: now,
+        })
+    }
+
+    pub(crate) fn backlog_for(&self, roots: LineageRoots) -> Vec<JournalEntry> {
         let query = BacklogQuery {
-            origin: encode_origin(&origin(user)),
-            tree_pids: vec![1],
-            tree_started_micros: now,
+            origin: encode_origin(&roots.origins[0]),
+            roots,
             after_micros: 0,
         };
-        backlog::read(self.store.reader(), &query, now)
+        let deadline = Instant::now() + Duration::from_hours(1);
+        backlog::read(&self.store.reader().clone().into(), &query, deadline).entries
     }
 
     fn paths(&self) -> Vec<PathBuf> {
@@ -386,17 +397,36 @@ fn backlog_stops_at_an_idle_hour() {
 }
 
 #[test]
-fn full_backlog_prefers_the_alerting_tree() {
+fn full_backlog_prefers_the_lineage() {
     let mut journal = TestJournal::new();
     let start = journal.start;
-    let request = |number| JournalEntry {
-        tree_pid: 2,
-        ..exec("www", start + SECOND + number, "php")
+    let mut service = origin("www");
+    service
+        .fields
+        .insert("origin.kind".into(), "service".into());
+    let run = |pid: u32, time: u64, command| JournalEntry {
+        origin: encode_origin(&service),
+        pid,
+        started_unix_millis: time / 1_000,
+        facts: Some(LineageFacts {
+            process: pid.into(),
+            ..LineageFacts::default()
+        }),
+        ..exec("", time, command)
     };
-    journal.add(&[exec("www", start, "id")]);
-    journal.add(&Vec::from_iter((0..1_500).map(request)));
+    journal.add(&[gap(start - SECOND, "first start"), run(1, start, "id")]);
+    journal.add(&Vec::from_iter(
+        (0..1_500).map(|number| run(2, start + SECOND + number, "php")),
+    ));
 
-    let backlog = summaries(&journal.backlog("www", start + MINUTE));
+    let backlog = summaries(&journal.backlog_for(LineageRoots {
+        origins: vec![service.clone()],
+        alerted: vec![AlertedProcess {
+            pid: 1,
+            started_unix_millis: start / 1_000,
+        }],
+        since_unix_micros: start + 2 * SECOND,
+    }));
     assert_eq!(
         backlog[..3],
         ["id", "too much earlier activity to send", "php"]
@@ -409,8 +439,9 @@ fn trigger(user: &str, rule: &str, is_warning_or_higher: bool) -> Trigger {
         origin: origin(user),
         rule: rule.into(),
         is_warning_or_higher,
-        tree_pid: 1,
-        tree_started_at: Timestamp(0),
+        time: Timestamp(0),
+        pid: 1,
+        started_at: Timestamp(0),
     }
 }
 
@@ -418,7 +449,11 @@ fn trigger(user: &str, rule: &str, is_warning_or_higher: bool) -> Trigger {
 /// a single entry, `earlier`, and every message gets `outcome` as the cluster's response.
 fn send(follower: &mut Follower, now: u64, outcome: Outcome) -> Vec<String> {
     while let Some(query) = follower.advance(now) {
-        follower.start(&query.origin, vec![exec("", 1, "earlier")]);
+        let backlog = Backlog {
+            entries: vec![exec("", 1, "earlier")],
+            tracer: Tracer::new(&query.roots, None),
+        };
+        follower.start(&query.origin, backlog);
     }
 
     let mut sent = Vec::new();

@@ -21,6 +21,7 @@ use tiercel_disk::{Access, Durability, OUTPUT_FILE_MODE, open_or_create, write_a
 use tiercel_health::LOSS_WARNING_DURATION;
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::activity_ack::Outcome;
+use tiercel_proto::v1::journal_entry::Kind;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio_util::sync::CancellationToken;
 
@@ -28,6 +29,7 @@ use super::config::JournalConfig;
 use super::entry::{EntryBuilder, gap, json_line, micros};
 use super::follower::{Follower, Progress};
 use super::recorder::{Action, Batch, Observation, Queue};
+use super::replay::Snapshot;
 use super::store::Store;
 use super::{COMPONENT, Dependencies, backlog, lost_entries};
 
@@ -51,6 +53,9 @@ const CHUNK_ENTRIES_MAX: usize = 64;
 
 /// The minimum interval between gap entries with the same reason.
 const GAP_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The timeout for rereading entries. The journal can't write new entries during the read.
+const READ_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// The minimum interval between saves of the follower's progress.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -213,6 +218,10 @@ impl Writer {
         );
         self.write_held(round_at, batch.is_closed);
         self.write_gaps(batch.overflowed, batch.has_kernel_drops, round_at);
+        for reader in batch.readers {
+            // The reader may have timed out.
+            drop(reader.try_send(self.unwritten()));
+        }
 
         if self.uplink.is_some() {
             for trigger in batch.triggers {
@@ -231,6 +240,16 @@ impl Writer {
             .as_ref()
             .map(|error| self.describe_error(error));
         *self.status.last_round() = (Instant::now(), problem);
+    }
+
+    fn unwritten(&mut self) -> Vec<JournalEntry> {
+        let held = self.held.iter();
+        let mut entries =
+            Vec::from_iter(held.map(|(observation, _)| self.builder.build(observation)));
+        let reasons = self.pending_gap_reasons.iter();
+        entries.extend(reasons.map(|reason| gap(micros(now()), *reason)));
+        entries.extend(self.gap_for_write_error());
+        entries
     }
 
     fn maintain_store(&mut self, round_at: Instant) {
@@ -278,7 +297,7 @@ impl Writer {
     }
 
     fn cached_hashes(&self, observation: &Observation) -> [Sha256; 2] {
-        let is_exec = matches!(observation.action, Action::Exec);
+        let is_exec = matches!(observation.action, Action::Exec { .. });
         HashedFile::ALL.map(|file| {
             let cached = is_exec.then(|| self.hashes.cached(&observation.process, file));
             cached.flatten().unwrap_or(Sha256::Missing)
@@ -343,6 +362,7 @@ impl Writer {
         };
         let lines = entries
             .iter()
+            .filter(|entry| entry.kind() != Kind::Lineage)
             .map(|entry| json_line(entry, &self.config.hostname));
 
         let mut file = open_or_create(path, Access::Append, OUTPUT_FILE_MODE)?;
@@ -352,10 +372,18 @@ impl Writer {
     /// Reads at most one backlog, and keeps one message in flight to the cluster.
     fn send_activity(&mut self) {
         let now_micros = micros(now());
+        let journal = Snapshot {
+            reader: self.store.reader().clone(),
+            unwritten: Vec::from_iter(self.gap_for_write_error()),
+        };
+        let deadline = Instant::now() + READ_TIMEOUT;
         if let Some(query) = self.follower.advance(now_micros) {
-            let mut entries = backlog::read(self.store.reader(), &query, now_micros);
-            entries.extend(self.gap_for_write_error());
-            self.follower.start(&query.origin, entries);
+            self.follower
+                .start(&query.origin, backlog::read(&journal, &query, deadline));
+        } else {
+            self.follower.catch_up(now_micros, |start, visit| {
+                journal.replay(start, deadline, visit)
+            });
         }
 
         if let Some(response) = &mut self.response {

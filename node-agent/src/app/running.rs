@@ -88,6 +88,7 @@ impl RunningAgent {
             let flagger = Flagger::new(context.clone(), detect.clone().recipient());
             let requests = Requests::new(
                 config,
+                journal.clone(),
                 detect.clone().recipient(),
                 flagger,
                 detect.clone().recipient(),

@@ -189,6 +189,7 @@ impl Detector {
                     self.enricher.downloads_evicted(),
                     &self.context,
                 );
+                self.record_detached_forks(event.time);
                 self.evaluate_or_delay(event);
             }
         }
@@ -357,6 +358,15 @@ impl Detector {
         }
     }
 
+    #[inline]
+    fn record_detached_forks(&mut self, time: Timestamp) {
+        if let Some(journal) = &self.journal {
+            for process in self.enricher.take_detached_forks() {
+                journal.record_fork(&process, time);
+            }
+        }
+    }
+
     fn evaluate_or_delay(&mut self, mut event: Event) {
         if self.enricher.awaits_metadata(&event) {
             // Request hashes now, because the process may exit before its metadata arrives.
@@ -424,6 +434,11 @@ impl Detector {
 
         // Watches are unsigned, so their alerts must bypass the policies.
         raised.extend(self.watcher.take_alerts(&self.context));
+        if let Some(journal) = &mut self.journal {
+            for raised in &raised {
+                journal.record_alert(&raised.alert, &raised.process, &self.enricher);
+            }
+        }
         let mut alerts = self.pending_hashes.process_alerts(raised);
         alerts.extend(self.limits.take_alerts(&self.context));
         alerts

@@ -28,7 +28,7 @@ const QUEUE_LEN_MAX: usize = 1_024;
 #[derive(Debug)]
 pub struct RaisedAlert {
     pub alert: Alert,
-    process: Arc<Process>,
+    pub(super) process: Arc<Process>,
     lineage: Arc<[Arc<Process>]>,
     trust: Trust,
     /// The event time, in nanoseconds since boot.

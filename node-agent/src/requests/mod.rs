@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use actix::Recipient;
 use tiercel_agent_capture::Scope;
 use tiercel_agent_host::time_budget::TimeBudget;
-use tiercel_agent_journal::Reader;
+use tiercel_agent_journal::{Journal, Reader, Tracer};
 use tiercel_agent_response::{ResponderHandle, ResponseError};
 use tiercel_agent_uplink::RequestHandler;
 use tiercel_alert::Redactor;
@@ -34,6 +34,9 @@ use crate::detect::actor::{ListProcesses, SetWatches};
 /// Time limit for one search. Scanning a default-sized journal takes about this long on a slow
 /// machine.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Time limit for the journal thread to answer. It leaves time to answer with an open end.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Each search is charged this multiple of its duration against [`SEARCH_BUDGET`]. As a result,
 /// searches use at most a tenth of a core on average.
@@ -71,7 +74,7 @@ enum RequestError {
 #[derive(Debug)]
 pub struct Requests {
     /// `None` if the journal is disabled.
-    journal: Option<Reader>,
+    journal: Option<Journal>,
     /// Locked for the duration of a search, so only one runs at a time.
     search_budget: Mutex<TimeBudget>,
     detect: Recipient<ListProcesses>,
@@ -87,13 +90,14 @@ pub struct Requests {
 impl Requests {
     pub fn new(
         config: &Config,
+        journal: Option<Journal>,
         detect: Recipient<ListProcesses>,
         flagger: Flagger,
         watches: Recipient<SetWatches>,
         responder: Option<ResponderHandle>,
     ) -> Self {
         Self {
-            journal: config.active_journal().map(Reader::new),
+            journal,
             search_budget: Mutex::default(),
             detect,
             flagger,
@@ -140,7 +144,7 @@ impl Requests {
         deadline: Instant,
         read: impl FnOnce(&Reader) -> io::Result<T>,
     ) -> Result<T, RequestError> {
-        let reader = self.journal.as_ref().ok_or(RequestError::JournalDisabled)?;
+        let journal = self.journal.as_ref().ok_or(RequestError::JournalDisabled)?;
 
         // A search stuck on a hung disk must not block later requests past their deadline.
         let acquire = async { timeout_at(deadline.into(), self.search_budget.lock()).await };
@@ -153,7 +157,7 @@ impl Requests {
             return Err(RequestError::SearchBudgetExceeded);
         }
 
-        let result = read(reader);
+        let result = read(journal.reader());
         budget.charge(started.elapsed() * SEARCH_COST_FACTOR, started);
         result.map_err(RequestError::Journal)
     }
@@ -171,15 +175,33 @@ impl Requests {
         Ok(table)
     }
 
+    fn tracer(&self, roots: &v1::LineageRoots, deadline: Instant) -> Result<Tracer, RequestError> {
+        let table = self.process_table(deadline)?;
+        let journal = self
+            .journal
+            .as_ref()
+            .and_then(|journal| journal.snapshot(SNAPSHOT_TIMEOUT));
+        Ok(Tracer::load(
+            journal.as_ref(),
+            roots,
+            &table,
+            self.redactor.as_ref(),
+            deadline.min(Instant::now() + Tracer::LOAD_TIMEOUT),
+        ))
+    }
+
     fn list_processes(
         &self,
         request: &v1::ListProcesses,
         deadline: Instant,
     ) -> Result<v1::RunningProcesses, RequestError> {
-        let table = self.process_table(deadline)?;
+        let roots = request.roots.clone().unwrap_or_default();
+        let mut tracer = self.tracer(&roots, deadline)?;
+        let lineage = tracer.lineage(&self.process_table(deadline)?);
+
         let responder = self.responder.as_ref();
         let mut listing =
-            processes::list(table, request, self.redactor.as_ref(), responder, deadline);
+            processes::list(lineage, &roots, self.redactor.as_ref(), responder, deadline);
 
         if responder.is_none() && self.is_response_configured {
             let error = "responder failed to start; check the agent's health".to_owned();

@@ -1,15 +1,14 @@
-//! Lists an origin's running processes and their sockets.
+//! Lists a lineage's running processes and their sockets.
 
 use std::cmp::Reverse;
-use std::sync::Arc;
 use std::time::Instant;
 
 use prost::Message as _;
 use tiercel_agent_enrich::{ip_sockets, is_running};
-use tiercel_agent_journal::{mask_secrets, process_origin, stable_origin};
+use tiercel_agent_host::clock::boot_ns;
+use tiercel_agent_journal::{Lineage, Member, mask_secrets, stable_origin};
 use tiercel_agent_response::ResponderHandle;
 use tiercel_alert::Redactor;
-use tiercel_detection::event::Process;
 use tiercel_proto::journal::{RESPONSE_PAYLOAD_BYTES_MAX, truncate_with_ellipsis};
 use tiercel_proto::v1;
 
@@ -17,36 +16,47 @@ use tiercel_proto::v1;
 const PROCESSES_MAX: usize = 100;
 const COMMAND_BYTES_MAX: usize = 400;
 
-/// Lists the running processes that belong to the requested origins, newest first. Processes in
-/// `roots.alerted` are moved to the front.
+/// A process this young is listed even if it has just exited, because it may have forked first.
+const YOUNG_NS: u64 = 1_000_000_000;
+
+/// Lists the processes that alerted, then the other members, newest first, and then the server.
 pub(super) fn list(
-    mut table: Vec<Arc<Process>>,
-    request: &v1::ListProcesses,
+    lineage: Lineage,
+    roots: &v1::LineageRoots,
     redactor: Option<&Redactor>,
     responder: Option<&ResponderHandle>,
     deadline: Instant,
 ) -> v1::RunningProcesses {
-    let roots = request.roots.clone().unwrap_or_default();
     let origins = Vec::from_iter(roots.origins.iter().map(stable_origin));
-    table.retain(|process| origins.contains(&process_origin(process, redactor)));
+    let Lineage {
+        mut members,
+        open_ends,
+    } = lineage;
 
     // The table may have missed an exit, so confirm with the kernel.
-    table.retain(|process| is_running(process.key));
-    table.sort_by_key(|process| {
-        let is_preferred = roots.alerted.iter().any(|root| root.pid == process.key.pid);
-        (!is_preferred, Reverse(process.started_at))
+    let young_since = boot_ns().saturating_sub(YOUNG_NS);
+    members.retain(|Member { process, .. }| {
+        process.key.started_boot_ns > young_since || is_running(process.key)
+    });
+    members.sort_by_key(|member| {
+        let is_server = member.relation == v1::Relation::Server;
+        (
+            is_server,
+            !member.alerted,
+            Reverse(member.process.started_at),
+        )
     });
 
     let mut listing = v1::RunningProcesses {
         processes: Vec::new(),
-        open_ends: Vec::new(),
-        total: u32::try_from(table.len()).unwrap_or(u32::MAX),
+        open_ends,
+        total: u32::try_from(members.len()).unwrap_or(u32::MAX),
         response: responder.map(|responder| responder.capabilities(&origins)),
     };
-    for process in table.iter().take(PROCESSES_MAX) {
+    for member in members.iter().take(PROCESSES_MAX) {
         listing
             .processes
-            .push(describe(process, redactor, responder));
+            .push(describe(member, redactor, responder));
 
         if listing.encoded_len() > RESPONSE_PAYLOAD_BYTES_MAX {
             listing.processes.pop();
@@ -60,10 +70,11 @@ pub(super) fn list(
 }
 
 fn describe(
-    process: &Process,
+    member: &Member,
     redactor: Option<&Redactor>,
     responder: Option<&ResponderHandle>,
 ) -> v1::RunningProcess {
+    let process = &*member.process;
     let mut command_line = mask_secrets(&process.command_line, redactor);
     truncate_with_ellipsis(&mut command_line, COMMAND_BYTES_MAX);
 
@@ -79,6 +90,8 @@ fn describe(
             .flat_map(|responder| responder.allowed_targets(process))
             .map(i32::from)
             .collect(),
-        ..Default::default()
+        relation: member.relation.into(),
+        handoff: member.handoff.clone(),
+        alerted: member.alerted,
     }
 }

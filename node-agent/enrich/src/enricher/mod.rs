@@ -24,7 +24,7 @@ use tiercel_agent_host::host_files::{INITIAL_PID_NAMESPACE, NET_NAMESPACE, PID_N
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{
     Container, DnsMessage, Event, EventContext, EventKind, HostState, KindSet, PathAlias, Process,
-    SyscallInterface, Trust, kind_for_syscall, kinds,
+    ProcessKey, SyscallInterface, Trust, kind_for_syscall, kinds,
 };
 
 use super::container_table::{Containers, TableCounts};
@@ -278,6 +278,29 @@ impl Enricher {
     /// Returns all running processes.
     pub fn processes(&self) -> impl Iterator<Item = &Arc<Process>> {
         self.processes.iter()
+    }
+
+    /// Returns a running or recently exited process.
+    pub fn process(&self, key: ProcessKey) -> Option<&Process> {
+        let id = ProcessInstance::new(key.pid, key.started_boot_ns);
+        self.processes.get(id).map(AsRef::as_ref)
+    }
+
+    /// Returns whether a process is running, according to the events so far.
+    pub fn is_running(&self, key: ProcessKey) -> bool {
+        self.processes
+            .is_running(ProcessInstance::new(key.pid, key.started_boot_ns))
+    }
+
+    /// Returns the processes that were orphaned without an exec, or whose fork chain filled up,
+    /// since the previous call. No event is guaranteed to show where they came from.
+    #[inline]
+    pub fn take_detached_forks(&mut self) -> Vec<Arc<Process>> {
+        let mut forks = std::mem::take(self.processes.detached_forks.get_or_insert_default());
+        forks.retain(|fork| {
+            self.is_in_scope(ProcessInstance::new(fork.key.pid, fork.key.started_boot_ns))
+        });
+        forks
     }
 
     /// Returns the running processes, limited to the captured process tree if there is one.

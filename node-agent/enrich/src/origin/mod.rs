@@ -27,7 +27,7 @@ use tiercel_detection::event::{
 
 use super::host::Host;
 pub(super) use names::address_list;
-pub(super) use programs::is_system_binary;
+pub use programs::is_system_binary;
 
 const ROOT_UID: u32 = 0;
 

@@ -10,7 +10,8 @@ pub(super) fn file_name(path: &str) -> &str {
     path.rsplit_once('/').map_or(path, |(_, name)| name)
 }
 
-pub(crate) fn is_system_binary(exe_path: &str) -> bool {
+/// Returns whether the path is in a directory where only root can install programs.
+pub fn is_system_binary(exe_path: &str) -> bool {
     SYSTEM_DIRECTORIES
         .iter()
         .any(|directory| exe_path.starts_with(directory))

@@ -291,7 +291,12 @@ fn listen(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
             if call.result >= 0 {
                 context.sockets.set(socket, state);
             }
-            sockets::descriptor(number, socket, state)
+            let mut fd = sockets::descriptor(number, socket, state);
+            if socket.family == AF_UNIX {
+                fd.aliases
+                    .push(sockets::format_unix_tuple(socket, None).into());
+            }
+            fd
         }
         None => unknown_descriptor(number),
     };

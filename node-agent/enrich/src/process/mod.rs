@@ -121,6 +121,9 @@ pub(super) struct ProcessTable {
     /// Total memory charged to running and exited processes.
     bytes: usize,
     counters: TableCounters,
+    /// See [`Enricher::take_detached_forks`](crate::Enricher::take_detached_forks). `None` until
+    /// someone asks for them.
+    pub(super) detached_forks: Option<Vec<Arc<Process>>>,
 }
 
 impl Default for ProcessTable {
@@ -144,6 +147,7 @@ impl ProcessTable {
             bytes_max,
             bytes: 0,
             counters: TableCounters::default(),
+            detached_forks: None,
         }
     }
 
@@ -260,6 +264,11 @@ impl ProcessTable {
             lineage: None,
             bytes,
         };
+        if entry.process.fork_chain.len() >= LINEAGE_DEPTH_MAX
+            && let Some(forks) = &mut self.detached_forks
+        {
+            forks.push(entry.process.clone());
+        }
         self.bytes += bytes;
         self.running.insert(id.pid, entry);
         self.insertion_order.push_back(id);
@@ -468,6 +477,12 @@ impl ProcessTable {
                     process.exited_ancestors = exited_ancestors.clone();
                     let old_bytes = std::mem::replace(&mut child.bytes, memory_size(process));
                     self.bytes = self.bytes - old_bytes + child.bytes;
+
+                    let is_unreported =
+                        process.exec_count == 0 && process.fork_chain.len() < LINEAGE_DEPTH_MAX;
+                    if is_unreported && let Some(forks) = &mut self.detached_forks {
+                        forks.push(child.process.clone());
+                    }
                 }
             }
         }

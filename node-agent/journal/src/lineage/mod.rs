@@ -1,0 +1,408 @@
+//! Derives an incident's *lineage*: the processes involved in it, and the *open ends* where there
+//! may be more. See `docs/concepts/lineage.md`.
+//!
+//! A [`Tracer`] is a pure state machine that takes journal entries in order, and then the process
+//! table (`running.rs`). It follows descendants itself. `files.rs` follows handoffs through files,
+//! and `requests.rs` follows handoffs through sockets. Only `load.rs` does I/O.
+
+mod files;
+mod load;
+mod open_ends;
+mod requests;
+mod running;
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+use rustc_hash::{FxHashMap, FxHashSet};
+use tiercel_alert::{Redactor, Text};
+use tiercel_detection::event::LINEAGE_DEPTH_MAX;
+use tiercel_detection::event::cgroup::outermost_unit;
+use tiercel_proto::v1::journal_entry::Kind;
+use tiercel_proto::v1::lineage_facts::{Event, Role};
+use tiercel_proto::v1::{JournalEntry, LineageRoots, OriginFields, Relation};
+
+use self::files::Files;
+use self::open_ends::OpenEnds;
+use self::requests::Requests;
+use crate::entry::{EntryBuilder, encode_origin};
+use crate::facts::{JobFile, ProcessId, ancestor_started_micros, facts, started_micros};
+
+pub(crate) use load::IDLE_MICROS;
+pub use running::{Lineage, Member};
+
+/// Limits that keep a tracer under a few megabytes. Reaching one is an open end.
+const PROCESSES_MAX: usize = 14_000;
+const CGROUPS_MAX: usize = 256;
+
+/// The `origin.name` values of sessions that all of a user's logins share.
+const SHARED_SESSIONS: [&str; 3] = ["tmux", "screen", "systemd --user"];
+
+/// What is known about a process. Its descendants inherit it, except where noted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Link {
+    Descendant,
+    Handoff(Text),
+    /// The fork of atd that runs the lineage's job. Its descendants are handoffs.
+    JobRunner(Text),
+    /// A member's tmux or screen server that someone else has used. Its new windows are bystanders
+    /// unless a member requested them.
+    SharedServer,
+    Bystander,
+    /// Started by an installed init script, which is how services restart without systemd.
+    Service,
+}
+
+impl Link {
+    fn is_member(&self) -> bool {
+        matches!(self, Self::Descendant | Self::Handoff(_))
+    }
+
+    fn for_child(&self) -> Self {
+        match self {
+            Self::JobRunner(reason) => Self::Handoff(reason.clone()),
+            Self::SharedServer => Self::Bystander,
+            Self::Descendant | Self::Handoff(_) | Self::Bystander | Self::Service => self.clone(),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct KnownProcess {
+    link: Link,
+    /// Whether its descendants would get the same link without it.
+    is_redundant: bool,
+}
+
+/// How an entry relates to the lineage.
+#[derive(Debug, Default)]
+pub(crate) struct Attribution {
+    pub(crate) relation: Relation,
+    handoff: Option<Text>,
+}
+
+impl Attribution {
+    pub(crate) fn is_member(&self) -> bool {
+        !matches!(self.relation, Relation::Unrelated | Relation::Server)
+    }
+
+    /// Returns the entry as it's sent to the cluster, if it belongs in `origin`'s activity.
+    pub(crate) fn activity(&self, entry: &JournalEntry, origin: &Bytes) -> Option<JournalEntry> {
+        let is_relevant = self.is_member() || entry.origin == *origin || entry.kind() == Kind::Gap;
+        (is_relevant && entry.kind() != Kind::Lineage).then(|| JournalEntry {
+            relation: self.relation.into(),
+            handoff: self.handoff.as_deref().unwrap_or_default().to_owned(),
+            facts: None,
+            ..entry.clone()
+        })
+    }
+}
+
+/// Follows one incident's lineage.
+#[derive(Debug, Default)]
+pub struct Tracer {
+    roots: LineageRoots,
+    origins: Vec<Bytes>,
+    /// The logins and jobs among `origins`. All of their processes are roots.
+    sessions: Vec<Bytes>,
+    builder: EntryBuilder,
+    /// When the oldest known member started, or the time of the first alert if that is earlier.
+    began_micros: u64,
+    boot: u32,
+
+    known: FxHashMap<ProcessId, KnownProcess>,
+    /// Redundant processes that have exited, which are forgotten when `known` is full.
+    disposable: FxHashSet<ProcessId>,
+    servers: FxHashSet<ProcessId>,
+    /// The cgroups of the lineage's logins and containers. They identify processes whose ancestry
+    /// was lost.
+    cgroups: FxHashMap<String, Link>,
+    files: Files,
+    requests: Requests,
+    open_ends: OpenEnds,
+}
+
+impl Tracer {
+    pub(crate) fn new(roots: &LineageRoots, redactor: Option<&Redactor>) -> Self {
+        let sessions = roots.origins.iter().filter(|origin| is_session(origin));
+        let mut sorted = roots.clone();
+        sorted.alerted.sort_by_key(|alerted| alerted.pid);
+        Self {
+            roots: sorted,
+            origins: roots.origins.iter().map(encode_origin).collect(),
+            sessions: sessions.map(encode_origin).collect(),
+            builder: EntryBuilder::new(redactor.cloned()),
+            began_micros: roots.since_unix_micros,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn began_micros(&self) -> u64 {
+        self.began_micros
+    }
+
+    /// Adds the root of an alerting process. If earlier entries now need to be observed again,
+    /// returns the time at which they begin.
+    pub(crate) fn add_root(&mut self, entry: &JournalEntry) -> Option<u64> {
+        let facts = facts(entry);
+        if self.servers.len() < PROCESSES_MAX {
+            self.servers.extend(&facts.servers);
+        }
+
+        let root = match facts.root {
+            0 if facts.event() == Event::Alert => return None,
+            // A worker that has exited since an earlier alert is no longer recognizable.
+            root if root == 0 || self.servers.contains(&root) => facts.process,
+            root => root,
+        };
+        let started = ancestor_started_micros(entry, root);
+        self.began_micros = self.began_micros.min(started);
+
+        let is_session = self.sessions.contains(&entry.origin);
+        let root = if is_session { facts.process } else { root };
+        let is_new = !self.link(root).is_some_and(Link::is_member);
+        for process in [root, facts.process] {
+            if !self.link(process).is_some_and(Link::is_member) {
+                self.set_link(process, Link::Descendant);
+            }
+        }
+        (is_new && !is_session).then_some(started)
+    }
+
+    /// Applies the next entry. Observing a sequence of entries a second time is harmless.
+    pub(crate) fn observe(&mut self, entry: &JournalEntry) -> Attribution {
+        let facts = facts(entry);
+        if matches!(entry.kind(), Kind::Gap | Kind::Eviction) {
+            self.open_ends.add_gap(entry);
+            return Attribution::default();
+        }
+
+        let mut link = self.find_link(entry);
+        if entry.kind() == Kind::Exec {
+            link = self.link_after_exec(entry, link);
+        } else if facts.role() == Role::Atd
+            && link.is_none()
+            && let Some(reason) = self.files.match_at_job(entry)
+        {
+            link = Some(Link::JobRunner(reason));
+        }
+        if let Some(link) = &link {
+            self.remember(entry, link);
+        }
+
+        let attribution = self.attribute(entry, link);
+        let is_member = attribution.is_member();
+        if is_member {
+            self.began_micros = self.began_micros.min(entry.time_unix_micros);
+        }
+        if facts.is_session_startup {
+            return attribution;
+        }
+
+        self.files.observe(entry, is_member, &mut self.open_ends);
+        if let Some(server) = self.requests.observe(entry, is_member, &mut self.open_ends) {
+            self.set_link(server, Link::SharedServer);
+        }
+        self.claim_transient_unit(entry).unwrap_or(attribution)
+    }
+
+    fn link(&self, process: ProcessId) -> Option<&Link> {
+        self.known.get(&process).map(|known| &known.link)
+    }
+
+    fn nearest_link(&self, entry: &JournalEntry) -> Option<&Link> {
+        let mut ancestors = facts(entry).ancestors.iter();
+        ancestors.find_map(|ancestor| self.link(*ancestor))
+    }
+
+    /// Links a process by its ancestry, origin, cgroup or program.
+    fn find_link(&mut self, entry: &JournalEntry) -> Option<Link> {
+        let facts = facts(entry);
+        if std::mem::replace(&mut self.boot, facts.boot) != facts.boot {
+            self.cgroups.clear();
+            self.files.handle_reboot();
+        }
+
+        let own = self.link(facts.process).cloned();
+        let link = own.or_else(|| self.nearest_link(entry).map(Link::for_child));
+        if link.as_ref().is_some_and(Link::is_member) {
+            return link;
+        }
+
+        // The intruder can log in again through an sshd that an init script has restarted.
+        let is_new_login = facts.is_session_startup || facts.parent_role() == Role::Sshd;
+        if (link.is_none() || is_new_login) && self.sessions.contains(&entry.origin) {
+            return Some(Link::Descendant);
+        }
+        if link.is_none()
+            && let Some(owner) = self.cgroups.get(&facts.cgroup)
+        {
+            return Some(owner.clone());
+        }
+        let reason = self.files.match_process(entry, &mut self.open_ends);
+        reason.map(Link::Handoff).or(link)
+    }
+
+    fn link_after_exec(&mut self, entry: &JournalEntry, link: Option<Link>) -> Option<Link> {
+        // A process that is already linked may still be the answer to a request.
+        let requested = self.requests.match_exec(entry, &mut self.open_ends);
+        if link.as_ref().is_some_and(Link::is_member) {
+            let is_service = self.files.is_installed_init_script(entry);
+            return if is_service {
+                Some(Link::Service)
+            } else {
+                link
+            };
+        }
+
+        if self.nearest_link(entry) == Some(&Link::SharedServer)
+            && self.link(facts(entry).process).is_none()
+            && facts(entry).installed_name != "utempter"
+            && !self.requests.has_window_request(entry)
+        {
+            self.open_ends.add_unfollowed(format!(
+                "PID {} started in a tmux or screen server that this incident shares with someone else",
+                entry.pid
+            ));
+        }
+        requested.map(Link::Handoff).or(link)
+    }
+
+    fn remember(&mut self, entry: &JournalEntry, link: &Link) {
+        let facts = facts(entry);
+        if entry.kind() == Kind::Exit {
+            let known = self.known.get(&facts.process);
+            if known.is_some_and(|known| known.is_redundant) {
+                self.disposable.insert(facts.process);
+            }
+            return;
+        }
+
+        if self.link(facts.process) != Some(link) {
+            let is_redundant =
+                self.nearest_link(entry) == Some(link) && facts.ancestors.len() < LINEAGE_DEPTH_MAX;
+            self.insert(
+                facts.process,
+                KnownProcess {
+                    link: link.clone(),
+                    is_redundant,
+                },
+            );
+        }
+        if link.is_member() && has_new_cgroup(entry) && self.cgroups.len() < CGROUPS_MAX {
+            self.cgroups.insert(facts.cgroup.clone(), link.clone());
+        }
+    }
+
+    fn set_link(&mut self, process: ProcessId, link: Link) {
+        self.insert(
+            process,
+            KnownProcess {
+                link,
+                is_redundant: false,
+            },
+        );
+    }
+
+    fn insert(&mut self, process: ProcessId, known: KnownProcess) {
+        if self.known.len() >= PROCESSES_MAX {
+            for exited in std::mem::take(&mut self.disposable) {
+                self.known.remove(&exited);
+            }
+        }
+
+        if self.known.len() >= PROCESSES_MAX && !self.known.contains_key(&process) {
+            self.open_ends.add_overflow("processes");
+        } else if process != 0 {
+            self.disposable.remove(&process);
+            self.known.insert(process, known);
+        }
+    }
+
+    fn attribute(&self, entry: &JournalEntry, link: Option<Link>) -> Attribution {
+        let facts = facts(entry);
+        let is_forwarded_port = entry.kind() == Kind::Connect && facts.role() == Role::Sshd;
+        let (relation, handoff) = match link {
+            Some(Link::Descendant) if facts.is_session_startup && !is_forwarded_port => {
+                (Relation::SessionStartup, None)
+            }
+            Some(Link::Descendant) => (Relation::Descendant, None),
+            Some(Link::Handoff(reason)) => (Relation::Handoff, Some(reason)),
+            Some(Link::SharedServer) => (Relation::Server, None),
+            _ if self.servers.contains(&facts.process) => (Relation::Server, None),
+            Some(Link::JobRunner(_) | Link::Bystander | Link::Service) | None => {
+                (Relation::Unrelated, None)
+            }
+        };
+        Attribution { relation, handoff }
+    }
+
+    /// Attributes a unit file that systemd wrote to the member that requested it.
+    fn claim_transient_unit(&mut self, entry: &JournalEntry) -> Option<Attribution> {
+        let is_new_unit = entry.kind() == Kind::Write
+            && facts(entry).role() == Role::Systemd
+            && JobFile::from_path(&entry.target) == Some(JobFile::TransientUnit);
+        let request = is_new_unit.then(|| self.requests.match_unit(entry))??;
+
+        self.files.add_transient_unit(
+            entry,
+            request.pid,
+            request.may_restart(),
+            &mut self.open_ends,
+        );
+        Some(Attribution {
+            relation: Relation::Handoff,
+            handoff: Some(format!("requested by PID {}", request.pid).into()),
+        })
+    }
+
+    /// Returns the indices in `roots.alerted` that refer to the entry's process.
+    fn alerted_indices(&self, entry: &JournalEntry) -> impl Iterator<Item = usize> {
+        const CLOCK_DRIFT_MICROS: u64 = 1_000_000;
+
+        let alerted = &self.roots.alerted;
+        (alerted.partition_point(|alerted| alerted.pid < entry.pid)..alerted.len())
+            .take_while(move |index| alerted[*index].pid == entry.pid)
+            .filter(move |index| {
+                let started = alerted[*index].started_unix_millis.saturating_mul(1_000);
+                started.abs_diff(started_micros(entry)) < CLOCK_DRIFT_MICROS
+            })
+    }
+}
+
+fn is_session(origin: &OriginFields) -> bool {
+    let field = |name: &str| origin.fields.get(name).map_or("", String::as_str);
+    match field("origin.kind") {
+        "login" => !SHARED_SESSIONS.contains(&field("origin.name")),
+        kind => kind == "job",
+    }
+}
+
+/// Returns whether the process's cgroup was created for it: it starts a login or a container.
+fn has_new_cgroup(entry: &JournalEntry) -> bool {
+    let facts = facts(entry);
+    if facts.parent_role() == Role::Sshd {
+        return outermost_unit(&facts.cgroup).is_some_and(|unit| unit.starts_with("session-"));
+    }
+    facts.parent_role() == Role::Runtime
+        && facts.is_namespace_init
+        && !facts.container_id.is_empty()
+}
+
+/// Returns `COMMAND` for `sh -c COMMAND`, and otherwise the whole command line.
+fn command(entry: &JournalEntry) -> &str {
+    match entry.command_line.split_once(" -c ") {
+        Some((shell, command)) if shell.ends_with("sh") && !shell.contains(' ') => command.trim(),
+        _ => &entry.command_line,
+    }
+}
+
+/// Returns whether `text` contains `phrase`, and not as part of a longer name.
+fn mentions(text: &str, phrase: &str) -> bool {
+    let is_name_part = |ch: char| ch.is_alphanumeric() || matches!(ch, '-' | '_');
+    !phrase.is_empty()
+        && text.match_indices(phrase).any(|(start, _)| {
+            !text[..start].ends_with(is_name_part)
+                && !text[start + phrase.len()..].starts_with(is_name_part)
+        })
+}

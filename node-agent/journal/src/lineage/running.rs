@@ -1,0 +1,129 @@
+//! Applies a tracer to the process table.
+
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
+use tiercel_detection::event::Process;
+use tiercel_proto::v1::journal_entry::Kind;
+use tiercel_proto::v1::{JournalEntry, OpenEnd, Relation};
+
+use super::{Link, Tracer};
+use crate::facts::{process_id, role};
+use crate::recorder::{Action, Observation};
+use crate::root::{runs_same_program, service};
+
+/// The running processes that are involved in an incident.
+#[derive(Debug, Clone, Default)]
+pub struct Lineage {
+    /// Oldest first. Includes the entry point, as [`Relation::Server`].
+    pub members: Vec<Member>,
+    pub open_ends: Vec<OpenEnd>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Member {
+    pub process: Arc<Process>,
+    pub relation: Relation,
+    /// The reason for [`Relation::Handoff`].
+    pub handoff: String,
+    pub alerted: bool,
+}
+
+impl Tracer {
+    /// Returns the lineage's processes in `table`. This can be repeated with newer tables.
+    pub fn lineage(&mut self, table: &[Arc<Process>]) -> Lineage {
+        let by_pid = FxHashMap::from_iter(table.iter().map(|process| (process.pid, &**process)));
+        let mut oldest_first = Vec::from_iter(table);
+        oldest_first.sort_by_key(|process| (process.key.started_boot_ns, process.fork_chain.len()));
+
+        let mut members = Vec::new();
+        let mut outsiders = Vec::new();
+        let mut servers: Vec<&Process> = Vec::new();
+        let mut strays = Vec::new();
+        for process in oldest_first {
+            let parent = by_pid.get(&process.parent_pid).copied();
+            let entry = self.describe(process, last_action(process, parent));
+            let link = self.find_link(&entry);
+            if let Some(link) = &link {
+                self.remember(&entry, link);
+            }
+
+            let JournalEntry {
+                pid, command_line, ..
+            } = &entry;
+            if link == Some(Link::Service) {
+                if is_detached(process) || self.nearest_link(&entry) != Some(&Link::Service) {
+                    strays.push(format!("PID {pid} is treated as a service, because an init script started it: {command_line}"));
+                }
+            } else if self.servers.contains(&process_id(process.key)) {
+                servers.push(process);
+            } else if link.is_none() && self.is_stray(process, &entry, &servers) {
+                strays.push(format!(
+                    "PID {pid} raised no alert, but may be part of this incident: {command_line}"
+                ));
+            }
+
+            let attribution = self.attribute(&entry, link);
+            if attribution.relation == Relation::Unrelated {
+                outsiders.push(entry);
+                continue;
+            }
+            members.push(Member {
+                process: Arc::clone(process),
+                relation: attribution.relation,
+                handoff: attribution
+                    .handoff
+                    .as_deref()
+                    .unwrap_or_default()
+                    .to_owned(),
+                alerted: self.alerted_indices(&entry).next().is_some(),
+            });
+        }
+
+        let mut open_ends = self.open_ends.clone();
+        self.files.report(&outsiders, &mut open_ends);
+        self.requests.report(&outsiders, &mut open_ends);
+        for description in strays {
+            open_ends.add_unfollowed(description);
+        }
+        Lineage {
+            members,
+            open_ends: open_ends.into_list(self.began_micros),
+        }
+    }
+
+    /// Returns the entry that the journal would have for a running process.
+    pub(super) fn describe(&mut self, process: &Arc<Process>, action: Action) -> JournalEntry {
+        self.builder.build(&Observation {
+            time: process.started_at,
+            process: Arc::clone(process),
+            action,
+        })
+    }
+
+    /// Returns whether a service's process was detached or started during the attack. An intruder
+    /// can send a server many commands, and not all of them alert.
+    fn is_stray(&self, process: &Process, entry: &JournalEntry, servers: &[&Process]) -> bool {
+        let is_new_command =
+            entry.kind() == Kind::Exec && entry.time_unix_micros >= self.began_micros;
+        (is_detached(process) || is_new_command)
+            && service(process).is_some()
+            && servers
+                .iter()
+                .any(|server| service(server) == service(process))
+    }
+}
+
+fn is_detached(process: &Process) -> bool {
+    !process.exited_ancestors.is_empty() || process.parent_pid == 1
+}
+
+/// A process that was read from `/proc` has no exec count, so it's compared with its parent.
+fn last_action(process: &Process, parent: Option<&Process>) -> Action {
+    if process.exec_count == 0 && parent.is_some_and(|parent| runs_same_program(process, parent)) {
+        return Action::Fork;
+    }
+    Action::Exec {
+        parent: parent.map(role).unwrap_or_default(),
+    }
+}

@@ -1,0 +1,383 @@
+//! Lineage tests on a simulated host. `make test-lineage` runs real programs in the lab.
+
+mod host;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tiercel_detection::event::Container;
+use tiercel_proto::v1::Relation;
+use tiercel_proto::v1::journal_entry::Kind;
+use tiercel_proto::v1::lineage_facts::Event;
+
+use self::host::{Host, INIT};
+use super::Tracer;
+use crate::entry::micros;
+
+const MINUTE_MILLIS: u64 = 60_000;
+const BUS: &str = "/run/dbus/system_bus_socket";
+const TMUX: &str = "/tmp/tmux-0/default";
+
+/// Returns a host with the shells of an intruder, who has alerted, and a colleague.
+fn two_logins() -> (Host, u32, u32) {
+    let mut host = Host::new(1 << 20);
+    let colleague = host.login("192.0.2.1");
+    let intruder = host.login("198.51.100.1");
+    host.alert(intruder);
+    (host, intruder, colleague)
+}
+
+fn start_tmux(host: &mut Host, shell: u32) -> u32 {
+    let client = host.run(shell, "tmux new");
+    let server = host.fork(client);
+    host.use_path(server, Event::Serve, TMUX);
+    host.exit(client);
+    server
+}
+
+fn open_window(host: &mut Host, shell: u32, server: u32, command: &str) -> u32 {
+    let client = host.request(shell, &format!("tmux neww {command}"), TMUX);
+    let window = host.run(server, command);
+    host.exit(client);
+    window
+}
+
+#[test]
+fn window_in_a_colleagues_server_is_a_handoff() {
+    let (mut host, intruder, colleague) = two_logins();
+    let server = start_tmux(&mut host, colleague);
+    open_window(&mut host, intruder, server, "sleep 1");
+    open_window(&mut host, colleague, server, "sleep 1");
+    host.check_with_restart(&["bash", "handoff: sleep 1"], &[]);
+}
+
+#[test]
+fn colleagues_window_in_the_intruders_server_is_a_bystander() {
+    let (mut host, intruder, colleague) = two_logins();
+    let server = start_tmux(&mut host, intruder);
+    open_window(&mut host, intruder, server, "sleep 1");
+    host.check(&["bash", "tmux new", "sleep 1"], &[]);
+
+    open_window(&mut host, colleague, server, "sleep 2");
+    host.check_with_restart(&["bash", "server: tmux new", "sleep 1"], &[]);
+}
+
+#[test]
+fn shared_session_incident_has_only_the_window_that_alerted() {
+    let mut host = Host::new(1 << 20);
+    let shell = host.login("192.0.2.1");
+    let server = start_tmux(&mut host, shell);
+    open_window(&mut host, shell, server, "sleep 1");
+    let window = open_window(&mut host, shell, server, "bash");
+    let implant = host.run(window, "/tmp/implant");
+    host.alert(implant);
+    host.check_with_restart(&["bash", "implant"], &[]);
+}
+
+#[test]
+fn unit_belongs_to_the_client_that_named_it() {
+    let (mut host, intruder, colleague) = two_logins();
+    let client = host.request(intruder, "/tmp/renamed --unit=ours", BUS);
+    host.request(colleague, "systemd-run --unit=theirs", BUS);
+    for name in ["theirs", "ours"] {
+        host.write(INIT, &format!("/run/systemd/transient/{name}.service"));
+        host.service(&format!("{name}.service"), name);
+    }
+    host.exit(client);
+    host.check(&["bash", "handoff: ours"], &["ours.service"]);
+
+    host.use_path(INIT, Event::Remove, "/run/systemd/transient/ours.service");
+    host.check_with_restart(&["bash", "handoff: ours"], &[]);
+}
+
+#[test]
+fn ambiguous_request_is_an_open_end() {
+    let (mut host, intruder, colleague) = two_logins();
+    host.request(intruder, "python3", BUS);
+    host.request(colleague, "python3", BUS);
+    host.write(INIT, "/run/systemd/transient/x.service");
+    host.service("x.service", "sleep 1");
+    host.check_with_restart(&["bash", "python3"], &[BUS]);
+}
+
+#[test]
+fn request_to_an_unknown_daemon_is_open_while_its_effect_runs() {
+    let (mut host, intruder, _) = two_logins();
+    let daemon = host.service("jobs.service", "jobs");
+    host.request(intruder, "submit", "/run/jobs.sock");
+    let job = host.run(daemon, "sleep 1");
+    host.check(&["bash", "submit"], &["sleep 1"]);
+
+    host.exit(job);
+    host.check(&["bash", "submit"], &[]);
+}
+
+#[test]
+fn only_the_requested_container_is_a_handoff() {
+    let (mut host, intruder, _) = two_logins();
+    let shim = host.service("containerd.service", "containerd-shim");
+    let client = host.request(
+        intruder,
+        "docker run --name ours alpine",
+        "/run/docker.sock",
+    );
+    for name in ["theirs", "ours"] {
+        let pid = host.fork(shim);
+        let process = host.edit(pid);
+        process.virtual_pid = 1;
+        process.cgroup = format!("/docker/{name}").into();
+        process.container = Some(Arc::new(Container {
+            id: name.into(),
+            name: Some(name.into()),
+            ..Container::default()
+        }));
+        host.exec(pid, &format!("serve {name}"));
+    }
+    host.exit(client);
+    host.check_with_restart(&["bash", "handoff: serve ours"], &[]);
+}
+
+#[test]
+fn at_job_is_pending_until_it_runs() {
+    let (mut host, intruder, colleague) = two_logins();
+    let atd = host.service("atd.service", "atd");
+    host.write(intruder, "/var/spool/cron/atjobs/a1");
+    host.write(colleague, "/var/spool/cron/atjobs/a2");
+    host.check(&["bash"], &["atjobs/a1"]);
+
+    for job in ["a1", "a2"] {
+        let runner = host.fork(atd);
+        host.use_path(
+            runner,
+            Event::Remove,
+            &format!("/var/spool/cron/atjobs/{job}"),
+        );
+        host.write(runner, &format!("/var/spool/cron/atspool/{job}"));
+        host.run(runner, job);
+    }
+    host.check_with_restart(&["bash", "handoff: a1"], &[]);
+}
+
+#[test]
+fn other_crontab_lines_are_bystanders() {
+    let (mut host, intruder, _) = two_logins();
+    let cron = host.service("cron.service", "cron");
+    host.write(intruder, "/tmp/implant");
+    let editor = host.run(
+        intruder,
+        "sh -c (grep backup; echo '* * * * * sleep 1') | crontab",
+    );
+    host.write(editor, "/var/spool/cron/crontabs/root");
+    host.exit(editor);
+    for job in ["sh -c backup", "sh -c sleep 1", "sh -c /tmp/implant"] {
+        host.run(cron, job);
+    }
+    host.check_with_restart(
+        &[
+            "bash",
+            "handoff: sh -c sleep 1",
+            "handoff: sh -c /tmp/implant",
+        ],
+        &["crontabs/root"],
+    );
+}
+
+#[test]
+fn removed_crontab_is_open_while_a_job_from_its_time_runs() {
+    let (mut host, intruder, _) = two_logins();
+    let cron = host.service("cron.service", "cron");
+    host.write(intruder, "/etc/cron.d/x");
+    let job = host.run(cron, "sh -c sleep 1");
+    host.use_path(intruder, Event::Remove, "/etc/cron.d/x");
+    host.run(cron, "sh -c backup");
+    host.check(&["bash"], &["sleep 1"]);
+
+    host.exit(job);
+    host.check(&["bash"], &[]);
+}
+
+#[test]
+fn maintenance_does_not_make_services_members() {
+    let (mut host, intruder, colleague) = two_logins();
+    let edited = host.service("app.service", "app");
+    let dpkg = host.run(intruder, "dpkg");
+    host.write(dpkg, "/usr/bin/nginx");
+    host.write(dpkg, "/usr/lib/systemd/system/nginx.service");
+    host.run(dpkg, "/tmp/cron");
+    host.exit(dpkg);
+    host.service("nginx.service", "/usr/bin/nginx");
+    host.run(colleague, "/usr/bin/nginx -t");
+
+    host.write(intruder, "/etc/systemd/system/app.service");
+    host.exit(edited);
+    host.service("app.service", "app");
+
+    let script = host.run(intruder, "/etc/init.d/redis restart");
+    host.run(script, "redis-server");
+    host.exit(script);
+    host.check_with_restart(
+        &["bash", "cron"],
+        &["installed packages", "app.service", "redis-server"],
+    );
+}
+
+#[test]
+fn server_and_its_other_workers_are_not_members() {
+    let mut host = Host::new(1 << 20);
+    let wrapper = host.service("db.service", "sh");
+    let server = host.run(wrapper, "postgres");
+    host.listen(server);
+    host.fork(server);
+    host.wait(MINUTE_MILLIS);
+
+    let worker = host.fork(server);
+    let shell = host.run(worker, "sh");
+    host.run(shell, "sleep 1");
+    let implant = host.run(shell, "/tmp/implant");
+    host.exit(shell);
+    host.alert(implant);
+    host.exit(worker);
+    host.check(&["server: postgres", "sleep 1", "implant"], &[]);
+
+    let quiet = host.run(server, "sleep 2");
+    host.check(&["server: postgres", "sleep 1", "implant"], &["sleep 2"]);
+    host.exit(quiet);
+    host.check_with_restart(&["server: postgres", "sleep 1", "implant"], &[]);
+}
+
+#[test]
+fn listening_does_not_make_an_implant_a_server() {
+    let mut host = Host::new(1 << 20);
+    let runner = host.service("runner.service", "runner");
+    host.wait(MINUTE_MILLIS);
+    host.run(runner, "make");
+    host.wait(MINUTE_MILLIS);
+
+    let job = host.run(runner, "npm install");
+    let listener = host.run(job, "socat");
+    host.listen(listener);
+    let shell = host.run(listener, "sh");
+    host.alert(shell);
+    host.check_with_restart(&["server: runner", "npm install", "socat", "sh"], &[]);
+}
+
+#[test]
+fn fork_loop_stays_a_member_but_a_reused_pid_does_not() {
+    let mut host = Host::new(16 << 20);
+    let server = host.service("web.service", "httpd");
+    host.wait(MINUTE_MILLIS);
+    let first = host.run(server, "perl");
+    host.alert(first);
+    (0..300).fold(first, |parent, _| {
+        let child = host.fork(parent);
+        host.exit(parent);
+        child
+    });
+
+    host.last_pid = first - 1;
+    host.service("other.service", "other");
+    host.check_with_restart(&["server: httpd", "perl"], &[]);
+}
+
+#[test]
+fn activity_includes_handoffs_from_before_the_first_alert() {
+    let mut host = Host::new(1 << 20);
+    let first = host.login("198.51.100.1");
+    host.write(first, "/etc/systemd/system/x.service");
+    host.service("x.service", "implant");
+    host.service("y.service", "bystander");
+    host.exit(first);
+    host.wait(50 * MINUTE_MILLIS);
+    let second = host.login("198.51.100.1");
+    host.alert(second);
+    host.check(&["handoff: implant", "bash"], &["x.service"]);
+
+    let activity = host.journal.backlog_for(host.roots.clone());
+    let execs = activity.iter().filter(|entry| entry.kind() == Kind::Exec);
+    assert_eq!(
+        Vec::from_iter(execs.map(|entry| (&*entry.command_line, entry.relation()))),
+        [
+            ("bash", Relation::Descendant),
+            ("implant", Relation::Handoff),
+            ("bash", Relation::Descendant)
+        ]
+    );
+}
+
+#[test]
+fn missing_data_is_an_open_end() {
+    let (mut host, ..) = two_logins();
+    host.check(&["bash"], &[]);
+
+    let table = host.table();
+    let lineage = Tracer::load(None, &host.roots, &table, None, Instant::now()).lineage(&table);
+    assert_eq!((lineage.members.len(), lineage.open_ends.len()), (1, 1));
+
+    let time = micros(host.time());
+    host.journal.simulate_build(time, 60_000);
+    host.check(&["bash"], &["entries were deleted"]);
+
+    let open_ends = host.lineage_within(Duration::ZERO).open_ends;
+    assert!(
+        open_ends
+            .iter()
+            .any(|end| end.description.contains("took too long"))
+    );
+}
+
+/// With `TIERCEL_BENCH`, this fills a default-size journal over about a week and times the result.
+#[test]
+fn lineage_from_a_full_journal() {
+    let is_benchmark = std::env::var_os("TIERCEL_BENCH").is_some();
+    let size: u64 = if is_benchmark { 128 << 20 } else { 1 << 20 };
+    let mut host = Host::new(size);
+    let services =
+        Vec::from_iter((0..20).map(|number| host.service(&format!("app{number}.service"), "app")));
+
+    // Stop before the oldest incident is evicted.
+    let capacity = size - (size / 2).min(3 << 20);
+    let mut incidents = Vec::new();
+    for percent in [0, 50, 86, 95, 99, 100] {
+        while host.journal.store.disk_bytes < capacity * percent / 100 {
+            for service in &services {
+                let command = format!(
+                    "/usr/bin/convert /srv/uploads/{:x}.png",
+                    rand::random::<u128>()
+                );
+                let job = host.run(*service, &command);
+                host.exit(job);
+            }
+            host.wait(8_000);
+            host.flush();
+        }
+
+        let shell = host.login(&format!("198.51.100.{percent}"));
+        let unit = format!("implant{percent}.service");
+        host.write(shell, &format!("/etc/systemd/system/{unit}"));
+        host.service(&unit, "implant");
+        host.alert(shell);
+        host.exit(shell);
+        incidents.push(std::mem::take(&mut host.roots));
+    }
+
+    for roots in incidents {
+        let hours = (micros(host.time()) - roots.since_unix_micros) / 3_600_000_000;
+        host.roots = roots;
+        let started = Instant::now();
+        host.check(&["handoff: implant"], &["implant"]);
+        println!(
+            "incident from {hours} hours ago: a complete read takes {:?}",
+            started.elapsed()
+        );
+
+        if is_benchmark {
+            let started = Instant::now();
+            let lineage = host.lineage_within(Tracer::LOAD_TIMEOUT);
+            let elapsed = started.elapsed();
+            let is_complete = lineage.open_ends.len() == 1;
+            println!("  with the agent's time limit: {elapsed:?}, complete: {is_complete}");
+            assert_eq!(lineage.members.len(), 1);
+            assert!(elapsed < Duration::from_secs(1) && (is_complete || hours > 4));
+        }
+    }
+}
