@@ -117,6 +117,9 @@ pub struct Tracer {
     /// The cgroups of the lineage's logins and containers. They identify processes whose ancestry
     /// was lost.
     cgroups: FxHashMap<String, Link>,
+    /// Members that fork in a loop, by [`fork_loop_key`]. Between two process tables, a loop can
+    /// leave every known ancestor behind.
+    fork_loops: FxHashMap<(Bytes, String), Link>,
     files: Files,
     requests: Requests,
     open_ends: OpenEnds,
@@ -225,6 +228,7 @@ impl Tracer {
 
         let own = self.link(facts.process).cloned();
         let link = own.or_else(|| self.nearest_link(entry).map(Link::for_child));
+        let link = link.or_else(|| self.fork_loops.get(&fork_loop_key(entry)?).cloned());
         if link.as_ref().is_some_and(Link::is_member) {
             return link;
         }
@@ -288,6 +292,10 @@ impl Tracer {
                     is_redundant,
                 },
             );
+        }
+        if link.is_member() && self.fork_loops.len() < CGROUPS_MAX {
+            self.fork_loops
+                .extend(fork_loop_key(entry).map(|key| (key, link.clone())));
         }
         if link.is_member() && has_new_cgroup(entry) && self.cgroups.len() < CGROUPS_MAX {
             self.cgroups.insert(facts.cgroup.clone(), link.clone());
@@ -376,6 +384,12 @@ fn is_session(origin: &OriginFields) -> bool {
         "login" => !SHARED_SESSIONS.contains(&field("origin.name")),
         kind => kind == "job",
     }
+}
+
+/// Returns the origin and user of a process that has too many ancestors to list.
+fn fork_loop_key(entry: &JournalEntry) -> Option<(Bytes, String)> {
+    (facts(entry).ancestors.len() >= LINEAGE_DEPTH_MAX)
+        .then(|| (entry.origin.clone(), entry.user.clone()))
 }
 
 /// Returns whether the process's cgroup was created for it: it starts a login or a container.
