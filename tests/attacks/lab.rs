@@ -769,7 +769,7 @@ fn respond(lab: &Lab, alert: &Value, command: &str, action: &str, target: &str) 
 }
 
 #[test]
-fn isolates_pauses_and_kills_attacker_login_under_systemd() {
+fn pauses_and_kills_attacker_login_under_systemd() {
     let Some(lab) = start_or_skip("response in the lab") else {
         return;
     };
@@ -808,17 +808,16 @@ fn isolates_pauses_and_kills_attacker_login_under_systemd() {
     };
     assert!(is_growing("/tmp/downloads"));
 
-    apply_action("isolate");
-    assert!(!is_growing("/tmp/downloads") && is_growing("/tmp/runs"));
+    apply_action("pause");
+    assert!(!is_growing("/tmp/downloads"));
     assert_eq!(
         on_host("tiercel-agent response undo --all"),
         "actions undone: 1\n"
     );
     assert!(is_growing("/tmp/downloads"));
 
-    // systemd kills the agent and the responder together, then restarts them. This must lift both
-    // the isolation and the pause.
-    apply_action("isolate");
+    // systemd kills the agent and the responder together, then restarts them. This must lift the
+    // pause.
     apply_action("pause");
     assert!(!is_growing("/tmp/runs"));
     on_host("systemctl kill --signal=KILL tiercel-agent");
@@ -830,22 +829,7 @@ fn isolates_pauses_and_kills_attacker_login_under_systemd() {
     // The pause is lifted before capture resumes. This waits until the agent is ready.
     on_host("systemctl start tiercel-agent");
 
-    // Log in again and repeat the intrusion so that the restarted agent sees the login's origin.
-    let alerts = lab
-        .log_in(
-            "C",
-            "deploy@web-1",
-            &format!("pkill -u deploy -x 'sh|sleep'; {intrusion}"),
-        )
-        .unwrap();
-
-    // Alerts that record the earlier response actions may also arrive now. They have the attacker's
-    // origin but no incident, so select the alert by rule.
-    let alert = alerts
-        .iter()
-        .filter(|alert| text(&alert["rule"]).starts_with("Sensitive file read"))
-        .find(|alert| alert["output_fields"]["origin.address"] == Lab::CLIENT_C)
-        .unwrap();
+    let alert = &alerts[0];
     let killed = respond(&lab, alert, "sleep 902", "kill", "login");
     assert_eq!(killed["result"], "applied", "{killed}");
     assert!(!is_growing("/tmp/runs"));

@@ -1,5 +1,6 @@
-# Tests response actions with the Helm chart's privileges: isolates, pauses and kills a login. Then
-# tests a runaway policy that kills on every exec, which is only safe in a dedicated VM.
+# Tests response actions with the Helm chart's privileges: isolates a container, and pauses and
+# kills a login. Then tests a runaway policy that kills on every exec, which is only safe in a
+# dedicated VM.
 
 capabilities+=(kill)
 mount_host_directories
@@ -35,7 +36,7 @@ is_growing() { # is_growing FILE
 is_stalled() { sleep_1s && sleep_1s && ! is_growing "$1"; }
 is_empty() { [[ $(<"$1/cgroup.events") == *'populated 0'* ]]; }
 
-## Responding to a login
+## Responding to a container and a login
 
 # The peer runs in its own network namespace and writes incoming data to /received.
 unshare --net busybox sleep 9999 &
@@ -49,13 +50,15 @@ nsenter --target "$peer" --net sh -c 'busybox ip address add 10.9.0.2/24 dev vet
   busybox ip link set veth0 up; busybox sleep 9999 | busybox nc -l -p 1 >/received' &
 
 session=/sys/fs/cgroup/user.slice/session-1.scope
-mkdir -p "$session"
+# Policies don't need runtime metadata for a rootless container.
+rootless=/sys/fs/cgroup/user.slice/user-0.slice/user@0.service/docker-$(container_id a002).scope
+mkdir -p "$session" "$rootless"
 mkfifo /commands
 touch /received /runs
 exec {commands}<>/commands
 in_login() { echo "$1" >&"$commands"; }
 
-configure 100 '[{rule: Isolate, do: [isolate], target: login, dry_run: false},
+configure 100 '[{rule: Isolate, do: [isolate], target: container, dry_run: false},
   {rule: Pause, do: [pause], target: login, dry_run: false},
   {rule: Kill, do: [collect, kill], target: login, dry_run: false}]'
 (exec_agent doctor --config /guest/agent.yaml) 2>&1 | grep response | show
@@ -65,15 +68,18 @@ start_agent
   echo 0 >"$session/cgroup.procs"
   echo 65534 >/proc/self/loginuid
   (while sleep_1s; do echo x >>/runs; done) &
-  until exec 3<>/dev/tcp/10.9.0.2/1; do sleep_1s; done 2>/dev/null
-  (while sleep_1s; do echo x >&3; done) &
   setsid --fork busybox sleep 9999
   while read -r command; do eval "$command"; done </commands
 ) &
+(
+  echo 0 >"$rootless/cgroup.procs"
+  until exec 3<>/dev/tcp/10.9.0.2/1; do sleep_1s; done 2>/dev/null
+  while sleep_1s; do echo x >&3; done
+) &
 check "the connection works" wait_until 60 is_growing /received
 
-in_login '/bin/true isolate'
-check_record 'isolated the login'
+(echo 0 >"$rootless/cgroup.procs" && exec unshare --mount /bin/true isolate)
+check_record 'isolated container'
 check "the connection stalls" is_stalled /received
 check "the login keeps running" is_growing /runs
 check_record 'no longer isolated: the action expired'
