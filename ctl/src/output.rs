@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
 use serde::Serialize;
 use serde_json::Value;
@@ -108,6 +109,20 @@ pub(crate) fn yaml(document: &impl Serialize) -> io::Result<String> {
     let options =
         serde_saphyr::ser_options! { compact_list_indent: false, prefer_block_scalars: false };
     serde_saphyr::to_string_with_options(document, options).map_err(io::Error::other)
+}
+
+/// Asks a question on the terminal, and fails unless the answer is yes.
+pub(crate) fn confirm(question: &str) -> anyhow::Result<()> {
+    message(&format!("{question} [y/N]"));
+    let mut answer = String::new();
+    io::stdin()
+        .read_line(&mut answer)
+        .context("failed to read the answer")?;
+    ensure!(
+        matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"),
+        "canceled; nothing was changed"
+    );
+    Ok(())
 }
 
 /// Prints a message to standard error, with control characters escaped.

@@ -29,8 +29,7 @@ victim_incident() {
 
 # respond ACTION: applies ACTION to the `shop` container
 respond() {
-  ctl incidents respond "$incident" "$1" --target container --reason 'a test' \
-    --pid "$(pgrep --oldest --full 'name-of-pod shop$')"
+  ctl incidents respond "$incident" "$1" --target container --reason 'a test'
 }
 
 # Kills the named processes in the agent pod, which shares the node's PID namespace.
@@ -68,7 +67,9 @@ test_response() {
   is_growing shop runs
   expect is_growing peer received
 
+  # The second request extends the first.
   respond isolate
+  respond isolate | grep "replacement pod isn't covered"
   is_stalled peer received
   kill_in_agent tiercel-respond
   expect is_growing peer received

@@ -79,20 +79,22 @@ wire_enum! {
 }
 
 wire_enum! {
-    /// What an action applies to, relative to the process that triggered the alert or that a user
-    /// selected.
+    /// What an action applies to.
     Target: ResponseTarget {
         /// The process and its descendants.
         Process,
-        /// All processes that originate from the same login.
+        /// A login's sessions and all of their descendants, without inferred links.
         Login,
         Container,
+        /// An incident's lineage, including handoffs but not the server. Not available to policies.
+        Lineage,
     }
 }
 
 wire_enum! {
     /// The outcome of a request.
     Outcome: ResponseOutcome {
+        /// The action was taken, and its effect was verified.
         Applied,
         /// All checks passed, but this was a dry run.
         WouldApply,
@@ -102,8 +104,13 @@ wire_enum! {
         /// The kernel doesn't support the action, or the agent has insufficient privileges.
         Unsupported,
         Failed,
+        /// A user lifted the pause or isolation through the cluster.
         Undone,
+        /// The pause or isolation ended for any other reason. The record's requester is the one
+        /// who started it.
         Expired,
+        /// The action was taken, but something survived or can start again.
+        Incomplete,
     }
 }
 
@@ -116,7 +123,8 @@ impl Action {
     pub fn supports_target(self, target: Target) -> bool {
         match self {
             Self::Collect => target == Target::Process,
-            Self::Isolate | Self::Pause => target != Target::Process,
+            Self::Isolate => target == Target::Container,
+            Self::Pause => matches!(target, Target::Login | Target::Container),
             Self::Kill => true,
         }
     }
@@ -134,7 +142,10 @@ impl Action {
 impl Outcome {
     /// Returns whether anything changed on the node.
     pub fn has_effect(self) -> bool {
-        matches!(self, Self::Applied | Self::Undone | Self::Expired)
+        matches!(
+            self,
+            Self::Applied | Self::Incomplete | Self::Undone | Self::Expired
+        )
     }
 }
 
@@ -233,9 +244,11 @@ impl Record {
 
     /// Returns the output fields of the alert that describes the record.
     pub fn fields(&self) -> Vec<(Text, FieldValue)> {
+        let is_about_requester = |name: &str| matches!(name, "response.author" | "response.note");
         let fields = self
             .string_fields()
             .into_iter()
+            .filter(|(name, _)| self.outcome != Outcome::Expired || !is_about_requester(name))
             .filter(|(_, text)| !text.is_empty());
         let fields = fields.map(|(name, text)| (name.into(), FieldValue::Text(text.into())));
         let count = ("response.count".into(), FieldValue::Unsigned(self.count));
@@ -270,6 +283,9 @@ impl Record {
         let Self { action, target, .. } = self;
         let mut text = match self.outcome {
             Outcome::Applied => format!("{} {target}", action.past_tense()),
+            Outcome::Incomplete => {
+                format!("tried to {action} {target}, but could not confirm that it has stopped")
+            }
             Outcome::WouldApply => format!("would {action} {target}"),
             Outcome::Gone => format!("did not {action} {target} because it no longer exists"),
             Outcome::Rejected => format!("refused to {action} {target}"),

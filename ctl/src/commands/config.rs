@@ -279,16 +279,7 @@ fn confirm(removals: &[String]) -> anyhow::Result<()> {
         removals.join(", ")
     );
 
-    message("Apply this change? [y/N]");
-    let mut answer = String::new();
-    io::stdin()
-        .read_line(&mut answer)
-        .context("failed to read the answer")?;
-    ensure!(
-        matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"),
-        "canceled; nothing was changed"
-    );
-    Ok(())
+    crate::output::confirm("Apply this change?")
 }
 
 /// Fails before the user confirms a change or uploads a secret that the cluster wouldn't use.

@@ -1,16 +1,20 @@
-//! The agent's connection to the responder. One thread writes commands, and another reads reports.
+//! The agent's connection to the responder. One thread writes commands, one reads reports, and one
+//! selects targets' processes again when the responder asks.
 
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use crossbeam_channel::{Receiver, Sender, bounded};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tiercel_agent_host::helper::child_command;
-use tiercel_proto::response::Record;
+use tiercel_agent_uplink::OutgoingAlert;
+use tiercel_alert::Redactor;
+use tiercel_detection::OutputContext;
 use tiercel_proto::v1::OriginFields;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
@@ -20,8 +24,9 @@ use super::messages::{
     self, Command, Decision, Greeting, ReplyId, Report, Request, ResponseEntry, Status, Verdict,
 };
 use super::quota::{RateLimit, Spender};
-use super::records::Records;
+use super::records::{self, Records};
 use super::responder::{self, PROCESS_NAME};
+use super::selector::{ProcessSource, Selector};
 use super::{COMMAND, COMPONENT};
 
 /// How long to wait for the responder to start, which includes loading BPF programs.
@@ -33,6 +38,10 @@ const COMMANDS_MAX: usize = 256;
 /// The policies' requests that await a decision. One origin's quota must not keep the responder
 /// busy until other origins' events are too old to act on.
 type UndecidedRequests = RateLimit<48, 60>;
+
+/// The pause between the rounds of a kill or pause, and the time limit for each selection.
+const ROUND_INTERVAL: Duration = Duration::from_millis(50);
+const SELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 
 static RESPONDER_PID: OnceLock<u32> = OnceLock::new();
 
@@ -48,6 +57,26 @@ pub fn report_disabled(problem: &str) {
         COMPONENT,
         Some(format!("response is disabled: {problem}")),
     );
+}
+
+/// Undoes a previous responder's actions and returns the records. Call this if the agent starts
+/// without a responder.
+pub fn undo_leftovers(
+    directory: &Path,
+    context: &OutputContext,
+    redactor: Option<&Redactor>,
+) -> Vec<OutgoingAlert> {
+    let entries = responder::undo_leftovers(directory).unwrap_or_else(|error| {
+        error!(
+            error = format!("{error:#}"),
+            "failed to undo response actions from a previous run"
+        );
+        Vec::new()
+    });
+    entries
+        .into_iter()
+        .map(|entry| records::to_outgoing(entry, context, redactor))
+        .collect()
 }
 
 /// Why the responder didn't return a decision for a request. Shown to users after the node name.
@@ -121,6 +150,7 @@ impl ResponderProcess {
                 status: Some(self.status),
                 ..Shared::default()
             })),
+            selection_due: Arc::default(),
             exited: CancellationToken::new(),
         };
 
@@ -142,6 +172,8 @@ pub struct ResponderHandle {
     pub(super) config: Arc<ResponseConfig>,
     commands: Sender<Command>,
     shared: Arc<Mutex<Shared>>,
+    /// Signals an addition to [`Shared::due_selections`].
+    selection_due: Arc<Condvar>,
     exited: CancellationToken,
 }
 
@@ -155,8 +187,22 @@ pub(super) struct Shared {
     pub(super) policy_warnings: Vec<String>,
     undecided: UndecidedRequests,
     /// Reply channels for in-flight user requests.
-    reply_senders: HashMap<ReplyId, Sender<Record>>,
+    reply_senders: HashMap<ReplyId, Sender<Decision>>,
+    /// The selector of each request that awaits a decision.
+    selectors: HashMap<ReplyId, Arc<Mutex<Selector>>>,
+    /// The requests that need a new selection, and whether their actions have started.
+    due_selections: HashMap<ReplyId, bool>,
     last_reply_id: ReplyId,
+}
+
+impl Shared {
+    fn register(&mut self, selector: Option<Selector>) -> ReplyId {
+        self.last_reply_id += 1;
+        let id = self.last_reply_id;
+        self.selectors
+            .extend(selector.map(|selector| (id, Arc::new(Mutex::new(selector)))));
+        id
+    }
 }
 
 impl ResponderHandle {
@@ -186,32 +232,34 @@ impl ResponderHandle {
     }
 
     /// Queues a policy's request, or records a rejection if the queue has no room for its origin.
-    pub(super) fn submit(&self, request: Request) {
+    pub(super) fn submit(&self, request: impl FnOnce(ReplyId) -> Request, selector: Selector) {
+        let reply_id = self.shared().register(Some(selector));
+        let request = request(reply_id);
         let entry = request.entry.clone();
         let spender = Spender::of(&entry);
         let has_room = self.shared().undecided.admit(spender, Instant::now());
         if !has_room || !self.try_send(Command::Act(Box::new(request))) {
+            self.shared().selectors.remove(&reply_id);
             self.record(entry.with_verdict(Verdict::rejected("the responder is too busy")));
         }
     }
 
-    /// Sends a command and waits for the resulting record.
+    /// Sends a command and waits for the decision.
     pub(super) fn call(
         &self,
         command: impl FnOnce(ReplyId) -> Command,
+        selector: Option<Selector>,
         deadline: Instant,
-    ) -> Result<Record, ResponseError> {
+    ) -> Result<Decision, ResponseError> {
         self.status()?;
         let (sender, receiver) = bounded(1);
-        let reply_id = {
-            let mut shared = self.shared();
-            shared.last_reply_id += 1;
-            let id = shared.last_reply_id;
-            shared.reply_senders.insert(id, sender);
-            id
-        };
+        let reply_id = self.shared().register(selector);
+        self.shared().reply_senders.insert(reply_id, sender);
 
         let sent = self.commands.send_deadline(command(reply_id), deadline);
+        if sent.is_err() {
+            self.shared().selectors.remove(&reply_id);
+        }
         let result = sent.map_err(|_| ResponseError::Busy).and_then(|()| {
             receiver
                 .recv_deadline(deadline)
@@ -219,6 +267,51 @@ impl ResponderHandle {
         });
         self.shared().reply_senders.remove(&reply_id);
         result
+    }
+
+    /// Spawns the thread that answers [`Report::Select`]. Must be called within a Tokio runtime,
+    /// which `source` may use.
+    pub fn serve_selections(
+        &self,
+        source: Arc<dyn ProcessSource>,
+        redactor: Option<Redactor>,
+    ) -> std::io::Result<()> {
+        let handle = self.clone();
+        let runtime = tokio::runtime::Handle::current();
+        let thread = std::thread::Builder::new().name("response-select".to_owned());
+        thread.spawn(move || {
+            let _runtime = runtime.enter();
+            loop {
+                handle
+                    .selection_due
+                    .wait_while(&mut handle.shared(), |shared| {
+                        shared.due_selections.is_empty()
+                    });
+                std::thread::sleep(ROUND_INTERVAL);
+                handle.send_due_selections(&*source, redactor.as_ref());
+            }
+        })?;
+        Ok(())
+    }
+
+    fn send_due_selections(&self, source: &dyn ProcessSource, redactor: Option<&Redactor>) {
+        let due = std::mem::take(&mut self.shared().due_selections);
+        for (reply_id, has_started) in due {
+            let selector = self.shared().selectors.get(&reply_id).cloned();
+            let selection = selector.and_then(|selector| {
+                let mut selector = selector.lock();
+                if has_started {
+                    selector.load_lineage(source, Instant::now() + SELECTION_TIMEOUT)?;
+                }
+                let table = source.table(Instant::now() + SELECTION_TIMEOUT)?;
+                Some(Box::new(selector.select(
+                    &table,
+                    redactor,
+                    &self.config.settings.protect,
+                )))
+            });
+            drop(self.commands.send(Command::Selected(reply_id, selection)));
+        }
     }
 
     /// Updates the health component.
@@ -242,6 +335,7 @@ impl ResponderHandle {
     fn write_commands(&self, socket: &UnixStream, receiver: &Receiver<Command>) {
         for command in receiver {
             if let (Err(_), Command::Act(request)) = (messages::send(socket, &command), command) {
+                self.shared().selectors.remove(&request.reply_id);
                 self.record(
                     request
                         .entry
@@ -255,6 +349,13 @@ impl ResponderHandle {
         while let Ok(report) = messages::receive(socket) {
             match report {
                 Report::Decision(decision) => self.handle_decision(*decision),
+                Report::Select {
+                    reply_id,
+                    has_started,
+                } => {
+                    self.shared().due_selections.insert(reply_id, has_started);
+                    self.selection_due.notify_one();
+                }
                 Report::Status(status) => self.shared().status = Some(status),
                 Report::BudgetExhausted(reason) => {
                     self.shared().records.set_budget_exhausted(reason)
@@ -276,16 +377,16 @@ impl ResponderHandle {
     fn handle_decision(&self, decision: Decision) {
         let mut shared = self.shared();
         shared.undecided.refund(&Spender::of(&decision.entry));
-        if let Some(sender) = decision
-            .reply_id
-            .and_then(|id| shared.reply_senders.remove(&id))
-        {
-            drop(sender.try_send(decision.entry.record.clone()));
-        }
         if !decision.is_preview {
             shared
                 .records
-                .add(decision.entry, decision.receipt, Instant::now());
+                .add(decision.entry.clone(), decision.receipt, Instant::now());
+        }
+        if let Some(id) = decision.reply_id {
+            shared.selectors.remove(&id);
+            if let Some(sender) = shared.reply_senders.remove(&id) {
+                drop(sender.try_send(decision));
+            }
         }
     }
 

@@ -10,7 +10,7 @@
 //!                                  └─► Records ─► detection, which sends them as alerts
 //! ```
 //!
-//! The agent knows which processes belong to a target (`targets.rs`) but doesn't have the
+//! The agent knows which processes belong to a target (`selector.rs`) but doesn't have the
 //! privileges to act on them. A helper process, the *responder* (`responder/`), has those
 //! privileges but no network access. `messages.rs` defines the protocol between the two processes.
 //! Start with [`Policies::evaluate`], then read `responder/mod.rs`.
@@ -24,20 +24,25 @@
 
 mod config;
 mod handle;
+mod incident;
 mod manual;
 mod messages;
 mod policies;
 mod quota;
 mod records;
 mod responder;
+mod selector;
 mod targets;
 
 pub use config::{Policy, Protect, ResponderSettings, ResponseConfig, RuleSelector};
 pub use handle::{
     ResponderHandle, ResponderProcess, ResponseError, report_disabled, responder_pid,
+    undo_leftovers,
 };
+pub use incident::Incident;
 pub use policies::{AlertInfo, Enforcement, Policies};
-pub use responder::{list, preflight_errors, serve, undo_all, undo_leftovers};
+pub use responder::{list, preflight_errors, serve, undo_all};
+pub use selector::ProcessSource;
 
 /// The command-line arguments that start the responder: the `response` command and its hidden
 /// subcommand, which calls [`serve`].

@@ -1,32 +1,49 @@
 //! Handles manual responses, which users request through the cluster, by forwarding them to the
 //! responder. These requests are untrusted.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tiercel_agent_host::clock::boot_ns;
-use tiercel_alert::Redactor;
+use tiercel_agent_journal::Tracer;
 use tiercel_detection::event::Process;
+use tiercel_proto::journal::truncate_with_ellipsis;
 use tiercel_proto::response::{Action, Record, Target};
 use tiercel_proto::v1;
 
-use super::messages::{Cause, Command, Origin, Request, ResponseEntry, Verdict};
-use super::targets::{Suspect, applicable_targets};
+use super::incident::Incident;
+use super::messages::{
+    ActionScope, Cause, Command, Decision, Leftovers, Member, Origin, Request, ResponseEntry,
+    Subject, Verdict,
+};
+use super::selector::{Extent, Selector};
+use super::targets::Suspect;
 use super::{ResponderHandle, ResponseError};
 
-/// The maximum number of command lines in a result, and the maximum number of ancestors per
-/// process.
-const COMMANDS_SHOWN_MAX: usize = 10;
+/// Limits that make a result fit in one message.
+const PROCESSES_SHOWN_MAX: usize = 50;
+const OPEN_ENDS_SHOWN_MAX: usize = 20;
+const REASON_BYTES_MAX: usize = 300;
+
 const ANCESTORS_MAX: usize = 16;
 
-/// The maximum number of active actions to report to the cluster. The limit leaves room for the
+/// The maximum number of active actions or targets to report. The limit leaves room for the
 /// list of running processes, which is sent in the same message.
 const ACTIVE_SHOWN_MAX: usize = 20;
 
+struct ResolvedTarget {
+    subject: Option<Subject>,
+    scope: ActionScope,
+    extent: Extent,
+    origins: Vec<Origin>,
+    warning: &'static str,
+}
+
 impl ResponderHandle {
-    /// Returns the actions that users can request on this node, and the active actions on
-    /// `origins`.
-    pub fn capabilities(&self, origins: &[v1::OriginFields]) -> v1::ResponseCapabilities {
+    /// Returns the actions that users can request on this node, and an incident's targets and
+    /// active actions.
+    pub fn capabilities(&self, incident: Incident<'_>) -> v1::ResponseCapabilities {
         let status = match self.status() {
             Ok(status) => status,
             Err(error) => {
@@ -38,20 +55,21 @@ impl ResponderHandle {
         };
 
         let now = boot_ns();
+        let origins = incident.origins();
         let all_active = status.active.into_iter();
-        let matching = all_active
-            .filter(|(entry, _)| origins.iter().any(|origin| origin.fields == entry.origin));
-        let active =
-            matching.map(
-                |(ResponseEntry { record, .. }, expires_boot_ns)| v1::ActiveAction {
-                    requester: record.requester.to_string(),
-                    action: record.action.into(),
-                    id: record.id,
-                    target_description: record.target,
-                    remaining_seconds: Duration::from_nanos(expires_boot_ns.saturating_sub(now))
-                        .as_secs(),
-                },
-            );
+        let matching = all_active.filter(|active| origins.contains(&active.entry.origin));
+        let active = matching.map(|active| v1::ActiveAction {
+            requester: active.entry.record.requester.to_string(),
+            action: active.entry.record.action.into(),
+            id: active.entry.record.id,
+            target: Some(v1::NamedTarget {
+                kind: active.target.into(),
+                pid: active.pid,
+                description: active.entry.record.target,
+            }),
+            remaining_seconds: Duration::from_nanos(active.expires_boot_ns.saturating_sub(now))
+                .as_secs(),
+        });
 
         let settings = &self.config.settings;
         let allowed = settings
@@ -67,16 +85,21 @@ impl ResponderHandle {
             dry_run: status.dry_run_reason.unwrap_or_default(),
             error: status.problems.join("; "),
             active: active.take(ACTIVE_SHOWN_MAX).collect(),
+            targets: incident
+                .targets(settings.allows_host)
+                .into_iter()
+                .take(ACTIVE_SHOWN_MAX)
+                .collect(),
         }
     }
 
-    /// Returns the targets that this node allows for a process.
+    /// Returns the targets that a process can identify on this node.
     pub fn allowed_targets(&self, process: &Process) -> Vec<Target> {
-        let allows_host = self.config.settings.allows_host;
-        let is_allowed = |target: &Target| {
-            allows_host || (process.container.is_some() && *target != Target::Login)
-        };
-        applicable_targets(process).filter(is_allowed).collect()
+        match process.container {
+            Some(_) => vec![Target::Process, Target::Container],
+            None if self.config.settings.allows_host => vec![Target::Process],
+            None => Vec::new(),
+        }
     }
 
     /// Forwards a user's request to the responder, which validates and executes it.
@@ -85,69 +108,116 @@ impl ResponderHandle {
     /// Fails if the action or target is unknown, or if the responder doesn't reply by the deadline.
     pub fn respond(
         &self,
-        request: v1::Respond,
-        process_table: &[Arc<Process>],
-        redactor: Option<&Redactor>,
+        request: &v1::Respond,
+        incident: Incident<'_>,
+        tracer: Tracer,
         deadline: Instant,
     ) -> Result<v1::ResponseResult, ResponseError> {
         let action = Action::try_from(request.action).map_err(|_| ResponseError::UnknownAction)?;
         let target = Target::try_from(request.target).map_err(|_| ResponseError::UnknownTarget)?;
-        let mut record = new_record(request.id, action, request.requester);
-        let is_preview = request.is_preview;
+        let mut entry = ResponseEntry {
+            record: new_record(request.id.clone(), action, request.requester.clone()),
+            origin: incident.origins().into_iter().next().unwrap_or_default(),
+        };
+        entry.record.target = incident.describe(target, request.pid);
 
-        let is_target = |process: &&Arc<Process>| {
-            process.key.pid == request.pid
-                && process.key.started_boot_ns == request.started_boot_nanos
-        };
-        let Some(process) = process_table.iter().find(is_target) else {
-            record.target = format!("process {}", request.pid);
-            let entry = ResponseEntry {
-                record,
-                origin: Origin::new(),
-            };
-            return Ok(self.complete_locally(entry.with_verdict(Verdict::gone()), is_preview));
-        };
-
-        let lineage = find_lineage(process, process_table);
-        let suspect = Suspect {
-            process,
-            lineage: &lineage,
-            redactor,
-            protect: &self.config.settings.protect,
-        };
-        let entry = suspect.entry(record, target);
-        let selection = match suspect.select(action, target, process_table) {
-            Ok(selection) => selection,
-            Err(error) => {
-                return Ok(self.complete_locally(entry.with_verdict(error.into()), is_preview));
+        let resolved = match self.resolve(request, target, incident, &mut entry) {
+            Ok(resolved) => resolved,
+            Err(verdict) => {
+                return Ok(self.complete_locally(entry.with_verdict(verdict), request.is_preview));
             }
         };
+        let mut selector = Selector::for_user(resolved.extent, tracer);
+        let selection = selector.select(
+            incident.table,
+            incident.redactor,
+            &self.config.settings.protect,
+        );
 
         let ticket = request.ticket.unwrap_or_default();
+        let cause = Cause::User {
+            run_id: ticket.run,
+            issued_boot_ns: ticket.issued_boot_nanos,
+            is_preview: request.is_preview,
+            origins: resolved.origins,
+        };
         let command = |reply_id| {
-            let cause = Cause::User {
-                run_id: ticket.run,
-                issued_boot_ns: ticket.issued_boot_nanos,
-                is_preview,
-                reply_id,
-            };
-            let subject = suspect.subject();
             Command::Act(Box::new(Request {
                 entry,
                 cause,
-                subject,
-                scope: selection.scope,
+                reply_id,
+                target,
+                subject: resolved.subject,
+                scope: resolved.scope,
+                selection: selection.clone(),
             }))
         };
-        let final_record = self.call(command, deadline)?;
+        let Decision { entry, result, .. } = self.call(command, Some(selector), deadline)?;
 
-        let shown = selection.members.iter().take(COMMANDS_SHOWN_MAX);
+        // The result lists the leftovers separately, so its text doesn't repeat them.
+        let (entry, leftovers) = match result {
+            Some((verdict, leftovers)) => (entry.with_verdict(verdict), leftovers),
+            None => (
+                entry,
+                Leftovers {
+                    survivors: selection.excluded,
+                    open_ends: selection.open_ends,
+                },
+            ),
+        };
         Ok(v1::ResponseResult {
-            commands: shown.map(|member| suspect.command(member)).collect(),
             processes: u32::try_from(selection.members.len()).unwrap_or(u32::MAX),
-            warning: suspect.warning(action, target).to_owned(),
-            ..to_result(&final_record)
+            affected: list_processes(selection.members),
+            survivors: list_processes(leftovers.survivors),
+            open_ends: list_open_ends(leftovers.open_ends),
+            warning: resolved.warning.to_owned(),
+            ..to_result(&entry.record)
         })
+    }
+
+    /// Finds a request's target, and updates `entry` to describe it.
+    fn resolve(
+        &self,
+        request: &v1::Respond,
+        target: Target,
+        incident: Incident<'_>,
+        entry: &mut ResponseEntry,
+    ) -> Result<ResolvedTarget, Verdict> {
+        let action = entry.record.action;
+        if !action.supports_target(target) {
+            return Err(Verdict::rejected(format!(
+                "this action cannot target a {target}"
+            )));
+        }
+        let process = incident.find_subject(request, action, target)?;
+        let mut resolved = ResolvedTarget {
+            subject: None,
+            scope: ActionScope::Processes,
+            extent: if target == Target::Login {
+                Extent::Login
+            } else {
+                Extent::Lineage {
+                    is_login: incident.is_login(),
+                }
+            },
+            origins: incident.justifying_origins(process.map(Arc::as_ref))?,
+            warning: incident.warning(action, target, process.map(Arc::as_ref)),
+        };
+        entry.origin.clone_from(&resolved.origins[0]);
+
+        if let Some(process) = process {
+            let suspect = Suspect {
+                process,
+                lineage: &find_ancestors(process, incident.table),
+                redactor: incident.redactor,
+                protect: &self.config.settings.protect,
+            };
+            entry.record = suspect.entry(entry.record.clone(), target).record;
+            resolved.subject = Some(suspect.subject());
+            (resolved.scope, resolved.extent) = suspect.resolve(action, target, incident.table)?;
+        }
+        entry.record.truncate();
+        Ok(resolved)
     }
 
     /// Undoes a pause or isolation. This is always allowed, regardless of the node's settings and
@@ -160,14 +230,18 @@ impl ResponderHandle {
         undo: v1::Undo,
         deadline: Instant,
     ) -> Result<v1::ResponseResult, ResponseError> {
-        let mut active = self.status()?.active.into_iter();
-        let (entry, _) = active
-            .find(|(entry, _)| entry.record.id == undo.id)
+        let mut active = self.status()?.active.into_iter().map(|active| active.entry);
+        let entry = active
+            .find(|entry| entry.record.id == undo.id)
             .ok_or(ResponseError::NotActive)?;
 
         let request = Box::new(new_record(undo.id, entry.record.action, undo.requester));
-        let record = self.call(|reply_id| Command::Undo { request, reply_id }, deadline)?;
-        Ok(to_result(&record))
+        let decision = self.call(
+            |reply_id| Command::Undo { request, reply_id },
+            None,
+            deadline,
+        )?;
+        Ok(to_result(&decision.entry.record))
     }
 
     /// Suspends or resumes response, and waits for the responder to confirm.
@@ -216,7 +290,36 @@ fn to_result(record: &Record) -> v1::ResponseResult {
     }
 }
 
-fn find_lineage(process: &Arc<Process>, process_table: &[Arc<Process>]) -> Vec<Arc<Process>> {
+/// Lists one process for each inferred link first, so that truncation doesn't hide a link.
+fn list_processes(members: Vec<Member>) -> Vec<v1::TargetProcess> {
+    let mut reasons = BTreeSet::from([String::new()]);
+    let (links, others): (Vec<_>, Vec<_>) = members
+        .into_iter()
+        .partition(|member| reasons.insert(member.handoff.clone()));
+    let shown = links.into_iter().chain(others).take(PROCESSES_SHOWN_MAX);
+    shown
+        .map(|member| v1::TargetProcess {
+            pid: member.instance.pid,
+            command_line: member.command,
+            handoff: truncate_reason(member.handoff),
+        })
+        .collect()
+}
+
+fn list_open_ends(mut open_ends: Vec<String>) -> Vec<String> {
+    if open_ends.len() > OPEN_ENDS_SHOWN_MAX {
+        let omitted = open_ends.split_off(OPEN_ENDS_SHOWN_MAX).len();
+        open_ends.push(format!("and {omitted} more"));
+    }
+    open_ends.into_iter().map(truncate_reason).collect()
+}
+
+fn truncate_reason(mut reason: String) -> String {
+    truncate_with_ellipsis(&mut reason, REASON_BYTES_MAX);
+    reason
+}
+
+fn find_ancestors(process: &Arc<Process>, process_table: &[Arc<Process>]) -> Vec<Arc<Process>> {
     let parent_of = |child: &Arc<Process>| {
         process_table
             .iter()

@@ -1,14 +1,14 @@
 //! The protocol between the agent and the responder. The agent first sends
 //! [`ResponderSettings`](crate::ResponderSettings), and the responder replies with a [`Greeting`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::unix::net::UnixStream;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tiercel_agent_host::helper;
-use tiercel_proto::response::{Action, Outcome, Record};
+use tiercel_proto::response::{Action, Outcome, Record, Target};
 
 pub(super) fn send(socket: &UnixStream, message: &impl Serialize) -> io::Result<()> {
     helper::send(
@@ -37,12 +37,14 @@ pub(super) enum Greeting {
 /// The fields of an origin, as in [`OriginFields`](tiercel_proto::v1::OriginFields).
 pub(super) type Origin = BTreeMap<String, String>;
 
-/// Correlates a reply with a user's request.
+/// Correlates a reply with a request.
 pub(super) type ReplyId = u64;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Command {
     Act(Box<Request>),
+    /// The reply to [`Report::Select`], or `None` if the process table is unavailable.
+    Selected(ReplyId, Option<Box<Selection>>),
     Undo {
         /// Identifies the action and the requester.
         request: Box<Record>,
@@ -60,6 +62,12 @@ pub(super) enum Command {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Report {
     Decision(Box<Decision>),
+    /// Asks the agent to select a request's processes again.
+    Select {
+        reply_id: ReplyId,
+        /// Whether the action has started, and has therefore been charged to the budget.
+        has_started: bool,
+    },
     Status(Status),
     /// The node has exhausted its action budget. The string says which limit was reached.
     BudgetExhausted(String),
@@ -74,6 +82,16 @@ pub(super) struct Decision {
     /// The record's key in the responder's ledger, if it's stored there. The ledger keeps the
     /// record until the agent returns this key in [`Command::Confirm`].
     pub(super) receipt: Option<u64>,
+    /// For a kill or pause that was carried out, the verdict and leftovers that the record
+    /// summarizes.
+    pub(super) result: Option<(Verdict, Leftovers)>,
+}
+
+/// What a kill or pause didn't stop.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Leftovers {
+    pub(super) survivors: Vec<Member>,
+    pub(super) open_ends: Vec<String>,
 }
 
 /// A record and the origin that determines its incident.
@@ -123,14 +141,27 @@ pub(super) struct Request {
     /// The partially filled record, including the action.
     pub(super) entry: ResponseEntry,
     pub(super) cause: Cause,
-    /// The process that raised the alert or that the user selected.
-    pub(super) subject: Subject,
+    pub(super) reply_id: ReplyId,
+    pub(super) target: Target,
+    /// The process that raised the alert, or that identifies the target of a user's request.
+    pub(super) subject: Option<Subject>,
     pub(super) scope: ActionScope,
+    pub(super) selection: Selection,
 }
 
 impl Request {
     pub(super) fn action(&self) -> Action {
         self.entry.record.action
+    }
+
+    pub(super) fn is_preview(&self) -> bool {
+        matches!(
+            self.cause,
+            Cause::User {
+                is_preview: true,
+                ..
+            }
+        )
     }
 }
 
@@ -149,12 +180,13 @@ pub(super) enum Cause {
         run_id: u64,
         issued_boot_ns: u64,
         is_preview: bool,
-        reply_id: ReplyId,
+        /// The origins from which the target was derived.
+        origins: Vec<Origin>,
     },
 }
 
 /// The processes and cgroups that a request affects.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum ActionScope {
     /// Only the subject, for `collect`. Secrets in command lines are masked.
     Evidence {
@@ -163,15 +195,43 @@ pub(super) enum ActionScope {
         script: Option<String>,
         effective_uid: u32,
     },
-    /// These processes and their descendants.
-    Processes(Vec<ProcessInstance>),
-    Login {
-        processes: Vec<ProcessInstance>,
-        /// The session cgroups that contain only this login's processes.
-        cgroups: Vec<String>,
-    },
+    /// The selected processes.
+    Processes,
     /// The cgroup of a container or a pod.
     Container(String),
+}
+
+/// A target's processes, according to the agent's process table. Some may have exited.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Selection {
+    pub(super) members: Vec<Member>,
+    /// Related processes that aren't part of the target, such as a login's handoffs. The action is
+    /// incomplete while they run.
+    pub(super) excluded: Vec<Member>,
+    /// The PIDs of all processes in the table that aren't members.
+    pub(super) bystanders: BTreeSet<u32>,
+    pub(super) open_ends: Vec<String>,
+    /// Whether an open end is a pending job or unfollowed handoff, rather than just missing data.
+    pub(super) may_continue: bool,
+}
+
+impl Selection {
+    pub(super) fn knows(&self, pid: u32) -> bool {
+        self.bystanders.contains(&pid)
+            || self.members.iter().any(|member| member.instance.pid == pid)
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Member {
+    pub(super) instance: ProcessInstance,
+    /// As of the last fork or exec.
+    pub(super) cgroup: String,
+    pub(super) container: Option<ContainerNames>,
+    /// Masked and truncated.
+    pub(super) command: String,
+    /// The reason for an inferred link, or empty.
+    pub(super) handoff: String,
 }
 
 /// Identifies a process uniquely, even across PID reuse.
@@ -203,8 +263,9 @@ pub(super) struct Identity {
     pub(super) is_agent_descendant: bool,
     /// Whether the process is an SSH server that handles a connection instead of listening.
     pub(super) serves_connection: bool,
-    /// Whether the process hasn't called exec since it was forked.
-    pub(super) is_fork: bool,
+    /// Whether the process was forked into a container and still runs an installed program that
+    /// was executed outside of it.
+    pub(super) runs_host_program: bool,
     pub(super) cgroup: String,
 }
 
@@ -226,6 +287,15 @@ pub(super) struct Status {
     pub(super) dry_run_reason: Option<String>,
     /// Problems that prevent allowed actions from working.
     pub(super) problems: Vec<String>,
-    /// Active pauses and isolations, with their expiration times in nanoseconds since boot.
-    pub(super) active: Vec<(ResponseEntry, u64)>,
+    pub(super) active: Vec<Containment>,
+}
+
+/// An active pause or isolation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Containment {
+    pub(super) entry: ResponseEntry,
+    pub(super) target: Target,
+    /// A process that identifies the target when a user extends the action.
+    pub(super) pid: u32,
+    pub(super) expires_boot_ns: u64,
 }

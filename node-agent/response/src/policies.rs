@@ -18,6 +18,7 @@ use tiercel_detection::event::{
 use tiercel_detection::field::{Argument, Class, EventView, FieldId, Fields as _};
 use tiercel_detection::{OutputContext, RuleSet};
 use tiercel_proto::response::{Action, Record, Requester, Target};
+use tiercel_proto::v1;
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -26,6 +27,7 @@ use super::config::Policy;
 use super::messages::{Cause, Command, Origin, Request, Verdict};
 use super::quota::{RateLimit, Spender};
 use super::records::{self, Release};
+use super::selector::Selector;
 use super::targets::Suspect;
 
 /// The per-policy rate limit for matches. Each match requires a scan of the process table.
@@ -167,6 +169,12 @@ impl Policies {
         if veto.is_none() {
             process_table = enricher.processes_in_scope();
             process_table.retain(|process| self.scope.may_include_cgroup(&process.cgroup));
+            if !process_table
+                .iter()
+                .any(|process| process.key.pid == info.process.key.pid)
+            {
+                process_table.push(Arc::clone(info.process));
+            }
         }
 
         for action in policy.actions {
@@ -183,18 +191,30 @@ impl Policies {
             let result = match &veto {
                 Some(reason) => Err(Verdict::rejected(reason)),
                 None => suspect
-                    .select(action, target, &process_table)
+                    .resolve(action, target, &process_table)
                     .map_err(Verdict::from),
             };
-            match result {
-                Ok(selection) => self.responder.submit(Request {
-                    entry,
-                    cause: cause.clone(),
-                    subject: suspect.subject(),
-                    scope: selection.scope,
-                }),
-                Err(verdict) => self.responder.record(entry.with_verdict(verdict)),
-            }
+            let (scope, extent) = match result {
+                Ok(resolved) => resolved,
+                Err(verdict) => {
+                    self.responder.record(entry.with_verdict(verdict));
+                    continue;
+                }
+            };
+
+            let roots = (target == Target::Login).then(|| lineage_roots(info, &entry.origin));
+            let mut selector = Selector::for_policy(extent, roots);
+            let selection = selector.select(&process_table, suspect.redactor, suspect.protect);
+            let request = |reply_id| Request {
+                entry,
+                cause: cause.clone(),
+                reply_id,
+                target,
+                subject: Some(suspect.subject()),
+                scope,
+                selection,
+            };
+            self.responder.submit(request, selector);
         }
     }
 
@@ -331,6 +351,19 @@ impl Policies {
                 .map(OutgoingAlert::from),
         );
         alerts
+    }
+}
+
+fn lineage_roots(info: AlertInfo<'_>, origin: &Origin) -> v1::LineageRoots {
+    v1::LineageRoots {
+        origins: vec![v1::OriginFields {
+            fields: origin.clone(),
+        }],
+        alerted: vec![v1::AlertedProcess {
+            pid: info.process.key.pid,
+            started_unix_millis: info.process.started_at.0 / 1_000_000,
+        }],
+        since_unix_micros: info.alert.time.0 / 1_000,
     }
 }
 

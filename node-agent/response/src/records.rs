@@ -230,7 +230,11 @@ pub(super) fn to_outgoing(
 }
 
 fn to_alert(record: &Record, origin: Origin, context: &OutputContext) -> Alert {
-    let message = format!("Response by {}: {}", record.requester, record.describe());
+    let message = if record.outcome == Outcome::Expired {
+        format!("Response ended: {}", record.describe())
+    } else {
+        format!("Response by {}: {}", record.requester, record.describe())
+    };
     let mut alert =
         internal_alert::alert(context, RULE, Priority::Notice, &message, Vec::new(), now());
 

@@ -55,18 +55,8 @@ impl PrivilegedResources {
     }
 }
 
-/// Starts the responder if `response` is enabled. Otherwise, undoes any actions left over from a
-/// previous run. Failures are reported but are never fatal.
+/// Starts the responder if `response` is enabled. Failures are reported but are never fatal.
 fn start_responder(config: &Config) -> Option<ResponderProcess> {
-    if !matches!(config.response, ResponseSection::On(_))
-        && let Err(error) = tiercel_agent_response::undo_leftovers(&config.response_directory)
-    {
-        error!(
-            error = format!("{error:#}"),
-            "failed to undo response actions from a previous run"
-        );
-    }
-
     let result = match &config.response {
         ResponseSection::Off => return None,
         ResponseSection::Invalid(errors) => Err(errors.join("; ")),
@@ -178,6 +168,14 @@ impl Parts {
                 context.clone(),
             );
             detector.set_response_policies(policies, rules.enforcement);
+        }
+        if responder.is_none() && privileged.is_some() {
+            let directory = &config.response_directory;
+            detector.queue_records(tiercel_agent_response::undo_leftovers(
+                directory,
+                &context,
+                config.redactor.as_ref(),
+            ));
         }
         let detect = DetectActor::new(detector, dependencies);
 

@@ -83,18 +83,21 @@ impl RunningAgent {
         // The express lane lets rule reloads bypass the events queued in the detection mailbox.
         let express = detect.express_lane();
         let detect = start_on_arbiter(c"detect", detect);
+        let flagger = Flagger::new(context.clone(), detect.clone().recipient());
+        let requests = Arc::new(Requests::new(
+            config,
+            journal.clone(),
+            detect.clone().recipient(),
+            flagger,
+            detect.clone().recipient(),
+            responder.clone(),
+        ));
+        if let Some(responder) = &responder {
+            responder.serve_selections(requests.clone(), config.redactor.clone())?;
+        }
         if let Some(uplink) = &uplink {
             supervision.monitor_uplink(uplink);
-            let flagger = Flagger::new(context.clone(), detect.clone().recipient());
-            let requests = Requests::new(
-                config,
-                journal.clone(),
-                detect.clone().recipient(),
-                flagger,
-                detect.clone().recipient(),
-                responder.clone(),
-            );
-            uplink.set_request_handler(Arc::new(requests));
+            uplink.set_request_handler(requests);
             report_lost_alerts(uplink, &context, &detect).await?;
         }
 

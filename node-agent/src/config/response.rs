@@ -15,6 +15,9 @@ use tiercel_proto::response::{Action, Target};
 
 use super::values::network;
 
+/// Policies can't target a lineage, because it includes inferred links.
+const POLICY_TARGETS: &[&str] = &["process", "login", "container"];
+
 /// The responder's default state directory.
 pub(super) const DEFAULT_RESPONSE_DIRECTORY: &str = "/var/lib/tiercel/response";
 
@@ -88,7 +91,7 @@ struct RawPolicy {
     #[schemars(extend("items" = {"enum": Action::NAMES}))]
     actions: Vec<Located<String>>,
     /// The target of all actions except `collect`. Default: process.
-    #[schemars(extend("enum" = Target::NAMES))]
+    #[schemars(extend("enum" = POLICY_TARGETS))]
     target: Option<Located<String>>,
     /// Record the actions without performing them. Default: true.
     dry_run: Option<bool>,
@@ -249,17 +252,25 @@ fn policy(located: &Located<RawPolicy>, document: &mut Document) -> Option<Polic
     }
 
     let target = match &raw.target {
-        Some(name) => name.value.parse().ok().or_else(|| {
-            document.unknown_name(name, "target", Target::NAMES);
-            None
-        })?,
+        Some(name) => name
+            .value
+            .parse::<Target>()
+            .ok()
+            .filter(|target| *target != Target::Lineage)
+            .or_else(|| {
+                document.unknown_name(name, "target", POLICY_TARGETS);
+                None
+            })?,
         None => Target::Process,
     };
     if let Some(action) = actions
         .iter()
         .find(|candidate| candidate.is_reversible() && !candidate.supports_target(target))
     {
-        let message = format!("`{action}` requires `target: container` or `target: login`");
+        let mut message = format!("`{action}` requires `target: container`");
+        if action.supports_target(Target::Login) {
+            message += " or `target: login`";
+        }
         document.error(located, message);
     }
 

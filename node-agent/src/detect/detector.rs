@@ -63,6 +63,8 @@ pub struct Detector {
     /// Event kinds that are enriched for the journal or the watches even though no rule reads them.
     kinds_without_rules: KindSet,
     response_policies: Option<Policies>,
+    /// Response records from a previous run, if this run has no responder.
+    leftover_records: Vec<OutgoingAlert>,
     received: u64,
     evaluated: u64,
     audit_events: u64,
@@ -99,6 +101,7 @@ impl Detector {
             journal: None,
             kinds_without_rules: KindSet::EMPTY,
             response_policies: None,
+            leftover_records: Vec::new(),
             received: 0,
             evaluated: 0,
             audit_events: 0,
@@ -236,15 +239,18 @@ impl Detector {
         self.response_policies.as_ref().map(Policies::record_queued)
     }
 
+    pub fn queue_records(&mut self, records: Vec<OutgoingAlert>) {
+        self.leftover_records = records;
+    }
+
     /// Returns the records of response actions that are ready to send. Call this after each
     /// [`Self::tick`].
     pub fn take_records(&mut self) -> Vec<OutgoingAlert> {
         let has_pending_alerts = self.pending_hashes.has_alerts();
-        self.response_policies
-            .as_mut()
-            .map_or_else(Vec::new, |policies| {
-                policies.take_records(has_pending_alerts)
-            })
+        match &mut self.response_policies {
+            Some(policies) => policies.take_records(has_pending_alerts),
+            None => std::mem::take(&mut self.leftover_records),
+        }
     }
 
     /// Returns all remaining records of response actions. Call this after [`Self::finish`].

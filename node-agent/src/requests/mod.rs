@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 use actix::Recipient;
 use tiercel_agent_capture::Scope;
 use tiercel_agent_host::time_budget::TimeBudget;
-use tiercel_agent_journal::{Journal, Reader, Tracer};
-use tiercel_agent_response::{ResponderHandle, ResponseError};
+use tiercel_agent_journal::{Journal, Lineage, Reader, Tracer};
+use tiercel_agent_response::{Incident, ProcessSource, ResponderHandle, ResponseError};
 use tiercel_agent_uplink::RequestHandler;
 use tiercel_alert::Redactor;
 use tiercel_detection::event::Process;
@@ -197,11 +197,19 @@ impl Requests {
     ) -> Result<v1::RunningProcesses, RequestError> {
         let roots = request.roots.clone().unwrap_or_default();
         let mut tracer = self.tracer(&roots, deadline)?;
-        let lineage = tracer.lineage(&self.process_table(deadline)?);
+        let table = self.process_table(deadline)?;
+        let lineage = tracer.lineage(&table);
 
         let responder = self.responder.as_ref();
-        let mut listing =
-            processes::list(lineage, &roots, self.redactor.as_ref(), responder, deadline);
+        let incident = self.incident(&roots, &lineage, &table);
+        let capabilities = responder.map(|responder| responder.capabilities(incident));
+        let mut listing = processes::list(
+            lineage,
+            capabilities,
+            self.redactor.as_ref(),
+            responder,
+            deadline,
+        );
 
         if responder.is_none() && self.is_response_configured {
             let error = "responder failed to start; check the agent's health".to_owned();
@@ -211,6 +219,20 @@ impl Requests {
             });
         }
         Ok(listing)
+    }
+
+    fn incident<'a>(
+        &'a self,
+        roots: &'a v1::LineageRoots,
+        lineage: &'a Lineage,
+        table: &'a [Arc<Process>],
+    ) -> Incident<'a> {
+        Incident {
+            roots,
+            lineage,
+            table,
+            redactor: self.redactor.as_ref(),
+        }
     }
 
     fn responder(&self) -> Result<&ResponderHandle, RequestError> {
@@ -225,8 +247,23 @@ impl Requests {
         deadline: Instant,
     ) -> Result<v1::ResponseResult, RequestError> {
         let responder = self.responder()?;
+        let roots = request.roots.clone().unwrap_or_default();
+        let mut tracer = self.tracer(&roots, deadline)?;
         let table = self.process_table(deadline)?;
-        Ok(responder.respond(request, &table, self.redactor.as_ref(), deadline)?)
+        let lineage = tracer.lineage(&table);
+
+        let incident = self.incident(&roots, &lineage, &table);
+        Ok(responder.respond(&request, incident, tracer, deadline)?)
+    }
+}
+
+impl ProcessSource for Requests {
+    fn table(&self, deadline: Instant) -> Option<Vec<Arc<Process>>> {
+        self.process_table(deadline).ok()
+    }
+
+    fn load_tracer(&self, roots: &v1::LineageRoots, deadline: Instant) -> Option<Tracer> {
+        self.tracer(roots, deadline).ok()
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Instant;
 use prost::Message as _;
 use tiercel_agent_enrich::{ip_sockets, is_running};
 use tiercel_agent_host::clock::boot_ns;
-use tiercel_agent_journal::{Lineage, Member, mask_secrets, stable_origin};
+use tiercel_agent_journal::{Lineage, Member, mask_secrets};
 use tiercel_agent_response::ResponderHandle;
 use tiercel_alert::Redactor;
 use tiercel_proto::journal::{RESPONSE_PAYLOAD_BYTES_MAX, truncate_with_ellipsis};
@@ -22,12 +22,11 @@ const YOUNG_NS: u64 = 1_000_000_000;
 /// Lists the processes that alerted, then the other members, newest first, and then the server.
 pub(super) fn list(
     lineage: Lineage,
-    roots: &v1::LineageRoots,
+    capabilities: Option<v1::ResponseCapabilities>,
     redactor: Option<&Redactor>,
     responder: Option<&ResponderHandle>,
     deadline: Instant,
 ) -> v1::RunningProcesses {
-    let origins = Vec::from_iter(roots.origins.iter().map(stable_origin));
     let Lineage {
         mut members,
         open_ends,
@@ -51,7 +50,7 @@ pub(super) fn list(
         processes: Vec::new(),
         open_ends,
         total: u32::try_from(members.len()).unwrap_or(u32::MAX),
-        response: responder.map(|responder| responder.capabilities(&origins)),
+        response: capabilities,
     };
     for member in members.iter().take(PROCESSES_MAX) {
         listing

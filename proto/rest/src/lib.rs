@@ -85,8 +85,8 @@ pub use notifications::{
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
 pub use response::{
-    ActiveAction, HostResponse, NewResponse, ResponseAction, ResponseOutcome, ResponseResult,
-    ResponseTarget, Suspension, UndoRequest,
+    ActiveAction, HostResponse, NamedTarget, NewResponse, ResponseAction, ResponseOutcome,
+    ResponseResult, ResponseTarget, Suspension, TargetProcess, UndoRequest,
 };
 pub use revocations::{CertificateRole, NewRevocation, Revocation, Revocations};
 pub use rules::{Macro, Rule, RuleDefinition, RuleDetails, Rules, Verdicts};

@@ -16,20 +16,23 @@ string_enum! {
 }
 
 string_enum! {
-    /// The target of an action: a process and its descendants, its login, or its container.
-    /// `collect` can only target a process; `pause` and `isolate` can only target a login or
-    /// container.
+    /// The target of an action: a process and its descendants, a login, a container, or the
+    /// incident's lineage. `collect` can only target a process, `isolate` a container, and `pause`
+    /// a login or container.
     pub enum ResponseTarget {
         Process = "process",
         Login = "login",
         Container = "container",
+        Lineage = "lineage",
     }
 }
 
 string_enum! {
     /// The outcome of a request. Dry runs and previews return `would_apply` if all checks pass.
+    /// `incomplete` means that something survived the action or can start again.
     pub enum ResponseOutcome {
         Applied = "applied",
+        Incomplete = "incomplete",
         WouldApply = "would_apply",
         Gone = "gone",
         Rejected = "rejected",
@@ -56,6 +59,20 @@ pub struct HostResponse {
     pub error: Option<String>,
     /// Active pauses and isolations for the incident's origin.
     pub active: Vec<ActiveAction>,
+    /// The incident's lineage, login and containers on this host, if they can be targeted.
+    pub targets: Vec<NamedTarget>,
+}
+
+/// A lineage, login or container.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct NamedTarget {
+    /// The `target` to use in a request.
+    pub kind: ResponseTarget,
+    /// The `process` to use in a request, if one is needed.
+    pub process: Option<String>,
+    /// A description, such as `container shop`.
+    pub description: String,
 }
 
 /// An active pause or isolation.
@@ -66,22 +83,24 @@ pub struct ActiveAction {
     pub id: String,
     /// `pause` or `isolate`.
     pub action: ResponseAction,
-    /// A description of the target, such as `container shop`.
-    pub target: String,
+    /// The target. To extend the action, request it again.
+    pub target: NamedTarget,
     /// The user or policy that requested the action.
     pub requester: String,
     /// When the action expires.
     pub expires_at: String,
 }
 
-/// Requests an action against one of an incident's running processes.
+/// Requests an action against an incident's lineage, login, container or process.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewResponse {
-    /// The host that the process is running on.
+    /// The host to act on.
     pub hostname: String,
-    /// The `id` of the running process.
-    pub process: String,
+    /// The `id` of a running process. Only the `process` target requires it. For other targets,
+    /// an `id` or a PID chooses among the incident's containers or tmux servers.
+    #[serde(default)]
+    pub process: Option<String>,
     /// The action to take.
     pub action: ResponseAction,
     /// The target of the action.
@@ -120,12 +139,28 @@ pub struct ResponseResult {
     /// A human-readable outcome that includes the target and reason, such as
     /// `killed container shop`.
     pub text: String,
-    /// The command lines of the target's first ten processes.
-    pub commands: Vec<String>,
+    /// Up to 50 of the target's processes, starting with one for each inferred link.
+    pub affected: Vec<TargetProcess>,
     /// Total number of processes in the target.
     pub processes: u32,
     /// A warning to review before taking the action.
     pub warning: Option<String>,
+    /// Up to 50 related processes that are still running or, in a preview, would be left running.
+    pub survivors: Vec<TargetProcess>,
+    /// Other reasons that the activity may continue, such as a pending job.
+    pub open_ends: Vec<String>,
+}
+
+/// A process in an action's result.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct TargetProcess {
+    /// The PID on the host.
+    pub pid: u32,
+    /// The command line, which may be truncated.
+    pub command: String,
+    /// If the link to the incident is inferred, the reason for it.
+    pub handoff: Option<String>,
 }
 
 /// Whether response actions are suspended cluster-wide.

@@ -165,11 +165,9 @@ fn isolates_pauses_and_kills_only_the_target_container() {
     let incident = fleet.wait_for_incident("web");
     let path = format!("/api/v1/incidents/{incident}/responses");
     let respond = |action: &str| {
-        let process = wait_for_process(&fleet, &incident, "sleep 300");
-        let result = fleet
-            .cluster
-            .post(0, &path, &action_request(&process, action, "container"))
-            .unwrap();
+        wait_for_process(&fleet, &incident, "sleep 300");
+        let request = json!({ "hostname": "web", "action": action, "target": "container", "reason": "a test" });
+        let result = fleet.cluster.post(0, &path, &request).unwrap();
         assert_eq!(result["result"], "applied", "{result}");
     };
     let restart = |agent: &mut Agent| {
@@ -201,7 +199,7 @@ fn isolates_pauses_and_kills_only_the_target_container() {
     respond("isolate");
     denied.assert_stalled(&allowed);
     kill_responder(&web.agent);
-    wait_for_record(&web.agent, "isolate", "undone", "the responder exited");
+    wait_for_record(&web.agent, "isolate", "expired", "the responder exited");
     denied.wait_for_ticks(2);
     restart(&mut web.agent);
 
@@ -221,6 +219,7 @@ fn isolates_pauses_and_kills_only_the_target_container() {
         run_agent_command(&web.agent, &["response", "undo", "--all"]),
         "actions undone: 1\n"
     );
+    wait_for_record(&web.agent, "pause", "expired", "was run on the node");
     shop_heartbeat.wait_for_ticks(2);
 
     respond("pause");
@@ -229,7 +228,12 @@ fn isolates_pauses_and_kills_only_the_target_container() {
     web.agent.kill().unwrap();
     shop_heartbeat.assert_stalled(&peer_heartbeat);
     web.agent.restart().unwrap();
-    wait_for_record(&web.agent, "pause", "undone", "the responder was restarted");
+    wait_for_record(
+        &web.agent,
+        "pause",
+        "expired",
+        "the responder was restarted",
+    );
     shop_heartbeat.wait_for_ticks(2);
 
     // A pause is also lifted if the restarted agent has no responder because of a typo in
@@ -243,6 +247,7 @@ fn isolates_pauses_and_kills_only_the_target_container() {
     fs::write(&file, enforcing.replace("\"enforce\"", "\"of\"")).unwrap();
     web.agent.restart().unwrap();
     shop_heartbeat.wait_for_ticks(2);
+    wait_for_record(&web.agent, "pause", "expired", "response was disabled");
     fs::write(&file, enforcing).unwrap();
     restart(&mut web.agent);
 

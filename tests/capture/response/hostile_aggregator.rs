@@ -109,6 +109,10 @@ impl Aggregator {
         let list_request = v1::ListProcesses {
             roots: Some(v1::LineageRoots {
                 origins: origins.iter().map(to_fields).collect(),
+                alerted: vec![v1::AlertedProcess {
+                    pid,
+                    started_unix_millis: started_unix_millis(pid),
+                }],
                 ..Default::default()
             }),
         };
@@ -142,6 +146,7 @@ impl Aggregator {
                 ..Default::default()
             }),
             is_preview: false,
+            roots: list_request.roots,
         }
     }
 
@@ -165,6 +170,17 @@ impl Aggregator {
             | agent_response::Kind::WatchesVersion(_)) => format!("{other:?}"),
         }
     }
+}
+
+fn started_unix_millis(pid: u32) -> u64 {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+    let uptime = fs::read_to_string("/proc/uptime").unwrap();
+
+    // Both are in hundredths of a second.
+    let [started, uptime] = [stat.split(' ').nth(21), uptime.split(' ').next()]
+        .map(|ticks| ticks.unwrap().replace('.', "").parse::<u64>().unwrap());
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap();
+    u64::try_from(now.as_millis()).unwrap() - 10 * (uptime - started)
 }
 
 fn send(stream: &Mutex<h2::SendStream<Bytes>>, kind: forward_response::Kind) {
@@ -450,6 +466,40 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
         "rejected",
         "has not raised an alert on this node",
     );
+
+    // The suspect's alert doesn't justify an action against the bystander, with or without a PID.
+    let suspect_roots = victim.request("kill").roots.unwrap();
+    let mut bystander_roots = kill_bystander.roots.clone().unwrap();
+    let mut both = suspect_roots.clone();
+    both.origins.extend_from_slice(&bystander_roots.origins);
+    bystander_roots.origins.truncate(1);
+    for (target, roots, reason) in [
+        (
+            Target::Process,
+            suspect_roots,
+            "is not part of this incident",
+        ),
+        (Target::Lineage, both, "exactly one origin"),
+        (Target::Lineage, Default::default(), "exactly one origin"),
+        (
+            Target::Lineage,
+            bystander_roots.clone(),
+            "has not raised an alert",
+        ),
+        (Target::Login, bystander_roots, "has not raised an alert"),
+    ] {
+        let request = v1::Respond {
+            target: target.into(),
+            pid: if target == Target::Process {
+                bystander
+            } else {
+                0
+            },
+            roots: Some(roots),
+            ..kill_bystander.clone()
+        };
+        check(&victim, request, "rejected", reason);
+    }
     check(
         &victim,
         v1::Respond {
@@ -488,6 +538,12 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
             );
         }
     }
+    wait_for_record(
+        &victim.host.agent,
+        "pause",
+        "expired",
+        "response was suspended",
+    );
     let kill = victim.request("kill");
     check(
         &victim,

@@ -237,7 +237,7 @@ fn scoped_responder_cannot_act_outside_scope() {
 
     let (status, text) = post_as("hostname = web", &path, &kill);
     assert!(
-        status == 200 && text.contains("applied") && text.contains("[\"implant 200\"]"),
+        status == 200 && text.contains("applied") && text.contains("\"command\":\"implant 200\""),
         "{text}"
     );
     assert!(!implant.wait().unwrap().success());

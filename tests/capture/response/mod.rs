@@ -9,6 +9,7 @@ mod hostile_aggregator;
 mod lost_exceptions;
 mod manual;
 mod policies;
+mod verification;
 mod watches;
 
 use std::fs;

@@ -1,6 +1,7 @@
 //! Freezes and kills cgroups (v2 only). Processes are never moved between cgroups, because their
 //! sockets wouldn't move with them.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
@@ -10,8 +11,8 @@ use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
 use tiercel_agent_host::host_files::cgroup_roots;
 
-/// The maximum number of cgroups to visit when listing a subtree's processes.
-const DESCENDANTS_MAX: usize = 1_024;
+/// The maximum number of cgroups to visit in a subtree.
+const DESCENDANTS_MAX: usize = 16_384;
 
 /// The directory of the node's root cgroup.
 #[derive(Debug)]
@@ -57,8 +58,24 @@ impl CgroupRoot {
 
     /// Returns whether the cgroup or its descendants contain any processes.
     pub(super) fn is_populated(&self, cgroup: &Cgroup) -> bool {
+        self.has_event(cgroup, "populated 1")
+    }
+
+    pub(super) fn has_finished_freezing(&self, cgroup: &Cgroup) -> bool {
+        self.has_event(cgroup, "frozen 1")
+    }
+
+    fn has_event(&self, cgroup: &Cgroup, event: &str) -> bool {
         let events = fs::read_to_string(self.file(cgroup, "cgroup.events"));
-        events.is_ok_and(|events| events.lines().any(|line| line == "populated 1"))
+        events.is_ok_and(|events| events.lines().any(|line| line == event))
+            && self.exists(cgroup).unwrap_or(true)
+    }
+
+    fn exists(&self, cgroup: &Cgroup) -> io::Result<bool> {
+        match fs::metadata(self.0.join(&cgroup.path)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            result => Ok(result?.ino() == cgroup.inode),
+        }
     }
 
     pub(super) fn is_frozen(&self, cgroup: &Cgroup) -> bool {
@@ -77,18 +94,22 @@ impl CgroupRoot {
     }
 
     /// Returns the PIDs in a cgroup and its descendants.
-    pub(super) fn pids(&self, cgroup: &Cgroup) -> Vec<u32> {
-        let mut directories = vec![self.0.join(&cgroup.path)];
-        let mut pids = Vec::new();
-        for _ in 0..DESCENDANTS_MAX {
-            let Some(directory) = directories.pop() else {
-                break;
-            };
-            let procs = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
-            pids.extend(procs.lines().filter_map(|pid| pid.parse::<u32>().ok()));
-            directories.extend(subdirectories(&directory));
-        }
-        pids
+    pub(super) fn pids(&self, cgroup: &Cgroup) -> BTreeSet<u32> {
+        subtree(self.0.join(&cgroup.path))
+            .flat_map(|directory| own_pids(&directory))
+            .collect()
+    }
+
+    /// Returns the non-root cgroups that these processes are in. `/proc/PID/cgroup` would be
+    /// relative to the agent's cgroup namespace.
+    pub(super) fn containing(&self, pids: &BTreeSet<u32>) -> Vec<Cgroup> {
+        subtree(self.0.clone())
+            .filter(|directory| !own_pids(directory).is_disjoint(pids))
+            .filter_map(|directory| {
+                let path = directory.strip_prefix(&self.0).ok()?.to_str()?;
+                self.cgroup(&format!("/{path}"))
+            })
+            .collect()
     }
 
     pub(super) fn kill(&self, cgroup: &Cgroup) -> io::Result<()> {
@@ -105,19 +126,30 @@ impl CgroupRoot {
 
     /// Writes a control file. This is a no-op if the cgroup no longer exists.
     fn write(&self, cgroup: &Cgroup, name: &str, value: &str) -> io::Result<()> {
-        let exists = || match fs::metadata(self.0.join(&cgroup.path)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-            result => Ok::<_, io::Error>(result?.ino() == cgroup.inode),
-        };
-        if !exists()? {
+        if !self.exists(cgroup)? {
             return Ok(());
         }
 
         match fs::write(self.file(cgroup, name), value) {
-            Err(error) if exists()? => Err(error),
+            Err(error) if self.exists(cgroup)? => Err(error),
             Ok(()) | Err(_) => Ok(()),
         }
     }
+}
+
+fn own_pids(directory: &Path) -> BTreeSet<u32> {
+    let procs = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
+    procs.lines().filter_map(|pid| pid.parse().ok()).collect()
+}
+
+fn subtree(root: PathBuf) -> impl Iterator<Item = PathBuf> {
+    let mut pending = vec![root];
+    let next = move || {
+        let directory = pending.pop()?;
+        pending.extend(subdirectories(&directory));
+        Some(directory)
+    };
+    std::iter::from_fn(next).take(DESCENDANTS_MAX)
 }
 
 fn subdirectories(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {

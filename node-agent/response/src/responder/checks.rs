@@ -8,10 +8,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use tiercel_agent_host::clock::boot_ns;
+use tiercel_proto::response::Target;
 
 use super::ledger::Ledger;
 use crate::config::ResponderSettings;
-use crate::messages::{ActionScope, Cause, Request, Verdict};
+use crate::messages::{Cause, Request, Verdict};
 
 /// The maximum event age for automatic actions. Acting any later could affect something unrelated
 /// to the event.
@@ -54,8 +55,13 @@ impl Checks {
             ));
         }
 
-        let is_in_container = request.subject.container.is_some()
-            && !matches!(request.scope, ActionScope::Login { .. });
+        // The executor spares any other members that run on the host.
+        let mut members = request.selection.members.iter();
+        let is_in_container = match &request.subject {
+            _ if request.target == Target::Login => false,
+            Some(subject) => subject.container.is_some(),
+            None => members.any(|member| member.container.is_some()),
+        };
         if !settings.allows_host && !is_in_container {
             return reject("the node's `response.targets` is `containers`");
         }
@@ -74,7 +80,9 @@ impl Checks {
             Cause::User { issued_boot_ns, .. } if age(issued_boot_ns) > TICKET_AGE_MAX => {
                 reject("the request has expired")
             }
-            Cause::User { .. } if !ledger.is_offender(&request.entry.origin) => {
+            Cause::User { ref origins, .. }
+                if !origins.iter().all(|origin| ledger.is_offender(origin)) =>
+            {
                 reject("its origin has not raised an alert on this node in the last 24 hours")
             }
             Cause::User {
@@ -90,7 +98,7 @@ impl Checks {
         let is_active = ledger
             .active()
             .iter()
-            .any(|action| action.entry.record.id == id);
+            .any(|action| action.record().id == id);
         if is_active || self.seen_ids.iter().any(|(seen, _)| seen == id) {
             return reject("the node has already handled this request");
         }

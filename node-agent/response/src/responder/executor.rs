@@ -9,14 +9,15 @@ use rustix::thread::{CapabilitySet, capabilities};
 use tiercel_agent_capture::{Isolation, Links, ProcessIter, ProcessIterError};
 use tiercel_agent_host::host_files::is_in_host_pid_namespace;
 use tiercel_proto::error::Chain;
-use tiercel_proto::response::{Action, Outcome};
+use tiercel_proto::response::{Action, Outcome, Target};
 
 use super::cgroups::{Cgroup, CgroupRoot};
 use super::evidence::EvidenceSource;
-use super::processes::{Processes, identify};
+use super::ledger::Ledger;
+use super::processes::{Processes, Running, identify};
 use super::protection::{self, OwnPids};
-use crate::config::{Protect, ResponderSettings};
-use crate::messages::{ActionScope, ProcessInstance, Request, Subject, Verdict};
+use crate::config::ResponderSettings;
+use crate::messages::{ActionScope, Cause, Member, Request, Selection, Subject, Verdict};
 
 const NO_CGROUP_KILL: &str = "killing a container requires cgroup.kill (Linux 5.14 or later)";
 
@@ -29,6 +30,7 @@ pub(super) struct Executor {
     cgroups: Result<CgroupRoot, Unavailable>,
     isolation: Result<Isolation, Unavailable>,
     own_pids: OwnPids,
+    settings: ResponderSettings,
 }
 
 /// Why the responder cannot use a facility.
@@ -52,28 +54,19 @@ enum Unavailable {
 #[derive(Debug)]
 pub(super) enum Plan {
     Collect(EvidenceSource),
-    Isolate(Vec<Cgroup>),
-    Pause(Vec<Cgroup>),
-    Kill {
-        cgroups: Vec<Cgroup>,
-        processes: Vec<ProcessInstance>,
-    },
+    Container(Cgroup),
+    /// Kills or pauses the selected processes. For a pause, holds the cgroups found so far.
+    Processes(Vec<Cgroup>),
 }
 
 impl Plan {
     pub(super) fn cgroups(&self) -> &[Cgroup] {
         match self {
             Self::Collect(_) => &[],
-            Self::Isolate(cgroups) | Self::Pause(cgroups) | Self::Kill { cgroups, .. } => cgroups,
+            Self::Container(cgroup) => std::slice::from_ref(cgroup),
+            Self::Processes(cgroups) => cgroups,
         }
     }
-}
-
-#[derive(Debug, Default)]
-pub(super) struct ActionResult {
-    pub(super) detail: String,
-    /// For an isolation, the BPF links that keep it in effect.
-    pub(super) links: Option<Links>,
 }
 
 /// Returns each allowed action, with an error if this node doesn't fully support it.
@@ -124,6 +117,7 @@ impl Executor {
             cgroups: CgroupRoot::find().ok_or(Unavailable::Cgroups),
             isolation,
             own_pids: OwnPids([std::os::unix::process::parent_id(), std::process::id()]),
+            settings: settings.clone(),
         }
     }
 
@@ -161,89 +155,78 @@ impl Executor {
         actions.iter().filter_map(describe).collect()
     }
 
-    /// Resolves a request's target and checks that it isn't protected. Has no side effects.
-    pub(super) fn plan(&mut self, request: &Request, protect: &Protect) -> Result<Plan, Verdict> {
-        let action = request.action();
-        let subject = &request.subject;
-        let processes = require_facility(self.processes.as_mut())?;
+    pub(super) fn require_cgroups(&self) -> Result<&CgroupRoot, Verdict> {
+        require_facility(self.cgroups.as_ref())
+    }
 
-        let candidates = match &request.scope {
-            ActionScope::Processes(members)
-            | ActionScope::Login {
-                processes: members, ..
-            } => members.as_slice(),
-            ActionScope::Evidence { .. } | ActionScope::Container(_) => &[],
-        };
-        let source = match &request.scope {
-            ActionScope::Evidence {
-                ancestors,
-                script,
-                effective_uid,
-            } => EvidenceSource::open(
+    pub(super) fn running(&mut self) -> Result<Running, Verdict> {
+        require_facility(self.processes.as_mut())?
+            .running()
+            .map_err(Verdict::failed)
+    }
+
+    pub(super) fn describe_duration(&self) -> String {
+        format!("for {}", tiercel_config::TimeSpan(self.settings.duration))
+    }
+
+    /// Resolves a request's target and checks that it isn't protected. Has no side effects.
+    ///
+    /// If `may_have_forked` is set, the target counts as present even if all of the selected
+    /// processes have exited.
+    pub(super) fn plan(
+        &mut self,
+        request: &Request,
+        may_have_forked: bool,
+        ledger: &Ledger,
+    ) -> Result<Plan, Verdict> {
+        // Open the evidence before checking that the process still owns its PID.
+        let source = match (&request.scope, &request.subject) {
+            (
+                ActionScope::Evidence {
+                    ancestors,
+                    script,
+                    effective_uid,
+                },
+                Some(subject),
+            ) => EvidenceSource::open(
                 subject.instance,
                 ancestors,
                 script.as_deref(),
                 *effective_uid,
             ),
-            ActionScope::Processes(_) | ActionScope::Login { .. } | ActionScope::Container(_) => {
-                None
-            }
+            _ => None,
         };
-        let mut alive = processes
-            .alive(&[&[subject.instance], candidates].concat())
-            .map_err(Verdict::failed)?;
-        alive.sort_unstable();
-        alive.dedup();
+        let running = self.running()?;
+        let is_subject_alive = request
+            .subject
+            .as_ref()
+            .is_some_and(|subject| running.contains(&subject.instance));
+        if let Some(subject) = &request.subject {
+            self.check_subject(request, subject, is_subject_alive)?;
+        }
 
-        let is_subject_alive = alive.contains(&subject.instance);
-        self.check_subject(subject, is_subject_alive, protect)?;
-
-        match &request.scope {
+        let plan = match &request.scope {
             ActionScope::Evidence { .. } => {
                 let source = source.filter(|_| is_subject_alive);
-                source.map(Plan::Collect).ok_or_else(Verdict::gone)
+                source.map(Plan::Collect).ok_or_else(Verdict::gone)?
             }
-            ActionScope::Processes(_) => self.plan_kill(Vec::new(), alive),
             ActionScope::Container(path) => {
-                let cgroups = self.find_cgroups(std::slice::from_ref(path), is_subject_alive)?;
-                self.check_no_protected_members(&cgroups, |pid| self.own_pids.protection_for(pid))?;
-                if action != Action::Kill {
-                    return self.plan_reversible(action, cgroups);
-                }
-                if !cgroups
-                    .iter()
-                    .all(|cgroup| self.cgroup_root().is_some_and(|root| root.can_kill(cgroup)))
-                {
-                    return Err(Verdict::new(Outcome::Unsupported, NO_CGROUP_KILL));
-                }
-                Ok(Plan::Kill {
-                    cgroups,
-                    processes: Vec::new(),
-                })
+                self.plan_container(request.action(), path, is_subject_alive)?
             }
-            ActionScope::Login { cgroups: paths, .. } if action == Action::Kill => {
-                // If a session's cgroup contains a protected process, kill the other processes
-                // individually instead of killing the cgroup.
-                let mut cgroups = self.find_cgroups(paths, false).unwrap_or_default();
-                cgroups.retain(|cgroup| {
-                    let as_list = std::slice::from_ref(cgroup);
-                    self.cgroup_root().is_some_and(|root| root.can_kill(cgroup))
-                        && self
-                            .check_no_protected_members(as_list, |pid| {
-                                current_protection(pid, self.own_pids, protect)
-                            })
-                            .is_ok()
-                });
-                self.plan_kill(cgroups, alive)
-            }
-            ActionScope::Login { cgroups: paths, .. } => {
-                let cgroups = self.login_cgroups(paths, alive)?;
-                self.check_no_protected_members(&cgroups, |pid| {
-                    current_protection(pid, self.own_pids, protect)
-                })?;
-                self.plan_reversible(action, cgroups)
+            ActionScope::Processes => self.plan_processes(request, may_have_forked, &running)?,
+        };
+
+        if request.action() == Action::Pause && !plan.cgroups().is_empty() {
+            let root = self.require_cgroups()?;
+            if !plan
+                .cgroups()
+                .iter()
+                .any(|cgroup| ledger.may_pause(cgroup, root))
+            {
+                return Err(Verdict::rejected("it is already paused"));
             }
         }
+        Ok(plan)
     }
 
     /// Rejects a request if its process or container is protected. The process must be unprotected
@@ -251,205 +234,188 @@ impl Executor {
     /// the event may now be running the container's command.
     fn check_subject(
         &self,
+        request: &Request,
         subject: &Subject,
         is_alive: bool,
-        protect: &Protect,
     ) -> Result<(), Verdict> {
+        let protect = &self.settings.protect;
         let at_event = protection::for_process(
             &subject.identity,
             subject.parent.as_ref(),
             self.own_pids,
             protect,
         );
-        let now = || {
-            current_protection(subject.instance.pid, self.own_pids, protect).filter(|_| is_alive)
-        };
-        if let Some(kind) = at_event.or_else(now) {
+        let now = || self.protection(subject.instance.pid).filter(|_| is_alive);
+
+        let only_identifies_target =
+            request.target != Target::Process && matches!(request.cause, Cause::User { .. });
+        if !only_identifies_target && let Some(kind) = at_event.or_else(now) {
             return Err(Verdict::rejected(format!(
                 "the process is protected because it is {kind}"
             )));
         }
 
-        let reason = protection::for_container(subject, protect);
+        let reason = protection::for_container(
+            subject.container.as_ref(),
+            &subject.identity.cgroup,
+            protect,
+        );
         reason.map_or(Ok(()), |reason| Err(Verdict::rejected(reason)))
     }
 
-    /// Returns the populated cgroups among `paths`. If there are none, the verdict is `Gone`, or
-    /// `Unsupported` if the target still has a live process.
-    fn find_cgroups(
+    fn plan_container(
         &self,
-        paths: &[String],
+        action: Action,
+        path: &str,
         has_live_process: bool,
-    ) -> Result<Vec<Cgroup>, Verdict> {
-        let root = require_facility(self.cgroups.as_ref())?;
-        let existing = paths.iter().filter_map(|path| root.cgroup(path));
-        let populated = Vec::from_iter(existing.filter(|cgroup| root.is_populated(cgroup)));
+    ) -> Result<Plan, Verdict> {
+        let root = self.require_cgroups()?;
+        let cgroup = match root.cgroup(path).filter(|cgroup| root.is_populated(cgroup)) {
+            Some(cgroup) => cgroup,
+            None if has_live_process => {
+                return Err(Verdict::new(
+                    Outcome::Unsupported,
+                    "it is not in the cgroup v2 hierarchy",
+                ));
+            }
+            None => return Err(Verdict::gone()),
+        };
 
-        if !populated.is_empty() {
-            Ok(populated)
-        } else if has_live_process {
-            Err(Verdict::new(
-                Outcome::Unsupported,
-                "it is not in the cgroup v2 hierarchy",
-            ))
-        } else {
-            Err(Verdict::gone())
+        let mut pids = root.pids(&cgroup).into_iter();
+        if let Some(kind) = pids.find_map(|pid| self.own_pids.protection_for(pid)) {
+            return Err(Verdict::rejected(format!(
+                "it contains a process that is {kind}"
+            )));
         }
+        if action == Action::Kill && !root.can_kill(&cgroup) {
+            return Err(Verdict::new(Outcome::Unsupported, NO_CGROUP_KILL));
+        }
+        if action == Action::Isolate {
+            require_facility(self.isolation.as_ref())?;
+        }
+        Ok(Plan::Container(cgroup))
     }
 
-    /// Returns a login's cgroups if they contain all of its processes. Membership is read from the
-    /// kernel, because the agent doesn't see logind moving processes between cgroups.
-    fn login_cgroups(
+    fn plan_processes(
         &mut self,
-        paths: &[String],
-        members: Vec<ProcessInstance>,
-    ) -> Result<Vec<Cgroup>, Verdict> {
-        let root = require_facility(self.cgroups.as_ref())?;
-        let cgroups = Vec::from_iter(paths.iter().filter_map(|path| root.cgroup(path)));
-        let inside = BTreeSet::from_iter(cgroups.iter().flat_map(|cgroup| root.pids(cgroup)));
+        request: &Request,
+        may_have_forked: bool,
+        running: &Running,
+    ) -> Result<Plan, Verdict> {
+        let selection = &request.selection;
+        let is_alive = |member: &Member| running.contains(&member.instance);
+        let has_unseen_members = may_have_forked && !selection.members.iter().all(is_alive);
+        let has_live_members = selection.members.iter().any(is_alive);
+        let has_leftovers = selection.may_continue || selection.excluded.iter().any(is_alive);
+        if !has_live_members && !has_unseen_members && !has_leftovers {
+            return Err(Verdict::gone());
+        }
 
-        // A process missing from these cgroups may have just exited, so only count live ones.
-        let unlisted = Vec::from_iter(
-            members
-                .into_iter()
-                .filter(|member| !inside.contains(&member.pid)),
-        );
-        let outside = require_facility(self.processes.as_mut())?
-            .alive(&unlisted)
-            .map_err(Verdict::failed)?;
-        if !outside.is_empty() {
+        if request.action() == Action::Kill {
+            require_facility(self.signals.as_ref())?;
+            return Ok(Plan::Processes(Vec::new()));
+        }
+
+        let cgroups = self.exclusive_cgroups(selection)?;
+        if cgroups.is_empty() && has_live_members && selection.members.iter().all(is_alive) {
             return Err(Verdict::rejected(
                 "the login has no cgroup of its own, so it can only be killed",
             ));
         }
-        self.find_cgroups(paths, false)
+        Ok(Plan::Processes(cgroups))
     }
 
-    fn check_no_protected_members(
-        &self,
-        cgroups: &[Cgroup],
-        protection: impl Fn(u32) -> Option<&'static str>,
-    ) -> Result<(), Verdict> {
-        let root = require_facility(self.cgroups.as_ref())?;
-        match cgroups
-            .iter()
-            .flat_map(|cgroup| root.pids(cgroup))
-            .find_map(protection)
-        {
-            Some(kind) => Err(Verdict::rejected(format!(
-                "it contains a process that is {kind}"
-            ))),
-            None => Ok(()),
-        }
-    }
-
-    fn plan_kill(
-        &self,
-        cgroups: Vec<Cgroup>,
-        processes: Vec<ProcessInstance>,
-    ) -> Result<Plan, Verdict> {
-        require_facility(self.signals.as_ref())?;
-        if cgroups.is_empty() && processes.is_empty() {
-            return Err(Verdict::gone());
-        }
-        Ok(Plan::Kill { cgroups, processes })
-    }
-
-    fn plan_reversible(&self, action: Action, cgroups: Vec<Cgroup>) -> Result<Plan, Verdict> {
-        if action == Action::Isolate {
-            require_facility(self.isolation.as_ref())?;
-            return Ok(Plan::Isolate(cgroups));
-        }
-
-        // Skip frozen cgroups, so that our undo doesn't lift someone else's pause, such as
-        // `docker pause`.
-        let root = require_facility(self.cgroups.as_ref())?;
-        let running = Vec::from_iter(cgroups.into_iter().filter(|cgroup| !root.is_frozen(cgroup)));
-        if running.is_empty() {
-            return Err(Verdict::rejected("it is already paused"));
-        }
-        Ok(Plan::Pause(running))
-    }
-
-    /// Performs any action except `collect`. A failed pause or isolation is rolled back.
-    pub(super) fn apply(&mut self, plan: Plan, protect: &Protect) -> Result<ActionResult, Verdict> {
-        match plan {
-            Plan::Collect(_) => Ok(ActionResult::default()),
-            Plan::Isolate(cgroups) => self.isolate(&cgroups),
-            Plan::Pause(cgroups) => self.pause(&cgroups),
-            Plan::Kill { cgroups, processes } => self.kill(&cgroups, processes, protect),
-        }
-    }
-
-    fn isolate(&mut self, cgroups: &[Cgroup]) -> Result<ActionResult, Verdict> {
-        let root = require_facility(self.cgroups.as_ref())?;
-        let isolation = require_facility(self.isolation.as_mut())?;
-
-        let mut links = Vec::new();
-        for cgroup in cgroups {
-            let directory = root.open(cgroup).map_err(Verdict::failed)?;
-            links.extend(isolation.attach(&directory).map_err(Verdict::failed)?);
-        }
-        Ok(ActionResult {
-            links: Some(links),
-            ..ActionResult::default()
-        })
-    }
-
-    fn pause(&self, cgroups: &[Cgroup]) -> Result<ActionResult, Verdict> {
-        let root = require_facility(self.cgroups.as_ref())?;
-        if let Err(error) = cgroups.iter().try_for_each(|cgroup| root.freeze(cgroup)) {
-            for cgroup in cgroups {
-                drop(root.thaw(cgroup));
-            }
-            return Err(Verdict::failed(error));
-        }
-        Ok(ActionResult::default())
-    }
-
-    fn kill(
+    /// Returns the cgroups that contain nothing but unprotected members and their new children.
+    /// Membership is read from the kernel, because the agent doesn't see processes being moved.
+    pub(super) fn exclusive_cgroups(
         &mut self,
-        cgroups: &[Cgroup],
-        members: Vec<ProcessInstance>,
-        protect: &Protect,
-    ) -> Result<ActionResult, Verdict> {
-        for cgroup in cgroups {
-            require_facility(self.cgroups.as_ref())?
-                .kill(cgroup)
-                .map_err(Verdict::failed)?;
-        }
+        selection: &Selection,
+    ) -> Result<Vec<Cgroup>, Verdict> {
+        let allowed = Vec::from_iter(
+            selection
+                .members
+                .iter()
+                .filter(|member| self.is_allowed(member)),
+        );
+        let root = self.require_cgroups()?;
+        let cgroups = root.containing(&allowed.iter().map(|member| member.instance.pid).collect());
+        let contents = Vec::from_iter(
+            cgroups
+                .into_iter()
+                .map(|cgroup| (root.pids(&cgroup), cgroup)),
+        );
 
-        let own_pids = self.own_pids;
-        let is_spared = |pid| current_protection(pid, own_pids, protect).is_some();
-        let result = require_facility(self.processes.as_mut())?
-            .kill(members, is_spared)
-            .map_err(Verdict::failed)?;
-        if result.has_survivors {
-            return Err(Verdict::failed(
-                "its processes are forking faster than they can be killed",
-            ));
-        }
-        if cgroups.is_empty() && result.killed + result.spared == 0 {
-            return Err(Verdict::gone());
-        }
+        let running = self.running()?;
+        let alive = allowed
+            .iter()
+            .filter(|member| running.contains(&member.instance));
+        let members = BTreeSet::from_iter(alive.map(|member| member.instance.pid));
 
-        let detail = match (result.killed, result.spared) {
-            (2.., 0) if cgroups.is_empty() => format!("{} processes", result.killed),
-            (_, 0) => String::new(),
-            (_, spared) => format!("protected processes still running: {spared}"),
+        let is_exclusive = |pids: &BTreeSet<u32>| {
+            running.among(pids).all(|process| {
+                let is_new_child =
+                    || !selection.knows(process.pid) && pids.contains(&process.parent_pid);
+                (members.contains(&process.pid) || is_new_child())
+                    && self.protection(process.pid).is_none()
+            })
         };
-        Ok(ActionResult {
-            detail,
-            links: None,
-        })
+        let exclusive = contents.into_iter().filter(|(pids, _)| is_exclusive(pids));
+        Ok(exclusive.map(|(_, cgroup)| cgroup).collect())
+    }
+
+    /// Returns whether the node's settings allow acting on a member's container, or on the host.
+    pub(super) fn is_allowed(&self, member: &Member) -> bool {
+        let container = member.container.as_ref();
+        (self.settings.allows_host || container.is_some())
+            && protection::for_container(container, &member.cgroup, &self.settings.protect)
+                .is_none()
+    }
+
+    /// Returns the reason that a process is currently protected, if any.
+    pub(super) fn protection(&self, pid: u32) -> Option<&'static str> {
+        current_protection(pid, self.own_pids, &self.settings)
+    }
+
+    /// Returns the BPF links that keep the isolation in effect.
+    pub(super) fn isolate(&mut self, cgroup: &Cgroup) -> Result<Links, Verdict> {
+        let directory = self
+            .require_cgroups()?
+            .open(cgroup)
+            .map_err(Verdict::failed)?;
+        let isolation = require_facility(self.isolation.as_mut())?;
+        isolation.attach(&directory).map_err(Verdict::failed)
+    }
+
+    /// Kills the unprotected members and any children that the agent hasn't seen yet. Returns the
+    /// PIDs that were signaled.
+    pub(super) fn kill(
+        &mut self,
+        members: &[Member],
+        bystanders: &BTreeSet<u32>,
+    ) -> Result<Vec<u32>, Verdict> {
+        let disallowed = members.iter().filter(|member| !self.is_allowed(member));
+        let disallowed = BTreeSet::from_iter(disallowed.map(|member| member.instance.pid));
+        let is_spared = |pid: u32| {
+            bystanders.contains(&pid)
+                || disallowed.contains(&pid)
+                || current_protection(pid, self.own_pids, &self.settings).is_some()
+        };
+
+        let roots = members.iter().map(|member| member.instance).collect();
+        require_facility(self.processes.as_mut())?
+            .kill(roots, is_spared)
+            .map_err(Verdict::failed)
     }
 }
 
-/// Returns the reason that a process is currently protected, if any.
-fn current_protection(pid: u32, own_pids: OwnPids, protect: &Protect) -> Option<&'static str> {
+fn current_protection(
+    pid: u32,
+    own_pids: OwnPids,
+    settings: &ResponderSettings,
+) -> Option<&'static str> {
     own_pids.protection_for(pid).or_else(|| {
         let (process, parent) = identify(pid)?;
-        protection::for_process(&process, parent.as_ref(), own_pids, protect)
+        protection::for_process(&process, parent.as_ref(), own_pids, &settings.protect)
     })
 }
 

@@ -22,7 +22,7 @@ use tiercel_disk::{Access, PRIVATE_FILE_MODE, create_private_directory, open_or_
 use tiercel_proto::response::{Action, Outcome, Record};
 
 use super::cgroups::{Cgroup, CgroupRoot};
-use crate::messages::{Origin, ResponseEntry, Verdict};
+use crate::messages::{Containment, Origin, ResponseEntry, Verdict};
 use crate::quota::{Exhausted, Spender};
 
 const LEDGER_FILE: &str = "ledger.json";
@@ -44,9 +44,22 @@ const UNREPORTED_MAX: usize = 256;
 /// A pause or an isolation.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct ActiveAction {
-    pub(super) entry: ResponseEntry,
+    pub(super) containment: Containment,
     pub(super) cgroups: Vec<Cgroup>,
-    pub(super) expires_boot_ns: u64,
+}
+
+impl ActiveAction {
+    pub(super) fn record(&self) -> &Record {
+        &self.containment.entry.record
+    }
+
+    fn mark_partial(&mut self) {
+        const PREFIX: &str = "part of ";
+        let target = &mut self.containment.entry.record.target;
+        if !target.starts_with(PREFIX) {
+            target.insert_str(0, PREFIX);
+        }
+    }
 }
 
 /// The contents of the ledger file. Timestamps are in Unix seconds.
@@ -61,10 +74,12 @@ pub(super) struct LedgerState {
     budget_alerted_at: BTreeMap<String, u64>,
     pub(super) is_suspended: bool,
     pub(super) active: Vec<ActiveAction>,
+    /// Cgroups that are briefly frozen to catch a fork loop.
+    pub(super) held: Vec<Cgroup>,
     /// Alert timestamps, keyed by origin digest.
     offenders: BTreeMap<String, u64>,
     /// Keyed by receipt.
-    unreported: BTreeMap<u64, ResponseEntry>,
+    pub(super) unreported: BTreeMap<u64, ResponseEntry>,
     last_receipt: u64,
 }
 
@@ -158,9 +173,129 @@ impl Ledger {
         let same_action = self
             .active()
             .iter()
-            .filter(|active| active.entry.record.action == action);
+            .filter(|active| active.record().action == action);
         let covered = Vec::from_iter(same_action.flat_map(|active| &active.cgroups));
         !cgroups.is_empty() && cgroups.iter().all(|cgroup| covered.contains(&cgroup))
+    }
+
+    /// Returns whether a new action on these cgroups would replace an active one.
+    pub(super) fn is_extension(&self, action: Action, cgroups: &[Cgroup]) -> bool {
+        self.active().iter().any(|active| {
+            active.record().action == action
+                && !active.cgroups.is_empty()
+                && active.cgroups.iter().all(|cgroup| cgroups.contains(cgroup))
+        })
+    }
+
+    fn is_paused(&self, cgroup: &Cgroup) -> bool {
+        self.is_active(Action::Pause, std::slice::from_ref(cgroup))
+    }
+
+    /// Returns false if someone else has frozen the cgroup, for example with `docker pause`. Our
+    /// undo must not lift their pause.
+    pub(super) fn may_pause(&self, cgroup: &Cgroup, root: &CgroupRoot) -> bool {
+        !root.is_frozen(cgroup) || self.is_paused(cgroup) || self.state.held.contains(cgroup)
+    }
+
+    /// Adds a cgroup to an active action, taking it over from any earlier action of the same kind.
+    /// An earlier action that loses its last cgroup has been extended, so it ends without a record.
+    pub(super) fn assign(&mut self, id: &str, cgroup: &Cgroup) -> anyhow::Result<()> {
+        let active = self
+            .find_active(id)
+            .context("a later request has replaced it")?;
+        if active.cgroups.contains(cgroup) {
+            return Ok(());
+        }
+        active.cgroups.push(cgroup.clone());
+
+        let action = active.record().action;
+        self.state.active.retain_mut(|other| {
+            let is_replaced = other.record().id != id
+                && other.record().action == action
+                && other.cgroups.contains(cgroup);
+            if is_replaced {
+                other.cgroups.retain(|candidate| candidate != cgroup);
+                other.mark_partial();
+            }
+            !is_replaced || !other.cgroups.is_empty()
+        });
+        self.save()
+    }
+
+    /// Called when an action has all of its cgroups. Returns whether it remains active.
+    pub(super) fn settle(&mut self, id: &str, covers_target: bool) -> bool {
+        let Some(active) = self
+            .find_active(id)
+            .filter(|active| !active.cgroups.is_empty())
+        else {
+            self.deactivate(id);
+            return false;
+        };
+        if !covers_target {
+            active.mark_partial();
+        }
+        true
+    }
+
+    /// Moves some of an action's cgroups to an action of their own, so that they can end without
+    /// releasing the rest. Returns that action's record.
+    pub(super) fn split_off(&mut self, id: &str, cgroups: Vec<Cgroup>) -> Option<Record> {
+        let active = self.find_active(id)?;
+        if active.cgroups == cgroups {
+            return Some(active.record().clone());
+        }
+        active.cgroups.retain(|cgroup| !cgroups.contains(cgroup));
+        active.mark_partial();
+
+        let mut containment = active.containment.clone();
+        containment.entry.record.id = format!("{id}.{}", active.cgroups.len());
+        let record = containment.entry.record.clone();
+        self.state.active.push(ActiveAction {
+            containment,
+            cgroups,
+        });
+        Some(record)
+    }
+
+    /// Drops an origin's empty cgroups from its actions after a kill. The kill's record is the
+    /// record of their end.
+    pub(super) fn forget_killed(&mut self, origin: &Origin, root: &CgroupRoot) {
+        self.state.active.retain_mut(|active| {
+            if active.containment.entry.origin != *origin || active.cgroups.is_empty() {
+                return true;
+            }
+            active
+                .cgroups
+                .retain(|cgroup| root.is_populated(cgroup) || root.thaw(cgroup).is_err());
+            !active.cgroups.is_empty()
+        });
+    }
+
+    fn find_active(&mut self, id: &str) -> Option<&mut ActiveAction> {
+        self.state
+            .active
+            .iter_mut()
+            .find(|active| active.record().id == id)
+    }
+
+    pub(super) fn hold(&mut self, cgroup: &Cgroup, root: &CgroupRoot) -> anyhow::Result<()> {
+        self.state.held.push(cgroup.clone());
+        self.save()?;
+        Ok(root.freeze(cgroup)?)
+    }
+
+    /// Thaws held cgroups, unless they've been paused since. Any that fail to thaw remain held.
+    pub(super) fn release(&mut self, cgroups: &[Cgroup], root: Option<&CgroupRoot>) {
+        for cgroup in cgroups {
+            if self.is_paused(cgroup) || root.is_some_and(|root| root.thaw(cgroup).is_ok()) {
+                self.state.held.retain(|held| held != cgroup);
+                self.save_best_effort();
+            }
+        }
+    }
+
+    pub(super) fn release_all(&mut self, root: Option<&CgroupRoot>) {
+        self.release(&self.state.held.clone(), root);
     }
 
     pub(super) fn is_suspended(&self) -> bool {
@@ -189,7 +324,7 @@ impl Ledger {
         let active = Vec::from_iter(
             self.active()
                 .iter()
-                .map(|action| Spender::of(&action.entry)),
+                .map(|action| Spender::of(&action.containment.entry)),
         );
         spender.check(active.iter(), limit)
     }
@@ -251,9 +386,7 @@ impl Ledger {
     }
 
     pub(super) fn deactivate(&mut self, id: &str) {
-        self.state
-            .active
-            .retain(|action| action.entry.record.id != id);
+        self.state.active.retain(|action| action.record().id != id);
     }
 
     /// Undoes the active action with `request`'s ID, and returns the receipt and record. If a pause
@@ -266,17 +399,13 @@ impl Ledger {
         root: Option<&CgroupRoot>,
         retry_boot_ns: u64,
     ) -> Option<(u64, ResponseEntry)> {
-        let active = self
-            .state
-            .active
-            .iter_mut()
-            .find(|action| action.entry.record.id == request.id)?;
+        let active = self.find_active(&request.id)?;
         let entry = ResponseEntry {
             record: Record {
-                target: active.entry.record.target.clone(),
+                target: active.record().target.clone(),
                 ..request
             },
-            origin: active.entry.origin.clone(),
+            origin: active.containment.entry.origin.clone(),
         };
 
         let entry = match thaw(active, root) {
@@ -285,7 +414,7 @@ impl Ledger {
                 entry.with_verdict(verdict)
             }
             Err(error) => {
-                active.expires_boot_ns = retry_boot_ns;
+                active.containment.expires_boot_ns = retry_boot_ns;
                 entry.with_verdict(Verdict::new(
                     Outcome::Failed,
                     format!("it is still paused: {error}"),
@@ -373,7 +502,7 @@ impl LedgerState {
 }
 
 fn thaw(active: &ActiveAction, root: Option<&CgroupRoot>) -> io::Result<()> {
-    if active.entry.record.action != Action::Pause {
+    if active.record().action != Action::Pause {
         return Ok(());
     }
     let root = root.ok_or_else(|| io::Error::other("no writable cgroup v2 mount found"))?;

@@ -53,8 +53,9 @@ pub fn list(directory: &Path) -> anyhow::Result<Vec<String>> {
 
     let mut lines = Vec::new();
     for active in &state.active {
-        let record = &active.entry.record;
-        let remaining = Duration::from_nanos(active.expires_boot_ns.saturating_sub(boot_ns()));
+        let record = active.record();
+        let remaining =
+            Duration::from_nanos(active.containment.expires_boot_ns.saturating_sub(boot_ns()));
         let remaining = TimeSpan(Duration::from_secs(remaining.as_secs()));
         let requester = &record.requester;
         lines.push(format!(
@@ -78,7 +79,8 @@ pub fn list(directory: &Path) -> anyhow::Result<Vec<String>> {
 /// # Errors
 /// Fails if any action is still active afterward.
 pub fn undo_all(directory: &Path) -> anyhow::Result<usize> {
-    let count = read_ledger(directory)?.active.len();
+    let state = read_ledger(directory)?;
+    let count = state.active.len() + state.held.len();
     if count == 0 {
         return Ok(0);
     }
@@ -90,7 +92,7 @@ pub fn undo_all(directory: &Path) -> anyhow::Result<usize> {
     if let Some(active) = read_ledger(directory)?.active.first() {
         bail!(
             "{} is still affected; check the agent log",
-            active.entry.record.target
+            active.record().target
         );
     }
     Ok(count)
@@ -119,30 +121,35 @@ fn request_undo(directory: &Path) -> anyhow::Result<()> {
 pub(crate) fn undo_abandoned(directory: &Path) -> anyhow::Result<Vec<ResponseEntry>> {
     let mut ledger = Ledger::open(directory)?;
     undo_active(&mut ledger, "the responder exited");
+    Ok(take_unreported(&mut ledger))
+}
 
+/// Like [`undo_abandoned`], for an agent that starts without a responder.
+pub(crate) fn undo_leftovers(directory: &Path) -> anyhow::Result<Vec<ResponseEntry>> {
+    let has_leftovers = LedgerState::read(directory)
+        .is_ok_and(|state| state.active.len() + state.held.len() + state.unreported.len() > 0);
+    if has_leftovers && let Some(mut ledger) = Ledger::try_open(directory)? {
+        undo_active(&mut ledger, "response was disabled");
+        return Ok(take_unreported(&mut ledger));
+    }
+    Ok(Vec::new())
+}
+
+fn take_unreported(ledger: &mut Ledger) -> Vec<ResponseEntry> {
     let unreported = ledger.unreported();
     for receipt in unreported.keys() {
         ledger.confirm(*receipt);
     }
     ledger.maintain();
-    Ok(unreported.into_values().collect())
-}
-
-/// Undoes pauses left by a previous responder. Used when the agent starts with response disabled.
-pub fn undo_leftovers(directory: &Path) -> anyhow::Result<()> {
-    let has_leftovers = LedgerState::read(directory).is_ok_and(|state| !state.active.is_empty());
-    if has_leftovers && let Some(mut ledger) = Ledger::try_open(directory)? {
-        tracing::warn!("undoing actions left by a previous responder");
-        undo_active(&mut ledger, "response was disabled");
-    }
-    Ok(())
+    unreported.into_values().collect()
 }
 
 /// Undoes all active actions. Their records remain in the ledger until they're reported.
 fn undo_active(ledger: &mut Ledger, reason: &str) {
     let root = CgroupRoot::find();
+    ledger.release_all(root.as_ref());
     for active in ledger.active().to_vec() {
-        let verdict = Verdict::new(Outcome::Undone, reason);
-        ledger.undo(active.entry.record, verdict, root.as_ref(), 0);
+        let verdict = Verdict::new(Outcome::Expired, reason);
+        ledger.undo(active.record().clone(), verdict, root.as_ref(), 0);
     }
 }

@@ -3,7 +3,7 @@
 //! It's single-threaded, has no network access or TLS key, and can't execute programs. Its settings
 //! are fixed at startup, and it rejects any request that they don't allow. [`Responder::decide`]
 //! checks each request (`checks.rs`, `protection.rs`), records the intent in the ledger
-//! (`ledger.rs`) and then performs the action (`executor.rs`, `evidence.rs`).
+//! (`ledger.rs`) and then performs the action (`executor.rs`, `operation.rs`, `evidence.rs`).
 
 mod cgroups;
 mod checks;
@@ -12,6 +12,7 @@ mod executor;
 mod fork;
 mod ledger;
 mod local;
+mod operation;
 mod processes;
 pub(super) mod protection;
 
@@ -29,16 +30,18 @@ use tiercel_agent_host::host_files::own_host_pid;
 use tiercel_agent_host::{memory, seccomp};
 use tiercel_proto::response::{Action, Outcome, Record};
 
+use self::cgroups::Cgroup;
 use self::checks::Checks;
 use self::evidence::{Collection, EvidenceStore};
 pub use self::executor::preflight_errors;
 use self::executor::{Executor, Plan};
 use self::ledger::{ActiveAction, Ledger};
-pub(super) use self::local::undo_abandoned;
-pub use self::local::{list, undo_all, undo_leftovers};
+pub use self::local::{list, undo_all};
+pub(super) use self::local::{undo_abandoned, undo_leftovers};
+use self::operation::Operation;
 use super::messages::{
-    self, Cause, Command, Decision, Greeting, ReplyId, Report, Request, ResponseEntry, Status,
-    Verdict,
+    self, ActionScope, Cause, Command, Containment, Decision, Greeting, ReplyId, Report, Request,
+    ResponseEntry, Selection, Status, Verdict,
 };
 use crate::config::ResponderSettings;
 use crate::quota::Spender;
@@ -56,6 +59,8 @@ const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(2);
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 const COLLECTORS_MAX: usize = 8;
+
+const AGENT_BUSY: &str = "the agent is too busy";
 
 const UNDO_RETRY_DELAY_NS: u64 = 60_000_000_000;
 
@@ -91,8 +96,12 @@ struct Responder {
     executor: Executor,
     ledger: Ledger,
     evidence: EvidenceStore,
-    /// Each isolation's BPF links, by action ID. Closing the links lifts the isolation.
-    isolations: Vec<(String, Links)>,
+    /// Each isolated cgroup's BPF links. Closing the links lifts the isolation.
+    isolations: Vec<(Cgroup, Links)>,
+    operations: Vec<Operation>,
+    /// Policy requests whose processes had all exited. They wait for one more selection, which shows
+    /// whether those processes forked first.
+    deferred: Vec<Request>,
     collections: Vec<(Collection, ResponseEntry, Option<ReplyId>)>,
     /// The last status sent to the agent.
     last_status: Status,
@@ -104,6 +113,8 @@ enum Progress {
     /// The verdict and the record's ledger receipt.
     Finished(Verdict, u64),
     Collecting(Collection),
+    /// A kill or pause can start, with this receipt and, for a container, its cgroup.
+    Starting(u64, Option<Cgroup>),
 }
 
 impl Responder {
@@ -126,6 +137,8 @@ impl Responder {
             executor,
             ledger,
             isolations: Vec::new(),
+            operations: Vec::new(),
+            deferred: Vec::new(),
             collections: Vec::new(),
             last_status: Status::default(),
             is_disconnected: false,
@@ -151,6 +164,9 @@ impl Responder {
             if self.wait_for_command()? {
                 match messages::receive(&self.agent_socket)? {
                     Command::Act(request) => self.handle(*request),
+                    Command::Selected(reply_id, selection) => {
+                        self.resume(reply_id, selection.map(|selection| *selection))
+                    }
                     Command::Undo { request, reply_id } => self.undo_for_user(*request, reply_id),
                     Command::RecordOffender(origin) => self.ledger.record_offender(&origin),
                     Command::Suspend(is_suspended) => self.set_suspended(is_suspended),
@@ -179,24 +195,31 @@ impl Responder {
         let sockets = std::iter::once(&self.agent_socket).chain(collectors);
         let mut poll_fds = Vec::from_iter(sockets.map(|socket| PollFd::new(socket, PollFlags::IN)));
 
-        let interval = if self.ledger.is_idle() && self.collections.is_empty() {
-            IDLE_TICK_INTERVAL
-        } else {
-            TICK_INTERVAL
-        };
+        let interval =
+            if self.ledger.is_idle() && self.collections.is_empty() && self.operations.is_empty() {
+                IDLE_TICK_INTERVAL
+            } else {
+                TICK_INTERVAL
+            };
         let timeout = Timespec::try_from(interval).map_err(io::Error::other)?;
         rustix::io::retry_on_intr(|| poll(&mut poll_fds, Some(&timeout)))?;
         Ok(!poll_fds[0].revents().is_empty())
     }
 
     fn tick(&mut self) {
+        self.interrupt(Operation::is_overdue, AGENT_BUSY);
+        if self.operations.is_empty() {
+            self.ledger.release_all(self.executor.cgroup_root());
+        }
+        self.end_lapsed_actions();
+
         let now = boot_ns();
         let expired = self
             .ledger
             .active()
             .iter()
-            .filter(|action| action.expires_boot_ns <= now);
-        for record in Vec::from_iter(expired.map(|action| action.entry.record.clone())) {
+            .filter(|action| action.containment.expires_boot_ns <= now);
+        for record in Vec::from_iter(expired.map(|action| action.record().clone())) {
             self.undo(
                 record,
                 Verdict::new(Outcome::Expired, "the action expired"),
@@ -211,47 +234,168 @@ impl Responder {
         self.ledger.maintain();
     }
 
-    fn handle(&mut self, request: Request) {
-        let (reply_id, is_preview) = match request.cause {
-            Cause::User {
-                reply_id,
-                is_preview,
-                ..
-            } => (Some(reply_id), is_preview),
-            Cause::Policy { .. } => (None, false),
-        };
+    /// Ends pauses and isolations whose cgroups no longer contain their target.
+    fn end_lapsed_actions(&mut self) {
+        for active in self.ledger.active().to_vec() {
+            let Record { id, action, .. } = active.record();
+            let origin = &active.containment.entry.origin;
+            let is_changing = self
+                .operations
+                .iter()
+                .any(|operation| operation.request.entry.origin == *origin);
+            let Some(root) = self.executor.cgroup_root().filter(|_| !is_changing) else {
+                continue;
+            };
 
-        let progress = self.decide(&request, is_preview);
-        let entry = request.entry;
+            let cgroups = active.cgroups.iter().cloned();
+            let (populated, empty): (Vec<_>, Vec<_>) =
+                cgroups.partition(|cgroup| root.is_populated(cgroup));
+            let is_thawed = |cgroup: &Cgroup| *action == Action::Pause && !root.is_frozen(cgroup);
+            let thawed = Vec::from_iter(populated.into_iter().filter(is_thawed));
+
+            for (cgroups, reason) in [
+                (thawed, "another program thawed its cgroup"),
+                (
+                    empty,
+                    "its processes have ended or left its cgroup, and a replacement isn't covered",
+                ),
+            ] {
+                if !cgroups.is_empty()
+                    && let Some(record) = self.ledger.split_off(id, cgroups)
+                {
+                    self.undo(record, Verdict::new(Outcome::Expired, reason), None);
+                }
+            }
+        }
+    }
+
+    fn handle(&mut self, request: Request) {
+        // A policy's process has often just finished, which must not use up the budget.
+        let may_have_forked = matches!(request.cause, Cause::User { .. });
+        let progress = self.decide(&request, may_have_forked);
+
+        let is_gone = progress
+            .as_ref()
+            .is_err_and(|verdict| verdict.outcome == Outcome::Gone);
+        if is_gone && !may_have_forked && matches!(request.scope, ActionScope::Processes) {
+            self.send(&Report::Select {
+                reply_id: request.reply_id,
+                has_started: false,
+            });
+            self.deferred.push(request);
+        } else {
+            self.proceed(request, progress);
+        }
+    }
+
+    /// Continues the request that was waiting for a new selection.
+    fn resume(&mut self, reply_id: ReplyId, selection: Option<Selection>) {
+        let deferred = self
+            .deferred
+            .extract_if(.., |request| request.reply_id == reply_id)
+            .next();
+        if let Some(mut request) = deferred {
+            let Some(selection) = selection else {
+                return self.proceed(request, Err(Verdict::failed(AGENT_BUSY)));
+            };
+            let mut members = selection.members.iter();
+            let has_forked = members.any(|member| !request.selection.knows(member.instance.pid));
+            request.selection = selection;
+            let progress = self.decide(&request, has_forked);
+            return self.proceed(request, progress);
+        }
+
+        let is_waiting = |operation: &Operation| operation.request.reply_id == reply_id;
+        let Some(selection) = selection else {
+            return self.interrupt(is_waiting, AGENT_BUSY);
+        };
+        if let Some(index) = self.operations.iter().position(is_waiting) {
+            let mut operation = self.operations.remove(index);
+            operation.request.selection = selection;
+            self.run_round(operation);
+        }
+    }
+
+    fn proceed(&mut self, request: Request, progress: Result<Progress, Verdict>) {
+        let reply_id = Some(request.reply_id);
         match progress {
             Ok(Progress::Finished(verdict, receipt)) => {
-                let entry = entry.with_verdict(verdict);
+                let entry = request.entry.with_verdict(verdict);
                 self.ledger.complete(receipt, &entry);
                 self.report_decision(entry, reply_id, Some(receipt));
             }
             Ok(Progress::Collecting(collection)) => {
-                self.collections.push((collection, entry, reply_id))
+                self.collections.push((collection, request.entry, reply_id))
+            }
+            Ok(Progress::Starting(receipt, container)) => {
+                self.run_round(Operation::new(request, receipt, container))
             }
             Err(verdict) => self.send(&Report::Decision(Box::new(Decision {
-                entry: entry.with_verdict(verdict),
+                is_preview: request.is_preview(),
+                entry: request.entry.with_verdict(verdict),
                 reply_id,
-                is_preview,
                 receipt: None,
+                result: None,
             }))),
         }
     }
 
-    /// Checks a request and performs its action. Returns `Err` with the verdict if the action
-    /// wasn't attempted, as in a dry run.
-    fn decide(&mut self, request: &Request, is_preview: bool) -> Result<Progress, Verdict> {
+    fn run_round(&mut self, mut operation: Operation) {
+        if operation.run_round(&mut self.executor, &mut self.ledger) {
+            self.send(&Report::Select {
+                reply_id: operation.request.reply_id,
+                has_started: true,
+            });
+            self.operations.push(operation);
+        } else {
+            self.finish(operation);
+        }
+    }
+
+    fn interrupt(&mut self, is_affected: impl Fn(&Operation) -> bool, reason: &str) {
+        let affected = Vec::from_iter(
+            self.operations
+                .extract_if(.., |operation| is_affected(operation)),
+        );
+        for mut operation in affected {
+            operation.abandon(reason);
+            self.finish(operation);
+        }
+    }
+
+    fn finish(&mut self, mut operation: Operation) {
+        let (verdict, leftovers) = operation.finish(&mut self.executor, &mut self.ledger);
+        let entry = operation
+            .request
+            .entry
+            .with_verdict(leftovers.append_to(verdict.clone()));
+        self.ledger.complete(operation.receipt, &entry);
+        self.lift_ended_isolations();
+
+        self.report_status();
+        self.send(&Report::Decision(Box::new(Decision {
+            entry,
+            reply_id: Some(operation.request.reply_id),
+            is_preview: false,
+            receipt: Some(operation.receipt),
+            result: Some((verdict, leftovers)),
+        })));
+    }
+
+    /// Checks a request and starts its action. Returns `Err` with the verdict if the action wasn't
+    /// attempted, as in a dry run.
+    fn decide(&mut self, request: &Request, may_have_forked: bool) -> Result<Progress, Verdict> {
         self.checks.admit(request, &self.settings, &self.ledger)?;
-        let plan = self.executor.plan(request, &self.settings.protect)?;
+        let plan = self.executor.plan(request, may_have_forked, &self.ledger)?;
         let action = request.action();
-        if self.ledger.is_active(action, plan.cgroups()) {
+
+        // Only users can extend an action. A policy would spend its budget on every alert.
+        if matches!(request.cause, Cause::Policy { .. })
+            && self.ledger.is_active(action, plan.cgroups())
+        {
             return Err(Verdict::rejected("the action is already in effect"));
         }
-
-        if let Some(reason) = self.dry_run_reason(request, is_preview) {
+        if let Some(reason) = self.dry_run_reason(request, plan.cgroups()) {
             return Err(Verdict::new(Outcome::WouldApply, reason));
         }
         if let Plan::Collect(source) = plan {
@@ -269,41 +413,57 @@ impl Responder {
         // Record the intent first, so that the ledger shows what was in progress if the responder
         // crashes.
         let duration_ns = u64::try_from(self.settings.duration.as_nanos()).unwrap_or(u64::MAX);
+        let members = request
+            .selection
+            .members
+            .iter()
+            .map(|member| member.instance);
+        let oldest = members.min_by_key(|instance| instance.started_boot_ns);
         let active = action.is_reversible().then(|| ActiveAction {
-            entry: request.entry.clone(),
-            cgroups: plan.cgroups().to_vec(),
-            expires_boot_ns: boot_ns().saturating_add(duration_ns),
+            containment: Containment {
+                entry: request.entry.clone(),
+                target: request.target,
+                pid: oldest.map_or(0, |instance| instance.pid),
+                expires_boot_ns: boot_ns().saturating_add(duration_ns),
+            },
+            cgroups: Vec::new(),
         });
         let receipt = self
             .ledger
             .begin(&request.entry, active)
             .map_err(Verdict::failed)?;
 
-        let id = &request.entry.record.id;
-        let verdict = match self.executor.apply(plan, &self.settings.protect) {
-            Ok(result) => {
-                self.isolations
-                    .extend(result.links.map(|links| (id.clone(), links)));
-                Verdict::new(Outcome::Applied, self.verdict_detail(action, result.detail))
+        Ok(match plan {
+            Plan::Container(cgroup) if action == Action::Isolate => {
+                Progress::Finished(self.isolate(&request.entry.record.id, &cgroup), receipt)
             }
-            Err(verdict) => {
-                self.ledger.deactivate(id);
-                verdict
-            }
-        };
-        Ok(Progress::Finished(verdict, receipt))
+            Plan::Container(cgroup) => Progress::Starting(receipt, Some(cgroup)),
+            Plan::Collect(_) | Plan::Processes(_) => Progress::Starting(receipt, None),
+        })
     }
 
-    fn verdict_detail(&self, action: Action, detail: String) -> String {
-        if action.is_reversible() {
-            format!("for {}", tiercel_config::TimeSpan(self.settings.duration))
-        } else {
-            detail
+    fn isolate(&mut self, id: &str, cgroup: &Cgroup) -> Verdict {
+        if !self
+            .isolations
+            .iter()
+            .any(|(isolated, _)| isolated == cgroup)
+        {
+            match self.executor.isolate(cgroup) {
+                Ok(links) => self.isolations.push((cgroup.clone(), links)),
+                Err(verdict) => {
+                    self.ledger.deactivate(id);
+                    return verdict;
+                }
+            }
         }
+
+        // An isolation ends with the responder, so it's safe even if the ledger can't be saved.
+        drop(self.ledger.assign(id, cgroup));
+        Verdict::new(Outcome::Applied, self.executor.describe_duration())
     }
 
     /// Returns the reason, if any, to treat a valid request as a dry run.
-    fn dry_run_reason(&mut self, request: &Request, is_preview: bool) -> Option<String> {
+    fn dry_run_reason(&mut self, request: &Request, cgroups: &[Cgroup]) -> Option<String> {
         if let Some(reason) = self.node_dry_run_reason() {
             return Some(reason);
         }
@@ -315,8 +475,9 @@ impl Responder {
             return Some(reason.clone());
         }
 
+        let is_preview = request.is_preview();
         let spender = Spender::of(&request.entry);
-        let Some(reason) = self.budget_exhausted_reason(request.action(), &spender) else {
+        let Some(reason) = self.budget_exhausted_reason(request.action(), cgroups, &spender) else {
             return is_preview.then(String::new);
         };
         if !is_preview && self.ledger.take_budget_alert(&reason) {
@@ -334,7 +495,12 @@ impl Responder {
             .then(|| "response is suspended in the cluster".to_owned())
     }
 
-    fn budget_exhausted_reason(&self, action: Action, spender: &Spender) -> Option<String> {
+    fn budget_exhausted_reason(
+        &self,
+        action: Action,
+        cgroups: &[Cgroup],
+        spender: &Spender,
+    ) -> Option<String> {
         let ResponderSettings {
             per_hour_max,
             active_max,
@@ -346,6 +512,7 @@ impl Responder {
             return Some(format!("{exhausted} of {per_hour_max} actions per hour"));
         }
         if action.is_reversible()
+            && !self.ledger.is_extension(action, cgroups)
             && let Err(exhausted) = self.ledger.check_active_budget(spender, active_max)
         {
             return Some(format!("{exhausted} of {active_max} active actions"));
@@ -370,13 +537,16 @@ impl Responder {
     }
 
     fn undo_all(&mut self, reason: &str) {
+        self.interrupt(|_| true, reason);
+        self.ledger.release_all(self.executor.cgroup_root());
+
         let records = self
             .ledger
             .active()
             .iter()
-            .map(|action| action.entry.record.clone());
+            .map(|action| action.record().clone());
         for record in Vec::from_iter(records) {
-            self.undo(record, Verdict::new(Outcome::Undone, reason), None);
+            self.undo(record, Verdict::new(Outcome::Expired, reason), None);
         }
     }
 
@@ -386,13 +556,21 @@ impl Responder {
 
     /// Undoes an active action. `request` identifies the action and the requester.
     fn undo(&mut self, request: Record, verdict: Verdict, reply_id: Option<ReplyId>) {
-        self.isolations.retain(|(id, _)| *id != request.id);
+        self.interrupt(|operation| operation.id() == request.id, "it ended early");
 
         let retry_at = boot_ns() + UNDO_RETRY_DELAY_NS;
         let root = self.executor.cgroup_root();
         if let Some((receipt, entry)) = self.ledger.undo(request, verdict, root, retry_at) {
+            self.lift_ended_isolations();
             self.report_decision(entry, reply_id, Some(receipt));
         }
+    }
+
+    fn lift_ended_isolations(&mut self) {
+        self.isolations.retain(|(cgroup, _)| {
+            self.ledger
+                .is_active(Action::Isolate, std::slice::from_ref(cgroup))
+        });
     }
 
     fn status(&self) -> Status {
@@ -405,11 +583,9 @@ impl Responder {
             is_suspended: self.ledger.is_suspended(),
             dry_run_reason: self
                 .node_dry_run_reason()
-                .or_else(|| self.budget_exhausted_reason(Action::Kill, &Spender::Users)),
+                .or_else(|| self.budget_exhausted_reason(Action::Kill, &[], &Spender::Users)),
             problems,
-            active: active
-                .map(|action| (action.entry.clone(), action.expires_boot_ns))
-                .collect(),
+            active: active.map(|action| action.containment.clone()).collect(),
         }
     }
 
@@ -435,6 +611,7 @@ impl Responder {
             reply_id,
             is_preview: false,
             receipt,
+            result: None,
         };
         self.send(&Report::Decision(Box::new(decision)));
     }

@@ -4,13 +4,12 @@
 //! from a BPF iterator, because `/proc` only reports it in 10ms ticks and a PID can be reused
 //! within one tick.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use procfs::process::{Process, StatFlags};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tiercel_agent_capture::ProcessIter;
@@ -20,7 +19,7 @@ use tiercel_detection::event::cgroup::container_id_in_path;
 use tiercel_detection::event::{NANOSECONDS_PER_TICK, ProcessKey};
 use tiercel_ebpf::abi::RunningProcess;
 
-use super::protection::{is_runtime, is_sshd};
+use super::protection::is_sshd;
 use crate::messages::{Identity, ProcessInstance};
 
 /// The maximum number of open pidfds. Well below the typical file descriptor limit.
@@ -37,44 +36,45 @@ const AGENT_DESCENDANT_DEPTH_MAX: usize = 3;
 #[derive(Debug)]
 pub(super) struct Processes(pub(super) ProcessIter);
 
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct KillResult {
-    pub(super) killed: usize,
-    pub(super) spared: usize,
-    /// Set if the processes forked faster than they could be killed.
-    pub(super) has_survivors: bool,
+/// The kernel's list of processes, by PID. Excludes kernel threads and zombies.
+#[derive(Debug)]
+pub(super) struct Running(BTreeMap<u32, RunningProcess>);
+
+impl Running {
+    pub(super) fn contains(&self, instance: &ProcessInstance) -> bool {
+        let process = self.0.get(&instance.pid);
+        process.is_some_and(|process| matches_start_time(instance, process.started_boot_ns))
+    }
+
+    pub(super) fn among<'a>(
+        &'a self,
+        pids: &'a BTreeSet<u32>,
+    ) -> impl Iterator<Item = &'a RunningProcess> {
+        pids.iter().filter_map(|pid| self.0.get(pid))
+    }
 }
 
 impl Processes {
-    fn running(&mut self) -> io::Result<Vec<RunningProcess>> {
-        self.0.processes().map_err(io::Error::other)
-    }
-
-    /// Returns the instances that are still running. Never includes kernel threads.
-    pub(super) fn alive(
-        &mut self,
-        instances: &[ProcessInstance],
-    ) -> io::Result<Vec<ProcessInstance>> {
-        let mut running = self.running()?;
-        running.sort_unstable_by_key(|process| process.pid);
-
-        let is_alive = |instance: &&ProcessInstance| {
-            let found = running.binary_search_by_key(&instance.pid, |process| process.pid);
-            found.is_ok_and(|index| matches_start_time(instance, running[index].started_boot_ns))
-        };
-        Ok(instances.iter().filter(is_alive).copied().collect())
+    pub(super) fn running(&mut self) -> io::Result<Running> {
+        let processes = self.0.processes().map_err(io::Error::other)?;
+        Ok(Running(
+            processes
+                .into_iter()
+                .map(|process| (process.pid, process))
+                .collect(),
+        ))
     }
 
     /// Kills processes and all their descendants, skipping any subtree whose root matches
-    /// `is_spared`.
+    /// `is_spared`. Returns the PIDs that were signaled.
     ///
     /// Each process is stopped before its children are listed, so that it can't fork again.
     pub(super) fn kill(
         &mut self,
         roots: Vec<ProcessInstance>,
         is_spared: impl Fn(u32) -> bool,
-    ) -> io::Result<KillResult> {
-        let mut result = KillResult::default();
+    ) -> io::Result<Vec<u32>> {
+        let mut killed = Vec::new();
         let mut seen = BTreeSet::from_iter(roots.iter().map(|root| root.pid));
         let mut pending = roots;
 
@@ -84,17 +84,18 @@ impl Processes {
             }
             let batch = Vec::from_iter(pending.drain(..pending.len().min(PIDFDS_MAX)));
             let mut pidfds = self.open_pidfds(&batch)?;
-            result.spared += pidfds.extract_if(.., |(pid, _)| is_spared(*pid)).count();
+            pidfds.retain(|(pid, _)| !is_spared(*pid));
 
             // Defer errors until after the kill, so that no process is left stopped.
             let stop_result = signal_all(&pidfds, Signal::STOP);
             let running = self.running();
-            result.killed += signal_all(&pidfds, Signal::KILL)?;
+            killed.extend(signal_all(&pidfds, Signal::KILL)?);
             stop_result?;
 
             let is_parent = |pid| pidfds.iter().any(|(candidate, _)| *candidate == pid);
             for child in running?
-                .into_iter()
+                .0
+                .into_values()
                 .filter(|process| is_parent(process.parent_pid))
             {
                 if seen.insert(child.pid) {
@@ -106,8 +107,7 @@ impl Processes {
             }
         }
 
-        result.has_survivors = !pending.is_empty();
-        Ok(result)
+        Ok(killed)
     }
 
     /// Returns the PID and a pidfd for each instance that is still running.
@@ -124,8 +124,12 @@ impl Processes {
         }
 
         // If an instance still owns its PID, it also owned it when we opened the pidfd.
-        let alive = self.alive(instances)?;
-        pidfds.retain(|(pid, _)| alive.iter().any(|instance| instance.pid == *pid));
+        let running = self.running()?;
+        pidfds.retain(|(pid, _)| {
+            instances
+                .iter()
+                .any(|instance| instance.pid == *pid && running.contains(instance))
+        });
         Ok(pidfds)
     }
 }
@@ -137,14 +141,14 @@ fn matches_start_time(instance: &ProcessInstance, started_boot_ns: u64) -> bool 
     [started_boot_ns, rounded_ns].contains(&instance.started_boot_ns)
 }
 
-/// Signals every process, even if some signals fail. Returns the number of processes signaled, or
+/// Signals every process, even if some signals fail. Returns the PIDs that were signaled, or
 /// the last error. A process that has already exited isn't an error.
-fn signal_all(pidfds: &[(u32, OwnedFd)], signal: Signal) -> io::Result<usize> {
-    let mut signaled = 0;
+fn signal_all(pidfds: &[(u32, OwnedFd)], signal: Signal) -> io::Result<Vec<u32>> {
+    let mut signaled = Vec::new();
     let mut failure = None;
-    for (_, pidfd) in pidfds {
+    for (pid, pidfd) in pidfds {
         match pidfd_send_signal(pidfd, signal) {
-            Ok(()) => signaled += 1,
+            Ok(()) => signaled.push(*pid),
             Err(Errno::SRCH) => {}
             Err(error) => failure = Some(error),
         }
@@ -155,8 +159,7 @@ fn signal_all(pidfds: &[(u32, OwnedFd)], signal: Signal) -> io::Result<usize> {
 /// Returns the current identities of a process and its parent.
 ///
 /// Reading `/proc/PID/stat` blocks during an exec, and a user-controlled filesystem can stall an
-/// exec forever. We therefore only read that file for a container runtime's children and for sshd
-/// running as root.
+/// exec forever. We therefore only read that file for sshd running as root.
 pub(super) fn identify(pid: u32) -> Option<(Identity, Option<Identity>)> {
     let mut identity = read_identity(pid)?;
     let parent_pid = read_parent_pid(pid)?;
@@ -171,10 +174,6 @@ pub(super) fn identify(pid: u32) -> Option<(Identity, Option<Identity>)> {
     let parent = Some(parent_pid)
         .filter(|pid| *pid != agent_pid)
         .and_then(read_identity);
-    if parent.as_ref().is_some_and(is_runtime) {
-        let stat = Process::new_with_root(proc_directory(pid)).and_then(|process| process.stat());
-        identity.is_fork = stat.is_ok_and(|stat| stat.flags & StatFlags::PF_FORKNOEXEC.bits() != 0);
-    }
     if is_sshd(&identity) {
         // Only connected sockets have `->` in their names.
         let sockets = ip_sockets(ProcessKey {
@@ -266,7 +265,7 @@ mod tests {
     fn instance(processes: &mut Processes, pid: nix::unistd::Pid) -> ProcessInstance {
         let pid = pid.as_raw().unsigned_abs();
         let running = processes.running().unwrap();
-        let found = running.iter().find(|process| process.pid == pid).unwrap();
+        let found = &running.0[&pid];
         ProcessInstance {
             pid,
             started_boot_ns: found.started_boot_ns,
@@ -298,14 +297,11 @@ mod tests {
                     == old.started_boot_ns / NANOSECONDS_PER_TICK,
             );
 
-            assert_eq!(
-                processes.kill(vec![old], |_| false).unwrap(),
-                KillResult::default()
-            );
+            assert!(processes.kill(vec![old], |_| false).unwrap().is_empty());
             let status = waitpid(pid, Some(WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED));
             assert_eq!(status, Ok(WaitStatus::StillAlive));
 
-            assert_eq!(processes.kill(vec![new], |_| false).unwrap().killed, 1);
+            assert_eq!(processes.kill(vec![new], |_| false).unwrap(), [new.pid]);
             assert!(matches!(waitpid(pid, None), Ok(WaitStatus::Signaled(..))));
         }
         println!("{within_one_tick} of {reuses} PIDs were reused within one tick");

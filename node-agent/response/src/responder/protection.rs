@@ -10,7 +10,7 @@ use tiercel_detection::event::INIT_PID;
 use tiercel_detection::event::cgroup::{is_managed_by_user, outermost_unit};
 
 use crate::config::Protect;
-use crate::messages::{ContainerNames, Identity, Subject};
+use crate::messages::{ContainerNames, Identity};
 
 /// Directories where only root can install programs, on Linux distributions and Kubernetes nodes.
 const SYSTEM_DIRECTORIES: [&str; 11] = [
@@ -110,13 +110,17 @@ pub(crate) fn for_program(
 }
 
 /// Returns the reason that a process's container is protected, if any.
-pub(super) fn for_container(subject: &Subject, protect: &Protect) -> Option<&'static str> {
-    let ContainerNames { namespace, image } = subject.container.as_ref()?;
+pub(super) fn for_container(
+    names: Option<&ContainerNames>,
+    cgroup: &str,
+    protect: &Protect,
+) -> Option<&'static str> {
+    let ContainerNames { namespace, image } = names?;
     let is_listed = |name: &Option<String>, list: &[String]| {
         list.iter().any(|item| Some(item) == name.as_ref())
     };
 
-    let is_namespace_missing = namespace.is_none() && subject.identity.cgroup.contains("kubepods");
+    let is_namespace_missing = namespace.is_none() && cgroup.contains("kubepods");
     if is_listed(namespace, &protect.namespaces) {
         Some("its namespace is in `response.protect.namespaces`")
     } else if is_listed(image, &protect.images) {
@@ -149,7 +153,7 @@ fn is_service(process: &Identity, prefix: &str) -> bool {
     outermost_unit(&process.cgroup).is_some_and(is_match) && !is_managed_by_user(&process.cgroup)
 }
 
-pub(super) fn is_runtime(process: &Identity) -> bool {
+fn is_runtime(process: &Identity) -> bool {
     let is_runtime_name =
         |name: &str| RUNTIMES.contains(&name) || name.starts_with("containerd-shim");
     process.is_root && installed_name(process).is_some_and(is_runtime_name)
@@ -160,15 +164,15 @@ pub(super) fn is_sshd(process: &Identity) -> bool {
 }
 
 /// Returns whether a process is `runc init`: a child of the runtime that runs a copy of the
-/// runtime's binary, either from memory or from a mount with no path. A process inside the
-/// container only qualifies if it hasn't called exec since it was forked.
+/// runtime's binary, either from memory or from a mount with no path. A container can imitate the
+/// name and, with `CLONE_PARENT`, the parent, so the copy must have been executed on the host.
 fn is_runc_init(process: &Identity, parent: &Identity) -> bool {
     let name = file_name(&process.exe_path);
     let is_oci_runtime =
         name.is_empty() || OCI_RUNTIMES.contains(&name) || process.exe_path.contains("_cloned:");
     is_runtime(parent)
         && is_oci_runtime
-        && (process.is_fork || process.is_on_host && process.is_root)
+        && (process.runs_host_program || process.is_on_host && process.is_root)
 }
 
 #[cfg(test)]
@@ -186,7 +190,7 @@ mod tests {
             is_root: !words.contains(&"user"),
             is_agent_descendant: words.contains(&"worker"),
             serves_connection: words.contains(&"connected"),
-            is_fork: words.contains(&"fork"),
+            runs_host_program: words.contains(&"fork"),
             cgroup: format!("/system.slice/{}", unit.unwrap_or(&"")),
         }
     }

@@ -1,7 +1,7 @@
 //! Forwards manual response actions to agents.
 //!
-//! The cluster only checks that the target is visible to the user, meaning that it is one of the
-//! incident's running processes. The node decides whether the action is allowed.
+//! The cluster sends the roots of the alerts that the user can see. The node finds the target among
+//! their processes, and decides whether the action is allowed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,18 +21,15 @@ use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
 /// Agent request timeout. The agent waits half this long for its responder, the helper process that
-/// performs the action.
-const TIMEOUT: Duration = Duration::from_secs(12);
+/// performs and verifies the action.
+const TIMEOUT: Duration = Duration::from_secs(26);
 
 /// Maximum length of the user's reason. The reason and the target description must fit in a single
 /// audit log entry.
 const REASON_BYTES_MAX: usize = 400;
 const REQUEST_ID_BYTES_MAX: usize = 64;
 
-/// Maximum number of command lines accepted from an agent.
-const COMMANDS_MAX: usize = 10;
-
-/// Kills, pauses, isolates or collects evidence from one of an incident's running processes. A
+/// Kills, pauses, isolates or collects evidence from a target within an incident. A
 /// rejection by the node is returned as a result, not an error.
 pub(crate) async fn respond(
     State(api): State<Arc<Api>>,
@@ -48,9 +45,14 @@ pub(crate) async fn respond(
         let hint = format!("expected one of: {}", Target::NAMES.join(", "));
         ApiError::invalid_parameter("target", "unknown value", hint)
     })?;
-    let (pid, started_boot_nanos) = running::parse_process_id(&body.process).ok_or_else(|| {
-        ApiError::invalid_parameter("process", "invalid ID", "use the `id` of a running process")
-    })?;
+    let (pid, started_boot_nanos) =
+        parse_process(body.process.as_deref(), target).ok_or_else(|| {
+            ApiError::invalid_parameter(
+                "process",
+                "invalid ID",
+                "use the `id` of a running process",
+            )
+        })?;
     let id = request_id(body.request_id)?;
     if !body.preview && body.reason.trim().is_empty() {
         return Err(ApiError::invalid_parameter(
@@ -62,20 +64,18 @@ pub(crate) async fn respond(
 
     let host = Host::query(&api, &principal, &incident, &body.hostname).await?;
     let requester = host.requester(&principal, body.reason)?;
-    let is_target = |process: &&v1::RunningProcess| {
-        process.pid == pid && process.started_boot_nanos == started_boot_nanos
-    };
-    let Some(process) = host.running.processes.iter().find(is_target) else {
-        return Ok(Json(rest::ResponseResult {
-            result: rest::ResponseOutcome::Gone,
-            text: format!("process {pid} is not one of this incident's running processes"),
-            ..rest::ResponseResult::default()
-        }));
-    };
 
     if !body.preview {
-        let object = format!("{target} of PID {pid} on {}, request {id}", host.name);
-        let before = format!("incident {}: {}", host.incident_id, process.command_line);
+        let of_pid = if pid == 0 {
+            String::new()
+        } else {
+            format!(" of PID {pid}")
+        };
+        let object = format!("{target}{of_pid} on {}, request {id}", host.name);
+        let mut before = format!("incident {}", host.incident_id);
+        if let Some(process) = host.visible_process(pid) {
+            before += &format!(": {}", process.command_line);
+        }
         let change = Change::new(
             &format!("respond with {action}"),
             object,
@@ -98,6 +98,7 @@ pub(crate) async fn respond(
         started_boot_nanos,
         requester: Some(requester),
         is_preview: body.preview,
+        roots: Some(host.roots.clone()),
     };
     host.send(&api, agent_request::Kind::Respond(request)).await
 }
@@ -130,7 +131,7 @@ pub(crate) async fn undo(
         "incident {}: {} {}",
         host.incident_id,
         running::enum_name::<Action>(active.action),
-        active.target_description
+        active.target.clone().unwrap_or_default().description
     );
     let change = Change::new("undo response", object, before, &requester.note);
     apply_user_action(&api, &principal, UserAction::AuditOnce(change)).await?;
@@ -140,6 +141,13 @@ pub(crate) async fn undo(
         requester: Some(requester),
     };
     host.send(&api, agent_request::Kind::Undo(request)).await
+}
+
+/// Returns a PID and start time. Only the `process` target requires them; the default is zero.
+fn parse_process(id: Option<&str>, target: Target) -> Option<(u32, u64)> {
+    let id = id.unwrap_or("0");
+    let bare_pid = id.parse::<u32>().ok().filter(|_| target != Target::Process);
+    running::parse_process_id(id).or(bare_pid.map(|pid| (pid, 0)))
 }
 
 fn request_id(provided: Option<String>) -> Result<String, ApiError> {
@@ -162,6 +170,7 @@ fn request_id(provided: Option<String>) -> Result<String, ApiError> {
 struct Host {
     name: String,
     incident_id: String,
+    roots: v1::LineageRoots,
     running: v1::RunningProcesses,
     has_scope: bool,
 }
@@ -209,6 +218,7 @@ impl Host {
         Ok(Self {
             name: name.to_owned(),
             incident_id: report.incident.id.to_string(),
+            roots: running::roots(&host_alerts),
             running,
             has_scope: !principal.access.scope.is_empty(),
         })
@@ -226,13 +236,26 @@ impl Host {
         })
     }
 
-    /// Returns whether a possibly truncated command line belongs to a visible process.
-    fn is_visible_command(&self, command: &str) -> bool {
-        let prefix = command.trim_end_matches('…');
+    fn visible_process(&self, pid: u32) -> Option<&v1::RunningProcess> {
         self.running
             .processes
             .iter()
-            .any(|process| process.command_line.starts_with(prefix))
+            .find(|process| process.pid == pid)
+    }
+
+    /// A target can extend beyond the incident's processes. Scoped users see only the PIDs of the
+    /// others.
+    fn describe_processes(&self, processes: Vec<v1::TargetProcess>) -> Vec<rest::TargetProcess> {
+        let describe = |process: v1::TargetProcess| rest::TargetProcess {
+            pid: process.pid,
+            command: if self.has_scope && self.visible_process(process.pid).is_none() {
+                "(hidden)".to_owned()
+            } else {
+                process.command_line
+            },
+            handoff: Some(process.handoff).filter(|reason| !reason.is_empty()),
+        };
+        processes.into_iter().map(describe).collect()
     }
 
     async fn send(
@@ -245,21 +268,17 @@ impl Host {
             .query(vec![self.name.clone()], request, TIMEOUT)
             .await;
         let response = responses.remove(&self.name);
-        let Some(agent_response::Kind::ResponseResult(mut result)) = response else {
+        let Some(agent_response::Kind::ResponseResult(result)) = response else {
             let hint = "check the incident log to see whether the node took action";
             return Err(agent_error(api, &self.name, response, hint));
         };
 
-        // The target's descendants can belong to other origins. For scoped users, hide their
-        // command lines but still include them in the process count.
-        result.commands.truncate(COMMANDS_MAX);
-        result
-            .commands
-            .retain(|command| !self.has_scope || self.is_visible_command(command));
         Ok(Json(rest::ResponseResult {
             result: running::enum_name::<Outcome>(result.outcome).into(),
             text: result.text,
-            commands: result.commands,
+            affected: self.describe_processes(result.affected),
+            survivors: self.describe_processes(result.survivors),
+            open_ends: result.open_ends,
             processes: result.processes,
             warning: Some(result.warning).filter(|warning| !warning.is_empty()),
         }))

@@ -232,7 +232,7 @@ fn describe_capabilities(
         .map(|active| rest::ActiveAction {
             id: active.id,
             action: enum_name::<Action>(active.action).into(),
-            target: active.target_description,
+            target: describe_target(active.target.unwrap_or_default()),
             requester: active.requester,
             expires_at: format_time(
                 now_micros.saturating_add(active.remaining_seconds.saturating_mul(1_000_000)),
@@ -250,6 +250,19 @@ fn describe_capabilities(
         dry_run: Some(capabilities.dry_run).filter(|reason| !reason.is_empty()),
         error: Some(capabilities.error).filter(|error| !error.is_empty()),
         active: active.collect(),
+        targets: capabilities
+            .targets
+            .into_iter()
+            .map(describe_target)
+            .collect(),
+    }
+}
+
+fn describe_target(target: v1::NamedTarget) -> rest::NamedTarget {
+    rest::NamedTarget {
+        kind: enum_name::<Target>(target.kind).into(),
+        process: (target.pid != 0).then(|| target.pid.to_string()),
+        description: target.description,
     }
 }
 

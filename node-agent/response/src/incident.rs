@@ -1,0 +1,251 @@
+//! Finds the target that a user means among an incident's processes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tiercel_agent_journal::{Lineage, process_origin, stable_origin};
+use tiercel_alert::Redactor;
+use tiercel_detection::event::Process;
+use tiercel_proto::response::{Action, Target};
+use tiercel_proto::v1::{self, OriginFields, Relation};
+
+use super::messages::{Origin, Verdict};
+use super::targets::{
+    describe_container, describe_login, is_in_pod, is_shared_session, target_cgroup,
+};
+
+/// The part of an incident that is on this node.
+#[derive(Debug, Clone, Copy)]
+pub struct Incident<'a> {
+    pub roots: &'a v1::LineageRoots,
+    pub lineage: &'a Lineage,
+    pub table: &'a [Arc<Process>],
+    pub redactor: Option<&'a Redactor>,
+}
+
+impl<'a> Incident<'a> {
+    pub(super) fn origins(self) -> Vec<Origin> {
+        self.roots
+            .origins
+            .iter()
+            .map(|origin| stable_origin(origin).fields)
+            .collect()
+    }
+
+    fn first_origin(self) -> OriginFields {
+        self.roots.origins.first().cloned().unwrap_or_default()
+    }
+
+    pub(super) fn is_login(self) -> bool {
+        self.first_origin()
+            .fields
+            .get("origin.kind")
+            .is_some_and(|kind| kind == "login")
+    }
+
+    /// Returns the process's origin if it's one of the incident's.
+    fn own_origin(self, process: &Process) -> Option<Origin> {
+        Some(process_origin(process, self.redactor).fields)
+            .filter(|origin| self.origins().contains(origin))
+    }
+
+    fn relation(self, process: &Process) -> Option<Relation> {
+        let mut members = self.lineage.members.iter();
+        members
+            .find(|member| member.process.key == process.key)
+            .map(|member| member.relation)
+    }
+
+    fn contains(self, process: &Process) -> bool {
+        self.relation(process).is_some() || self.own_origin(process).is_some()
+    }
+
+    /// Returns the origins that must have raised an alert for the node to act. Never empty.
+    pub(super) fn justifying_origins(
+        self,
+        subject: Option<&Process>,
+    ) -> Result<Vec<Origin>, Verdict> {
+        if let Some(origin) = subject.and_then(|subject| self.own_origin(subject)) {
+            return Ok(vec![origin]);
+        }
+
+        // Otherwise, one request could get around the budget by naming every origin on the node.
+        let mut keys = Vec::from_iter(self.roots.origins.iter().map(|origin| {
+            stable_origin(origin)
+                .to_alert("")
+                .identity("agent", "")
+                .origin
+                .key
+        }));
+        keys.dedup();
+        if keys.len() != 1 {
+            return Err(Verdict::rejected(
+                "the request must have exactly one origin",
+            ));
+        }
+        Ok(self.origins())
+    }
+
+    /// Returns the process that identifies a request's target, or `None` if the target is the
+    /// incident's whole login or lineage.
+    pub(super) fn find_subject(
+        self,
+        request: &v1::Respond,
+        action: Action,
+        target: Target,
+    ) -> Result<Option<&'a Arc<Process>>, Verdict> {
+        let named = self.table.iter().find(|process| {
+            request.pid != 0
+                && process.key.pid == request.pid
+                && (target != Target::Process
+                    || process.key.started_boot_ns == request.started_boot_nanos)
+        });
+        if named.is_some_and(|process| !self.contains(process)) {
+            return Err(Verdict::rejected(format!(
+                "PID {} is not part of this incident",
+                request.pid
+            )));
+        }
+
+        match target {
+            Target::Process => named.map(Some).ok_or_else(Verdict::gone),
+            Target::Container => named
+                .map_or_else(|| self.only_container(action), Ok)
+                .map(Some),
+            Target::Login if !self.is_login() => {
+                Err(Verdict::rejected("the incident's origin is not a login"))
+            }
+            Target::Login => Ok(named.filter(|process| {
+                is_shared_session(process) && self.own_origin(process).is_some()
+            })),
+            Target::Lineage => Ok(None),
+        }
+    }
+
+    fn only_container(self, action: Action) -> Result<&'a Arc<Process>, Verdict> {
+        match self.containers(action)[..] {
+            [] => Err(Verdict::gone()),
+            [process] => Ok(process),
+            ref several => {
+                let choices = Vec::from_iter(several.iter().map(|process| {
+                    format!(
+                        "{} for {}",
+                        process.key.pid,
+                        describe_container(process, action)
+                    )
+                }));
+                Err(Verdict::rejected(format!(
+                    "there are several, so specify a PID: {}",
+                    choices.join(", ")
+                )))
+            }
+        }
+    }
+
+    /// Returns the oldest of the incident's processes in each container. If the lineage has no
+    /// processes in containers, falls back to the origin's.
+    fn containers(self, action: Action) -> Vec<&'a Arc<Process>> {
+        let is_in_workload = |process: &&Arc<Process>| {
+            let container = process.container.as_deref();
+            container
+                .is_some_and(|container| container.sandbox_id.as_ref() != Some(&container.full_id))
+        };
+        let members = self.lineage.members.iter().map(|member| &member.process);
+        let mut processes = Vec::from_iter(members.filter(is_in_workload));
+        if processes.is_empty() {
+            let candidates = self.table.iter().filter(is_in_workload);
+            processes.extend(candidates.filter(|process| self.own_origin(process).is_some()));
+        }
+
+        processes.sort_by_key(|process| process.key.started_boot_ns);
+        let mut seen = BTreeSet::new();
+        let is_first = |process: &&'a Arc<Process>| {
+            target_cgroup(process, action).is_some_and(|cgroup| seen.insert(cgroup.to_owned()))
+        };
+        processes.retain(is_first);
+        processes
+    }
+
+    /// Returns the lineage, login and containers that have running processes.
+    pub(super) fn targets(self, allows_host: bool) -> Vec<v1::NamedTarget> {
+        let members = || {
+            self.lineage
+                .members
+                .iter()
+                .filter(|member| member.relation != Relation::Server)
+        };
+        let has_lineage = members().any(|member| allows_host || member.process.container.is_some());
+        let has_login = allows_host
+            && self.is_login()
+            && members().any(|member| member.relation != Relation::Handoff);
+
+        let whole = [(Target::Lineage, has_lineage), (Target::Login, has_login)].into_iter();
+        let whole = whole
+            .filter(|(_, exists)| *exists)
+            .map(|(target, _)| v1::NamedTarget {
+                kind: target.into(),
+                pid: 0,
+                description: self.describe(target, 0),
+            });
+        let containers = self
+            .containers(Action::Kill)
+            .into_iter()
+            .map(|process| v1::NamedTarget {
+                kind: Target::Container.into(),
+                pid: process.key.pid,
+                description: describe_container(process, Action::Kill),
+            });
+        whole.chain(containers).collect()
+    }
+
+    /// Describes a target that no running process identifies.
+    pub(super) fn describe(self, target: Target, pid: u32) -> String {
+        match target {
+            Target::Process => format!("process {pid}"),
+            Target::Login if self.is_login() => describe_login(&self.first_origin()),
+            Target::Login | Target::Container | Target::Lineage => {
+                format!("the incident's {target}")
+            }
+        }
+    }
+
+    /// Returns what the user should know about an action's side effects and limits.
+    pub(super) fn warning(
+        self,
+        action: Action,
+        target: Target,
+        subject: Option<&Process>,
+    ) -> &'static str {
+        let is_in_pod = subject.is_some_and(is_in_pod);
+        let is_server = subject
+            .is_some_and(|process| matches!(self.relation(process), None | Some(Relation::Server)));
+        match (action, target) {
+            (Action::Kill, Target::Process) if is_server => {
+                "This is the server itself, not something that the intrusion started. Killing it \
+                 can cause an outage or data loss, and it may be restarted."
+            }
+            (Action::Kill, Target::Container) if is_in_pod => {
+                "Kubernetes restarts killed containers."
+            }
+            (Action::Kill, Target::Container) => "A container with a restart policy starts again.",
+            (Action::Isolate | Action::Pause, Target::Container) if is_in_pod => {
+                "A replacement pod isn't covered. Kubernetes restarts the container if its \
+                 liveness probe fails."
+            }
+            (Action::Isolate | Action::Pause, Target::Container) => {
+                "A restarted or replacement container isn't covered."
+            }
+            (_, Target::Login | Target::Lineage)
+                if self.first_origin().fields.contains_key("origin.name") && self.is_login() =>
+            {
+                "This doesn't prevent new logins."
+            }
+            (_, Target::Login | Target::Lineage) if self.is_login() => {
+                "This affects all of this user's sessions from this address. It doesn't prevent \
+                 new logins."
+            }
+            (_, Target::Lineage) => "This doesn't close the entry point.",
+            _ => "",
+        }
+    }
+}

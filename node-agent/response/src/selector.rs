@@ -1,0 +1,358 @@
+//! Selects a target's processes, once for the request and again for each round of a kill or pause.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use tiercel_agent_host::clock::boot_ns;
+use tiercel_agent_journal::Tracer;
+use tiercel_alert::Redactor;
+use tiercel_detection::event::{INIT_PID, LINEAGE_DEPTH_MAX, Origin, Process, ProcessKey};
+use tiercel_proto::v1::open_end::Kind;
+use tiercel_proto::v1::{LineageRoots, Relation};
+
+use super::config::Protect;
+use super::messages::Selection;
+use super::responder::protection;
+use super::targets::{identity, is_shared_session, is_within, member};
+
+/// The agent's knowledge of processes. Both methods may block, and return `None` if the agent is
+/// too busy.
+pub trait ProcessSource: Send + Sync {
+    fn table(&self, deadline: Instant) -> Option<Vec<Arc<Process>>>;
+    fn load_tracer(&self, roots: &LineageRoots, deadline: Instant) -> Option<Tracer>;
+}
+
+/// Defines which processes belong to a target.
+#[derive(Debug)]
+pub(super) enum Extent {
+    Single(ProcessKey),
+    /// A process and its descendants.
+    Tree(Arc<Process>),
+    /// The login that a process belongs to.
+    LoginOf(Arc<Process>),
+    Cgroup(String),
+    /// The incident's login: its lineage, without handoffs.
+    Login,
+    Lineage {
+        is_login: bool,
+    },
+}
+
+#[derive(Debug)]
+pub(super) struct Selector {
+    extent: Extent,
+    tracer: Option<Tracer>,
+    /// For a policy, the lineage to load once the action has started. The detection thread can't
+    /// wait for the journal.
+    unloaded_roots: Option<LineageRoots>,
+    /// Includes exited members, whose descendants still belong to the target.
+    past_members: BTreeSet<ProcessKey>,
+    /// The cgroups of the members that init started as services.
+    units: BTreeSet<String>,
+    /// Whether a job or unit started the root of a [`Extent::Tree`].
+    is_handoff: bool,
+    created_boot_ns: u64,
+}
+
+impl Selector {
+    pub(super) fn for_user(extent: Extent, tracer: Tracer) -> Self {
+        Self {
+            tracer: Some(tracer),
+            ..Self::for_policy(extent, None)
+        }
+    }
+
+    pub(super) fn for_policy(extent: Extent, roots: Option<LineageRoots>) -> Self {
+        Self {
+            extent,
+            tracer: None,
+            unloaded_roots: roots,
+            past_members: BTreeSet::new(),
+            units: BTreeSet::new(),
+            is_handoff: false,
+            created_boot_ns: boot_ns(),
+        }
+    }
+
+    /// Returns `None` if the lineage is needed but unavailable.
+    pub(super) fn load_lineage(
+        &mut self,
+        source: &dyn ProcessSource,
+        deadline: Instant,
+    ) -> Option<()> {
+        if let Some(roots) = self.unloaded_roots.take() {
+            self.tracer = Some(source.load_tracer(&roots, deadline)?);
+        }
+        Some(())
+    }
+
+    pub(super) fn select(
+        &mut self,
+        table: &[Arc<Process>],
+        redactor: Option<&Redactor>,
+        protect: &Protect,
+    ) -> Selection {
+        let lineage = self.tracer.as_mut().map(|tracer| tracer.lineage(table));
+        let (related, mut open_ends) = lineage
+            .map(|lineage| (lineage.members, lineage.open_ends))
+            .unwrap_or_default();
+        let related =
+            BTreeMap::from_iter(related.iter().map(|member| (member.process.key, member)));
+        let relation = |process: &Process| {
+            related
+                .get(&process.key)
+                .map_or(Relation::Unrelated, |member| member.relation)
+        };
+
+        // Parents must be visited before their children.
+        let mut oldest_first = Vec::from_iter(table);
+        oldest_first.sort_by_key(|process| (process.key.started_boot_ns, process.key.pid));
+
+        let mut selection = Selection::default();
+        let mut member_pids = BTreeSet::new();
+        let mut protected = Vec::new();
+        for process in oldest_first {
+            let link = related.get(&process.key);
+            let describe = || member(process, link.map_or("", |link| &link.handoff), redactor);
+            let is_included = self.includes(process, relation(process), &member_pids);
+            if is_included && !protected.iter().any(|key| process.fork_chain.contains(key)) {
+                selection.members.push(describe());
+                member_pids.insert(process.pid);
+                self.remember(process);
+                if self.protects_descendants(process, protect) {
+                    protected.push(process.key);
+                }
+                continue;
+            }
+
+            selection.bystanders.insert(process.key.pid);
+            let has_alerted = link.is_some_and(|link| link.alerted);
+            if is_included || self.leaves_behind(process, relation(process), has_alerted) {
+                selection.excluded.push(describe());
+            }
+        }
+
+        match &self.extent {
+            Extent::Single(_) | Extent::Cgroup(_) => open_ends.clear(),
+            Extent::Tree(root) => {
+                self.is_handoff |= relation(root) == Relation::Handoff;
+                open_ends.retain(|end| self.is_handoff && end.kind() == Kind::PendingJob);
+            }
+            Extent::LoginOf(_) | Extent::Login | Extent::Lineage { .. } => {}
+        }
+        open_ends.sort_by_key(|end| end.kind() == Kind::MissingData);
+        selection.may_continue = open_ends.iter().any(|end| end.kind() != Kind::MissingData);
+        selection.open_ends = open_ends.into_iter().map(|end| end.description).collect();
+        selection
+    }
+
+    fn includes(&self, process: &Process, relation: Relation, member_pids: &BTreeSet<i64>) -> bool {
+        let is_observed = matches!(relation, Relation::Descendant | Relation::SessionStartup);
+        let is_child = process.parent_pid > 0 && member_pids.contains(&process.parent_pid);
+        match &self.extent {
+            Extent::Single(key) => process.key == *key,
+            Extent::Tree(root) => {
+                process.key == root.key || is_child || self.descends(process, root)
+            }
+            // An incident can span several tmux servers, and a server can have other people's panes.
+            Extent::LoginOf(root) if is_shared_session(root) => {
+                process.key == root.key
+                    || self.descends(process, root)
+                    || is_observed && is_same_login(root, process)
+            }
+            Extent::LoginOf(root) => {
+                is_observed || is_same_login(root, process) || self.descends(process, root)
+            }
+            Extent::Cgroup(cgroup) => is_within(&process.cgroup, cgroup),
+            Extent::Login => is_observed,
+            Extent::Lineage { .. } => is_observed || relation == Relation::Handoff,
+        }
+    }
+
+    /// Returns whether a process descends from a member, even if it was reparented. If a member
+    /// started a server such as sshd or cron, that server's logins and jobs don't count.
+    fn descends(&self, process: &Process, root: &Process) -> bool {
+        let has_other_origin = matches!(
+            process.origin.as_deref(),
+            Some(Origin::RemoteLogin { .. } | Origin::LocalLogin { .. } | Origin::Job { .. })
+        ) && process.origin != root.origin;
+        let mut ancestors = process.fork_chain.iter();
+        let has_known_ancestor =
+            ancestors.any(|key| *key == root.key || self.past_members.contains(key));
+
+        // Between two selections, a fork loop can push every known ancestor out of the fork chain.
+        let continues_fork_loop = process.fork_chain.len() >= LINEAGE_DEPTH_MAX
+            && process.key.started_boot_ns > root.key.started_boot_ns
+            && (&process.cgroup, &process.origin, process.user.id)
+                == (&root.cgroup, &root.origin, root.user.id);
+        has_known_ancestor && !has_other_origin || continues_fork_loop
+    }
+
+    fn remember(&mut self, member: &Process) {
+        if matches!(self.extent, Extent::Tree(_) | Extent::LoginOf(_)) {
+            self.past_members.insert(member.key);
+        }
+        if is_started_as_service(member) {
+            self.units.insert(member.cgroup.to_string());
+        }
+    }
+
+    /// A protected process's descendants, such as a runtime's containers, are spared along with it.
+    /// The exception is a login's lineage, because that login started the runtime itself.
+    fn protects_descendants(&self, member: &Process, protect: &Protect) -> bool {
+        !matches!(
+            self.extent,
+            Extent::Cgroup(_) | Extent::Lineage { is_login: true }
+        ) && protection::for_program(&identity(member, None), None, protect).is_some()
+    }
+
+    /// Returns whether a process outside the target may carry on the target's activity.
+    fn leaves_behind(&self, process: &Process, relation: Relation, has_alerted: bool) -> bool {
+        let is_new = process.key.started_boot_ns > self.created_boot_ns;
+        match &self.extent {
+            Extent::Single(_) | Extent::Cgroup(_) => false,
+            _ if is_new
+                && is_started_as_service(process)
+                && self.units.contains(&*process.cgroup) =>
+            {
+                true
+            }
+            // Policies skip this, because a command that runs twice is simply two alerts to them.
+            Extent::Tree(root) => {
+                is_new
+                    && self.tracer.is_some()
+                    && (process.parent_pid, &process.command_line)
+                        == (root.parent_pid, &root.command_line)
+            }
+            Extent::LoginOf(root) if is_same_login(root, process) => true,
+            Extent::LoginOf(_) | Extent::Login | Extent::Lineage { .. } => {
+                relation == Relation::Handoff || relation == Relation::Server && has_alerted
+            }
+        }
+    }
+}
+
+fn is_started_as_service(process: &Process) -> bool {
+    let creator = process.fork_chain.first();
+    creator.is_some_and(|creator| creator.pid == INIT_PID) && process.cgroup.ends_with(".service")
+}
+
+/// Returns whether two processes belong to the same login. All of a user's connections from one
+/// address count as a single login, but each tmux or screen server and each user unit is separate.
+fn is_same_login(a: &Process, b: &Process) -> bool {
+    let (Some(origin), Some(other)) = (&a.origin, &b.origin) else {
+        return false;
+    };
+    let is_same_user = origin.user().map(|user| user.id) == other.user().map(|user| user.id);
+    match (&**origin, &**other) {
+        (
+            Origin::RemoteLogin { connection, .. },
+            Origin::RemoteLogin {
+                connection: other, ..
+            },
+        ) => is_same_user && connection.address == other.address,
+        (Origin::LocalLogin { name, .. }, Origin::LocalLogin { name: other, .. }) => {
+            is_same_user && name == other
+        }
+        // Each server allocates its own origin, which its descendants share.
+        (Origin::SharedSession { program, .. }, _) => {
+            Arc::ptr_eq(origin, other) && (!program.starts_with("systemd") || a.cgroup == b.cgroup)
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tiercel_detection::event::{SshConnection, User};
+
+    use super::*;
+    use crate::messages::Member;
+
+    fn process(pid: u32, ancestors: &[u32]) -> Process {
+        Process {
+            fork_chain: ancestors
+                .iter()
+                .map(|pid| Process::unknown(*pid).key)
+                .collect(),
+            ..Process::unknown(pid)
+        }
+    }
+
+    /// Returns the PIDs of the members and of the excluded processes.
+    fn select(extent: Extent, table: &[Arc<Process>]) -> String {
+        let selection = Selector::for_policy(extent, None).select(table, None, &Protect::default());
+        let pids = |list: &[Member]| Vec::from_iter(list.iter().map(|member| member.instance.pid));
+        format!(
+            "{:?} {:?}",
+            pids(&selection.members),
+            pids(&selection.excluded)
+        )
+    }
+
+    #[test]
+    fn excludes_processes_started_by_a_runtime() {
+        let program = |pid, exe_path: &str, ancestors: &[u32]| {
+            Arc::new(Process {
+                exe_path: exe_path.into(),
+                user: Arc::new(User {
+                    id: 0,
+                    ..User::default()
+                }),
+                ..process(pid, ancestors)
+            })
+        };
+        let table = [
+            program(2, "/usr/bin/bash", &[]),
+            program(3, "/usr/bin/containerd", &[2]),
+            program(4, "/coredns", &[3, 2]),
+            program(5, "/tmp/containerd", &[2]),
+            program(6, "/tmp/miner", &[5, 2]),
+        ];
+        assert_eq!(
+            select(Extent::Tree(Arc::clone(&table[0])), &table),
+            "[2, 3, 5, 6] [4]"
+        );
+    }
+
+    #[test]
+    fn login_includes_its_own_tmux_server_but_no_other() {
+        let user = || Arc::new(User::default());
+        let login = |pid, address: &str| {
+            let connection = Arc::new(SshConnection {
+                address: address.into(),
+                server: Process::unknown(pid).key,
+                socket: None,
+            });
+            Arc::new(Origin::RemoteLogin {
+                user: user(),
+                connection,
+            })
+        };
+        let [own_tmux, other_tmux] = [user(), user()].map(|user| {
+            Arc::new(Origin::SharedSession {
+                user,
+                program: "tmux".into(),
+            })
+        });
+        let with_origin = |pid, origin: &Arc<Origin>, ancestors: &[u32]| {
+            Arc::new(Process {
+                origin: Some(Arc::clone(origin)),
+                ..process(pid, ancestors)
+            })
+        };
+        let table = [
+            with_origin(2, &login(2, "a"), &[]),
+            with_origin(3, &login(3, "a"), &[]),
+            with_origin(4, &login(4, "b"), &[]),
+            with_origin(5, &own_tmux, &[3]),
+            with_origin(6, &own_tmux, &[5, 3]),
+            with_origin(7, &other_tmux, &[4]),
+        ];
+
+        let login_of = |index: usize| select(Extent::LoginOf(Arc::clone(&table[index])), &table);
+        assert_eq!(login_of(0), "[2, 3, 5, 6] []");
+        assert_eq!(login_of(4), "[6] [5]");
+    }
+}
