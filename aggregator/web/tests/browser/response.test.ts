@@ -63,10 +63,7 @@ test("a responder can isolate a container, undo the isolation and kill the conta
   const [page] = await openIncident("responder");
   const dialog = page.getByRole("dialog");
 
-  await page
-    .getByRole("button", { name: /^Isolate PID/ })
-    .first()
-    .click();
+  await page.getByRole("button", { name: /^Isolate container/ }).click();
   await dialog.getByText(/would isolate container .* This affects 2 processes/).waitFor();
   await dialog.getByText("sleep 600", { exact: true }).waitFor();
   await dialog.getByLabel("Reason").fill("until we know more");
@@ -74,21 +71,25 @@ test("a responder can isolate a container, undo the isolation and kill the conta
 
   await page.getByText("Isolated:").waitFor();
   await checkAccessibility(page, "response-active");
+  await page.getByRole("button", { name: "Extend…" }).click();
+  await dialog.getByLabel("Reason").fill("still investigating");
+  await dialog.getByRole("button", { name: "Extend" }).click();
+  await page.getByText("still investigating").waitFor();
   await page.getByRole("button", { name: "Undo" }).click();
   await page.getByText("Isolated:").waitFor({ state: "detached" });
 
-  await page
-    .getByRole("button", { name: /^Kill PID/ })
-    .first()
-    .click();
-  await dialog.getByLabel("The entire container").check();
+  await page.getByRole("button", { name: "Kill all…" }).click();
+  await dialog.getByText(/would kill the incident's lineage/).waitFor();
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+
+  await page.getByRole("button", { name: /^Kill container/ }).click();
   await dialog.getByText(/would kill container/).waitFor();
   await dialog.getByLabel("Reason").fill("it is an implant");
   await checkAccessibility(page, "response-dialog");
   expect(isRunning()).toBe(true);
   await dialog.getByRole("button", { name: "Kill" }).click();
 
-  await page.getByText("No running processes from this origin").waitFor();
+  await page.getByText("No running processes.").waitFor();
   expect(isRunning()).toBe(false);
   await page.getByText(/web-1, requested by responder: killed container/).waitFor();
   await page.getByText("it is an implant").waitFor();

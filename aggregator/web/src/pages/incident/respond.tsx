@@ -1,13 +1,16 @@
-/** Controls for responding to a running process, and the list of active responses. */
+/** Controls for responding to an incident's processes, and the list of active responses. */
+import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { change, changeError, errorMessage, request } from "../../api/client";
 import { can, missingPermission } from "../../api/session";
 import type {
   HostResponse,
+  NamedTarget,
   ResponseAction,
   ResponseResult,
   ResponseTarget,
   RunningProcess,
+  TargetProcess,
 } from "../../api/types";
 import { DecisionDialog } from "../../components/decisions/dialog";
 import { clock, count, sanitize } from "../../format";
@@ -17,52 +20,90 @@ const REASON_LENGTH_MAX = 100;
 /** Each action's label, description and supported targets. */
 const ACTIONS: Record<ResponseAction, [string, string, ResponseTarget[]]> = {
   collect: ["Collect", "Copies the program to a directory on the host.", ["process"]],
-  isolate: ["Isolate", "Blocks network access until undone or expired.", ["container", "login"]],
+  isolate: ["Isolate", "Blocks network access until undone or expired.", ["container"]],
   pause: ["Pause", "Freezes all processes until undone or expired.", ["container", "login"]],
-  kill: ["Kill", "This cannot be undone.", ["process", "container", "login"]],
+  kill: ["Kill", "This cannot be undone.", ["process", "container", "login", "lineage"]],
 };
-
-const TARGET_LABELS: Record<ResponseTarget, string> = {
-  process: "This process and its descendants",
-  container: "The entire container",
-  login: "The entire login session",
-};
-
-function availableTargets(action: ResponseAction, process: RunningProcess): ResponseTarget[] {
-  // A newer agent may offer actions that this UI doesn't recognize.
-  const [, , targets] = ACTIONS[action] ?? ["", "", []];
-  return targets.filter((target) => process.targets.includes(target));
-}
 
 /** A response action awaiting confirmation. */
 export interface PendingAction {
   action: ResponseAction;
-  process: RunningProcess;
+  label: string;
+  target: NamedTarget;
   host: HostResponse;
 }
 
-export function ResponseButtons({
-  process,
-  host,
-  onSelect,
-}: Omit<PendingAction, "action"> & { onSelect: (pending: PendingAction) => void }) {
-  const actions = host.actions.filter((action) => availableTargets(action, process).length > 0);
+interface ButtonsProps {
+  host: HostResponse;
+  onSelect: (pending: PendingAction) => void;
+}
+
+function permission() {
+  return { disabled: !can("respond"), title: missingPermission("respond") };
+}
+
+function TargetButtons({ target, host, onSelect }: ButtonsProps & { target: NamedTarget }) {
+  // A newer agent may offer actions that this UI doesn't recognize.
+  const actions = host.actions.filter((action) => ACTIONS[action]?.[2].includes(target.kind));
   return (
     <span class="respond">
-      {actions.map((action) => (
-        <button
-          key={action}
-          type="button"
-          class="link"
-          aria-label={`${ACTIONS[action][0]} PID ${process.pid}`}
-          disabled={!can("respond")}
-          title={missingPermission("respond")}
-          onClick={() => onSelect({ action, process, host })}
-        >
-          {ACTIONS[action][0]}
-        </button>
-      ))}
+      {actions.map((action) => {
+        const [label] = ACTIONS[action];
+        return (
+          <button
+            key={action}
+            type="button"
+            class="link"
+            aria-label={`${label} ${sanitize(target.description)}`}
+            {...permission()}
+            onClick={() => onSelect({ action, label, target, host })}
+          >
+            {label}
+          </button>
+        );
+      })}
     </span>
+  );
+}
+
+export function ResponseButtons({ process, ...props }: ButtonsProps & { process: RunningProcess }) {
+  if (!process.targets.includes("process")) return null;
+  const description = `PID ${process.pid}`;
+  return (
+    <TargetButtons target={{ kind: "process", process: process.id, description }} {...props} />
+  );
+}
+
+/** The buttons for a host's lineage, login and containers. */
+export function HostButtons({ host, showHost, onSelect }: ButtonsProps & { showHost: boolean }) {
+  if (host.targets.length === 0 || host.actions.every((action) => action === "collect"))
+    return null;
+  const lineage = host.targets.find(({ kind }) => kind === "lineage");
+
+  return (
+    <p class="host-buttons">
+      {showHost && <b>{sanitize(host.hostname)}</b>}
+      {lineage && host.actions.includes("kill") && (
+        <button
+          type="button"
+          class="main"
+          {...permission()}
+          onClick={() => onSelect({ action: "kill", label: "Kill all", target: lineage, host })}
+        >
+          Kill all…
+        </button>
+      )}
+      {host.targets
+        .filter((target) => target !== lineage)
+        .map((target) => (
+          <span key={target.process ?? target.kind}>
+            <span class="dim">
+              {target.kind === "login" ? "Login only" : sanitize(target.description)}:
+            </span>
+            <TargetButtons target={target} host={host} onSelect={onSelect} />
+          </span>
+        ))}
+    </p>
   );
 }
 
@@ -78,20 +119,17 @@ interface DialogProps {
  * be affected.
  */
 export function ResponseDialog({ incident, pending, onDone, onClose }: DialogProps) {
-  const { action, process, host } = pending;
-  const [label, description] = ACTIONS[action];
-  const targets = availableTargets(action, process);
-  const [target, setTarget] = useState(targets[0]);
+  const { action, label, target, host } = pending;
+  const [isSending, setSending] = useState(false);
   const [preview, setPreview] = useState<ResponseResult | null>(null);
 
   // The host acts only once per request ID, so reusing the ID makes it safe to retry on error.
   const [requestId] = useState(() => crypto.getRandomValues(new Uint32Array(2)).join("-"));
   const path = `/v1/incidents/${incident}/responses`;
-  const body = { hostname: process.hostname, process: process.id, action, target };
+  const body = { hostname: host.hostname, process: target.process, action, target: target.kind };
 
   useEffect(() => {
     const { signal, abort } = abortable();
-    setPreview(null);
     request<ResponseResult>("POST", path, { ...body, preview: true }, signal).then(
       setPreview,
       (error) => {
@@ -99,45 +137,32 @@ export function ResponseDialog({ incident, pending, onDone, onClose }: DialogPro
       },
     );
     return abort;
-  }, [target]);
+  }, []);
 
   const send = async (data: FormData) => {
-    const payload = { ...body, reason: data.get("reason"), request_id: `${requestId}-${target}` };
+    const payload = { ...body, reason: data.get("reason"), request_id: requestId };
+    setSending(true);
     const result = await change<ResponseResult>(action, "POST", path, payload);
+    setSending(false);
     if (result) onDone(result);
     return result;
   };
 
   return (
     <DecisionDialog
-      title={`${label} on ${sanitize(process.hostname)}`}
+      title={`${label} on ${sanitize(host.hostname)}`}
       submitLabel={host.dry_run ? `${label} (dry run)` : label}
-      isDisabled={preview?.result !== "would_apply"}
+      isDisabled={isSending || preview?.result !== "would_apply"}
       send={send}
       onClose={onClose}
     >
-      {targets.length > 1 && (
-        <fieldset class="field">
-          <legend class="sr-only">Target</legend>
-          {targets.map((choice) => (
-            <label key={choice} class="choice-row">
-              <input
-                type="radio"
-                name="target"
-                checked={choice === target}
-                onChange={() => setTarget(choice)}
-              />{" "}
-              {TARGET_LABELS[choice]}
-            </label>
-          ))}
-        </fieldset>
-      )}
       <div class="field preview" aria-live="polite">
         {preview ? (
-          <Preview preview={preview} description={description} />
+          <Preview preview={preview} description={ACTIONS[action][1]} />
         ) : (
           <p class="dim">Querying the host…</p>
         )}
+        {isSending && <p class="dim">Waiting for the host to verify the effect…</p>}
       </div>
       <label class="field">
         Reason
@@ -153,7 +178,7 @@ function abortable() {
 }
 
 function Preview({ preview, description }: { preview: ResponseResult; description: string }) {
-  const { result, text, commands, processes, warning } = preview;
+  const { result, text, affected, processes, warning } = preview;
   if (result !== "would_apply") return <p class="bad">The host {sanitize(text)}.</p>;
 
   return (
@@ -162,20 +187,67 @@ function Preview({ preview, description }: { preview: ResponseResult; descriptio
         The host {sanitize(text)}. This affects {count(processes)}{" "}
         {processes === 1 ? "process" : "processes"}:
       </p>
-      <ul>
-        {commands.map((command, index) => (
-          <li key={index}>
-            <code>{sanitize(command)}</code>
-          </li>
-        ))}
-        {processes > commands.length && (
-          <li class="dim">and {count(processes - commands.length)} more</li>
+      <ProcessList processes={affected}>
+        {processes > affected.length && (
+          <li class="dim">and {count(processes - affected.length)} more</li>
         )}
-      </ul>
-      <p class="quiet">
-        {description} {warning && sanitize(warning)}
-      </p>
+      </ProcessList>
+      <Leftovers result={preview} />
+      {warning && (
+        <p>
+          <b>{sanitize(warning)}</b>
+        </p>
+      )}
+      <p class="quiet">{description}</p>
     </>
+  );
+}
+
+function ProcessList({
+  processes,
+  children,
+}: {
+  processes: TargetProcess[];
+  children?: ComponentChildren;
+}) {
+  return (
+    <ul>
+      {processes.map(({ pid, command, handoff }) => (
+        <li key={pid}>
+          <code>{sanitize(command)}</code>{" "}
+          <span class="dim">
+            PID {pid}
+            {handoff && ` · inferred: ${sanitize(handoff)}`}
+          </span>
+        </li>
+      ))}
+      {children}
+    </ul>
+  );
+}
+
+function Leftovers({ result: { survivors, open_ends } }: { result: ResponseResult }) {
+  if (survivors.length + open_ends.length === 0) return null;
+  return (
+    <>
+      <p>Not covered:</p>
+      <ProcessList processes={survivors}>
+        {open_ends.map((text) => (
+          <li key={text}>{sanitize(text)}</li>
+        ))}
+      </ProcessList>
+    </>
+  );
+}
+
+export function ResponseOutcomeNote({ result }: { result: ResponseResult }) {
+  return (
+    <div role="status" class="outcome">
+      <p class={["applied", "undone"].includes(result.result) ? "" : "bad"}>
+        Result: {sanitize(result.text)}.
+      </p>
+      {result.result === "incomplete" && <Leftovers result={result} />}
+    </div>
   );
 }
 
@@ -185,7 +257,8 @@ export function HostResponseStatus({
   host,
   processes,
   onDone,
-}: Pick<DialogProps, "incident" | "onDone"> & { host: HostResponse; processes: RunningProcess[] }) {
+  onSelect,
+}: Pick<DialogProps, "incident" | "onDone"> & ButtonsProps & { processes: RunningProcess[] }) {
   const hostname = sanitize(host.hostname);
   const undo = async (id: string) => {
     const path = `/v1/incidents/${incident}/responses/undo`;
@@ -201,16 +274,22 @@ export function HostResponseStatus({
     <>
       {host.active.map(({ id, action, target, requester, expires_at }) => (
         <p key={id} class="active-action">
-          <b>{action === "pause" ? "Paused" : "Isolated"}:</b> {sanitize(target)} on {hostname}{" "}
+          <b>{action === "pause" ? "Paused" : "Isolated"}:</b> {sanitize(target.description)} on{" "}
+          {hostname}{" "}
           <span class="dim">
-            by {sanitize(requester)}, until {clock(expires_at)}
+            by {sanitize(requester)}, until {clock(expires_at)}.{" "}
+            {target.kind === "login" ? "New logins aren't" : "A replacement isn't"} covered.
           </span>{" "}
-          <button
-            type="button"
-            disabled={!can("respond")}
-            title={missingPermission("respond")}
-            onClick={() => undo(id)}
-          >
+          {host.actions.includes(action) && (
+            <button
+              type="button"
+              {...permission()}
+              onClick={() => onSelect({ action, label: "Extend", target, host })}
+            >
+              Extend…
+            </button>
+          )}{" "}
+          <button type="button" {...permission()} onClick={() => undo(id)}>
             Undo
           </button>
         </p>

@@ -7,7 +7,14 @@ import { caveats, isOnlyEntryPoint } from "../../api/incidents";
 import type { ResponseResult, RunningProcess, RunningProcesses } from "../../api/types";
 import { Loader } from "../../components/states";
 import { clock, count, sanitize, shortTime } from "../../format";
-import { HostResponseStatus, type PendingAction, ResponseButtons, ResponseDialog } from "./respond";
+import {
+  HostButtons,
+  HostResponseStatus,
+  type PendingAction,
+  ResponseButtons,
+  ResponseDialog,
+  ResponseOutcomeNote,
+} from "./respond";
 
 const COLLAPSED_ROWS_MAX = 5;
 
@@ -49,11 +56,7 @@ export function Running({ id, data, hasMultipleHosts }: Props) {
           Check again
         </button>
       </h2>
-      {result && (
-        <p role="status" class={["applied", "undone"].includes(result.result) ? "" : "bad"}>
-          Result: {sanitize(result.text)}.
-        </p>
-      )}
+      {result && <ResponseOutcomeNote result={result} />}
       {pending && (
         <ResponseDialog
           incident={id}
@@ -76,6 +79,14 @@ export function Running({ id, data, hasMultipleHosts }: Props) {
                     : "No processes were found, but there are open ends."}
                 </p>
               )}
+              {response.map((host) => (
+                <HostButtons
+                  key={host.hostname}
+                  host={host}
+                  showHost={hasMultipleHosts}
+                  onSelect={setPending}
+                />
+              ))}
               <ul>
                 {shown.map((process) => (
                   <ProcessRow
@@ -113,6 +124,7 @@ export function Running({ id, data, hasMultipleHosts }: Props) {
                   incident={id}
                   host={host}
                   processes={processes}
+                  onSelect={setPending}
                   onDone={setResult}
                 />
               ))}
