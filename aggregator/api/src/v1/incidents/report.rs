@@ -131,17 +131,14 @@ impl Report {
         let repeats = self.read_repeats(api).await?;
         let (tree, process_indexes) = self.process_tree(&repeats);
 
-        let alerts = self.known_alerts(&repeats);
-        let unsilenced: Vec<&Alert> = alerts
-            .iter()
-            .filter(|item| self.entries[item.finding_index].stored.incident.is_some())
-            .map(|item| &item.alert)
-            .collect();
+        let own_alerts = self.own_alerts(&repeats);
+        let unsilenced = Vec::from_iter(own_alerts.iter().map(|item| &item.alert));
         let summary = tiercel_notify::summarize(&self.incident.origin, &unsilenced);
         let clients = BTreeSet::from_iter(unsilenced.into_iter().filter_map(entry_point::client));
 
         let mut activity = rest::Activity::default();
         if with_activity {
+            let alerts = self.known_alerts(&repeats);
             activity = activity::read(api, principal, &self.incident, alerts).await?;
         }
 
@@ -188,18 +185,12 @@ impl Report {
     ) -> Result<rest::RunningProcesses, ApiError> {
         let repeats = self.read_repeats(api).await?;
         let alerts_complete = self.incomplete_reason.is_none() && repeats.next_cursor.is_none();
-        running::find(
-            api,
-            principal,
-            &self.known_alerts(&repeats),
-            alerts_complete,
-        )
-        .await
+        running::find(api, principal, &self.own_alerts(&repeats), alerts_complete).await
     }
 
     /// Returns the alerts that identify the incident's processes and hosts.
     pub(super) async fn alerts(&self, api: &Api) -> Result<Vec<IncidentAlert>, ApiError> {
-        Ok(self.known_alerts(&self.read_repeats(api).await?))
+        Ok(self.own_alerts(&self.read_repeats(api).await?))
     }
 
     /// Loads the incident's oldest [`REPEATS_MAX`] alerts, because each repeat of a finding can
@@ -220,6 +211,13 @@ impl Report {
             ..self.query.clone()
         };
         search::run(api, query, |history, query| history.query(query)).await
+    }
+
+    /// Like [`Self::known_alerts`], but without silenced alerts, whose processes are expected.
+    fn own_alerts(&self, repeats: &Page) -> Vec<IncidentAlert> {
+        let mut alerts = self.known_alerts(repeats);
+        alerts.retain(|item| self.entries[item.finding_index].stored.incident.is_some());
+        alerts
     }
 
     /// Returns each finding's first and latest alert, plus the repeats.
