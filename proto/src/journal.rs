@@ -2,6 +2,7 @@
 //! finding signs of intrusion in paths and command lines.
 
 use std::io::{Read as _, Write as _};
+use std::net::IpAddr;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use flate2::Compression;
@@ -187,6 +188,18 @@ pub fn is_system_program(path: &str) -> bool {
     SYSTEM_DIRECTORIES
         .iter()
         .any(|directory| path.starts_with(directory))
+}
+
+/// Returns whether `address` belongs to the host itself or to a private network.
+pub fn is_internal_address(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        address if address.is_loopback() || address.is_unspecified() => true,
+        IpAddr::V4(address) => {
+            let is_carrier_nat = matches!(address.octets(), [100, 64..=127, ..]);
+            address.is_private() || address.is_link_local() || is_carrier_nat
+        }
+        IpAddr::V6(address) => address.is_unique_local() || address.is_unicast_link_local(),
+    }
 }
 
 /// Returns the URLs in a command line. Only the schemes in `URL_SCHEMES` are recognized.

@@ -131,7 +131,7 @@ fn tags(entries: &[JournalEntry]) -> Arc<[Text]> {
     let addresses = servers
         .chain(clients)
         .map(|address| address.to_canonical())
-        .filter(|address| is_outside(*address))
+        .filter(|address| !journal::is_internal_address(*address))
         .map(|address| Text::from(address.to_string()));
 
     let mut tags = BTreeSet::new();
@@ -141,14 +141,6 @@ fn tags(entries: &[JournalEntry]) -> Arc<[Text]> {
         }
     }
     tags.into_iter().collect()
-}
-
-fn is_outside(address: IpAddr) -> bool {
-    let is_private = match address {
-        IpAddr::V4(address) => address.is_private() || address.is_link_local(),
-        IpAddr::V6(address) => address.is_unique_local() || address.is_unicast_link_local(),
-    };
-    !(is_private || address.is_loopback() || address.is_unspecified())
 }
 
 /// Returns whether a message is larger than a well-behaved agent would send.

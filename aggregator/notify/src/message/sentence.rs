@@ -16,7 +16,8 @@ use super::shorten;
 const ACTIONS_MAX: usize = 3;
 const NAME_CHARS_MAX: usize = 64;
 
-const SHELLS: [&str; 7] = ["sh", "bash", "dash", "ash", "zsh", "ksh", "fish"];
+/// Shells only relay a command, so they don't indicate where it came from.
+pub const SHELLS: [&str; 8] = ["sh", "bash", "dash", "ash", "zsh", "ksh", "fish", "busybox"];
 
 /// What one alert shows.
 struct Action<'a> {

@@ -3,9 +3,7 @@
 use std::net::IpAddr;
 
 use tiercel_alert::{Alert, Origin, OriginKind};
-
-/// Shells only relay a command, so they don't indicate where it came from.
-const SHELLS: [&str; 7] = ["sh", "bash", "dash", "ash", "zsh", "ksh", "busybox"];
+use tiercel_notify::SHELLS;
 
 /// Output fields that name a process's ancestors, nearest first.
 const ANCESTOR_FIELDS: [&str; 4] = [

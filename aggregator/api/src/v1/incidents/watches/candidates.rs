@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use tiercel_detection::indicators::IndicatorListBuilder;
 use tiercel_http_client::Url;
+use tiercel_proto::journal::is_internal_address;
 use tiercel_rest::{self as rest, IndicatorKind};
 use tiercel_state::Classification;
 
@@ -163,13 +164,8 @@ fn watchable_value(indicator: &rest::Indicator) -> Option<String> {
 }
 
 fn is_internal(host: &str) -> bool {
-    match host.parse::<IpAddr>().map(|address| address.to_canonical()) {
-        Ok(address) if address.is_loopback() || address.is_unspecified() => true,
-        Ok(IpAddr::V4(address)) => {
-            let is_carrier_nat = matches!(address.octets(), [100, 64..=127, ..]);
-            address.is_private() || address.is_link_local() || is_carrier_nat
-        }
-        Ok(IpAddr::V6(address)) => address.is_unique_local() || address.is_unicast_link_local(),
+    match host.parse::<IpAddr>() {
+        Ok(address) => is_internal_address(address),
         Err(_) => [".internal", ".local", ".svc"]
             .iter()
             .any(|suffix| host.ends_with(suffix)),
