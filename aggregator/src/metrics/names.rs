@@ -149,7 +149,7 @@ pub(super) const NOTIFICATIONS_RESENT: Family = counter(
 );
 pub(super) const NOTIFICATIONS_CANCELED: Family = counter(
     "tiercel_aggregator_notifications_canceled_total",
-    "Pending notifications canceled by a silence (replicated).",
+    "Pending notifications canceled by a silence or replaced by a later incident change (replicated).",
 );
 pub(super) const SILENCES: Family = gauge(
     "tiercel_aggregator_silences",
