@@ -30,6 +30,7 @@ struct Action<'a> {
 /// Ordered from most to least informative.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ActionKind {
+    Watched,
     Download,
     NetworkInput,
     Change,
@@ -220,6 +221,13 @@ fn happened_in_new_shell(actions: &[Action<'_>], alerts: &[&Alert]) -> bool {
 
 /// `commands` has the command lines of all the alerts.
 fn describe_action(alert: &Alert, commands: &BTreeSet<&str>) -> (ActionKind, String) {
+    if let Some(indicator) = alert.text("watch.value") {
+        return (
+            ActionKind::Watched,
+            format!("matched the watched indicator {}", quote(indicator)),
+        );
+    }
+
     // The other phrases would claim that the system call succeeded.
     let has_failed = alert
         .text("evt.res")
@@ -428,6 +436,15 @@ mod tests {
             "okta",
             &[json!({})],
             "The okta event source on db-1 triggered the rule \"Custom rule\".",
+        );
+    }
+
+    #[test]
+    fn names_a_watched_indicator() {
+        check(
+            "syscall",
+            &[json!({"proc.name": "curl", "watch.value": "203.0.113.80"})],
+            "A process on db-1 matched the watched indicator 203.0.113.80.",
         );
     }
 
