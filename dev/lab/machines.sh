@@ -70,7 +70,8 @@ YAML
 
 start_host() { # start_host HOST
   test_hosts add "$1" lab "${host_addresses[$1]}"
-  test_hosts boot "$1" --bind-ro "$bin/tiercel-agent:/usr/bin/tiercel-agent"
+  # runc creates a keyring for each container.
+  test_hosts boot "$1" --bind-ro "$bin/tiercel-agent:/usr/bin/tiercel-agent" --system-call-filter=@keyring
 
   copy_files "$1"
   on "$1" bash /root/lab/provision.sh "$1" >>"$lab/log/$1.log" 2>&1 ||

@@ -22,7 +22,7 @@ printf '[Unit]\nStartLimitIntervalSec=0\n' >/etc/systemd/system/cron.service.d/l
 install -d -m 700 /root/.ssh
 add_user alice login.pub
 add_user deploy login.pub web.pub
-install backup-etc /usr/local/sbin
+install backup-etc start-docker /usr/local/sbin
 cp password-report.{service,timer} /etc/systemd/system
 
 if [ "$host" = web-1 ]; then
