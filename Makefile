@@ -102,6 +102,7 @@ test-all: ## also run the slow tests: more seeds, an upgrade, large third-party 
 	@dev/setup.sh test-all
 	tests/support/upgrade/build.sh
 	@TIERCEL_SIMULATION_SEEDS=16 dev/test.sh all $(TEST_ARGS)
+	$(MAKE) test-lineage
 	$(MAKE) test-workloads
 	$(MAKE) test-disguises
 	$(MAKE) test-kernels SCENARIOS="smoke response" KERNELS="5.10 newest"
@@ -149,6 +150,12 @@ test-falco-chart: ## test every value in Falco's Helm charts, and run the attack
 test-cluster: ## test the Helm chart with HELM_ARGS in the KUBECONFIG cluster, or in a new local cluster (as root)
 	@[ -n "$$KUBECONFIG" ] || dev/setup.sh cluster
 	@dev/kubernetes/test.sh $(HELM_ARGS)
+
+# Builds the same targets as dev/test.sh, so that `make test-all` doesn't compile anything twice.
+test-lineage: ## check that incidents list and stop implants, however they were launched (uses sudo)
+	@dev/setup.sh lab
+	$(CARGO) build --workspace --bins --tests --locked
+	dev/as-root.sh /usr/bin/python3 -B dev/lab/lineage.py
 
 # A debug build can't keep up with these tests, and drops events.
 test-workloads test-disguises bench-detection: export TIERCEL_BIN_DIR ?= $(CURDIR)/target/measure

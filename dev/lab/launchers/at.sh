@@ -1,0 +1,2 @@
+# Open end: at job
+at now <<<"$command"

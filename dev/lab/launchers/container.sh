@@ -1,0 +1,2 @@
+# Open end: docker
+eval "sudo docker run --detach --network=host --volume=/var/tmp:/var/tmp busybox $command"

@@ -1,0 +1,1 @@
+eval "screen -d -m $command"

@@ -1,0 +1,1 @@
+eval "setsid --fork $command"

@@ -1,0 +1,1 @@
+sudo su - alice -c "setsid --fork $command"

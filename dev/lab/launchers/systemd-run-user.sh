@@ -1,0 +1,1 @@
+eval "systemd-run --user $command"

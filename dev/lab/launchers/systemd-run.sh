@@ -1,0 +1,1 @@
+eval "sudo systemd-run $command"

@@ -1,0 +1,2 @@
+# Open end: tmux
+tmux new-window -d "$command"

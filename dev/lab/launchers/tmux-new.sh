@@ -1,0 +1,1 @@
+tmux -L "$RANDOM$$" new-session -d "$command"
