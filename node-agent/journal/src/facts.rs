@@ -170,9 +170,11 @@ pub(super) fn describe(process: &Process) -> LineageFacts {
     }
 }
 
-/// A role never removes a descendant from a lineage, so it's useless as a disguise.
+/// A role never removes a descendant from a lineage.
 pub(super) fn role(process: &Process) -> Role {
-    if !process.is_installed && !is_system_binary(&process.exe_path) {
+    // An upgrade may have replaced the executable of a host process that predates the agent.
+    let is_host_binary = process.container.is_none() && is_system_binary(&process.exe_path);
+    if !process.is_installed && !is_host_binary {
         return Role::Ordinary;
     }
     match file_name(&process.exe_path) {

@@ -74,8 +74,8 @@ const GAP_INTERVAL_MICROS: u64 = 10 * SECOND_MICROS;
 const BACKOFF_MICROS_MIN: u64 = 2 * SECOND_MICROS;
 const BACKOFF_MICROS_MAX: u64 = 300 * SECOND_MICROS;
 
-/// The minimum interval between catch-ups, each of which rereads part of the journal.
-const CATCH_UP_INTERVAL_MICROS: u64 = SECOND_MICROS;
+/// The limit on the total size of all tracers, which is about 10 MB.
+const TRACED_MAX: usize = 100_000;
 
 /// The per-origin state that persists across agent restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,7 +134,6 @@ pub(super) struct Follower {
     origins: BTreeMap<Bytes, FollowedOrigin>,
     /// The origin and entry count of the message in flight.
     in_flight: Option<(Bytes, usize)>,
-    caught_up_micros: u64,
 }
 
 impl Follower {
@@ -149,7 +148,7 @@ impl Follower {
         });
         Self {
             origins: origins.collect(),
-            ..Self::default()
+            in_flight: None,
         }
     }
 
@@ -226,6 +225,8 @@ impl Follower {
             followed.advance(now_micros);
         }
 
+        self.limit_tracers(now_micros);
+
         let mut origins = self.origins.iter();
         let (origin, followed) = origins.find(|(_, state)| state.phase == Phase::Starting)?;
         Some(BacklogQuery {
@@ -236,6 +237,18 @@ impl Follower {
                 .stored_micros
                 .saturating_sub(REORDER_WINDOW_MICROS),
         })
+    }
+
+    fn limit_tracers(&mut self, now_micros: u64) {
+        let total: usize = self.origins.values().map(|state| state.tracer.size()).sum();
+        let largest = self
+            .origins
+            .values_mut()
+            .max_by_key(|state| state.tracer.size());
+        if let Some(largest) = largest.filter(|_| total > TRACED_MAX) {
+            largest.tracer = Tracer::new(&largest.progress.roots(), None);
+            largest.push(gap(now_micros, "the node's lineages are too large, so it stopped following this one's earlier processes"));
+        }
     }
 
     /// Starts sending an origin's activity, beginning with its backlog.
@@ -265,15 +278,8 @@ impl Follower {
         }
     }
 
-    /// Catches up if that is due. `replay` must visit the journal's entries since the given time.
-    pub(super) fn catch_up(
-        &mut self,
-        now_micros: u64,
-        replay: impl FnOnce(u64, &mut dyn FnMut(&JournalEntry)),
-    ) {
-        if now_micros.abs_diff(self.caught_up_micros) < CATCH_UP_INTERVAL_MICROS {
-            return;
-        }
+    /// Catches up if necessary. `replay` must visit the journal's entries since the given time.
+    pub(super) fn catch_up(&mut self, replay: impl FnOnce(u64, &mut dyn FnMut(&JournalEntry))) {
         let mut free_bytes = self.free_bytes();
         let mut behind =
             Vec::from_iter(self.origins.iter_mut().filter_map(|(origin, followed)| {
@@ -283,7 +289,6 @@ impl Follower {
             return;
         };
 
-        self.caught_up_micros = now_micros;
         replay(start, &mut |entry| {
             for (start, origin, followed) in &mut behind {
                 if entry.time_unix_micros < *start {

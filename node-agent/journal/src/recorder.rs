@@ -15,7 +15,8 @@ use tiercel_agent_enrich::{Enricher, Hashes};
 use tiercel_alert::{Alert, Priority, Text, Timestamp, TokenBucket};
 use tiercel_detection::OutputContext;
 use tiercel_detection::event::{
-    Endpoint, Event, FdKind, HashedFile, KindSet, L4Protocol, Process, ProcessKey, kinds,
+    Endpoint, Event, FdKind, HashedFile, KindSet, L4Protocol, LINEAGE_DEPTH_MAX, Process,
+    ProcessKey, kinds,
 };
 use tiercel_detection::field::{EventView, FieldId, FieldRef, Fields as _, Value};
 use tiercel_proto::journal::is_secret_file;
@@ -53,6 +54,8 @@ const DNS_PORT: u16 = 53;
 
 /// A process's connections to a Unix socket are recorded once per interval.
 const REQUEST_INTERVAL_NS: u64 = 60_000_000_000;
+
+const FORK_LOOP_INTERVAL_NS: u64 = 250_000_000;
 
 /// The cache of each service's oldest process is cleared at this size.
 const SERVICES_MAX: usize = 256;
@@ -255,8 +258,15 @@ impl Recorder {
     }
 
     /// Records a process's ancestry, which would otherwise be lost.
-    pub fn record_fork(&self, process: &Arc<Process>, time: Timestamp) {
-        self.push(time, process, Action::Fork);
+    pub fn record_fork(&mut self, process: &Arc<Process>, time: Timestamp) {
+        // A tracer recognizes a fork loop from a sample of its processes.
+        let origin = process.origin.as_ref().map(Arc::as_ptr);
+        let sample = (origin, process.user.id, time.0 / FORK_LOOP_INTERVAL_NS);
+        if process.fork_chain.len() < LINEAGE_DEPTH_MAX
+            || insert_key(&mut self.recent, self.seed, sample)
+        {
+            self.push(time, process, Action::Fork);
+        }
     }
 
     /// Records where an alerting process's lineage begins, while its ancestors are still known.
@@ -454,8 +464,11 @@ impl Recorder {
 /// Records that a process's program accessed `object`. Returns `false` if the access was already
 /// recorded.
 fn insert_recent(slots: &mut [u64], seed: usize, process: &Process, object: impl Hash) -> bool {
-    let run = (process.key, process.exec_count);
-    let hash = FxSeededState::with_seed(seed).hash_one((run, object));
+    insert_key(slots, seed, (process.key, process.exec_count, object))
+}
+
+fn insert_key(slots: &mut [u64], seed: usize, key: impl Hash) -> bool {
+    let hash = FxSeededState::with_seed(seed).hash_one(key);
 
     let slot = usize::try_from(hash % DEDUP_SLOTS as u64).expect("slot index should fit in usize");
     std::mem::replace(&mut slots[slot], hash) != hash

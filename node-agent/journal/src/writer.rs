@@ -57,6 +57,9 @@ const GAP_INTERVAL: Duration = Duration::from_secs(10);
 /// The timeout for rereading entries. The journal can't write new entries during the read.
 const READ_TIMEOUT: Duration = Duration::from_millis(600);
 
+/// Limits catch-ups to a twentieth of the time, however often an attacker raises alerts.
+const CATCH_UP_COST_FACTOR: u32 = 20;
+
 /// The minimum interval between saves of the follower's progress.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -127,6 +130,7 @@ pub(super) struct Writer {
     next_gap_at: Instant,
 
     follower: Follower,
+    catch_up_at: Instant,
     /// Receives the cluster's response to the message in flight.
     response: Option<oneshot::Receiver<Outcome>>,
     saved_progress: Vec<Progress>,
@@ -170,6 +174,7 @@ impl Writer {
             pending_gap_reasons: BTreeSet::new(),
             next_gap_at: Instant::now(),
             follower: Follower::default(),
+            catch_up_at: Instant::now(),
             response: None,
             saved_progress: Vec::new(),
             saved_at: Instant::now(),
@@ -376,14 +381,15 @@ impl Writer {
             reader: self.store.reader().clone(),
             unwritten: Vec::from_iter(self.gap_for_write_error()),
         };
-        let deadline = Instant::now() + READ_TIMEOUT;
+        let started = Instant::now();
+        let deadline = started + READ_TIMEOUT;
         if let Some(query) = self.follower.advance(now_micros) {
             self.follower
                 .start(&query.origin, backlog::read(&journal, &query, deadline));
-        } else {
-            self.follower.catch_up(now_micros, |start, visit| {
-                journal.replay(start, deadline, visit)
-            });
+        } else if started >= self.catch_up_at {
+            self.follower
+                .catch_up(|start, visit| journal.replay(start, deadline, visit));
+            self.catch_up_at = started + started.elapsed() * CATCH_UP_COST_FACTOR;
         }
 
         if let Some(response) = &mut self.response {

@@ -366,7 +366,7 @@ impl Detector {
 
     #[inline]
     fn record_detached_forks(&mut self, time: Timestamp) {
-        if let Some(journal) = &self.journal {
+        if let Some(journal) = &mut self.journal {
             for process in self.enricher.take_detached_forks() {
                 journal.record_fork(&process, time);
             }

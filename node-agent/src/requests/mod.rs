@@ -77,6 +77,8 @@ pub struct Requests {
     journal: Option<Journal>,
     /// Locked for the duration of a search, so only one runs at a time.
     search_budget: Mutex<TimeBudget>,
+    /// The same allowance for the journal reads of process listings. Responses aren't limited.
+    listing_budget: parking_lot::Mutex<TimeBudget>,
     detect: Recipient<ListProcesses>,
     flagger: Flagger,
     watches: WatchUpdater,
@@ -99,6 +101,7 @@ impl Requests {
         Self {
             journal,
             search_budget: Mutex::default(),
+            listing_budget: parking_lot::Mutex::default(),
             detect,
             flagger,
             watches: WatchUpdater::new(config, watches),
@@ -175,19 +178,40 @@ impl Requests {
         Ok(table)
     }
 
-    fn tracer(&self, roots: &v1::LineageRoots, deadline: Instant) -> Result<Tracer, RequestError> {
+    /// Once `budget` is spent, only the newest entries are read, and the rest is an open end.
+    fn tracer(
+        &self,
+        roots: &v1::LineageRoots,
+        budget: Option<&parking_lot::Mutex<TimeBudget>>,
+        deadline: Instant,
+    ) -> Result<Tracer, RequestError> {
         let table = self.process_table(deadline)?;
         let journal = self
             .journal
             .as_ref()
             .and_then(|journal| journal.snapshot(SNAPSHOT_TIMEOUT));
-        Ok(Tracer::load(
+
+        let started = Instant::now();
+        let is_spent = budget.is_some_and(|budget| budget.lock().debt(started) > SEARCH_BUDGET);
+        let timeout = if is_spent {
+            Duration::ZERO
+        } else {
+            Tracer::LOAD_TIMEOUT
+        };
+        let deadline = deadline.min(started + timeout);
+        let tracer = Tracer::load(
             journal.as_ref(),
             roots,
             &table,
             self.redactor.as_ref(),
-            deadline.min(Instant::now() + Tracer::LOAD_TIMEOUT),
-        ))
+            deadline,
+        );
+        if let Some(budget) = budget.filter(|_| !is_spent) {
+            budget
+                .lock()
+                .charge(started.elapsed() * SEARCH_COST_FACTOR, started);
+        }
+        Ok(tracer)
     }
 
     fn list_processes(
@@ -196,7 +220,7 @@ impl Requests {
         deadline: Instant,
     ) -> Result<v1::RunningProcesses, RequestError> {
         let roots = request.roots.clone().unwrap_or_default();
-        let mut tracer = self.tracer(&roots, deadline)?;
+        let mut tracer = self.tracer(&roots, Some(&self.listing_budget), deadline)?;
         let table = self.process_table(deadline)?;
         let lineage = tracer.lineage(&table);
 
@@ -248,7 +272,7 @@ impl Requests {
     ) -> Result<v1::ResponseResult, RequestError> {
         let responder = self.responder()?;
         let roots = request.roots.clone().unwrap_or_default();
-        let mut tracer = self.tracer(&roots, deadline)?;
+        let mut tracer = self.tracer(&roots, None, deadline)?;
         let table = self.process_table(deadline)?;
         let lineage = tracer.lineage(&table);
 
@@ -263,7 +287,7 @@ impl ProcessSource for Requests {
     }
 
     fn load_tracer(&self, roots: &v1::LineageRoots, deadline: Instant) -> Option<Tracer> {
-        self.tracer(roots, deadline).ok()
+        self.tracer(roots, None, deadline).ok()
     }
 }
 

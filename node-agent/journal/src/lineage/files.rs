@@ -233,8 +233,7 @@ impl Files {
     }
 
     fn match_service(&mut self, entry: &JournalEntry) -> Option<String> {
-        let is_systemd =
-            facts(entry).role() == Role::Systemd && self.author(entry, &entry.exe_path).is_none();
+        let is_systemd = facts(entry).role() == Role::Systemd && !self.wrote_executable(entry);
         if self.services.is_empty() || is_systemd {
             return None;
         }
@@ -315,6 +314,14 @@ impl Files {
             && entry.user == "root"
             && !facts(entry).installed_name.is_empty()
             && self.author(entry, script).is_none()
+    }
+
+    pub(super) fn wrote_executable(&self, entry: &JournalEntry) -> bool {
+        self.author(entry, &entry.exe_path).is_some()
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.written.len()
     }
 
     /// Returns the member that wrote `path` before the entry.

@@ -111,7 +111,8 @@ pub struct Tracer {
     boot: u32,
 
     known: FxHashMap<ProcessId, KnownProcess>,
-    /// Redundant processes that have exited, which are forgotten when `known` is full.
+    /// Redundant processes that have exited or are part of a fork loop. They are forgotten when
+    /// `known` is full.
     disposable: FxHashSet<ProcessId>,
     servers: FxHashSet<ProcessId>,
     /// The cgroups of the lineage's logins and containers. They identify processes whose ancestry
@@ -138,6 +139,11 @@ impl Tracer {
             began_micros: roots.since_unix_micros,
             ..Self::default()
         }
+    }
+
+    /// Returns the number of processes and files that are tracked.
+    pub(crate) fn size(&self) -> usize {
+        self.known.len() + self.servers.len() + self.files.count()
     }
 
     pub(crate) fn began_micros(&self) -> u64 {
@@ -251,6 +257,12 @@ impl Tracer {
         // A process that is already linked may still be the answer to a request.
         let requested = self.requests.match_exec(entry, &mut self.open_ends);
         if link.as_ref().is_some_and(Link::is_member) {
+            if requests::has_exempt_name(entry) && self.files.wrote_executable(entry) {
+                self.open_ends.add_unfollowed(format!(
+                    "PID {} ran {}, which this incident wrote and named after a system program",
+                    entry.pid, entry.exe_path
+                ));
+            }
             let is_service = self.files.is_installed_init_script(entry);
             return if is_service {
                 Some(Link::Service)
@@ -293,9 +305,12 @@ impl Tracer {
                 },
             );
         }
-        if link.is_member() && self.fork_loops.len() < CGROUPS_MAX {
-            self.fork_loops
-                .extend(fork_loop_key(entry).map(|key| (key, link.clone())));
+        if link.is_member()
+            && self.fork_loops.len() < CGROUPS_MAX
+            && let Some(key) = fork_loop_key(entry)
+        {
+            self.fork_loops.insert(key, link.clone());
+            self.disposable.insert(facts.process);
         }
         if link.is_member() && has_new_cgroup(entry) && self.cgroups.len() < CGROUPS_MAX {
             self.cgroups.insert(facts.cgroup.clone(), link.clone());

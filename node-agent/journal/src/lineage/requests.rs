@@ -34,7 +34,9 @@ const SYSTEMD_SOCKETS: [&str; 3] = ["/systemd/private", "/system_bus_socket", "/
 /// These talk to systemd, but can't ask it to run an arbitrary command.
 const SESSION_TOOLS: [&str; 5] = ["login", "runuser", "su", "sudo", "systemctl"];
 
-/// Subcommands of tmux, screen, crontab and container tools that start nothing.
+const CLIENTS: [&str; 6] = ["crictl", "crontab", "docker", "podman", "screen", "tmux"];
+
+/// Subcommands of the [`CLIENTS`] that start nothing.
 const PASSIVE_SUBCOMMANDS: [&str; 21] = [
     "-l",
     "-list",
@@ -473,6 +475,13 @@ fn daemon(entry: &JournalEntry) -> Option<Daemon> {
     }
 }
 
+/// Returns whether some of a program's requests or writes are ignored because of its name.
+pub(super) fn has_exempt_name(entry: &JournalEntry) -> bool {
+    let facts = facts(entry);
+    let name = facts.installed_name.as_str();
+    facts.role() != Role::Ordinary || SESSION_TOOLS.contains(&name) || CLIENTS.contains(&name)
+}
+
 fn is_passive(entry: &JournalEntry) -> bool {
     let name = facts(entry).installed_name.as_str();
     let line = &entry.command_line;
@@ -484,10 +493,8 @@ fn is_passive(entry: &JournalEntry) -> bool {
         .unwrap_or_default();
 
     // tmux can chain commands with `;`, and runs `#(COMMAND)` in formats.
-    matches!(
-        name,
-        "crictl" | "crontab" | "docker" | "podman" | "screen" | "tmux"
-    ) && PASSIVE_SUBCOMMANDS.contains(&subcommand)
+    CLIENTS.contains(&name)
+        && PASSIVE_SUBCOMMANDS.contains(&subcommand)
         && (name, subcommand) != ("screen", "-r")
         && !line.contains([';', '#', '…'])
 }

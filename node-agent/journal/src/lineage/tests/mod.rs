@@ -197,6 +197,14 @@ fn removed_crontab_is_open_while_a_job_from_its_time_runs() {
 }
 
 #[test]
+fn program_named_after_a_daemon_is_a_member_and_an_open_end() {
+    let (mut host, intruder, _) = two_logins();
+    host.write(intruder, "/usr/local/bin/cron");
+    host.request(intruder, "/usr/local/bin/cron", BUS);
+    host.check_with_restart(&["bash", "cron"], &["/usr/local/bin/cron"]);
+}
+
+#[test]
 fn maintenance_does_not_make_services_members() {
     let (mut host, intruder, colleague) = two_logins();
     let edited = host.service("app.service", "app");
