@@ -210,9 +210,8 @@ pub(super) struct Selection {
     pub(super) excluded: Vec<Member>,
     /// The PIDs of all processes in the table that aren't members.
     pub(super) bystanders: BTreeSet<u32>,
+    /// Any of these makes the action incomplete.
     pub(super) open_ends: Vec<String>,
-    /// Whether an open end is a pending job or unfollowed handoff, rather than just missing data.
-    pub(super) may_continue: bool,
 }
 
 impl Selection {

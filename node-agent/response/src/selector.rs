@@ -50,8 +50,8 @@ pub(super) struct Selector {
     past_members: BTreeSet<ProcessKey>,
     /// The cgroups of the members that init started as services.
     units: BTreeSet<String>,
-    /// Whether a job or unit started the root of a [`Extent::Tree`].
-    is_handoff: bool,
+    /// Open ends for the jobs and units that started members, other than handoffs.
+    launchers: BTreeSet<String>,
     created_boot_ns: u64,
 }
 
@@ -70,7 +70,7 @@ impl Selector {
             unloaded_roots: roots,
             past_members: BTreeSet::new(),
             units: BTreeSet::new(),
-            is_handoff: false,
+            launchers: BTreeSet::new(),
             created_boot_ns: boot_ns(),
         }
     }
@@ -119,7 +119,7 @@ impl Selector {
             if is_included && !protected.iter().any(|key| process.fork_chain.contains(key)) {
                 selection.members.push(describe());
                 member_pids.insert(process.pid);
-                self.remember(process);
+                self.remember(process, relation(process), table);
                 if self.protects_descendants(process, protect) {
                     protected.push(process.key);
                 }
@@ -133,17 +133,14 @@ impl Selector {
             }
         }
 
-        match &self.extent {
-            Extent::Single(_) | Extent::Cgroup(_) => open_ends.clear(),
-            Extent::Tree(root) => {
-                self.is_handoff |= relation(root) == Relation::Handoff;
-                open_ends.retain(|end| self.is_handoff && end.kind() == Kind::PendingJob);
-            }
-            Extent::LoginOf(_) | Extent::Login | Extent::Lineage { .. } => {}
-        }
+        open_ends.retain(|end| match self.extent {
+            Extent::Single(_) => false,
+            Extent::Tree(_) | Extent::Cgroup(_) => end.kind() == Kind::PendingJob,
+            Extent::LoginOf(_) | Extent::Login | Extent::Lineage { .. } => true,
+        });
         open_ends.sort_by_key(|end| end.kind() == Kind::MissingData);
-        selection.may_continue = open_ends.iter().any(|end| end.kind() != Kind::MissingData);
-        selection.open_ends = open_ends.into_iter().map(|end| end.description).collect();
+        let descriptions = open_ends.into_iter().map(|end| end.description);
+        selection.open_ends = self.launchers.iter().cloned().chain(descriptions).collect();
         selection
     }
 
@@ -189,12 +186,32 @@ impl Selector {
         has_known_ancestor && !has_other_origin || continues_fork_loop
     }
 
-    fn remember(&mut self, member: &Process) {
+    fn remember(&mut self, member: &Process, relation: Relation, table: &[Arc<Process>]) {
         if matches!(self.extent, Extent::Tree(_) | Extent::LoginOf(_)) {
             self.past_members.insert(member.key);
         }
-        if is_started_as_service(member) {
+
+        // An orphan that predates the agent also appears to have been started by init.
+        let is_main_process = is_started_as_service(member)
+            && !table.iter().any(|other| {
+                other.cgroup == member.cgroup
+                    && other.key.started_boot_ns < member.key.started_boot_ns
+            });
+        if is_main_process {
             self.units.insert(member.cgroup.to_string());
+        }
+
+        // The lineage knows whether a handoff's job or unit is still pending.
+        if relation != Relation::Handoff
+            && matches!(self.extent, Extent::Tree(_) | Extent::Lineage { .. })
+        {
+            if matches!(member.origin.as_deref(), Some(Origin::Job { .. })) {
+                self.launchers
+                    .insert("its scheduled job may run again".to_owned());
+            } else if is_main_process {
+                let unit = member.cgroup.rsplit('/').next().unwrap_or_default();
+                self.launchers.insert(format!("systemd may restart {unit}"));
+            }
         }
     }
 
@@ -314,6 +331,35 @@ mod tests {
             select(Extent::Tree(Arc::clone(&table[0])), &table),
             "[2, 3, 5, 6] [4]"
         );
+    }
+
+    #[test]
+    fn job_or_unit_remains_an_open_end_after_its_process_exits() {
+        let job = Origin::Job {
+            user: Arc::default(),
+            name: "sync".into(),
+        };
+        let job = Process {
+            origin: Some(Arc::new(job)),
+            ..process(3, &[2])
+        };
+        let unit = Process {
+            cgroup: "/system.slice/a.service".into(),
+            ..process(3, &[INIT_PID])
+        };
+
+        for (root, expected) in [
+            (job, "its scheduled job may run again"),
+            (unit, "systemd may restart a.service"),
+        ] {
+            let root = Arc::new(root);
+            let mut selector = Selector::for_policy(Extent::Tree(Arc::clone(&root)), None);
+            selector.select(&[root], None, &Protect::default());
+            assert_eq!(
+                selector.select(&[], None, &Protect::default()).open_ends,
+                [expected]
+            );
+        }
     }
 
     #[test]

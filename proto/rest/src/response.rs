@@ -112,6 +112,10 @@ pub struct NewResponse {
     /// executed and audited only once. Generated if omitted.
     #[serde(default)]
     pub request_id: Option<String>,
+    /// The `id` of the active action that this request repeats. If that action has ended, nothing
+    /// is done, because its target may have been replaced.
+    #[serde(default)]
+    pub extends: Option<String>,
     /// Only report what the action would affect, without executing or recording it.
     #[serde(default)]
     pub preview: bool,

@@ -186,7 +186,10 @@ fn daemon_is_killed_after_an_agent_restart() {
     setup.node.agent.terminate().unwrap();
     setup.node.agent.restart().unwrap();
     setup.wait_for_process("sleep 201");
-    setup.respond("kill", "login", "applied");
+
+    // The login could have started something else while the agent was down.
+    let killed = setup.respond("kill", "login", "incomplete");
+    assert_eq!(killed["survivors"], json!([]));
     assert_eq!(setup.read("a/cgroup.procs"), format!("{bystander}\n"));
 }
 
@@ -268,6 +271,13 @@ fn pause_is_extended_and_each_outside_change_is_recorded() {
     let first_expiration = pause();
     std::thread::sleep(Duration::from_secs(2));
     assert!(pause() > first_expiration);
+
+    let stale = json!({ "hostname": "web", "action": "pause", "target": "login", "reason": "a test", "extends": "ended" });
+    let result = setup
+        .fleet
+        .cluster
+        .post(0, &path.replace("processes", "responses"), &stale);
+    assert_eq!(result.unwrap()["result"], "gone");
 
     let agent = &setup.node.agent;
     fs::write(setup.root.join("b/cgroup.freeze"), "0").unwrap();

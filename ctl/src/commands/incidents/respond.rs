@@ -67,6 +67,7 @@ pub(super) async fn respond(
         target: arguments.target.as_str().into(),
         reason: arguments.reason.clone().unwrap_or_default(),
         request_id: None,
+        extends: None,
         preview: arguments.preview,
     };
     let path = format!("{path}/responses");

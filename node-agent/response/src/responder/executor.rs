@@ -306,7 +306,8 @@ impl Executor {
         let is_alive = |member: &Member| running.contains(&member.instance);
         let has_unseen_members = may_have_forked && !selection.members.iter().all(is_alive);
         let has_live_members = selection.members.iter().any(is_alive);
-        let has_leftovers = selection.may_continue || selection.excluded.iter().any(is_alive);
+        let has_leftovers = matches!(request.cause, Cause::User { .. })
+            && (!selection.open_ends.is_empty() || selection.excluded.iter().any(is_alive));
         if !has_live_members && !has_unseen_members && !has_leftovers {
             return Err(Verdict::gone());
         }

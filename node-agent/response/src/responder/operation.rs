@@ -286,14 +286,13 @@ impl Operation {
             ledger.forget_killed(&self.request.entry.origin, root);
         }
 
-        let outcome =
-            if !self.survivors.is_empty() || !self.doubts.is_empty() || selection.may_continue {
-                Outcome::Incomplete
-            } else if is_paused || has_killed {
-                Outcome::Applied
-            } else {
-                Outcome::Gone
-            };
+        let outcome = if !self.survivors.is_empty() || !open_ends.is_empty() {
+            Outcome::Incomplete
+        } else if is_paused || has_killed {
+            Outcome::Applied
+        } else {
+            Outcome::Gone
+        };
 
         let detail = match self.killed.len() {
             _ if is_paused => executor.describe_duration(),

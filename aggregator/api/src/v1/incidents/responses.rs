@@ -64,6 +64,12 @@ pub(crate) async fn respond(
 
     let host = Host::query(&api, &principal, &incident, &body.hostname).await?;
     let requester = host.requester(&principal, body.reason)?;
+    if body
+        .extends
+        .is_some_and(|id| host.active_action(&id).is_none())
+    {
+        return Ok(no_longer_active());
+    }
 
     if !body.preview {
         let of_pid = if pid == 0 {
@@ -113,17 +119,8 @@ pub(crate) async fn undo(
     let host = Host::query(&api, &principal, &incident, &body.hostname).await?;
     let requester = host.requester(&principal, body.reason)?;
 
-    let mut active = host
-        .running
-        .response
-        .iter()
-        .flat_map(|capabilities| &capabilities.active);
-    let Some(active) = active.find(|active| active.id == body.id) else {
-        return Ok(Json(rest::ResponseResult {
-            result: rest::ResponseOutcome::Gone,
-            text: "the action is no longer active".to_owned(),
-            ..rest::ResponseResult::default()
-        }));
+    let Some(active) = host.active_action(&body.id) else {
+        return Ok(no_longer_active());
     };
 
     let object = format!("request {} on {}", body.id, host.name);
@@ -141,6 +138,14 @@ pub(crate) async fn undo(
         requester: Some(requester),
     };
     host.send(&api, agent_request::Kind::Undo(request)).await
+}
+
+fn no_longer_active() -> Json<rest::ResponseResult> {
+    Json(rest::ResponseResult {
+        result: rest::ResponseOutcome::Gone,
+        text: "the action is no longer active".to_owned(),
+        ..rest::ResponseResult::default()
+    })
 }
 
 /// Returns a PID and start time. Only the `process` target requires them; the default is zero.
@@ -234,6 +239,11 @@ impl Host {
             note: reason,
             incident: self.incident_id.clone(),
         })
+    }
+
+    fn active_action(&self, id: &str) -> Option<&v1::ActiveAction> {
+        let capabilities = self.running.response.as_ref()?;
+        capabilities.active.iter().find(|active| active.id == id)
     }
 
     fn visible_process(&self, pid: u32) -> Option<&v1::RunningProcess> {

@@ -31,6 +31,8 @@ export interface PendingAction {
   label: string;
   target: NamedTarget;
   host: HostResponse;
+  /** The ID of the active action to extend. */
+  extends?: string;
 }
 
 interface ButtonsProps {
@@ -126,7 +128,13 @@ export function ResponseDialog({ incident, pending, onDone, onClose }: DialogPro
   // The host acts only once per request ID, so reusing the ID makes it safe to retry on error.
   const [requestId] = useState(() => crypto.getRandomValues(new Uint32Array(2)).join("-"));
   const path = `/v1/incidents/${incident}/responses`;
-  const body = { hostname: host.hostname, process: target.process, action, target: target.kind };
+  const body = {
+    hostname: host.hostname,
+    process: target.process,
+    action,
+    target: target.kind,
+    extends: pending.extends,
+  };
 
   useEffect(() => {
     const { signal, abort } = abortable();
@@ -179,7 +187,7 @@ function abortable() {
 
 function Preview({ preview, description }: { preview: ResponseResult; description: string }) {
   const { result, text, affected, processes, warning } = preview;
-  if (result !== "would_apply") return <p class="bad">The host {sanitize(text)}.</p>;
+  if (result !== "would_apply") return <p class="bad">Not possible: {sanitize(text)}.</p>;
 
   return (
     <>
@@ -284,7 +292,7 @@ export function HostResponseStatus({
             <button
               type="button"
               {...permission()}
-              onClick={() => onSelect({ action, label: "Extend", target, host })}
+              onClick={() => onSelect({ action, label: "Extend", target, host, extends: id })}
             >
               Extend…
             </button>
