@@ -831,7 +831,10 @@ fn pauses_and_kills_attacker_login_under_systemd() {
 
     let alert = &alerts[0];
     let killed = respond(&lab, alert, "sleep 902", "kill", "login");
-    assert_eq!(killed["result"], "applied", "{killed}");
+
+    // The restart left a gap in the journal.
+    assert_eq!(killed["result"], "incomplete", "{killed}");
+    assert_eq!(killed["survivors"], json!([]));
     assert!(!is_growing("/tmp/runs"));
 
     let running = lab

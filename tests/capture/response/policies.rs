@@ -177,6 +177,12 @@ fn kill_includes_detached_children() {
     ] {
         let Some(mut host) = Host::start(&format!("response-{target}"), |config| {
             config["response"]["policies"] = policy(&["kill"], target);
+
+            // Without a journal, killing a login is incomplete.
+            let directory = Path::new(config["response"]["directory"].as_str().unwrap())
+                .with_file_name("journal");
+            config["journal"] =
+                json!({ "directory": directory, "json_file": directory.with_extension("json") });
         }) else {
             return;
         };

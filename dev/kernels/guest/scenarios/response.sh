@@ -86,7 +86,8 @@ check_record 'no longer isolated: the action expired'
 check "the connection recovers" wait_until 90 is_growing /received
 
 in_login '/bin/true pause'
-check_record 'paused the login'
+# Without a journal, the agent can't rule out a handoff.
+check_record 'tried to pause the login*: for 40s;*the journal is disabled'
 check "the login is paused" is_stalled /runs
 responder=$(grep -l -x tiercel-respond /proc/[0-9]*/comm | cut -d / -f 3)
 kill -STOP "$agent"
@@ -98,7 +99,7 @@ check_record 'no longer paused: the responder was restarted'
 check "the login resumes" is_growing /runs
 
 in_login '/bin/true kill'
-check_record 'killed the login'
+check_record 'tried to kill the login*processes ended;*the journal is disabled'
 check "the login's cgroup is empty" wait_until 30 is_empty "$session"
 check "the peer is still running" test -e "/proc/$peer"
 stop_agent
