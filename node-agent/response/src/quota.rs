@@ -16,11 +16,19 @@ use crate::messages::{Origin, ResponseEntry};
 /// user. Containers outside Kubernetes have none of them, and so share an owner.
 const OWNER_FIELDS: [&str; 3] = ["origin.user", "origin.name", "k8s.ns.name"];
 
+/// Returns the part of an origin that names its owner.
+pub(crate) fn owner_of(origin: &Origin) -> Origin {
+    let field = OWNER_FIELDS
+        .iter()
+        .find_map(|name| origin.get_key_value(*name));
+    Origin::from_iter(field.map(|(name, value)| (name.clone(), value.clone())))
+}
+
 /// Whom a request counts against.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Spender {
     Users,
-    Policy { origin: String, owner: String },
+    Policy { origin: String, owner: Origin },
 }
 
 /// Completes the phrase "... of 10 actions per hour".
@@ -45,14 +53,12 @@ impl Spender {
     }
 
     pub(crate) fn policy(fields: Origin) -> Self {
-        let owner = OWNER_FIELDS
-            .iter()
-            .find_map(|name| Some(format!("{name}={}", fields.get(*name)?)));
+        let owner = owner_of(&fields);
         let origin = OriginFields { fields };
         let workload = origin.to_alert("").workload();
         Self::Policy {
             origin: workload.unwrap_or_else(|| format!("{:?}", origin.fields)),
-            owner: owner.unwrap_or_default(),
+            owner,
         }
     }
 

@@ -23,7 +23,7 @@ use tiercel_proto::response::{Action, Outcome, Record};
 
 use super::cgroups::{Cgroup, CgroupRoot};
 use crate::messages::{Containment, Origin, ResponseEntry, Verdict};
-use crate::quota::{Exhausted, Spender};
+use crate::quota::{Exhausted, Spender, owner_of};
 
 const LEDGER_FILE: &str = "ledger.json";
 const SPARE_FILE: &str = "ledger.spare";
@@ -40,6 +40,10 @@ const OFFENDER_TTL_SECONDS: u64 = 24 * HOUR_SECONDS;
 /// Beyond these limits, the oldest offender or record is evicted.
 const OFFENDERS_MAX: usize = 2_048;
 const UNREPORTED_MAX: usize = 256;
+
+/// Beyond this many offenders, an origin's owner is recorded in its place. Otherwise, an attacker
+/// could create origins until theirs is evicted, and users could no longer act on it.
+const OFFENDING_ORIGINS_MAX: usize = OFFENDERS_MAX * 3 / 4;
 
 /// A pause or an isolation.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -343,12 +347,18 @@ impl Ledger {
     }
 
     pub(super) fn is_offender(&self, origin: &Origin) -> bool {
-        self.state.offenders.contains_key(&origin_digest(origin))
+        let offenders = &self.state.offenders;
+        offenders.contains_key(&origin_digest(origin)) || offenders.contains_key(&owner_key(origin))
     }
 
     pub(super) fn record_offender(&mut self, origin: &Origin) {
         let offenders = &mut self.state.offenders;
-        offenders.insert(origin_digest(origin), seconds_now());
+        let key = if offenders.len() < OFFENDING_ORIGINS_MAX {
+            origin_digest(origin)
+        } else {
+            owner_key(origin)
+        };
+        offenders.insert(key, seconds_now());
         if offenders.len() > OFFENDERS_MAX
             && let Some((oldest, _)) = offenders.iter().min_by_key(|(_, at)| **at)
         {
@@ -516,6 +526,10 @@ pub(super) fn seconds_now() -> u64 {
     Duration::from_nanos(now().0).as_secs()
 }
 
+fn owner_key(origin: &Origin) -> String {
+    format!("owner {}", origin_digest(&owner_of(origin)))
+}
+
 fn origin_digest(origin: &Origin) -> String {
     let json = serde_json::to_vec(origin).expect("a string map should serialize to JSON");
     hex::encode(&digest(&SHA256, &json).as_ref()[..12])
@@ -562,6 +576,25 @@ mod tests {
         assert!(ledger.is_offender(&Origin::new()));
         ledger.state.prune(past + OFFENDER_TTL_SECONDS);
         assert!(!ledger.is_offender(&Origin::new()));
+    }
+
+    #[test]
+    fn flood_of_origins_evicts_no_offender() {
+        let job = |user: &str, number: usize| {
+            Origin::from([
+                ("origin.user".to_owned(), user.to_owned()),
+                ("origin.name".to_owned(), number.to_string()),
+            ])
+        };
+        let directory = tempfile::tempdir().unwrap();
+        let mut ledger = Ledger::open(directory.path()).unwrap();
+
+        let jobs = Vec::from_iter((0..2 * OFFENDERS_MAX).map(|number| job("eve", number)));
+        for origin in &jobs {
+            ledger.record_offender(origin);
+        }
+        assert!(jobs.iter().all(|origin| ledger.is_offender(origin)));
+        assert!(!ledger.is_offender(&job("ada", 0)));
     }
 
     #[test]
