@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use tiercel_alert::{Alert, Origin, OriginKind};
+use tiercel_alert::{Alert, FieldValue, Origin, OriginKind, Timestamp};
 
 use super::markup::sanitize;
 use super::shorten;
@@ -15,6 +15,9 @@ use super::shorten;
 /// These limits keep the sentence readable at a glance.
 const ACTIONS_MAX: usize = 3;
 const NAME_CHARS_MAX: usize = 64;
+
+/// An escalation has only a few steps, but a sender can make up any number.
+const STEPS_MAX: usize = 8;
 
 /// Shells only relay a command, so they don't indicate where it came from.
 pub const SHELLS: [&str; 8] = ["sh", "bash", "dash", "ash", "zsh", "ksh", "fish", "busybox"];
@@ -56,6 +59,15 @@ pub fn summarize(origin: &Origin, alerts: &[&Alert]) -> String {
     alerts.retain(|alert| alert.text("ka.user.name") == most_severe.text("ka.user.name"));
     let subject = describe_subject(origin, most_severe, &alerts);
 
+    // An escalation only repeats other alerts. If it comes alone, its steps stand in for them.
+    let steps = steps_as_alerts(most_severe);
+    let is_escalation = |alert: &Alert| alert.text("step1.alert.rule").is_some();
+    if !alerts.iter().all(|alert| is_escalation(alert)) {
+        alerts.retain(|alert| !is_escalation(alert));
+    } else if !steps.is_empty() {
+        alerts = steps.iter().collect();
+    }
+
     let mut actions = select_actions(&alerts);
     let always_has_shell = matches!(origin.kind, OriginKind::Login | OriginKind::Job);
     let mut shell = "";
@@ -73,6 +85,34 @@ pub fn summarize(origin: &Origin, alerts: &[&Alert]) -> String {
         _ => phrases.join(" and "),
     };
     format!("{subject} {shell}{list}.")
+}
+
+/// Parses a correlation's steps, which have the form `TIME SYSCALL [OBJECT] by COMMAND`.
+fn steps_as_alerts(correlation: &Alert) -> Vec<Alert> {
+    let steps = correlation
+        .field("correlation.steps")
+        .map(FieldValue::to_strings)
+        .unwrap_or_default();
+    let alerts = steps
+        .iter()
+        .take(STEPS_MAX)
+        .zip(0..)
+        .filter_map(|(step, position)| {
+            // If the separator also occurs in a name, there's no telling where the object ends.
+            let (event, command) = step
+                .split_once(" by ")
+                .filter(|(_, rest)| !rest.contains(" by "))?;
+            let object = event.splitn(3, ' ').nth(2).unwrap_or_default();
+            Some(Alert {
+                time: Timestamp(position),
+                fields: vec![
+                    ("fd.name".into(), FieldValue::Text(object.into())),
+                    ("proc.cmdline".into(), FieldValue::Text(command.into())),
+                ],
+                ..correlation.clone()
+            })
+        });
+    alerts.collect()
 }
 
 fn describe_subject(origin: &Origin, most_severe: &Alert, alerts: &[&Alert]) -> String {
@@ -154,13 +194,8 @@ fn product_name(unit: &str) -> Option<&'static str> {
 fn select_actions<'a>(alerts: &[&'a Alert]) -> Vec<Action<'a>> {
     let commands: BTreeSet<&str> = alerts.iter().filter_map(|alert| alert.command()).collect();
 
-    // A correlation of alerts has the highest priority, but only repeats those alerts.
-    let is_repetition = |alert: &Alert| alert.text("step1.alert.rule").is_some();
-    let has_details = alerts.iter().any(|alert| !is_repetition(alert));
-
     let mut candidates: Vec<Action<'_>> = alerts
         .iter()
-        .filter(|alert| !has_details || !is_repetition(alert))
         .map(|&alert| {
             let (kind, phrase) = describe_action(alert, &commands);
             Action {
@@ -187,8 +222,9 @@ impl Action<'_> {
     /// Returns whether `other` adds too little to be mentioned next to this action.
     fn covers(&self, other: &Self) -> bool {
         let is_part_of_download = self.kind == ActionKind::Download
-            && (other.kind == ActionKind::Program || is_download_for(other.alert, self.alert));
-        self.kind == other.kind || other.kind == ActionKind::Shell || is_part_of_download
+            && (matches!(other.kind, ActionKind::Program | ActionKind::Shell)
+                || is_download_for(other.alert, self.alert));
+        self.kind == other.kind || is_part_of_download
     }
 }
 
@@ -445,6 +481,19 @@ mod tests {
             "syscall",
             &[json!({"proc.name": "curl", "watch.value": "203.0.113.80"})],
             "A process on db-1 matched the watched indicator 203.0.113.80.",
+        );
+    }
+
+    #[test]
+    fn lone_escalation_is_described_by_its_steps() {
+        let steps = [
+            "2026-11-23T10:33:00Z execve by sh -c x",
+            "2026-11-23T10:33:01Z connect 10.0.0.2:4000->192.0.2.1:80 by curl -O x",
+        ];
+        check(
+            "syscall",
+            &[json!({"step1.alert.rule": "Shell", "correlation.steps": steps})],
+            "A process on db-1 started a shell and used a connection to 192.0.2.1:80.",
         );
     }
 

@@ -202,7 +202,9 @@ fn describe_action(alert: &Alert) -> String {
 
     let actor = alert.actor().map(|actor| short_text(&actor));
     let Some(command) = alert.command() else {
-        let message = long_text(&alert.activity());
+        // An internal alert's message starts with its rule, which the title already shows.
+        let activity = alert.activity();
+        let message = long_text(activity.trim_start_matches(&format!("{}. ", alert.rule)));
         return format!("{}.", message.trim_end_matches('.'));
     };
 
