@@ -15,8 +15,8 @@ use tiercel_agent_enrich::{Enricher, Hashes};
 use tiercel_alert::{Alert, Priority, Text, Timestamp, TokenBucket};
 use tiercel_detection::OutputContext;
 use tiercel_detection::event::{
-    Endpoint, Event, FdKind, HashedFile, KindSet, L4Protocol, LINEAGE_DEPTH_MAX, Process,
-    ProcessKey, kinds,
+    Endpoint, Event, FdKind, HashedFile, KindSet, L4Protocol, LINEAGE_DEPTH_MAX, NEW_NAME_KINDS,
+    Process, ProcessKey, kinds,
 };
 use tiercel_detection::field::{EventView, FieldId, FieldRef, Fields as _, Value};
 use tiercel_proto::journal::is_secret_file;
@@ -236,8 +236,8 @@ impl Recorder {
         }
     }
 
-    /// Returns the event types that the journal needs regardless of the rules. File access is
-    /// recorded only when the rules already capture it, because capturing every open is expensive.
+    /// Returns the event types that the journal needs regardless of the rules. Reads are
+    /// recorded only when the rules already capture them, because capturing every open is expensive.
     pub fn required_kinds() -> KindSet {
         [
             kinds::EXECVE,
@@ -245,8 +245,17 @@ impl Recorder {
             kinds::CONNECT,
             kinds::LISTEN,
             kinds::DNS,
+            kinds::OPEN,
+            kinds::OPENAT,
+            kinds::OPENAT2,
+            kinds::CREAT,
+            kinds::SYMLINK,
+            kinds::SYMLINKAT,
+            kinds::UNLINK,
+            kinds::UNLINKAT,
         ]
         .into_iter()
+        .chain(NEW_NAME_KINDS)
         .collect()
     }
 

@@ -176,6 +176,9 @@ impl Detector {
         self.enricher
             .set_event_kinds(rule_kinds.union(unfiltered_kinds));
         self.kinds_without_rules = unfiltered_kinds.intersection(rule_kinds.complement());
+        if self.journal.is_some() {
+            self.enricher.set_path_resolution(true);
+        }
     }
 
     /// Processes events in timestamp order.

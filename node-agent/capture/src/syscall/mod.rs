@@ -76,6 +76,7 @@ impl RequiredSyscalls {
     }
 
     /// Like [`Self::for_rules`], but also captures every call for the `unfiltered` event types.
+    /// For opens, that applies only to those for writing.
     pub fn for_rules_and_kinds(rules: &RuleSet, unfiltered: KindSet) -> Self {
         let capture_stdio = rules.uses_field(FieldId::depends_on_stdio);
         let mut required = rules
@@ -100,9 +101,12 @@ impl RequiredSyscalls {
             call.produces_events()
                 && !call.changes_state
                 && !compares_paths
-                && !unfiltered.contains(call.kind)
+                && (!unfiltered.contains(call.kind) || call.handler() == abi::HANDLER_OPEN)
         });
-        let filters = Arc::new(SyscallFilters::new(filterable, rules));
+
+        // Provenance already passes all writes.
+        let writes = unfiltered.intersection(rules.provenance_kinds().complement());
+        let filters = Arc::new(SyscallFilters::new(filterable, rules, writes));
 
         let syscall_rules = rules
             .rules()

@@ -36,6 +36,7 @@ const ACCESS_MODES: u32 = 4;
 
 /// The read and write bits in Falco's open flags.
 const FALCO_READ_WRITE: u64 = 3;
+const FALCO_WRITE: u64 = 2;
 /// Falco's flag for an open that created the file, which is known only on syscall exit.
 const FALCO_CREATED: u64 = 0x4000;
 /// Falco's overlay layer flags, which don't depend on the call's arguments.
@@ -69,18 +70,23 @@ pub(super) struct FilterBuilder<'a> {
 pub(super) fn compile(
     call: &Call,
     filter: &KindFilter,
+    passes_writes: bool,
     tracks_sockets: bool,
 ) -> Option<(ValueFilter, Option<Box<PathTrigrams>>)> {
-    if filter.passes_all() || filter.passes_none() {
+    let is_write = [KernelTest::Bits {
+        parameter: "flags",
+        table: None,
+        mask: FALCO_WRITE,
+    }];
+    let mut terms = Vec::from_iter(filter.terms().iter().map(|term| term.tests()));
+    if passes_writes {
+        terms.push(&is_write);
+    }
+    if filter.passes_all() || terms.is_empty() {
         return None;
     }
 
-    let pairs = Vec::from_iter(
-        filter
-            .terms()
-            .iter()
-            .map(|term| path_trigrams(call, term.tests())),
-    );
+    let pairs = Vec::from_iter(terms.iter().map(|tests| path_trigrams(call, tests)));
     let widths = allocate_bits(&Vec::from_iter(pairs.iter().map(Vec::len)));
     let mut builder = FilterBuilder::new(
         call,
@@ -89,11 +95,11 @@ pub(super) fn compile(
     );
 
     let mut first_bit = 0;
-    for ((term, pairs), width) in filter.terms().iter().zip(pairs).zip(widths) {
+    for ((tests, pairs), width) in terms.into_iter().zip(pairs).zip(widths) {
         let alternative = ((1 << width) - 1) << first_bit;
         first_bit += width;
 
-        for test in term.tests() {
+        for test in tests {
             builder.add(alternative, test);
         }
         builder.require_path(alternative, pairs);

@@ -13,6 +13,7 @@ mod trigrams;
 
 use tiercel_alert::Text;
 use tiercel_detection::RuleSet;
+use tiercel_detection::event::KindSet;
 use tiercel_detection::field::FieldId;
 use tiercel_ebpf::abi::{PathTrigrams, TRIGRAMS_MAX, VALUE_FILTERS_MAX, ValueFilter};
 
@@ -33,8 +34,13 @@ pub(crate) struct SyscallFilters {
 
 impl SyscallFilters {
     /// Builds filters for the given syscalls. If the filters don't all fit in the BPF maps, the
-    /// remaining syscalls are left unfiltered.
-    pub(crate) fn new<'a>(calls: impl Iterator<Item = &'a Call>, rules: &RuleSet) -> Self {
+    /// remaining syscalls are left unfiltered. The open calls in `writes` always pass if they open a
+    /// file for writing.
+    pub(crate) fn new<'a>(
+        calls: impl Iterator<Item = &'a Call>,
+        rules: &RuleSet,
+        writes: KindSet,
+    ) -> Self {
         let kind_filters = rules.value_filters();
         let calls: Vec<&Call> = calls.collect();
 
@@ -48,9 +54,12 @@ impl SyscallFilters {
             ..Self::default()
         };
         for call in calls {
-            if let Some((filter, trigrams)) =
-                compile::compile(call, kind_filters.for_kind(call.kind), tracks_sockets)
-            {
+            if let Some((filter, trigrams)) = compile::compile(
+                call,
+                kind_filters.for_kind(call.kind),
+                writes.contains(call.kind),
+                tracks_sockets,
+            ) {
                 result.add(call.number, filter, trigrams);
             }
         }
