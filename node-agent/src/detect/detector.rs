@@ -90,7 +90,7 @@ impl Detector {
         pending_hashes.set_rules(&rules);
 
         Self {
-            watcher: Watcher::new(enricher.host_state().cloned()),
+            watcher: Watcher::new(enricher.host_state().is_some()),
             enricher,
             engines: EnginePool::new(rules, context.clone(), threads),
             threads,

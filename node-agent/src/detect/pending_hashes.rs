@@ -84,9 +84,10 @@ impl PendingHashes {
     }
 
     /// Creates a queue in which every exec waits for its hashes.
-    pub(super) fn for_execs(host_state: Option<Arc<OnDemandState>>) -> Self {
+    pub(super) fn for_execs(host_state: Option<Arc<OnDemandState>>, timeout: Duration) -> Self {
         Self {
             kinds_needing_hashes: KindSet::from_iter([kinds::EXECVE]),
+            alert_timeout: timeout,
             ..Self::new(host_state)
         }
     }

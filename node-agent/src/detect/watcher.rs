@@ -8,6 +8,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use tiercel_agent_enrich::OnDemandState;
 use tiercel_agent_host::health::components;
@@ -27,6 +28,9 @@ use crate::watches::{WATCH_RULE, Watch, Watches};
 const WINDOW_NS: u64 = 60_000_000_000;
 const ALERTS_PER_WINDOW_MAX: usize = 20;
 
+/// Can be generous, because only the watches wait.
+const HASH_TIMEOUT: Duration = Duration::from_secs(15);
+
 static OUTPUT: LazyLock<Format> = LazyLock::new(|| {
     Format::parse(
         "*connection=%fd.name server=%fd.sip name=%dns.name user=%user.name program=%proc.name \
@@ -43,6 +47,7 @@ pub(super) struct Watcher {
     watches: Watches,
     /// The event kinds to capture. Empty unless a watch is active.
     kinds: KindSet,
+    /// Not shared with the rules, so that watches can't use up their hashing budget.
     host_state: Option<Arc<OnDemandState>>,
     pub(super) pending_hashes: PendingHashes,
     window_start: Timestamp,
@@ -52,9 +57,10 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn new(host_state: Option<Arc<OnDemandState>>) -> Self {
+    pub(super) fn new(is_live: bool) -> Self {
+        let host_state = is_live.then(Arc::<OnDemandState>::default);
         Self {
-            pending_hashes: PendingHashes::for_execs(host_state.clone()),
+            pending_hashes: PendingHashes::for_execs(host_state.clone(), HASH_TIMEOUT),
             host_state,
             ..Self::default()
         }
