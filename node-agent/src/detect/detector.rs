@@ -85,7 +85,8 @@ impl Detector {
         context: OutputContext,
         threads: NonZeroUsize,
     ) -> Self {
-        configure_enricher(&mut enricher, &rules);
+        let has_journal = false;
+        configure_enricher(&mut enricher, &rules, has_journal);
         let mut pending_hashes = PendingHashes::new(enricher.host_state().cloned());
         pending_hashes.set_rules(&rules);
 
@@ -124,6 +125,8 @@ impl Detector {
     /// Starts recording events in the journal.
     pub fn set_journal(&mut self, journal: Recorder) {
         self.journal = Some(journal);
+        let has_journal = true;
+        configure_enricher(&mut self.enricher, self.engines.rules(), has_journal);
         self.update_event_kinds();
     }
 
@@ -311,7 +314,7 @@ impl Detector {
     /// Replaces the rules, keeping the process table, delayed events and the state of unchanged
     /// correlation rules.
     pub fn replace_rules(&mut self, rules: RuleSet, enforcement: Enforcement) {
-        configure_enricher(&mut self.enricher, &rules);
+        configure_enricher(&mut self.enricher, &rules, self.journal.is_some());
         self.pending_hashes.set_rules(&rules);
         if let Some(response) = &mut self.response_policies {
             response.set_rules(&rules, enforcement);
@@ -454,13 +457,15 @@ impl Detector {
     }
 }
 
-/// Configures the enricher to provide the data that the rules read.
-fn configure_enricher(enricher: &mut Enricher, rules: &RuleSet) {
+/// Configures the enricher to provide the data that the rules and the journal read.
+fn configure_enricher(enricher: &mut Enricher, rules: &RuleSet, has_journal: bool) {
     enricher.set_event_kinds(rules.required_kinds());
     enricher.set_required_fork_flags(rules.required_fork_flags());
     enricher.set_reads_environment(reads_environment(rules));
     enricher.set_paths(rules.literal_paths());
-    enricher.configure_provenance(|fields| rules.uses_field(fields));
+    enricher.configure_provenance(|fields| {
+        rules.uses_field(fields) || (has_journal && fields(FieldId::ProcServerClient))
+    });
     enricher.set_path_resolution(rules.uses_field(FieldId::is_changed_path));
     let reads_on_demand = rules.uses_field(|field| field.field().flags.has(FieldFlags::ON_DEMAND));
     enricher.configure_host_state(reads_on_demand, rules.hostnames());
