@@ -38,6 +38,9 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for the journal thread to answer. It leaves time to answer with an open end.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// An action misses whatever isn't read in time, so it may take longer than a listing.
+const RESPONSE_LOAD_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// Each search is charged this multiple of its duration against [`SEARCH_BUDGET`]. As a result,
 /// searches use at most a tenth of a core on average.
 const SEARCH_COST_FACTOR: u32 = 10;
@@ -195,6 +198,8 @@ impl Requests {
         let is_spent = budget.is_some_and(|budget| budget.lock().debt(started) > SEARCH_BUDGET);
         let timeout = if is_spent {
             Duration::ZERO
+        } else if budget.is_none() {
+            RESPONSE_LOAD_TIMEOUT
         } else {
             Tracer::LOAD_TIMEOUT
         };
