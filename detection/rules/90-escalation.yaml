@@ -144,13 +144,14 @@
      and not fs.path.written pmatch (/etc/tiercel, /etc/systemd/system/tiercel-agent.service.d)
      and not fs.path.removed pmatch (/etc/tiercel, /etc/systemd/system/tiercel-agent.service.d))
 
-# The service manager restarts the agent after a signal. Other rules always report `systemctl stop` and SIGKILL.
+# The service manager restarts the agent after a signal. Other signals kill it before it can alert, and another rule
+# always reports `systemctl stop`.
 - macro: agent_restart_requested
   condition: >
     ((program_started and proc.real_name in (systemctl, service, rc-service, systemd-run, busctl, dbus-send, gdbus)
       and proc.args regex '(.*[ .])?([a-z-]*restart|([A-Za-z]*Restart|Stop|Kill)Unit)( .*)?'
       and proc.args regex '.*(tiercel-agent|tierc[a-z-]*[*?]).*')
-     or (signal_sent_on_host and evt.arg.pid = tiercel-agent and evt.arg.sig in (SIGTERM, SIGINT, SIGQUIT, SIGUSR2, SIGALRM)
+     or (signal_sent_on_host and evt.arg.pid = tiercel-agent and evt.arg.sig in (SIGTERM, SIGINT)
          and proc.pid != 1 and not is_container_runtime))
 
 - correlation: Agent restarted after an alert
