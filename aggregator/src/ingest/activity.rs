@@ -118,8 +118,12 @@ fn wrap_in_alert(
 
 /// Collects the lineage's URLs, outside addresses and program hashes, except for system programs.
 fn tags(entries: &[JournalEntry]) -> Arc<[Text]> {
+    // An implant that runs as a unit is its own incident's server.
+    let files = entries
+        .iter()
+        .filter(|entry| entry.is_involved() || entry.relation() == v1::Relation::Server)
+        .flat_map(JournalEntry::hashed_files);
     let entries = || entries.iter().filter(|entry| entry.is_involved());
-    let files = entries().flat_map(JournalEntry::hashed_files);
     let hashes =
         files.filter_map(|(path, hash)| (!journal::is_system_program(path)).then_some(hash));
     let urls = entries().flat_map(|entry| journal::urls(&entry.command_line));

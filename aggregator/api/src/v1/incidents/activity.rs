@@ -56,7 +56,7 @@ pub(super) async fn read(
     incident: &Incident,
     alerts: Vec<IncidentAlert>,
 ) -> Result<rest::Activity, ApiError> {
-    let (stored, mut gaps) = match scope_error(principal.scope()?.as_ref()) {
+    let (mut stored, mut gaps) = match scope_error(principal.scope()?.as_ref()) {
         Some(reason) => {
             let gap = format!("Commands that triggered no alert are hidden because {reason}.");
             (StoredActivity::default(), vec![gap])
@@ -66,6 +66,7 @@ pub(super) async fn read(
 
     let origin = incident.origin.clone();
     let build_activity = move || {
+        involve_alerted_processes(&mut stored.entries, &alerts);
         let (commands, omitted) = commands::build(&stored.entries, &alerts);
         if omitted > 0 {
             gaps.push(format!(
@@ -84,6 +85,24 @@ pub(super) async fn read(
     spawn_blocking(build_activity)
         .await
         .map_err(|_| search::SHUTTING_DOWN)
+}
+
+/// Counts what a process did after it alerted as part of the attack, even if it is the server.
+fn involve_alerted_processes(entries: &mut [JournalRecord], alerts: &[IncidentAlert]) {
+    for JournalRecord { hostname, entry } in entries {
+        let is_earlier_alert = |IncidentAlert { alert, .. }: &IncidentAlert| {
+            alert.processes.first().map(|process| process.pid) == Some(entry.pid)
+                && alert.hostname == *hostname
+                && alert.time.0 / 1_000 <= entry.time_unix_micros
+        };
+        let is_folded = matches!(
+            entry.relation(),
+            Relation::Server | Relation::SessionStartup
+        );
+        if is_folded && alerts.iter().any(is_earlier_alert) {
+            entry.set_relation(Relation::Descendant);
+        }
+    }
 }
 
 /// Returns an incident's stored entries and an explanation of each possible gap.
