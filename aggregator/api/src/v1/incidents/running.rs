@@ -114,7 +114,7 @@ fn assess(running: &rest::RunningProcesses) -> (LineageStatus, &'static str) {
     {
         (
             LineageStatus::Running,
-            "Some of its processes are still running.",
+            "Some of the processes involved are still running.",
         )
     } else if open_ends
         .iter()
@@ -126,7 +126,10 @@ fn assess(running: &rest::RunningProcesses) -> (LineageStatus, &'static str) {
     } else if running.hosts_checked == 0 {
         (LineageStatus::NotApplicable, "")
     } else {
-        (LineageStatus::Stopped, "Its processes have exited.")
+        (
+            LineageStatus::Stopped,
+            "The processes involved have exited.",
+        )
     }
 }
 

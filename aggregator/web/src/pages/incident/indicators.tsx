@@ -8,6 +8,8 @@ import { plural, sanitize } from "../../format";
 
 const INDICATOR_LABELS = { hash: "SHA-256", url: "URL", domain: "Domain", address: "Address" };
 
+const COLLAPSED_OTHER_FILES_MAX = 3;
+
 const FILE_LABELS = {
   key: "SSH key",
   job: "Job",
@@ -97,7 +99,11 @@ export function Cleanup({
   omitted: number;
   hasMultipleHosts: boolean;
 }) {
+  const [isExpanded, setExpanded] = useState(false);
   if (files.length === 0) return null;
+
+  const specific = files.filter(({ kind }) => kind !== "other");
+  const shown = isExpanded ? files : files.slice(0, specific.length + COLLAPSED_OTHER_FILES_MAX);
 
   return (
     <section class="cleanup labeled">
@@ -105,7 +111,7 @@ export function Cleanup({
         Cleanup <span class="dim">limited to files that the agent's rules monitor</span>
       </h2>
       <dl>
-        {files.map(({ kind, path, hostname, command }) => (
+        {shown.map(({ kind, path, hostname, command }) => (
           <div key={`${kind} ${hostname} ${path}`}>
             <dt>{FILE_LABELS[kind]}</dt>
             <dd>
@@ -118,7 +124,13 @@ export function Cleanup({
           </div>
         ))}
       </dl>
-      {omitted > 0 && <p class="dim">{plural(omitted, "more file")} not listed</p>}
+      {shown.length < files.length ? (
+        <button type="button" class="link" onClick={() => setExpanded(true)}>
+          Show {plural(files.length - shown.length, "more file")}
+        </button>
+      ) : (
+        omitted > 0 && <p class="dim">{plural(omitted, "more file")} not listed</p>
+      )}
     </section>
   );
 }

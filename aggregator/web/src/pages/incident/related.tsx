@@ -93,7 +93,7 @@ function Item({ item: { incident, reason }, isSelected, onToggle }: ItemProps) {
           {sanitize(incident.name)}
         </a>{" "}
         {sanitize(reason)}
-        <p class="quiet">
+        <p class="quiet" title={ruleChain(incident)}>
           {statusText(incident.status, incident.classification)} ·{" "}
           {plural(incident.findings, "finding")} · {age(incident.last_seen)} ago ·{" "}
           {ruleChain(incident)}

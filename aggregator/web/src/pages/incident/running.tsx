@@ -16,7 +16,7 @@ import {
   ResponseOutcomeNote,
 } from "./respond";
 
-const COLLAPSED_ROWS_MAX = 5;
+const COLLAPSED_ROWS_MAX = 8;
 
 /**
  * The delay between a response action and the next refresh. It allows time for killed processes to
@@ -192,7 +192,7 @@ function ProcessRow({ process, showHost, children }: ProcessRowProps) {
   ];
 
   return (
-    <li>
+    <li class="member">
       <code>{sanitize(process.command)}</code> {process.alerted && <b class="bad">alerted</b>}
       {children}
       <p class="dim">
