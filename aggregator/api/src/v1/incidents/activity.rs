@@ -386,7 +386,10 @@ pub(super) fn describe_reported_gaps(entries: &[JournalRecord]) -> Vec<String> {
         let time = format_time(gaps[0].time_unix_micros);
         let suffix = match gaps.len() {
             1 => String::new(),
-            times => format!(" This happened {times} times."),
+            times => format!(
+                " This happened {times} times, most recently at {}.",
+                format_time(gaps[times - 1].time_unix_micros)
+            ),
         };
         let reason = &gaps[0].target;
         descriptions.push(format!(
