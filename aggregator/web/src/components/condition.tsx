@@ -155,8 +155,7 @@ export function ConditionField({ hint, error: requestError, onSubmit }: Props) {
           select(-1);
         }}
         onPaste={(event) => {
-          pasted.current = event.clipboardData?.getData("text/plain").trim() ?? "";
-          pasteAsOneLine(event);
+          pasted.current = paste(event, text === "");
         }}
         onKeyDown={onKeyDown}
         onScroll={(event) => backdrop.current?.scrollTo(event.currentTarget.scrollLeft, 0)}
@@ -175,13 +174,20 @@ function overlaps(token: Token, error: ConditionError): boolean {
   return token.from < error.to && token.from + token.text.length > error.from;
 }
 
-/** Joins pasted lines with spaces, because conditions in rule files often span several lines. */
-function pasteAsOneLine(event: ClipboardEvent): void {
-  const pasted = event.clipboardData?.getData("text/plain") ?? "";
-  if (!pasted.includes("\n")) return;
+/**
+ * Joins pasted lines with spaces, because conditions in rule files often span several lines, and
+ * quotes a URL that would be mistaken for a condition. Returns the resulting text.
+ */
+function paste(event: ClipboardEvent, isFieldEmpty: boolean): string {
+  const original = event.clipboardData?.getData("text/plain") ?? "";
+  const line = original.replace(/\s*\n\s*/g, " ").trim();
+  const text = isFieldEmpty && /^\w+:\/\/\S*=\S*$/.test(line) ? JSON.stringify(line) : line;
 
-  event.preventDefault();
-  document.execCommand("insertText", false, pasted.replace(/\s*\n\s*/g, " ").trim());
+  if (original.includes("\n") || text !== line) {
+    event.preventDefault();
+    document.execCommand("insertText", false, text);
+  }
+  return text;
 }
 
 /**

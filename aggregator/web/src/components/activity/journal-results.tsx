@@ -52,7 +52,7 @@ function Hit({ hit }: { hit: ActivityMatch }) {
         {hit.uncertain && " · addresses or ports differ"}
         {hit.incident && " · "}
       </span>
-      {hit.incident && <a href={href(incidentUrl(hit.incident))}>Origin's incident</a>}
+      {hit.incident && <a href={href(incidentUrl(hit.incident))}>Origin's&nbsp;incident</a>}
     </li>
   );
 }

@@ -203,6 +203,7 @@ function Finding({ entry, command, details }: FindingProps) {
     .map((tag) => humanize(tag.slice("mitre_".length)));
   const reason = combinedRules(alert).join(" + ");
   const annotations = [
+    alert.output_fields.flagged_by && `flagged by ${alert.output_fields.flagged_by}`,
     reason && `combines ${reason}`,
     silenced && "silenced",
     alerts > 1 && `until ${clockOrDateTime(alert.time, last_time)}`,
