@@ -31,7 +31,8 @@ class Lab:
     def run(self, *arguments, stdin=""):
         result = subprocess.run(
             [HERE / "lab.sh", *arguments],
-            env=os.environ | {"TIERCEL_LAB_DIR": str(self.directory)},
+            # Docker needs cgroup v2, because a test host can't write to v1 controllers.
+            env=os.environ | {"TIERCEL_LAB_DIR": str(self.directory), "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1"},
             input=stdin,
             capture_output=True,
             text=True,

@@ -188,6 +188,7 @@ def test_login_actions(host):
     single = Loop("process", "setsid")
     implants = [Loop("login", launcher) for launcher in descendants]
     launch(host, ATTACKER, [single, *implants])
+    host.wait_for_beacons(names([single, *implants]))
     listing, running, _ = incident.inspect()
     pid = min(single.find(running)).pid
     (process,) = (process for process in listing["processes"] if process["pid"] == pid)
