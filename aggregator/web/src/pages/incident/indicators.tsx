@@ -108,7 +108,7 @@ export function Cleanup({
   return (
     <section class="cleanup labeled">
       <h2>
-        Cleanup <span class="dim">limited to files that the agent's rules monitor</span>
+        Cleanup <span class="dim">based on recorded activity</span>
       </h2>
       <dl>
         {shown.map(({ kind, path, hostname, command }) => (
