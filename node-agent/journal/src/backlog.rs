@@ -48,6 +48,10 @@ pub(super) fn read(journal: &Snapshot, query: &BacklogQuery, deadline: Instant) 
     let mut others = Selection::around(since);
     let mut gaps = Selection::around(u64::MAX);
     journal.replay(start, deadline, |entry| {
+        if !tracer.may_concern(entry) {
+            return;
+        }
+        let entry = &entry.decode();
         let attribution = tracer.observe(entry);
         let activity = attribution.activity(entry, &query.origin);
         match activity.filter(|entry| entry.time_unix_micros > query.after_micros) {

@@ -31,6 +31,7 @@ mod excerpt;
 mod facts;
 mod follower;
 mod lineage;
+mod outline;
 mod quotas;
 mod recorder;
 mod replay;

@@ -3,14 +3,15 @@
 use std::ops::Range;
 use std::time::Instant;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use memchr::memmem::Finder;
 use prost::Message as _;
 use tiercel_agent_host::clock::now;
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 
-use super::entry::{gap, micros};
+use super::entry::{JOURNAL_ORIGIN, gap, micros};
+use super::outline::{self, Outline};
 use super::store::{Cursor, Reader, Stream};
 
 /// How far entries can be out of order, which happens when events wait for container metadata.
@@ -54,12 +55,14 @@ impl Snapshot {
             let mut cursor = self
                 .reader
                 .cursor(stream, period.start.saturating_sub(REORDER_WINDOW_MICROS));
-            while let Some((time, mut block)) = cursor.next_block()
+            while let Some((time, block)) = cursor.next_block()
                 && time < period.end.saturating_add(REORDER_WINDOW_MICROS)
             {
-                if may_match(&block) {
-                    std::iter::from_fn(|| next_entry(&mut block, may_match))
-                        .for_each(|entry| visit(&entry));
+                let mut rest: &[u8] = if may_match(&block) { &block } else { &[] };
+                while let Some(encoded) = next_entry(&mut rest) {
+                    if may_match(encoded) {
+                        visit(&Outline::parse(encoded).decode());
+                    }
                 }
                 if Instant::now() >= deadline {
                     cursor.skip_to_newest();
@@ -77,7 +80,7 @@ impl Snapshot {
         &self,
         start_micros: u64,
         deadline: Instant,
-        mut visit: impl FnMut(&JournalEntry),
+        mut visit: impl FnMut(&Outline<'_>),
     ) {
         let [mut quota, mut excess] = Stream::ALL.map(|stream| {
             let cursor = self
@@ -86,7 +89,6 @@ impl Snapshot {
             Entries {
                 cursor,
                 block: Bytes::new(),
-                next: None,
             }
         });
 
@@ -101,18 +103,24 @@ impl Snapshot {
                 (Some(_), _) => &mut quota,
                 (None, _) => &mut excess,
             };
-            let Some(entry) = source.next.take() else {
+            let mut rest = &*source.block;
+            let Some(entry) = next_entry(&mut rest).map(Outline::parse) else {
                 break;
             };
-            is_new_journal.get_or_insert(entry.kind() == Kind::Gap);
+            let marker = (*JOURNAL_ORIGIN == entry.origin).then(|| entry.decode().kind());
+            is_new_journal.get_or_insert(marker == Some(Kind::Gap));
 
             // Later entries count even if the clock was set back.
-            has_started |= entry.time_unix_micros >= start_micros;
+            has_started |= entry.time_micros >= start_micros;
             if has_started {
-                has_eviction |= entry.kind() == Kind::Eviction;
+                has_eviction |= marker == Some(Kind::Eviction);
                 visit(&entry);
             }
+            let length = source.block.len() - rest.len();
+            source.block.advance(length);
         }
+
+        let mut visit = |entry: &JournalEntry| visit(&Outline::parse(&entry.encode_to_vec()));
         self.unwritten.iter().for_each(&mut visit);
 
         let now_micros = micros(now());
@@ -141,33 +149,27 @@ pub(super) fn part_way_to(deadline: Instant, divisor: u32) -> Instant {
 struct Entries {
     cursor: Cursor,
     block: Bytes,
-    next: Option<JournalEntry>,
 }
 
 impl Entries {
     /// Returns the next entry's time.
     fn peek(&mut self, deadline: Instant) -> Option<u64> {
-        while self.next.is_none() {
-            self.next = next_entry(&mut self.block, |_| true);
-            if self.next.is_none() {
-                if Instant::now() >= deadline {
-                    self.cursor.skip_to_newest();
-                }
-                (_, self.block) = self.cursor.next_block()?;
+        loop {
+            if let Some(encoded) = next_entry(&mut &*self.block) {
+                return Some(outline::time_micros(encoded));
+            }
+            (_, self.block) = self.cursor.next_block()?;
+            if Instant::now() >= deadline {
+                self.cursor.skip_to_newest();
             }
         }
-        self.next.as_ref().map(|entry| entry.time_unix_micros)
     }
 }
 
-/// Decodes the next entry whose encoding passes `filter`.
-fn next_entry(block: &mut Bytes, filter: impl Fn(&[u8]) -> bool) -> Option<JournalEntry> {
-    while !block.is_empty() {
-        let length = prost::decode_length_delimiter(&mut *block).ok()?;
-        let encoded = block.split_to(length.min(block.len()));
-        if filter(&encoded) {
-            return JournalEntry::decode(&*encoded).ok();
-        }
+fn next_entry<'a>(block: &mut &'a [u8]) -> Option<&'a [u8]> {
+    if block.is_empty() {
+        return None;
     }
-    None
+    let length = prost::decode_length_delimiter(&mut *block).ok()?;
+    block.split_off(..length)
 }

@@ -387,8 +387,9 @@ impl Writer {
             self.follower
                 .start(&query.origin, backlog::read(&journal, &query, deadline));
         } else if started >= self.catch_up_at {
-            self.follower
-                .catch_up(|start, visit| journal.replay(start, deadline, visit));
+            self.follower.catch_up(|start, visit| {
+                journal.replay(start, deadline, |entry| visit(&entry.decode()))
+            });
             self.catch_up_at = started + started.elapsed() * CATCH_UP_COST_FACTOR;
         }
 

@@ -15,6 +15,7 @@ use super::{command, mentions};
 use crate::facts::{
     JobFile, TICK_MICROS, ancestor_started_micros, facts, file_name, is_unit_name, started_micros,
 };
+use crate::outline::Outline;
 
 const FILES_MAX: usize = 28_000;
 const JOBS_MAX: usize = 128;
@@ -81,6 +82,21 @@ impl Files {
         } else if entry.kind() == Kind::Exec && is_member {
             self.observe_command(entry, open_ends);
         }
+    }
+
+    pub(super) fn may_concern(&self, entry: &Outline<'_>) -> bool {
+        let was_written = |path: &[u8]| {
+            !path.is_empty()
+                && self
+                    .written
+                    .contains_key(&self.hasher.hash_one((entry.container_id, path)))
+        };
+        let runs_in = |name: &String| {
+            let template = name.split('@').next().unwrap_or_default();
+            let mut units = entry.cgroup.split(|byte| *byte == b'/');
+            units.any(|unit| unit.starts_with(template.as_bytes()))
+        };
+        entry.programs.into_iter().any(was_written) || self.services.keys().any(runs_in)
     }
 
     fn observe_write(&mut self, entry: &JournalEntry, is_member: bool, open_ends: &mut OpenEnds) {
@@ -334,7 +350,8 @@ impl Files {
     }
 
     fn key(&self, entry: &JournalEntry, path: &str) -> u64 {
-        self.hasher.hash_one((&facts(entry).container_id, path))
+        self.hasher
+            .hash_one((facts(entry).container_id.as_bytes(), path.as_bytes()))
     }
 
     /// `outsiders` are the running processes that aren't members.

@@ -25,8 +25,8 @@ pub(crate) const IDLE_MICROS: u64 = 3_600_000_000;
 const DAY_MICROS: u64 = 24 * IDLE_MICROS;
 
 impl Tracer {
-    /// The time to allow for [`Self::load`], so that a lineage comes back within a second.
-    pub const LOAD_TIMEOUT: Duration = Duration::from_millis(850);
+    /// The time to allow for [`Self::load`] while a user waits.
+    pub const LOAD_TIMEOUT: Duration = Duration::from_millis(2_500);
 
     /// Reads the journal, if there is one. Whatever can't be read by the deadline is an open end.
     pub fn load(
@@ -40,7 +40,9 @@ impl Tracer {
         let start = tracer.find_start(journal, table, deadline);
         match journal {
             Some(journal) => journal.replay(start, deadline, |entry| {
-                tracer.observe(entry);
+                if tracer.may_concern(entry) {
+                    tracer.observe(&entry.decode());
+                }
             }),
             None => tracer
                 .open_ends

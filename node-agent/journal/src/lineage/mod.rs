@@ -25,8 +25,9 @@ use tiercel_proto::v1::{JournalEntry, LineageRoots, OriginFields, Relation};
 use self::files::Files;
 use self::open_ends::OpenEnds;
 use self::requests::Requests;
-use crate::entry::{EntryBuilder, encode_origin};
+use crate::entry::{EntryBuilder, JOURNAL_ORIGIN, encode_origin};
 use crate::facts::{JobFile, ProcessId, ancestor_started_micros, facts, started_micros};
+use crate::outline::Outline;
 
 pub(crate) use load::IDLE_MICROS;
 pub use running::{Lineage, Member};
@@ -176,6 +177,22 @@ impl Tracer {
             }
         }
         (is_new && !is_session).then_some(started)
+    }
+
+    /// Returns false if observing the entry would have no effect.
+    pub(crate) fn may_concern(&self, entry: &Outline<'_>) -> bool {
+        let mut chain = entry.ancestors().chain([entry.process]);
+        entry.has_event_or_role
+            || *JOURNAL_ORIGIN == entry.origin
+            || self.origins.iter().any(|origin| *origin == entry.origin)
+            || chain.any(|process| self.known.contains_key(&process))
+            || entry.ancestors().len() >= LINEAGE_DEPTH_MAX
+            || self
+                .cgroups
+                .keys()
+                .any(|cgroup| cgroup.as_bytes() == entry.cgroup)
+            || self.requests.may_concern(entry)
+            || self.files.may_concern(entry)
     }
 
     /// Applies the next entry. Observing a sequence of entries a second time is harmless.

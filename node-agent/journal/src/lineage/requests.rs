@@ -17,6 +17,7 @@ use super::open_ends::OpenEnds;
 use super::{command, mentions};
 use crate::entry::decode_origin;
 use crate::facts::{JobFile, ProcessId, facts, file_name, started_micros};
+use crate::outline::Outline;
 
 /// How long a connected client can cause something to start. It allows for an image pull.
 const CONNECTED_MICROS_MAX: u64 = 60_000_000;
@@ -152,8 +153,15 @@ impl Requests {
         is_guest.then(|| self.own_sockets.remove(&entry.target))??
     }
 
+    pub(super) fn may_concern(&self, entry: &Outline<'_>) -> bool {
+        self.recent.iter().any(|request| {
+            request.process == entry.process
+                || (request.is_member && !request.has_expired(entry.time_micros))
+        })
+    }
+
     fn expire(&mut self, now_micros: u64, open_ends: &mut OpenEnds) {
-        let is_old = |request: &Request| request.ended_micros + CONNECTED_MICROS_MAX < now_micros;
+        let is_old = |request: &Request| request.has_expired(now_micros);
         while self.recent.len() > RECENT_MAX || self.recent.front().is_some_and(is_old) {
             match self.recent.pop_front().filter(Request::may_be_open_end) {
                 Some(request) if self.unfollowed.len() < UNFOLLOWED_MAX => {
@@ -417,6 +425,10 @@ impl Request {
         let command = command(entry);
         let is_distinctive = command.contains([' ', '/']) || facts(entry).installed_name.is_empty();
         is_distinctive && mentions(&self.command_line, command)
+    }
+
+    fn has_expired(&self, now_micros: u64) -> bool {
+        self.ended_micros + CONNECTED_MICROS_MAX < now_micros
     }
 
     fn has_word(&self, prefixes: &[&str]) -> bool {

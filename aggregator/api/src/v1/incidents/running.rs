@@ -15,7 +15,7 @@ use crate::resources::activity::{describe_relation, failure_reason, format_time,
 use crate::{Api, ApiError};
 
 /// Agent request timeout. Users wait for this check before resolving an incident.
-const TIMEOUT: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Maximum number of processes listed per host.
 const PROCESSES_MAX: usize = 100;
