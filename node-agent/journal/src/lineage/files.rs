@@ -6,6 +6,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use rustc_hash::FxHashMap;
 use tiercel_alert::Text;
 use tiercel_detection::event::cgroup::{is_managed_by_user, outermost_unit};
+use tiercel_proto::journal::is_system_program;
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::lineage_facts::{Event, Role};
@@ -59,6 +60,8 @@ pub(super) struct Files {
     /// Keyed by path and container.
     jobs: BTreeMap<(String, String), Job>,
     services: BTreeMap<String, Service>,
+    /// Unit files outside of systemd's directories. Their directory can be moved into place.
+    loose_services: BTreeMap<String, Author>,
     /// Keyed by filename.
     at_jobs: BTreeMap<String, Author>,
     crontab_author: Option<Author>,
@@ -105,7 +108,9 @@ impl Files {
             // Someone else may be reusing the name.
             self.services.remove(file_name(path));
         }
-        if !is_member {
+        if !is_member
+            || (facts(entry).installed_name == "touch" && JobFile::from_path(path).is_none())
+        {
             return;
         }
 
@@ -127,6 +132,11 @@ impl Files {
             open_ends.add_overflow("files");
         }
 
+        if job.is_none() && path.ends_with(".service") && self.has_room(open_ends) {
+            self.loose_services
+                .entry(file_name(path).to_owned())
+                .or_insert(author);
+        }
         let Some(job) = job.filter(|_| self.has_room(open_ends)) else {
             return;
         };
@@ -224,7 +234,9 @@ impl Files {
     }
 
     fn has_room(&self, open_ends: &mut OpenEnds) -> bool {
-        let has_room = self.jobs.len() + self.services.len() + self.at_jobs.len() < JOBS_MAX;
+        let has_room =
+            self.jobs.len() + self.services.len() + self.loose_services.len() + self.at_jobs.len()
+                < JOBS_MAX;
         if !has_room {
             open_ends.add_overflow("jobs and units");
         }
@@ -309,8 +321,11 @@ impl Files {
             .into_iter()
             .find_map(|path| Some((path, self.author(entry, path)?)))?;
 
-        // Everything that sshd or cron starts would join the lineage too.
-        if facts(entry).role() != Role::Ordinary {
+        // Everything that sshd or cron starts would join the lineage too, as would everyone who
+        // uses a modified shell.
+        let is_shared_tool =
+            is_system_program(path) && facts(entry).cgroup.starts_with("/user.slice/");
+        if facts(entry).role() != Role::Ordinary || is_shared_tool {
             open_ends.add_unfollowed(format!("{path} ran after PID {pid} wrote it"));
             return None;
         }
@@ -356,6 +371,21 @@ impl Files {
 
     /// `outsiders` are the running processes that aren't members.
     pub(super) fn report(&self, outsiders: &[JournalEntry], open_ends: &mut OpenEnds) {
+        for (name, author) in &self.loose_services {
+            let is_running = outsiders.iter().any(|outsider| {
+                mentions(
+                    &facts(outsider).cgroup,
+                    name.trim_end_matches(".service").trim_end_matches('@'),
+                ) && started_micros(outsider) + TICK_MICROS >= author.time_micros
+            });
+            if is_running {
+                open_ends.add_unfollowed(format!(
+                    "The unit {name} started a process after PID {} wrote a file of that name",
+                    author.pid
+                ));
+            }
+        }
+
         for ((path, _), job) in &self.jobs {
             let pid = job.author.pid;
             if let Some(removed) = job.removed_micros {

@@ -35,6 +35,11 @@ const SYSTEMD_SOCKETS: [&str; 3] = ["/systemd/private", "/system_bus_socket", "/
 /// These talk to systemd, but can't ask it to run an arbitrary command.
 const SESSION_TOOLS: [&str; 5] = ["login", "runuser", "su", "sudo", "systemctl"];
 
+/// Abbreviations of the tmux commands that can run something.
+const TMUX_COMMAND_PREFIXES: [&str; 13] = [
+    "at", "bi", "dis", "if", "new", "pa", "pip", "pop", "resp", "ru", "se", "so", "sp",
+];
+
 const CLIENTS: [&str; 6] = ["crictl", "crontab", "docker", "podman", "screen", "tmux"];
 
 /// Subcommands of the [`CLIENTS`] that start nothing.
@@ -203,7 +208,9 @@ impl Requests {
             Role::Ordinary => return self.match_typed_command(entry),
             Role::Systemd | Role::Cron | Role::Atd | Role::PackageManager => return None,
         };
-        request.status = Status::Followed;
+        if !request.may_do_more() {
+            request.status = Status::Followed;
+        }
 
         let pid = request.pid;
         if request.daemon == Daemon::Runtime && mentions(&request.command_line, "--restart") {
@@ -425,6 +432,28 @@ impl Request {
         let command = command(entry);
         let is_distinctive = command.contains([' ', '/']) || facts(entry).installed_name.is_empty();
         is_distinctive && mentions(&self.command_line, command)
+    }
+
+    /// Returns whether the client could start more than the one window or container.
+    fn may_do_more(&self) -> bool {
+        let line = &self.command_line;
+        if self.installed_name != "tmux" {
+            return self.daemon != Daemon::Ssh && !CLIENTS.contains(&&*self.installed_name);
+        }
+
+        // A semicolon can separate either tmux commands or the commands of the window's shell.
+        let is_chained = line.split("; ").skip(1).any(|rest| {
+            TMUX_COMMAND_PREFIXES
+                .iter()
+                .any(|prefix| rest.starts_with(prefix))
+        });
+        let attaches =
+            (mentions(line, "new") || mentions(line, "new-session")) && !self.has_word(&["-d"]);
+        is_chained
+            || attaches
+            || self.has_word(&[";", "-C", "attach"])
+            || line.contains("#(")
+            || line.ends_with('…')
     }
 
     fn has_expired(&self, now_micros: u64) -> bool {

@@ -205,6 +205,37 @@ fn program_named_after_a_daemon_is_a_member_and_an_open_end() {
 }
 
 #[test]
+fn chained_tmux_command_is_an_open_end() {
+    let (mut host, intruder, colleague) = two_logins();
+    let server = start_tmux(&mut host, colleague);
+    let client = host.request(intruder, "tmux neww sleep 1; source more", TMUX);
+    host.run(server, "sleep 1");
+    host.exit(client);
+    host.check(&["bash", "handoff: sleep 1"], &["source more"]);
+}
+
+#[test]
+fn unit_from_a_moved_directory_is_an_open_end() {
+    let (mut host, intruder, _) = two_logins();
+    host.write(intruder, "/tmp/units/x.service");
+    host.check(&["bash"], &[]);
+    host.service("x.service", "sleep 1");
+    host.check(&["bash"], &["x.service"]);
+}
+
+#[test]
+fn touched_program_and_modified_system_tool_do_not_implicate_a_colleague() {
+    let (mut host, intruder, colleague) = two_logins();
+    let touch = host.run(intruder, "touch");
+    host.write(touch, "/tmp/report");
+    host.exit(touch);
+    host.write(intruder, "/usr/bin/top");
+    host.run(colleague, "/tmp/report");
+    host.run(colleague, "/usr/bin/top");
+    host.check(&["bash"], &["/usr/bin/top"]);
+}
+
+#[test]
 fn maintenance_does_not_make_services_members() {
     let (mut host, intruder, colleague) = two_logins();
     let edited = host.service("app.service", "app");
