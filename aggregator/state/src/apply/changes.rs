@@ -28,7 +28,7 @@ impl State {
         author_and_note: Option<(&Text, &Text)>,
         effects: &mut Vec<Effect>,
     ) {
-        self.flush_to_subscribers(incidents, effects);
+        self.flush_findings_of(incidents, |subject| subject.wants_changes, effects);
 
         let (by, note) = author_and_note.unzip();
         for id in incidents {
@@ -52,11 +52,16 @@ impl State {
         }
     }
 
-    /// Sends batched findings early, because a subscriber may not know their incidents yet.
-    fn flush_to_subscribers(&mut self, incidents: &BTreeSet<AlertId>, effects: &mut Vec<Effect>) {
+    /// Sends batched findings early, so that a notice about their incidents can follow them.
+    pub(super) fn flush_findings_of(
+        &mut self,
+        incidents: &BTreeSet<AlertId>,
+        gets_notice: fn(&Subject) -> bool,
+        effects: &mut Vec<Effect>,
+    ) {
         let mut affected = Vec::new();
         for (receiver, conversation) in self.conversations.iter() {
-            if conversation.subject.wants_changes
+            if gets_notice(&conversation.subject)
                 && let Some(waiting) = &conversation.waiting
                 && waiting.incidents.keys().any(|id| incidents.contains(id))
             {

@@ -48,8 +48,12 @@ impl State {
         self.incidents
             .log_response(id, agent, record.clone(), self.now);
 
-        if self.containments.track(agent, record, id)
-            && let Some(incident) = self.incidents.get(id).cloned()
+        if !self.containments.track(agent, record, id) {
+            return;
+        }
+
+        self.flush_findings_of(&[id].into(), |_| true, effects);
+        if let Some(incident) = self.incidents.get(id).cloned()
             && !incident.status.is_closed()
         {
             self.announce_expiry(&incident, agent, record, policy, effects);

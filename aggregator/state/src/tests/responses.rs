@@ -207,3 +207,21 @@ fn flood_of_expiries_is_summarized() {
             .any(|notice| matches!(notice.content, Content::RateLimitSummary(_)))
     );
 }
+
+#[test]
+fn expiry_reaches_a_receiver_whose_first_message_is_still_waiting() {
+    let mut state = State::default();
+    let attack = alert("a/miner", "chat");
+    admit_alert(&mut state, attack.clone());
+    assert!(deliver_due(&mut state, "chat", None).is_empty());
+
+    admit_record(&mut state, &attack, "web-1", &pause(1, Outcome::Expired));
+
+    let delivered = deliver_due(&mut state, "chat", None);
+    assert_eq!(delivered.len(), 2);
+    assert!(
+        delivered
+            .iter()
+            .any(|notification| notification.content.rule() == CONTAINMENT_ENDED_RULE)
+    );
+}
