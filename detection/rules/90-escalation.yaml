@@ -44,7 +44,7 @@
     One login, job, service or container raised an error for running code from outside, and also installed a backdoor,
     took secrets, moved to another host or did damage.
     False positives: an administrator who runs a downloaded program and edits a crontab within the same hour.
-    What to do: review the two alerts that this one names. Unless you can explain both, isolate the origin.
+    What to do: review the two alerts that this one names. Unless you can explain both, stop the processes.
   within: 1h
   by: [origin.key]
   ordered: false
@@ -69,7 +69,7 @@
     One login, job, service or container raised a warning for running code from outside, took secrets or moved to
     another host, and set up persistence. Together, these are the stages of an intrusion.
     False positives: an administrator who runs a downloaded installer and reads a secret within the same hour.
-    What to do: review the three alerts that this one names. Unless you can explain them, isolate the origin and rotate
+    What to do: review the three alerts that this one names. Unless you can explain them, stop the processes and rotate
     its secrets.
   within: 1h
   by: [origin.key]
