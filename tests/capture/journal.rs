@@ -158,13 +158,13 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
             .ends_with("the agent was not running.")
     }));
 
-    // The incident lists the files that need cleanup.
+    // The incident lists the files that need cleanup. The `pid` file may or may not follow yet.
     let path = |name: &str| fleet.scratch.join(name).display().to_string();
     let cleanup = &details["activity"]["cleanup"];
-    assert_eq!(column(cleanup, "kind"), ["key", "secret"]);
+    assert_eq!(column(cleanup, "kind")[..3], ["key", "program", "secret"]);
     assert_eq!(
-        column(cleanup, "path"),
-        [path(".ssh/authorized_keys"), path(".ssh/id_rsa")]
+        column(cleanup, "path")[..3],
+        [".ssh/authorized_keys", "implant", ".ssh/id_rsa"].map(path)
     );
 
     // The implant's hash is an indicator, and searching for it finds the renamed copy on
