@@ -32,7 +32,7 @@ pub(super) async fn find(
     let mut by_agent: BTreeMap<&str, Vec<&IncidentAlert>> = BTreeMap::new();
     for item in alerts {
         let hostname = item.alert.hostname.to_string();
-        if item.sender.kind == SenderKind::HttpInput {
+        if item.sender.kind == SenderKind::HttpInput && &*item.alert.source != "k8s_audit" {
             missing.insert(
                 hostname,
                 "its alerts come from Falco, which cannot be queried".to_owned(),
