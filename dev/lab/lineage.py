@@ -218,6 +218,11 @@ def test_container_actions(host):
         host.wait_for_beacons([job.name], skip=len(host.beacons()))
         host.run("tiercel-agent response undo --all")
 
+    # The colleague's container is now the only one with this image.
+    result = incident.respond("kill", "container")
+    assert result["result"] == "rejected", result
+    host.wait_for_beacons([job.name], skip=len(host.beacons()))
+
 
 def test_upgrade(host):
     incident = raise_alert(host)
