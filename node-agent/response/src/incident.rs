@@ -124,7 +124,9 @@ impl<'a> Incident<'a> {
 
     fn only_container(self, action: Action) -> Result<&'a Arc<Process>, Verdict> {
         match self.containers(action)[..] {
-            [] => Err(Verdict::gone()),
+            [] => Err(Verdict::rejected(
+                "no running container is known to be involved",
+            )),
             [process] => Ok(process),
             ref several => {
                 let choices = Vec::from_iter(several.iter().map(|process| {
@@ -142,20 +144,22 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// Returns the oldest of the incident's processes in each container. If the lineage has no
-    /// processes in containers, falls back to the origin's.
+    /// Returns the oldest of the incident's processes in each container that has alerted or contains
+    /// a member. Sharing the origin isn't enough, because an image's containers can share one.
     fn containers(self, action: Action) -> Vec<&'a Arc<Process>> {
-        let is_in_workload = |process: &&Arc<Process>| {
-            let container = process.container.as_deref();
-            container
-                .is_some_and(|container| container.sandbox_id.as_ref() != Some(&container.full_id))
+        let has_alerted = |process: &&Arc<Process>| {
+            let mut ids = self.lineage.alerted_containers.iter();
+            let is_listed = process
+                .container
+                .as_deref()
+                .is_some_and(|container| ids.any(|id| id.as_str() == &*container.id));
+
+            // A pod's origin names that one pod, even after its containers have restarted.
+            (is_listed || action == Action::Isolate && is_in_pod(process))
+                && self.own_origin(process).is_some()
         };
         let members = self.lineage.members.iter().map(|member| &member.process);
-        let mut processes = Vec::from_iter(members.filter(is_in_workload));
-        if processes.is_empty() {
-            let candidates = self.table.iter().filter(is_in_workload);
-            processes.extend(candidates.filter(|process| self.own_origin(process).is_some()));
-        }
+        let mut processes = Vec::from_iter(members.chain(self.table.iter().filter(has_alerted)));
 
         processes.sort_by_key(|process| process.key.started_boot_ns);
         let mut seen = BTreeSet::new();
@@ -247,5 +251,54 @@ impl<'a> Incident<'a> {
             (_, Target::Lineage) => "This doesn't close the entry point.",
             _ => "",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tiercel_detection::event::Container;
+
+    use super::*;
+
+    #[test]
+    fn replica_that_has_not_alerted_is_never_chosen() {
+        let table = [(2, "a"), (3, "b")].map(|(pid, id)| {
+            Arc::new(Process {
+                cgroup: format!("/default/{id}").into(),
+                container: Some(Arc::new(Container {
+                    id: id.into(),
+                    full_id: id.into(),
+                    name: Some("shop".into()),
+                    ..Container::default()
+                })),
+                ..Process::unknown(pid)
+            })
+        });
+        let roots = v1::LineageRoots {
+            origins: table
+                .iter()
+                .map(|process| process_origin(process, None))
+                .collect(),
+            ..Default::default()
+        };
+        let lineage = Lineage {
+            alerted_containers: vec!["b".to_owned()],
+            ..Lineage::default()
+        };
+        let choose = |table: &[Arc<Process>]| {
+            let incident = Incident {
+                roots: &roots,
+                lineage: &lineage,
+                table,
+                redactor: None,
+            };
+            incident
+                .only_container(Action::Kill)
+                .ok()
+                .map(|process| process.key.pid)
+        };
+
+        assert_eq!(choose(&table), Some(3));
+        assert_eq!(choose(&table[..1]), None);
     }
 }

@@ -30,6 +30,7 @@ pub(super) fn list(
     let Lineage {
         mut members,
         open_ends,
+        ..
     } = lineage;
 
     // The table may have missed an exit, so confirm with the kernel.

@@ -116,6 +116,7 @@ pub struct Tracer {
     /// `known` is full.
     disposable: FxHashSet<ProcessId>,
     servers: FxHashSet<ProcessId>,
+    alerted_containers: FxHashSet<String>,
     /// The cgroups of the lineage's logins and containers. They identify processes whose ancestry
     /// was lost.
     cgroups: FxHashMap<String, Link>,
@@ -157,6 +158,9 @@ impl Tracer {
         let facts = facts(entry);
         if self.servers.len() < PROCESSES_MAX {
             self.servers.extend(&facts.servers);
+        }
+        if !facts.container_id.is_empty() && self.alerted_containers.len() < CGROUPS_MAX {
+            self.alerted_containers.insert(facts.container_id.clone());
         }
 
         let root = match facts.root {

@@ -18,6 +18,8 @@ pub struct Lineage {
     /// Oldest first. Includes the entry point, as [`Relation::Server`].
     pub members: Vec<Member>,
     pub open_ends: Vec<OpenEnd>,
+    /// The short IDs of the containers in which alerts were raised.
+    pub alerted_containers: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -88,6 +90,7 @@ impl Tracer {
         }
         Lineage {
             members,
+            alerted_containers: self.alerted_containers.iter().cloned().collect(),
             open_ends: open_ends.into_list(self.began_micros),
         }
     }
