@@ -579,6 +579,7 @@ mod tests {
                     "first_seen": "2026-11-23T10:33:53.500Z",
                     "last_seen": "2026-11-23T10:33:53.900Z",
                     "alerts": 5,
+                    "incident": "5Dw8mHX2wYZfADG6WaEB0l-3-1-1",
                     "alert_id": "5Dw8mHX2wYZfADG6WaEB0l-3-1-42",
                     "fingerprint": "0000000000000000000000000000feed",
                     "resource": "web-1",
@@ -670,6 +671,7 @@ mod tests {
                     "first_seen": "2026-11-23T10:33:53.500Z",
                     "last_seen": "2026-11-23T10:33:53.900Z",
                     "alerts": 13,
+                    "incident": "5Dw8mHX2wYZfADG6WaEB0l-3-1-1",
                     "group": {
                       "hostname": "web-1"
                     },
@@ -682,6 +684,7 @@ mod tests {
                           "web-2"
                         ],
                         "alert_id": "5Dw8mHX2wYZfADG6WaEB0l-3-1-1",
+                        "incident": "5Dw8mHX2wYZfADG6WaEB0l-3-1-1",
                         "fingerprint": "0000000000000000000000000000feed",
                         "resource": "web-1",
                         "received_at": "2026-11-23T10:33:53.500Z",
@@ -710,6 +713,10 @@ mod tests {
                           "time": "2026-11-23T10:33:53.419063181Z"
                         }
                       }
+                    ],
+                    "incidents": [
+                      "5Dw8mHX2wYZfADG6WaEB0l-3-1-1",
+                      "5Dw8mHX2wYZfADG6WaEB0l-3-1-2"
                     ],
                     "omitted": 7
                   }
