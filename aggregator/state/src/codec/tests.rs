@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde_reflection::{Samples, Tracer, TracerConfig};
 use tiercel_health::Component;
 use tiercel_proto::envelope::Lane;
+use tiercel_proto::response::{self, Action, Outcome, Requester};
 use tiercel_tls::ClientRole;
 use uuid::Uuid;
 
@@ -242,7 +243,19 @@ fn commands() -> Vec<Command> {
         &Vec::from_iter(rules.iter().map(String::as_str)),
     );
 
+    let mut pause = command(at, "direct", &["shell"]);
+    if let Command::Admit(admission) = &mut pause
+        && let Item::Alert(alert) = &mut admission.batches[0].items[0]
+    {
+        let rule = "shell".to_owned();
+        alert.response = Some(Box::new(response::Record {
+            outcome: Outcome::Applied,
+            ..response::Record::new("1".to_owned(), Action::Pause, Requester::Policy { rule })
+        }));
+    }
+
     let others = [
+        pause,
         acknowledge,
         flood,
         advance_archive,
