@@ -643,7 +643,7 @@ service's documentation. None of the tests run against a hosted service.
                 8 |   webhook: {ulr: http://pager, secretfile: /x, timeout: 9h}
                   |             ^^^
                   |
-                  = help: expected `secret_file`, `body`, `title`, `text`, `markup`, `batch_size`, `google_id_token`, `url`, `url_file`, `ca_file`, `cert_file`, `key_file`, `proxy_url`, `headers`, `basic_auth`, `bearer_token_file` or `timeout`
+                  = help: expected `secret_file`, `body`, `title`, `text`, `markup`, `incident_changes`, `batch_size`, `google_id_token`, `url`, `url_file`, `ca_file`, `cert_file`, `key_file`, `proxy_url`, `headers`, `basic_auth`, `bearer_token_file` or `timeout`
 
                 error: unknown key `secretfile`
                  --> receivers.yaml:8:32
