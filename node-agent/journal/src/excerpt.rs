@@ -12,13 +12,11 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{EntryId, JournalEntry, JournalExcerpt};
 
 use super::entry::{JOURNAL_ORIGIN, decode_origin, gap};
+use super::recorder::REORDER_WINDOW_MICROS;
 use super::search::STARTUP_DELAY_MICROS_MAX;
 use super::store::{Block, Reader, Stream};
 
 const MINUTE_MICROS: u64 = 60_000_000;
-
-/// Entries can be out of order, so blocks are read slightly beyond the requested period.
-const REORDER_MARGIN_MICROS: u64 = MINUTE_MICROS / 4;
 
 /// More entries than this never fit in a response.
 const ENTRIES_MAX: usize = 2_000;
@@ -67,7 +65,7 @@ fn around(id: EntryId, margin_micros: u64) -> RangeInclusive<u64> {
 }
 
 fn find_entry(reader: &Reader, id: EntryId, deadline: Instant) -> io::Result<Option<JournalEntry>> {
-    let period = around(id, REORDER_MARGIN_MICROS);
+    let period = around(id, REORDER_WINDOW_MICROS);
     let mut found = None;
     let result = scan_since(reader, *period.start(), deadline, |block| {
         if found.is_none() && block.first_unix_micros <= *period.end() {

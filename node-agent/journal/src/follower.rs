@@ -31,8 +31,7 @@ use super::entry::{encode_origin, gap, micros};
 use super::facts::facts;
 use super::lineage::Tracer;
 use super::lost_entries;
-use super::recorder::Trigger;
-use super::replay::REORDER_WINDOW_MICROS;
+use super::recorder::{REORDER_WINDOW_MICROS, Trigger};
 
 const SECOND_MICROS: u64 = 1_000_000;
 

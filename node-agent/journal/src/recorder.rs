@@ -23,9 +23,7 @@ use tiercel_proto::journal::is_secret_file;
 use tiercel_proto::v1::lineage_facts::{Event as LineageEvent, Role};
 use tiercel_proto::v1::{JournalEntry, OriginFields};
 
-use super::entry::micros;
 use super::facts::{JobFile, is_passive_socket, role};
-use super::replay::REORDER_WINDOW_MICROS;
 use super::root::{self, Root};
 
 /// The memory limit for the [`Queue`], enough for about 10,000 events. The journal thread drains it
@@ -36,6 +34,9 @@ const QUEUE_BYTES_MAX: usize = 12 << 20;
 /// variable.
 const PROCESS_BYTES: usize = 1_000;
 const ARGUMENT_BYTES: usize = 48;
+
+/// How far entries can be out of order, which happens when events wait for container metadata.
+pub(super) const REORDER_WINDOW_MICROS: u64 = 15_000_000;
 
 /// The maximum number of queued [`Trigger`]s.
 const TRIGGERS_MAX: usize = 256;
@@ -281,7 +282,7 @@ impl Recorder {
     /// Records where an alerting process's lineage begins, while its ancestors are still known.
     pub fn record_alert(&mut self, alert: &Alert, process: &Arc<Process>, enricher: &Enricher) {
         // A long-running process can be part of several incidents, and each needs its own entry.
-        let interval = micros(alert.time) / REORDER_WINDOW_MICROS;
+        let interval = alert.time.0 / (REORDER_WINDOW_MICROS * 1_000);
         if !insert_recent(
             &mut self.recent,
             self.seed,

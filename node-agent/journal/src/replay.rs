@@ -12,10 +12,8 @@ use tiercel_proto::v1::journal_entry::Kind;
 
 use super::entry::{JOURNAL_ORIGIN, gap, micros};
 use super::outline::{self, Outline};
+use super::recorder::REORDER_WINDOW_MICROS;
 use super::store::{Cursor, Reader, Stream};
-
-/// How far entries can be out of order, which happens when events wait for container metadata.
-pub(super) const REORDER_WINDOW_MICROS: u64 = 15_000_000;
 
 /// The journal's files, and the newest entries, which aren't in them yet.
 #[derive(Debug)]

@@ -17,8 +17,8 @@ use super::messages::{
     ActionScope, Cause, Command, Decision, Leftovers, Member, Origin, Request, ResponseEntry,
     Subject, Verdict,
 };
-use super::selector::{Extent, Selector};
-use super::targets::Suspect;
+use super::selector::Selector;
+use super::targets::{Extent, Suspect};
 use super::{ResponderHandle, ResponseError};
 
 /// Limits that make a result fit in one message.

@@ -14,29 +14,13 @@ use tiercel_proto::v1::{LineageRoots, Relation};
 use super::config::Protect;
 use super::messages::Selection;
 use super::responder::protection;
-use super::targets::{identity, is_shared_session, is_within, member};
+use super::targets::{Extent, identity, is_shared_session, is_within, member};
 
 /// The agent's knowledge of processes. Both methods may block, and return `None` if the agent is
 /// too busy.
 pub trait ProcessSource: Send + Sync {
     fn table(&self, deadline: Instant) -> Option<Vec<Arc<Process>>>;
     fn load_tracer(&self, roots: &LineageRoots, deadline: Instant) -> Option<Tracer>;
-}
-
-/// Defines which processes belong to a target.
-#[derive(Debug)]
-pub(super) enum Extent {
-    Single(ProcessKey),
-    /// A process and its descendants.
-    Tree(Arc<Process>),
-    /// The login that a process belongs to.
-    LoginOf(Arc<Process>),
-    Cgroup(String),
-    /// The incident's login: its lineage, without handoffs.
-    Login,
-    Lineage {
-        is_login: bool,
-    },
 }
 
 #[derive(Debug)]

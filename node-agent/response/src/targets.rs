@@ -14,7 +14,6 @@ use super::config::Protect;
 use super::messages::{
     ActionScope, ContainerNames, Identity, Member, ProcessInstance, ResponseEntry, Subject, Verdict,
 };
-use super::selector::Extent;
 
 /// The maximum command line length in a target description.
 const COMMAND_BYTES_MAX: usize = 120;
@@ -30,6 +29,22 @@ pub(super) struct Suspect<'a> {
     pub(super) lineage: &'a [Arc<Process>],
     pub(super) redactor: Option<&'a Redactor>,
     pub(super) protect: &'a Protect,
+}
+
+/// Defines which processes belong to a target.
+#[derive(Debug)]
+pub(super) enum Extent {
+    Single(ProcessKey),
+    /// A process and its descendants.
+    Tree(Arc<Process>),
+    /// The login that a process belongs to.
+    LoginOf(Arc<Process>),
+    Cgroup(String),
+    /// The incident's login: its lineage, without handoffs.
+    Login,
+    Lineage {
+        is_login: bool,
+    },
 }
 
 /// The reason that an action can't be applied to the requested target.

@@ -411,7 +411,7 @@ pub struct IncidentMatches {
 pub struct IncidentMatch {
     /// The incident's ID.
     pub incident: String,
-    /// The incident's name, such as `web-3, service nginx`.
+    /// The incident's name, such as `web-1, service nginx`.
     pub name: String,
     /// The first matching command.
     pub activity: String,

@@ -13,8 +13,8 @@ use tiercel_proto::v1::{JournalEntry, LineageRoots};
 use super::Tracer;
 use crate::entry::micros;
 use crate::facts::{facts, process_id};
-use crate::recorder::Action;
-use crate::replay::{REORDER_WINDOW_MICROS, Snapshot, part_way_to};
+use crate::recorder::{Action, REORDER_WINDOW_MICROS};
+use crate::replay::{Snapshot, part_way_to};
 use crate::root;
 
 /// A login's or job's lineage extends back to the last time that it was idle for this long. That
