@@ -14,7 +14,7 @@ use super::facts::role;
 
 /// How long a service's startup scripts may take to start a program that listens, and any other
 /// program.
-const LISTENER_STARTUP_NS: u64 = 30_000_000_000;
+pub(super) const LISTENER_STARTUP_NS: u64 = 30_000_000_000;
 const STARTUP_NS: u64 = 2_000_000_000;
 
 #[derive(Debug)]

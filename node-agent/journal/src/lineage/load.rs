@@ -24,6 +24,9 @@ pub(crate) const IDLE_MICROS: u64 = 3_600_000_000;
 /// How far a lineage can precede its first alert.
 const DAY_MICROS: u64 = 24 * IDLE_MICROS;
 
+/// An intruder may reconfigure a service first, and the alert comes when the setting takes effect.
+const SERVICE_LOOKBACK_MICROS: u64 = 600_000_000;
+
 impl Tracer {
     /// The time to allow for [`Self::load`] while a user waits.
     pub const LOAD_TIMEOUT: Duration = Duration::from_millis(2_500);
@@ -37,7 +40,10 @@ impl Tracer {
         deadline: Instant,
     ) -> Self {
         let mut tracer = Self::new(roots, redactor);
-        let start = tracer.find_start(journal, table, deadline);
+        let mut start = tracer.find_start(journal, table, deadline);
+        if !tracer.servers.is_empty() {
+            start = start.saturating_sub(SERVICE_LOOKBACK_MICROS);
+        }
         match journal {
             Some(journal) => journal.replay(start, deadline, |entry| {
                 if tracer.may_concern(entry) {

@@ -5,6 +5,7 @@
 //! table (`running.rs`). It follows descendants itself. `files.rs` follows handoffs through files,
 //! and `requests.rs` follows handoffs through sockets. Only `load.rs` does I/O.
 
+mod configuration;
 mod files;
 mod load;
 mod open_ends;
@@ -22,12 +23,14 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::lineage_facts::{Event, Role};
 use tiercel_proto::v1::{JournalEntry, LineageRoots, OriginFields, Relation};
 
+use self::configuration::Configuration;
 use self::files::Files;
 use self::open_ends::OpenEnds;
 use self::requests::Requests;
 use crate::entry::{EntryBuilder, JOURNAL_ORIGIN, encode_origin};
 use crate::facts::{JobFile, ProcessId, ancestor_started_micros, facts, started_micros};
 use crate::outline::Outline;
+use crate::root::LISTENER_STARTUP_NS;
 
 pub(crate) use load::IDLE_MICROS;
 pub use running::{Lineage, Member};
@@ -116,6 +119,10 @@ pub struct Tracer {
     /// `known` is full.
     disposable: FxHashSet<ProcessId>,
     servers: FxHashSet<ProcessId>,
+    /// Servers that have executed a program since the first alert.
+    replaced_servers: FxHashSet<ProcessId>,
+    /// The cgroups of the services and containers that alerted.
+    attacked_cgroups: FxHashSet<String>,
     alerted_containers: FxHashSet<String>,
     /// The cgroups of the lineage's logins and containers. They identify processes whose ancestry
     /// was lost.
@@ -124,6 +131,7 @@ pub struct Tracer {
     /// leave every known ancestor behind.
     fork_loops: FxHashMap<(Bytes, String), Link>,
     files: Files,
+    configuration: Configuration,
     requests: Requests,
     open_ends: OpenEnds,
 }
@@ -163,6 +171,12 @@ impl Tracer {
             self.alerted_containers.insert(facts.container_id.clone());
         }
 
+        let is_session = self.sessions.contains(&entry.origin);
+        let is_service = !facts.servers.is_empty() || !facts.container_id.is_empty();
+        if is_service && !is_session && self.attacked_cgroups.len() < CGROUPS_MAX {
+            self.attacked_cgroups.insert(facts.cgroup.clone());
+        }
+
         let root = match facts.root {
             0 if facts.event() == Event::Alert => return None,
             // A worker that has exited since an earlier alert is no longer recognizable.
@@ -172,7 +186,6 @@ impl Tracer {
         let started = ancestor_started_micros(entry, root);
         self.began_micros = self.began_micros.min(started);
 
-        let is_session = self.sessions.contains(&entry.origin);
         let root = if is_session { facts.process } else { root };
         let is_new = !self.link(root).is_some_and(Link::is_member);
         for process in [root, facts.process] {
@@ -194,6 +207,7 @@ impl Tracer {
             || self
                 .cgroups
                 .keys()
+                .chain(&self.attacked_cgroups)
                 .any(|cgroup| cgroup.as_bytes() == entry.cgroup)
             || self.requests.may_concern(entry)
             || self.files.may_concern(entry)
@@ -229,11 +243,46 @@ impl Tracer {
             return attribution;
         }
 
+        if entry.kind() == Kind::Exec
+            && entry.time_unix_micros > self.roots.since_unix_micros
+            && self.servers.contains(&facts.process)
+        {
+            self.replaced_servers.insert(facts.process);
+        }
+        if is_member || self.may_act_for_intruder(entry) {
+            self.configuration
+                .observe(entry, is_member, &mut self.open_ends);
+        }
         self.files.observe(entry, is_member, &mut self.open_ends);
         if let Some(server) = self.requests.observe(entry, is_member, &mut self.open_ends) {
             self.set_link(server, Link::SharedServer);
         }
         self.claim_transient_unit(entry).unwrap_or(attribution)
+    }
+
+    /// Returns whether an entry comes from the attacked service or container, and isn't part of a
+    /// startup that preceded the incident.
+    fn may_act_for_intruder(&self, entry: &JournalEntry) -> bool {
+        let facts = facts(entry);
+        if !self.attacked_cgroups.contains(&facts.cgroup) {
+            return false;
+        }
+
+        let time = entry.time_unix_micros;
+        match self.oldest_server(entry) {
+            Some(server) => {
+                let uptime = time.saturating_sub(ancestor_started_micros(entry, server));
+                time >= self.began_micros || uptime > LISTENER_STARTUP_NS / 1_000
+            }
+            None => time >= self.began_micros && !facts.container_id.is_empty(),
+        }
+    }
+
+    /// Searches the entry's process and its ancestors, which may have exited.
+    fn oldest_server(&self, entry: &JournalEntry) -> Option<ProcessId> {
+        let facts = facts(entry);
+        let mut chain = facts.ancestors.iter().rev().chain([&facts.process]);
+        chain.find(|id| self.servers.contains(*id)).copied()
     }
 
     fn link(&self, process: ProcessId) -> Option<&Link> {

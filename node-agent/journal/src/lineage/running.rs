@@ -59,6 +59,9 @@ impl Tracer {
                 }
             } else if self.servers.contains(&process_id(process.key)) {
                 servers.push(process);
+                if link.is_none() && self.replaced_servers.contains(&process_id(process.key)) {
+                    strays.push(format!("PID {pid} is treated as the server, but has since executed a program: {command_line}"));
+                }
             } else if link.is_none() && self.is_stray(process, &entry, &servers) {
                 strays.push(format!(
                     "PID {pid} raised no alert, but may be part of this incident: {command_line}"
@@ -88,6 +91,7 @@ impl Tracer {
         for description in strays {
             open_ends.add_unfollowed(description);
         }
+        self.configuration.report(&mut open_ends);
         Lineage {
             members,
             alerted_containers: self.alerted_containers.iter().cloned().collect(),
@@ -109,11 +113,16 @@ impl Tracer {
     fn is_stray(&self, process: &Process, entry: &JournalEntry, servers: &[&Process]) -> bool {
         let is_new_command =
             entry.kind() == Kind::Exec && entry.time_unix_micros >= self.began_micros;
-        (is_detached(process) || is_new_command)
-            && service(process).is_some()
+        let has_running_server = service(process).is_some()
             && servers
                 .iter()
-                .any(|server| service(server) == service(process))
+                .any(|server| service(server) == service(process));
+        if has_running_server {
+            return is_detached(process) || is_new_command;
+        }
+
+        // The server has exited, tmux has changed the origin, or an exec session alerted.
+        is_detached(process) && process.virtual_pid != 1 && self.may_act_for_intruder(entry)
     }
 }
 

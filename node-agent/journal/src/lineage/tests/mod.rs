@@ -284,6 +284,115 @@ fn server_and_its_other_workers_are_not_members() {
     host.check_with_restart(&["server: postgres", "sleep 1", "implant"], &[]);
 }
 
+/// Returns a host with a server that configured itself and has run for a while.
+fn database() -> (Host, u32) {
+    let mut host = Host::new(1 << 20);
+    let server = host.service("db.service", "postgres");
+    host.write(server, "/srv/db/generated.conf");
+    host.listen(server);
+    host.wait(MINUTE_MILLIS);
+    (host, server)
+}
+
+fn run_alerting_command(host: &mut Host, parent: u32) {
+    let shell = host.run(parent, "sh");
+    host.alert(shell);
+    host.exit(shell);
+}
+
+#[test]
+fn configuration_and_jobs_that_the_attacked_service_wrote_are_open_ends() {
+    let (mut host, server) = database();
+    host.write(server, "/srv/db/early.conf");
+    host.wait(MINUTE_MILLIS);
+    run_alerting_command(&mut host, server);
+
+    let worker = host.fork(server);
+    host.write(worker, "/srv/db/base/pg_internal.init");
+    host.write(worker, "/srv/db/postgresql.auto.conf");
+    let quiet = host.run(worker, "at now");
+    host.write(quiet, "/var/spool/cron/atjobs/a1");
+    host.exit(quiet);
+    host.exit(worker);
+
+    let other = host.service("other.service", "other");
+    host.write(other, "/etc/other.conf");
+    host.check_with_restart(
+        &["server: postgres"],
+        &["early.conf", "postgresql.auto.conf", "atjobs/a1"],
+    );
+}
+
+#[test]
+fn members_configuration_is_an_open_end_unless_a_package_wrote_it() {
+    let (mut host, intruder, colleague) = two_logins();
+    let dpkg = host.run(intruder, "dpkg");
+    host.write(dpkg, "/etc/packaged.conf");
+    let script = host.run(dpkg, "sh postinst");
+    host.write(script, "/etc/generated.conf");
+    host.exit(script);
+    host.exit(dpkg);
+
+    host.write(colleague, "/etc/hosts");
+    host.write(intruder, "/tmp/notes.yaml");
+    host.write(intruder, "/etc/default/cron");
+    host.check_with_restart(&["bash"], &["/etc/default/cron"]);
+}
+
+#[test]
+fn quiet_commands_stay_open_ends_in_tmux_and_after_the_server_restarts() {
+    let (mut host, server) = database();
+    run_alerting_command(&mut host, server);
+    host.run(server, "sleep 1");
+    start_tmux(&mut host, server);
+    host.check(&["server: postgres"], &["sleep 1", "tmux new"]);
+
+    host.exit(server);
+    host.service("db.service", "postgres");
+    host.check(&[], &["sleep 1", "tmux new"]);
+}
+
+#[test]
+fn worker_that_becomes_another_program_is_an_open_end() {
+    let (mut host, server) = database();
+    let worker = host.fork(server);
+    run_alerting_command(&mut host, worker);
+    host.exec(worker, "perl");
+    host.check(&["server: postgres", "server: perl"], &["perl"]);
+
+    host.exit(worker);
+    host.check(&["server: postgres"], &[]);
+}
+
+#[test]
+fn daemon_from_another_exec_session_is_an_open_end() {
+    let mut host = Host::new(1 << 20);
+    let shim = host.service("containerd.service", "containerd-shim");
+    let enter = |host: &mut Host, command: &str| {
+        host.wait(MINUTE_MILLIS);
+        let pid = host.fork(shim);
+        let process = host.edit(pid);
+        process.inherited_tree = None;
+        process.cgroup = "/kubepods/shop".into();
+        process.container = Some(Arc::new(Container {
+            id: "shop".into(),
+            full_id: "shop".into(),
+            ..Container::default()
+        }));
+        host.exec(pid, command)
+    };
+    let app = enter(&mut host, "app");
+    let first = enter(&mut host, "sh");
+    host.alert(first);
+    host.exit(first);
+
+    let second = enter(&mut host, "sh");
+    host.run(second, "sleep 1");
+    host.exit(second);
+    host.run(app, "sleep 2");
+    host.check(&[], &["sleep 1"]);
+}
+
 #[test]
 fn listening_does_not_make_an_implant_a_server() {
     let mut host = Host::new(1 << 20);

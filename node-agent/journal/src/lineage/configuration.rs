@@ -1,0 +1,90 @@
+//! Notes the configuration that changed during an incident. A setting can name a command, and can
+//! stay in effect after its file is gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tiercel_proto::v1::JournalEntry;
+use tiercel_proto::v1::journal_entry::Kind;
+use tiercel_proto::v1::lineage_facts::Role;
+
+use super::open_ends::OpenEnds;
+use crate::facts::{JobFile, ProcessId, facts, file_name};
+
+const FILES_MAX: usize = 8;
+const PACKAGE_MANAGERS_MAX: usize = 256;
+
+const TEMPORARY_DIRECTORIES: [&str; 3] = ["/dev/shm/", "/tmp/", "/var/tmp/"];
+const EXTENSIONS: [&str; 11] = [
+    "cfg",
+    "cnf",
+    "conf",
+    "config",
+    "gitconfig",
+    "htaccess",
+    "ini",
+    "properties",
+    "toml",
+    "yaml",
+    "yml",
+];
+
+#[derive(Debug, Default)]
+pub(super) struct Configuration {
+    /// The PID that first wrote each path.
+    authors: BTreeMap<String, u32>,
+    package_managers: BTreeSet<ProcessId>,
+}
+
+impl Configuration {
+    /// Applies an entry from a member or from the attacked service.
+    pub(super) fn observe(
+        &mut self,
+        entry: &JournalEntry,
+        is_member: bool,
+        open_ends: &mut OpenEnds,
+    ) {
+        let facts = facts(entry);
+        if facts.role() == Role::PackageManager {
+            if self.package_managers.len() >= PACKAGE_MANAGERS_MAX {
+                self.package_managers.pop_first();
+            }
+            self.package_managers.insert(facts.process);
+            return;
+        }
+        let mut ancestors = facts.ancestors.iter();
+        if entry.kind() != Kind::Write || ancestors.any(|id| self.package_managers.contains(id)) {
+            return;
+        }
+
+        // Members' jobs are followed in `files.rs`.
+        let path = &entry.target;
+        let is_open_end = match JobFile::from_path(path) {
+            Some(_) => !is_member,
+            None => is_configuration(path),
+        };
+        if !is_open_end || self.authors.contains_key(path) {
+            return;
+        }
+        if self.authors.len() < FILES_MAX {
+            self.authors.insert(path.clone(), entry.pid);
+        } else {
+            open_ends.add_overflow("configuration files");
+        }
+    }
+
+    pub(super) fn report(&self, open_ends: &mut OpenEnds) {
+        for (path, pid) in &self.authors {
+            open_ends.add_unfollowed(format!(
+                "PID {pid} wrote {path}, which may name a command to run"
+            ));
+        }
+    }
+}
+
+fn is_configuration(path: &str) -> bool {
+    let extension = file_name(path).rsplit('.').next().unwrap_or_default();
+    (path.contains("/etc/") || EXTENSIONS.contains(&extension))
+        && !TEMPORARY_DIRECTORIES
+            .iter()
+            .any(|start| path.starts_with(start))
+}
