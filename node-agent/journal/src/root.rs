@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tiercel_alert::Text;
 use tiercel_detection::event::cgroup::is_managed_by_user;
-use tiercel_detection::event::{CodeSource, Origin, Process, ProcessKey, ServerRole};
+use tiercel_detection::event::{CodeSource, INIT_PID, Origin, Process, ProcessKey, ServerRole};
 use tiercel_proto::v1::lineage_facts::Role;
 
 use super::facts::role;
@@ -104,8 +104,9 @@ fn find_server(chain: &[&Process], alerted: &Process, oldest: ProcessKey) -> Opt
         delay.is_some_and(|delay| delay < limit_ns)
     };
     let listener = chain.iter().position(|process| {
-        let is_early =
-            is_installed_software(process) && started_within(process, LISTENER_STARTUP_NS);
+        // After a restart, the oldest process may be left over from the previous run.
+        let is_early = is_installed_software(process)
+            && (started_within(process, LISTENER_STARTUP_NS) || is_started_by_init(process));
         listens(process) && (process.key == oldest || is_early)
     });
     if listener.is_some() {
@@ -123,6 +124,12 @@ fn find_server(chain: &[&Process], alerted: &Process, oldest: ProcessKey) -> Opt
             && started_within(process, STARTUP_NS)
     });
     Some(wrapped.unwrap_or(main))
+}
+
+/// An orphan that was read from `/proc` also appears to be a child of init, but has no exec count.
+fn is_started_by_init(process: &Process) -> bool {
+    let creator = process.fork_chain.first();
+    process.exec_count > 0 && creator.is_some_and(|creator| creator.pid == INIT_PID)
 }
 
 fn listens(process: &Process) -> bool {

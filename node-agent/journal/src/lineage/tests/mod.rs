@@ -394,6 +394,19 @@ fn daemon_from_another_exec_session_is_an_open_end() {
 }
 
 #[test]
+fn leftover_process_does_not_make_a_restarted_server_a_member() {
+    let (mut host, server) = database();
+    host.run(server, "backup");
+    host.exit(server);
+    host.wait(MINUTE_MILLIS);
+
+    let server = host.service("db.service", "postgres");
+    host.listen(server);
+    run_alerting_command(&mut host, server);
+    host.check(&["server: postgres"], &[]);
+}
+
+#[test]
 fn listening_does_not_make_an_implant_a_server() {
     let mut host = Host::new(1 << 20);
     let runner = host.service("runner.service", "runner");
