@@ -200,9 +200,9 @@ show_incident() {
 export TIERCEL_SERVER=https://localhost:$api_port TIERCEL_CA=$demo/certs/ca.pem PATH=$bin:\$PATH
 export TIERCEL_CERT=$demo/certs/client-operator.pem TIERCEL_KEY=$demo/certs/client-operator.key
 SH
-  # The first two paragraphs of the report are the summary and the timeline.
+  # The first three paragraphs of the report are the summary, the details and the timeline.
   # shellcheck disable=SC1091 # written above
-  (source "$demo/env" && tiercelctl incidents show "$id") | awk -v RS= 'NR <= 2 { print "\n" $0 }'
+  (source "$demo/env" && tiercelctl incidents show "$id") | awk -v RS= 'NR <= 3 { print "\n" $0 }'
 
   cat <<TEXT
 
