@@ -64,12 +64,13 @@ create_host 2
 on 2 sh -c "$(grep 'tiercel-agent join' init.txt)"
 start_agent 2 TIERCEL_AGENT__CAPTURE__SOURCE=kernel "TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE=$shell_pid"
 
+# The shell above counts as a server, so its commands share a lineage only if one script runs them.
+printf '/bin/echo %s-command\n' loud first-quiet second-quiet >intrusion.sh
 raise_warning() {
-  echo '/bin/echo loud-command' >&3
+  echo 'sh intrusion.sh' >&3
   prints Loud ctl 1 incidents list --output json
 }
 expect raise_warning
-echo '/bin/echo first-quiet-command; /bin/echo second-quiet-command' >&3
 incident=$(ctl 1 incidents list --condition 'rule = Loud' --output json | jq -r .id)
 expect has_evidence 1
 ctl 1 incidents acknowledge "$incident"
