@@ -8,7 +8,7 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{JournalEntry, OpenEnd, Relation};
 
 use super::{Link, Tracer};
-use crate::facts::{process_id, role};
+use crate::facts::{facts, process_id, role};
 use crate::recorder::{Action, Observation};
 use crate::root::{runs_same_program, service};
 
@@ -70,7 +70,7 @@ impl Tracer {
 
             let attribution = self.attribute(&entry, link);
             if attribution.relation == Relation::Unrelated {
-                outsiders.push(entry);
+                outsiders.push(self.hide_foreign_command(entry));
                 continue;
             }
             members.push(Member {
@@ -97,6 +97,16 @@ impl Tracer {
             alerted_containers: self.alerted_containers.iter().cloned().collect(),
             open_ends: open_ends.into_list(self.began_micros),
         }
+    }
+
+    /// Open ends quote outsiders, and a container's incident may be read by users who can see only
+    /// that container.
+    fn hide_foreign_command(&self, mut outsider: JournalEntry) -> JournalEntry {
+        let containers = &self.alerted_containers;
+        if !containers.is_empty() && !containers.contains(&facts(&outsider).container_id) {
+            "(outside the container)".clone_into(&mut outsider.command_line);
+        }
+        outsider
     }
 
     /// Returns the entry that the journal would have for a running process.

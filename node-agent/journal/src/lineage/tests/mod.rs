@@ -113,6 +113,28 @@ fn request_to_an_unknown_daemon_is_open_while_its_effect_runs() {
 }
 
 #[test]
+fn open_end_hides_commands_outside_the_container() {
+    let mut host = Host::new(1 << 20);
+    let daemon = host.service("jobs.service", "jobs");
+    let shop = host.service("shop.service", "shop");
+    host.edit(shop).container = Some(Arc::new(Container {
+        id: "shop".into(),
+        full_id: "shop".into(),
+        ..Container::default()
+    }));
+    host.wait(MINUTE_MILLIS);
+
+    let intruder = host.run(shop, "bash");
+    host.alert(intruder);
+    host.request(intruder, "submit", "/run/jobs.sock");
+    host.run(daemon, "sleep 1");
+    host.check(
+        &["server: shop", "bash", "submit"],
+        &["(outside the container)"],
+    );
+}
+
+#[test]
 fn only_the_requested_container_is_a_handoff() {
     let (mut host, intruder, _) = two_logins();
     let shim = host.service("containerd.service", "containerd-shim");
