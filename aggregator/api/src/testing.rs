@@ -43,6 +43,7 @@ pub struct FakeCluster {
     pub health: Mutex<Health>,
     /// The alerts submitted to the cluster.
     pub stored_alerts: Mutex<Vec<Alert>>,
+    pub agent_requests: Mutex<Vec<v1::agent_request::Kind>>,
     /// Error to return for submitted alerts and other operations.
     pub error: Mutex<Option<ProposeError>>,
     /// The state that user actions are applied to.
@@ -56,6 +57,7 @@ impl FakeCluster {
             counters: Mutex::new(replicated_counters()),
             health: Mutex::new(health()),
             stored_alerts: Mutex::default(),
+            agent_requests: Mutex::default(),
             error: Mutex::default(),
             state: Mutex::default(),
         })
@@ -218,10 +220,11 @@ impl crate::QueryAgents for FakeCluster {
     fn query(
         &self,
         _: Vec<String>,
-        _: tiercel_proto::v1::agent_request::Kind,
+        request: v1::agent_request::Kind,
         _: std::time::Duration,
     ) -> BoxFuture<'_, std::collections::BTreeMap<String, tiercel_proto::v1::agent_response::Kind>>
     {
+        self.agent_requests.lock().unwrap().push(request);
         Box::pin(std::future::ready(Default::default()))
     }
 }

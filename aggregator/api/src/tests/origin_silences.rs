@@ -2,6 +2,7 @@
 
 use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
 use tiercel_detection::search::matcher::Matcher;
+use tiercel_proto::v1::agent_request;
 
 use super::incidents::{READ_RULE, backup_alerts, backup_fields, login_fields, pod_audit_alert};
 use super::scenario::{Scenario, alert, items, pluck, text};
@@ -565,6 +566,29 @@ async fn timeline_includes_silenced_alerts_from_same_origin() {
         ])
     );
     assert_eq!(incident["alerts"], 2);
+}
+
+#[tokio::test]
+async fn silenced_alerts_are_not_lineage_roots() {
+    let mut scenario = scenario_with_silences().await;
+    let alerts = recorded_alerts("stolen-key", &AS_ALICE);
+    scenario.send(&alerts);
+
+    let incident = scenario.incident("priority = critical").await;
+    let path = format!("/incidents/{}/processes", text(&incident["id"]));
+    scenario.get(&path, &[]).await;
+
+    let request = scenario.server.cluster.agent_requests.lock().unwrap().pop();
+    let Some(agent_request::Kind::ListProcesses(listing)) = request else {
+        panic!("the agent was not asked for its processes");
+    };
+    let roots = listing.roots.unwrap().alerted;
+
+    // The first three alerts are silenced.
+    assert_eq!(
+        Vec::from_iter(roots.iter().map(|root| root.pid)),
+        Vec::from_iter(alerts[3..].iter().map(|alert| alert.processes[0].pid))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
