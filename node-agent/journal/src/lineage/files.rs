@@ -62,9 +62,10 @@ pub(super) struct Files {
     services: BTreeMap<String, Service>,
     /// Unit files outside of systemd's directories. Their directory can be moved into place.
     loose_services: BTreeMap<String, Author>,
-    /// Keyed by filename.
-    at_jobs: BTreeMap<String, Author>,
-    crontab_author: Option<Author>,
+    /// Keyed by filename and container.
+    at_jobs: BTreeMap<(String, String), Author>,
+    /// Keyed by container.
+    crontab_authors: BTreeMap<String, Author>,
     /// Command lines that may spell out a crontab line. The journal doesn't have file contents.
     cron_commands: BTreeSet<String>,
 }
@@ -143,9 +144,13 @@ impl Files {
         self.add_job(job_key(entry), job, author);
         match job {
             JobFile::At if path.starts_with("/var/spool/") => {
-                self.at_jobs.insert(file_name(path).to_owned(), author);
+                self.at_jobs.insert(at_job_key(entry), author);
             }
-            JobFile::Crontab => self.crontab_author = self.crontab_author.or(Some(author)),
+            JobFile::Crontab => {
+                self.crontab_authors
+                    .entry(facts(entry).container_id.clone())
+                    .or_insert(author);
+            }
             JobFile::Unit | JobFile::TransientUnit => self.add_unit_file(entry, author),
             JobFile::At | JobFile::Hook => {}
         }
@@ -302,9 +307,13 @@ impl Files {
     }
 
     fn match_cron_job(&self, entry: &JournalEntry) -> Option<String> {
-        let author = self.crontab_author.filter(|author| {
-            facts(entry).parent_role() == Role::Cron && author.time_micros <= entry.time_unix_micros
-        })?;
+        let author = self
+            .crontab_authors
+            .get(&facts(entry).container_id)
+            .filter(|author| {
+                facts(entry).parent_role() == Role::Cron
+                    && author.time_micros <= entry.time_unix_micros
+            })?;
 
         let command = command(entry);
         let program = command.split(' ').next().unwrap_or_default();
@@ -334,7 +343,7 @@ impl Files {
 
     /// Recognizes the fork of atd that runs a job. It names the output file after the job file.
     pub(super) fn match_at_job(&self, entry: &JournalEntry) -> Option<Text> {
-        let author = self.at_jobs.get(file_name(&entry.target))?;
+        let author = self.at_jobs.get(&at_job_key(entry))?;
         let is_output = entry.kind() == Kind::Write && JobFile::from_path(&entry.target).is_none();
         is_output.then(|| format!("started by the at job that PID {} created", author.pid).into())
     }
@@ -450,6 +459,13 @@ impl Author {
             time_micros: entry.time_unix_micros,
         }
     }
+}
+
+fn at_job_key(entry: &JournalEntry) -> (String, String) {
+    (
+        file_name(&entry.target).to_owned(),
+        facts(entry).container_id.clone(),
+    )
 }
 
 fn job_key(entry: &JournalEntry) -> (String, String) {

@@ -100,6 +100,7 @@ pub(super) struct Request {
     process: ProcessId,
     is_member: bool,
     user: String,
+    container_id: String,
     installed_name: String,
     command_line: String,
     daemon: Daemon,
@@ -147,6 +148,10 @@ impl Requests {
         let mut request = Request::new(entry, is_member)?;
         if is_member && self.own_sockets.contains_key(&request.socket) {
             request.status = Status::Followed;
+            // Naming a socket after a system daemon's doesn't make it reach that daemon.
+            if request.daemon != Daemon::Multiplexer {
+                request.daemon = Daemon::Other;
+            }
         }
         let differs =
             |other: &Request| (other.process, &other.socket) != (request.process, &request.socket);
@@ -181,7 +186,7 @@ impl Requests {
     /// Returns the member's request that made systemd write a transient unit.
     pub(super) fn match_unit(&mut self, entry: &JournalEntry) -> Option<&Request> {
         let (name, _) = file_name(&entry.target).rsplit_once('.')?;
-        let request = self.best_fit(Daemon::Systemd, |request| {
+        let request = self.best_fit(Daemon::Systemd, entry, |request| {
             let is_named = mentions(&request.command_line, name)
                 || name.starts_with(&format!("run-p{}-", request.pid));
             let fit = request.fit(entry.time_unix_micros, is_named, request.can_act_as(entry));
@@ -224,7 +229,7 @@ impl Requests {
 
     fn match_window(&mut self, entry: &JournalEntry) -> Option<&mut Request> {
         let is_bare_shell = !entry.command_line.contains(' ');
-        self.best_fit(Daemon::Multiplexer, |request| {
+        self.best_fit(Daemon::Multiplexer, entry, |request| {
             // Any outsider who is connected may have pressed a key.
             let opens_shell = is_bare_shell
                 && request.can_act_as(entry)
@@ -240,7 +245,7 @@ impl Requests {
             matches!(name.as_deref(), Some("tmux" | "screen"))
                 && facts(entry).role() == Role::Ordinary
         };
-        let request = self.best_fit(Daemon::Multiplexer, |request| {
+        let request = self.best_fit(Daemon::Multiplexer, entry, |request| {
             let is_named =
                 request.has_word(&["send", "stuff"]) && request.names(entry) && is_in_window();
             request.fit(started_micros(entry), is_named, false)
@@ -255,7 +260,7 @@ impl Requests {
         }
 
         let names = decode_origin(entry).fields;
-        self.best_fit(Daemon::Runtime, |request| {
+        self.best_fit(Daemon::Runtime, entry, |request| {
             let line = &request.command_line;
             let runs_it = facts.is_namespace_init
                 && request.status != Status::Followed
@@ -271,7 +276,9 @@ impl Requests {
             .as_ref()
             .filter(|_| !facts(entry).is_session_startup)?;
         let mut requests = self.recent.iter_mut();
-        requests.rfind(|request| request.is_member && request.client == login.client)
+        requests.rfind(|request| {
+            request.is_member && request.client == login.client && request.may_claim(entry)
+        })
     }
 
     pub(super) fn has_window_request(&self, entry: &JournalEntry) -> bool {
@@ -286,9 +293,12 @@ impl Requests {
     fn best_fit(
         &mut self,
         daemon: Daemon,
+        entry: &JournalEntry,
         fit: impl Fn(&Request) -> Option<Fit>,
     ) -> Option<&mut Request> {
-        let fit = |request: &Request| (request.daemon == daemon).then(|| fit(request))?;
+        let fit = |request: &Request| {
+            (request.daemon == daemon && request.may_claim(entry)).then(|| fit(request))?
+        };
         let best = self.recent.iter().filter_map(fit).max()?;
         let mut tied = Vec::from_iter(
             self.recent
@@ -369,6 +379,7 @@ impl Request {
             process: facts.process,
             is_member,
             user: entry.user.clone(),
+            container_id: facts.container_id.clone(),
             installed_name: name.to_owned(),
             command_line: entry.command_line.clone(),
             daemon,
@@ -463,6 +474,13 @@ impl Request {
     fn has_word(&self, prefixes: &[&str]) -> bool {
         let mut words = self.command_line.split(' ');
         words.any(|word| prefixes.iter().any(|prefix| word.starts_with(prefix)))
+    }
+
+    /// A container chooses its own socket paths, so its members can't implicate anything outside it.
+    fn may_claim(&self, entry: &JournalEntry) -> bool {
+        !self.is_member
+            || self.container_id.is_empty()
+            || self.container_id == facts(entry).container_id
     }
 
     fn can_act_as(&self, entry: &JournalEntry) -> bool {

@@ -117,11 +117,7 @@ fn open_end_hides_commands_outside_the_container() {
     let mut host = Host::new(1 << 20);
     let daemon = host.service("jobs.service", "jobs");
     let shop = host.service("shop.service", "shop");
-    host.edit(shop).container = Some(Arc::new(Container {
-        id: "shop".into(),
-        full_id: "shop".into(),
-        ..Container::default()
-    }));
+    put_in_container(&mut host, shop, "shop");
     host.wait(MINUTE_MILLIS);
 
     let intruder = host.run(shop, "bash");
@@ -132,6 +128,52 @@ fn open_end_hides_commands_outside_the_container() {
         &["server: shop", "bash", "submit"],
         &["(outside the container)"],
     );
+}
+
+fn put_in_container(host: &mut Host, pid: u32, id: &str) {
+    host.edit(pid).container = Some(Arc::new(Container {
+        id: id.into(),
+        full_id: id.into(),
+        ..Container::default()
+    }));
+}
+
+fn start_neighbor(host: &mut Host) {
+    let shim = host.service("containerd.service", "containerd-shim");
+    let neighbor = host.fork(shim);
+    put_in_container(host, neighbor, "bank");
+    host.exec(neighbor, "serve bank");
+}
+
+#[test]
+fn container_cannot_implicate_its_neighbors_or_the_host() {
+    let mut host = Host::new(1 << 20);
+    let cron = host.service("cron.service", "cron");
+    let shop = host.service("shop.service", "shop");
+    put_in_container(&mut host, shop, "shop");
+    host.wait(MINUTE_MILLIS);
+
+    let intruder = host.request(shop, "docker run serve bank", "/run/docker.sock");
+    host.alert(intruder);
+    start_neighbor(&mut host);
+    let editor = host.run(intruder, "sh -c echo * * * * * backup >/etc/cron.d/x");
+    host.write(editor, "/etc/cron.d/x");
+    host.exit(editor);
+    host.exit(intruder);
+    host.run(cron, "sh -c backup");
+
+    host.check(&["server: shop"], &["docker.sock", "cron.d/x"]);
+}
+
+#[test]
+fn fake_runtime_socket_implicates_no_container() {
+    let (mut host, intruder, _) = two_logins();
+    host.use_path(intruder, Event::Serve, "/tmp/docker.sock");
+    let client = host.request(intruder, "docker run serve bank", "/tmp/docker.sock");
+    start_neighbor(&mut host);
+    host.exit(client);
+
+    host.check(&["bash"], &[]);
 }
 
 #[test]
