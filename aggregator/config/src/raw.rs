@@ -596,7 +596,7 @@ pub(super) enum RawClientRole {
     Viewer,
     /// Can also triage incidents, silence alerts and resend notifications.
     Analyst,
-    /// Can also kill, pause and isolate processes, containers and logins on nodes that allow it.
+    /// Can also kill, pause and isolate an incident's processes on nodes that allow it.
     Responder,
     /// Can also manage the cluster.
     Admin,
