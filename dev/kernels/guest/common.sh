@@ -109,6 +109,8 @@ check_no_drops() {
 }
 
 stop_agent() {
+  # If the scenario raised a warning, this signal looks like an attacker's restart.
+  allow_alert 'Agent restarted after an alert' host "bash -u -c $BASH_EXECUTION_STRING"
   kill -TERM "$agent"
   check "the agent exits with 0" wait "$agent"
   check "the agent reports the SIGTERM" test "$(count_alerts "\"rule\":\"$signal_rule")" = 1
