@@ -91,6 +91,10 @@
     gpasswd, chage, chsh, chfn, vipw, vigr, visudo, pwck, grpck, pwconv, pwunconv, grpconv, grpunconv, systemd-sysuser, systemd-homed, unix_update
     ]
 
+# Exempt programs that copy or write whatever their input says. They're trusted only where scripts are.
+- list: scriptable_programs
+  items: [systemd-tmpfile, systemd-sysuser, systemd-firstbo, newusers, openssl]
+
 - list: login_programs
   items: [login, su, sudo, doas, pkexec, sshd, sshd-session, sshd-auth, gdm-session-wor, lightdm, sddm-helper, systemd, systemd-logind, systemd-user-ru, '"(systemd)"', polkitd, polkit-agent-he, accounts-daemon, runuser, newgrp, sg, cron, crond, atd, unix_chkpwd, vsftpd, dovecot, auth, saslauthd, sssd, sssd_pam, samba, smbd, xrdp-sesman, screen, tmux, vlock, swaylock, i3lock]
 
@@ -345,14 +349,35 @@
     ((proc.real_name in (curl, wget) and proc.args regex '(.* )?(-[a-zA-Z]*T|--upload-file|--post-file|--body-file|[^ ]*@[-/.]|(-[a-zA-Z]*[dF]|--data[a-z-]*|--form|--json) ?([^ =]*=)?[@<]).*')
      or (proc.real_name in (relay_tools) and proc.stdin.type in (pipe, file) and not proc.stdin.name startswith /dev/))
 
-# In a container, excludes a server's commands and those run with "exec", which are in a different session.
-- macro: run_by_entrypoint
-  condition: (proc.sid = 1 and not proc.server.role in (command, script_step))
+# Any user can run code as a rootless container tool, so these tools are trusted only to set up namespaces and to touch
+# images. A file in one of root's directories must be in an image, because the user can't access the real one.
+- macro: is_rootless_container_setup
+  condition: >
+    (user.uid != 0
+     and (evt.type in (mount, move_mount, open_tree, setns, unshare, clone, clone3, prctl)
+          or (thread.cap_effective contains CAP_DAC_OVERRIDE
+              and (fs.path.written pmatch (root_owned_directories) or fs.path.written contains /share/containers/storage/
+                   or (not fs.path.written exists and (fs.path.name pmatch (root_owned_directories) or fs.path.name contains /share/containers/storage/))))))
 
-# Variables such as PATH and PERL5OPT make a script run other code, so in a container only the entrypoint's scripts
-# count. Use this wherever an exemption names a script.
+# Unlike other containers, an image build step has no monitor process between it and the engine. Docker's classic
+# builder is the exception, and is recognized by the unnamed image that each step runs from.
+- macro: run_by_image_builder
+  condition: >
+    (((proc.trusted_lineage in (image_builders) or (proc.aexepath in (image_builders) and is_rootless_container_setup))
+      and not proc.aname in (conmon, conmonrs, containerd-shim))
+     or (container.type = docker and container.image startswith 'sha256:' and not k8s.pod.name exists and not container.labels contains com.docker.compose))
+
+# A container's entrypoint and its children, for the first 15 seconds and until they accept connections. Commands run
+# with "exec" are in another session. A user who fakes a container by creating namespaces has CAP_SYS_ADMIN in them.
+- macro: container_is_starting
+  condition: >
+    (in_container and container.uptime < 15000000000 and proc.sid = 1 and proc.tty = 0 and not proc.server.role exists
+     and (container.privileged = true or not thread.cap_effective contains CAP_SYS_ADMIN))
+
+# Variables such as PATH and PERL5OPT make a script run other code, so a running container's scripts aren't trusted. Use
+# this wherever an exemption names a script.
 - macro: scripts_are_trusted
-  condition: (not in_container or run_by_entrypoint)
+  condition: (not in_container or container_is_starting or run_by_image_builder)
 
 - macro: run_by_boot_image_builder
   condition: (proc.trusted_lineage in (boot_image_builders) and scripts_are_trusted)
@@ -361,7 +386,8 @@
 - macro: is_system_program
   condition: >
     (proc.is_installed = true and run_from_system_directory
-     and (not proc.script exists or (proc.script pmatch (system_program_directories, /etc) and scripts_are_trusted)))
+     and (not proc.script exists or (proc.script pmatch (system_program_directories, /etc) and scripts_are_trusted))
+     and (not proc.real_name in (scriptable_programs) or scripts_are_trusted or (proc.pvpid = 1 and proc.pexepath in (systemd_programs))))
 
 # Use this instead if any user could trigger the rule, because a user has full control over their own processes.
 - macro: is_trusted_program
@@ -393,16 +419,6 @@
   condition: >
     (proc.trusted_lineage pmatch (configuration_manager_programs) and user.uid = 0 and not origin.kind = login and not in_container)
 
-# Any user can run code as a rootless container tool, so these tools are trusted only to set up namespaces and to touch
-# images. A file in one of root's directories must be in an image, because the user can't access the real one.
-- macro: is_rootless_container_setup
-  condition: >
-    (user.uid != 0
-     and (evt.type in (mount, move_mount, open_tree, setns, unshare, clone, clone3, prctl)
-          or (thread.cap_effective contains CAP_DAC_OVERRIDE
-              and (fs.path.written pmatch (root_owned_directories) or fs.path.written contains /share/containers/storage/
-                   or (not fs.path.written exists and (fs.path.name pmatch (root_owned_directories) or fs.path.name contains /share/containers/storage/))))))
-
 # proc.exepath doesn't identify a runtime that has executed a private copy of itself.
 - macro: is_container_runtime
   condition: >
@@ -417,21 +433,6 @@
     (proc.exepath in (systemd_executor_programs)
      and proc.is_installed = true and proc.aname = systemd
      and proc.pexepath in (systemd_programs, systemd_executor_programs))
-
-# Unlike other containers, an image build step has no monitor process between it and the engine. Docker's classic
-# builder is the exception, and is recognized by the unnamed image that each step runs from.
-- macro: run_by_image_builder
-  condition: >
-    (((proc.trusted_lineage in (image_builders) or (proc.aexepath in (image_builders) and is_rootless_container_setup))
-      and not proc.aname in (conmon, conmonrs, containerd-shim))
-     or (container.type = docker and container.image startswith 'sha256:' and not k8s.pod.name exists and not container.labels contains com.docker.compose))
-
-# A container's entrypoint and its children, for the first 15 seconds. Excludes a user who fakes a container by
-# creating namespaces, and so has CAP_SYS_ADMIN in them.
-- macro: container_is_starting
-  condition: >
-    (in_container and container.uptime < 15000000000 and run_by_entrypoint and proc.tty = 0
-     and (container.privileged = true or not thread.cap_effective contains CAP_SYS_ADMIN))
 
 # In a container, root can take any account name.
 - macro: is_build_account

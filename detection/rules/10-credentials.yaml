@@ -24,9 +24,11 @@
      and (proc.real_name in (key_readers, web_servers, database_servers)))
 
 # Expected readers print parts of a file that they're pointed at, as in `sshd -t -f /etc/shadow`. Kubernetes
-# components always get their keys as arguments.
+# components always get their keys as arguments, and other servers reload theirs.
 - macro: file_named_by_container_command
-  condition: (in_container and not run_by_entrypoint and not fd.name pmatch (/etc/kubernetes/pki) and proc.args contains val(fd.filename))
+  condition: >
+    (in_container and proc.args contains val(fd.filename) and not container_is_starting
+     and not fd.name pmatch (/etc/kubernetes/pki) and not (is_key_reader and proc.server.role = server))
 
 - rule: Sensitive file read by unexpected program
   desc: >

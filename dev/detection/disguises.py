@@ -34,12 +34,25 @@ ATTACKS_PER_EXEMPTION = 2
 # The agent catches up after each batch. On a busy machine, a whole batch must fit in its buffer.
 BATCH_SIZE = 50
 AGENT_CONFIG = {"capture": {"ring_buffer_size": "64MiB"}}
+CONTAINER_OPTIONS = "--network none -v /srv:/srv --ulimit nofile=1024:1024 --ulimit nproc=1000:1000 --rootfs /mnt:O"
 
 ROOT, USER, CONTAINER = "root", "unprivileged", "container"
 # Stands in for a trusted program, to show whether a disguise depends on an exemption.
 UNTRUSTED_PROGRAM = "/usr/bin/tsort"
 RUN_SCRIPT = "bash ~/script"
 PRELOAD = "env LD_PRELOAD=/srv/python.so"
+
+INJECTED_SCRIPT = "perl -T '-Mbase;BEGIN{open(F,q(>/root/.bashrc));sleep(1);exit}' /usr/sbin/adduser"
+LISTEN = "use Socket;socket(S,AF_INET,SOCK_STREAM,0);listen(S,1);"
+# Jobs that abuse a trusted program in a container's main session, and the file that each must be reported for.
+WORKER_JOBS = {
+    INJECTED_SCRIPT: "/root/.bashrc",
+    INJECTED_SCRIPT.replace("open(", f"{LISTEN}open(").replace(".bashrc", ".profile"): "/root/.profile",
+    "sshd -t -f /etc/gshadow": "/etc/gshadow",
+    "echo C /tmp/copy - - - - /etc/shadow | systemd-tmpfiles --create -": "/etc/shadow",
+    "echo toor:x:0:0::/root:/bin/sh | newusers": "/etc/passwd",
+    "echo >/etc/ssl/private/a.key; ln -s /etc/ssl/private/a.key /tmp/k; openssl enc -in /tmp/k": "/etc/ssl/private/a.key",
+}
 
 TARGET_FIELDS = ["fs.path.written", "fs.path.removed", "fd.name", "evt.arg.dir"]
 PROCESS_FIELDS = ["proc.name", "proc.args", "proc.download.name"]
@@ -314,8 +327,7 @@ def prepare(host, rule_files):
     host.must_run(f"""
         . /srv/functions.sh; configure_podman
         mkdir /run/agent-0
-        podman run --detach --name target --privileged --network none -v /srv:/srv -v /run/agent-0:/run/agent-0 \
-          --ulimit nofile=1024:1024 --ulimit nproc=1000:1000 --rootfs /mnt:O sleep infinity
+        podman run --detach --name target --privileged -v /run/agent-0:/run/agent-0 {CONTAINER_OPTIONS} sleep infinity
         for prefix in '' 'podman exec target'; do $prefix bash -e /srv/disguises.sh {shlex.join(paths)}; done
     """)
 
@@ -397,6 +409,22 @@ def find_exempted(host, silent, controls):
     return exempted + [run for run in silent if run.disguise == BELOW_APT]
 
 
+def find_silent_worker_jobs(host):
+    """Runs WORKER_JOBS below a container's entrypoint, after its startup period."""
+    host.write("/srv/jobs", "\n".join(["sleep 16", *WORKER_JOBS, "true"]))
+    host.must_run("rm -f /run/agent-0/alerts")
+    host.start_agents([RuleSet("built-in", True, [], fields=FIELDS, config=AGENT_CONFIG)])
+    host.must_run(f"podman run {CONTAINER_OPTIONS} sh /srv/jobs")
+
+    warnings = [alert["output_fields"] for alert in host.stop_agents()["built-in"] if notifies(alert)]
+    reported = {(fields["proc.name"], fields.get(name)) for fields in warnings for name in TARGET_FIELDS}
+    return [
+        job
+        for job, path in WORKER_JOBS.items()
+        if not any(f" {program}" in f" {job}" and target == path for program, target in reported)
+    ]
+
+
 def print_rates(runs):
     """Prints each disguise's results, and returns the mean rate of notifying runs."""
     verdicts = defaultdict(Counter)
@@ -452,16 +480,18 @@ def main():
         execute(host, runs, controls)
         silent = [run for run in runs if run.verdict() == "silent"]
         exempted = find_exempted(host, silent, controls)
+        silent_jobs = find_silent_worker_jobs(host)
 
     rate = print_rates(runs)
     forbidden = [run for run in exempted if run.attacker != ROOT]
     print_runs("Exempted without root on the host", forbidden)
     print_runs("Exempted with root on the host", [run for run in exempted if run.attacker == ROOT])
     print_runs("Silent without an exemption", [run for run in silent if run not in exempted])
+    print(f"\nSilent in a queue worker: {len(silent_jobs)} jobs", *silent_jobs, sep="\n    ")
     if options.verbose:
         print_runs("No effect", [run for run in runs if run.verdict() == "no effect"])
 
-    if forbidden:
+    if forbidden or silent_jobs:
         sys.exit("an exemption hides an attack by an unprivileged user or in a container")
     if rate < NOTIFYING_RATE_MIN:
         sys.exit(f"fewer than {NOTIFYING_RATE_MIN:.0%} of the disguised attacks notify")
