@@ -1,7 +1,8 @@
 //! Finds where an alerting process's lineage begins, and the server above it.
 //!
-//! A process is a server because of when it started: together with its service or container. An
-//! attacker who arrives later can't arrange that, whatever the implant is called or listens on.
+//! A process is a server because of when it started: together with its service or container, or
+//! from its supervisor. An attacker who arrives later can't arrange that, whatever the implant is
+//! called or listens on.
 
 use std::sync::Arc;
 
@@ -16,6 +17,22 @@ use super::facts::role;
 /// program.
 pub(super) const LISTENER_STARTUP_NS: u64 = 30_000_000_000;
 const STARTUP_NS: u64 = 2_000_000_000;
+
+/// Programs that start and restart applications. They count only at the top of a service.
+const SUPERVISORS: [&str; 12] = [
+    "catatonit",
+    "circusd",
+    "docker-init",
+    "dumb-init",
+    "runsv",
+    "runsvdir",
+    "s6-supervise",
+    "s6-svscan",
+    "supervise",
+    "supervisord",
+    "svscan",
+    "tini",
+];
 
 #[derive(Debug)]
 pub(super) struct Root {
@@ -75,7 +92,10 @@ pub(super) fn find<'a>(
     }
 
     let oldest = service(process).and_then(oldest);
-    let Some(first) = oldest.and_then(|oldest| find_server(&chain, process, oldest)) else {
+    let server = oldest.and_then(|oldest| {
+        find_application(&chain, process, oldest).or_else(|| find_server(&chain, process, oldest))
+    });
+    let Some(first) = server else {
         // In a container, this is an exec session.
         return without_server(if is_workload {
             process.tree()
@@ -96,17 +116,11 @@ pub(super) fn find<'a>(
 
 /// Returns the server's index in `chain`, which ends with `alerted`.
 fn find_server(chain: &[&Process], alerted: &Process, oldest: ProcessKey) -> Option<usize> {
-    let started_within = |process: &Process, limit_ns: u64| {
-        let delay = process
-            .key
-            .started_boot_ns
-            .checked_sub(oldest.started_boot_ns);
-        delay.is_some_and(|delay| delay < limit_ns)
-    };
     let listener = chain.iter().position(|process| {
         // After a restart, the oldest process may be left over from the previous run.
         let is_early = is_installed_software(process)
-            && (started_within(process, LISTENER_STARTUP_NS) || is_started_by_init(process));
+            && (started_within(process, oldest, LISTENER_STARTUP_NS)
+                || is_started_by_init(process));
         listens(process) && (process.key == oldest || is_early)
     });
     if listener.is_some() {
@@ -121,9 +135,68 @@ fn find_server(chain: &[&Process], alerted: &Process, oldest: ProcessKey) -> Opt
     let wrapped = chain.iter().rposition(|process| {
         process.key != alerted.key
             && is_installed_software(process)
-            && started_within(process, STARTUP_NS)
+            && started_within(process, oldest, STARTUP_NS)
     });
     Some(wrapped.unwrap_or(main))
+}
+
+/// Like [`find_server`], for a server that a supervisor or startup script ran at any time.
+fn find_application(chain: &[&Process], alerted: &Process, oldest: ProcessKey) -> Option<usize> {
+    let is_launcher = |process: &Process| {
+        let is_original = started_within(process, oldest, STARTUP_NS)
+            || (process.is_installed && !runs_passed_code(process));
+        is_original && (process.is_shell() || is_supervisor(process))
+    };
+    let main = chain.iter().position(|process| process.key == oldest)?;
+    let launchers = chain[main..]
+        .windows(2)
+        .take_while(|pair| is_launcher(pair[0]) && is_child(pair[1], pair[0]))
+        .count();
+
+    let index = main + launchers;
+    let application = chain[index];
+    let is_supervised = chain[main..index].iter().copied().any(is_supervisor);
+    if launchers == 0 || (runs_passed_code(application) && !is_supervisor(chain[index - 1])) {
+        return None;
+    }
+
+    let is_eligible = |process: &Process| {
+        let is_own_code = process.key == application.key && process.key != alerted.key;
+        (process.is_installed || is_own_code) && !process.is_shell() && !runs_passed_code(process)
+    };
+    let listener = chain[index..].iter().position(|process| {
+        listens(process)
+            && is_eligible(process)
+            && started_within(process, application.key, LISTENER_STARTUP_NS)
+    });
+    let worker = chain[index..].iter().rposition(|process| {
+        is_supervised
+            && process.key != alerted.key
+            && is_eligible(process)
+            && started_within(process, application.key, STARTUP_NS)
+    });
+    listener.or(worker).map(|offset| index + offset)
+}
+
+fn is_supervisor(process: &Process) -> bool {
+    SUPERVISORS.contains(&&*process.real_name) || process.program().contains("/node_modules/pm2/")
+}
+
+/// An orphan that was read from `/proc` appears to be a child of its container's first process.
+fn is_child(process: &Process, parent: &Process) -> bool {
+    let may_be_orphan = process.exec_count == 0
+        && parent.virtual_pid == 1
+        && !listens(process)
+        && !started_within(process, parent.key, STARTUP_NS);
+    process.parent_pid == parent.pid && process.exited_ancestors.is_empty() && !may_be_orphan
+}
+
+fn started_within(process: &Process, first: ProcessKey, limit_ns: u64) -> bool {
+    let delay = process
+        .key
+        .started_boot_ns
+        .checked_sub(first.started_boot_ns);
+    delay.is_some_and(|delay| delay < limit_ns)
 }
 
 /// An orphan that was read from `/proc` also appears to be a child of init, but has no exec count.
@@ -137,14 +210,15 @@ fn listens(process: &Process) -> bool {
     server.is_some_and(|server| server.role == ServerRole::Server)
 }
 
-/// Returns false for shells and for code that was passed to an interpreter.
 fn is_installed_software(process: &Process) -> bool {
-    process.is_installed
-        && !process.is_shell()
-        && !matches!(
-            process.code_source(),
-            Some(CodeSource::Inline | CodeSource::Stdin)
-        )
+    process.is_installed && !process.is_shell() && !runs_passed_code(process)
+}
+
+fn runs_passed_code(process: &Process) -> bool {
+    matches!(
+        process.code_source(),
+        Some(CodeSource::Inline | CodeSource::Stdin)
+    )
 }
 
 fn is_worker(process: &Process, server: &Process) -> bool {

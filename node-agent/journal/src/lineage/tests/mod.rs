@@ -471,6 +471,33 @@ fn leftover_process_does_not_make_a_restarted_server_a_member() {
 }
 
 #[test]
+fn application_that_started_late_is_the_server() {
+    for (launchers, listens) in [
+        (&["supervisord"][..], true),
+        (&["supervisord"], false),
+        (&["sh"], true),
+        (&["tini", "sh"], true),
+    ] {
+        let mut host = Host::new(1 << 20);
+        let first = host.service("shop.service", launchers[0]);
+        let launcher = launchers[1..].iter().fold(first, |parent, name| host.run(parent, name));
+        host.wait(MINUTE_MILLIS);
+        let wrapper = host.run(launcher, "npm start");
+        let shop = host.run(wrapper, "shop");
+        if listens {
+            host.listen(shop);
+        }
+        host.wait(MINUTE_MILLIS);
+
+        let impostor = host.run(shop, "tini");
+        let implant = host.run(impostor, "socat");
+        host.listen(implant);
+        run_alerting_command(&mut host, implant);
+        host.check_with_restart(&["server: shop", "tini", "socat"], &[]);
+    }
+}
+
+#[test]
 fn listening_does_not_make_an_implant_a_server() {
     let mut host = Host::new(1 << 20);
     let runner = host.service("runner.service", "runner");
