@@ -13,6 +13,7 @@ pub(super) struct Outline<'a> {
     pub(super) origin: &'a [u8],
     /// The executable and the script.
     pub(super) programs: [&'a [u8]; 2],
+    pub(super) target: &'a [u8],
     /// Whether the entry has a lineage event, or the process or its parent has a role.
     pub(super) has_event_or_role: bool,
     pub(super) process: ProcessId,
@@ -36,6 +37,7 @@ impl<'a> Outline<'a> {
                 3 => outline.origin = value,
                 10 => outline.programs[0] = value,
                 12 => outline.programs[1] = value,
+                14 => outline.target = value,
                 22 => facts = value,
                 _ => {}
             }

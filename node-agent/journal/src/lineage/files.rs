@@ -100,7 +100,7 @@ impl Files {
             let mut units = entry.cgroup.split(|byte| *byte == b'/');
             units.any(|unit| unit.starts_with(template.as_bytes()))
         };
-        entry.programs.into_iter().any(was_written) || self.services.keys().any(runs_in)
+        entry.programs.into_iter().any(was_written) || self.services.keys().any(runs_in) || self.jobs.keys().any(|(path, _)| path.as_bytes() == entry.target)
     }
 
     fn observe_write(&mut self, entry: &JournalEntry, is_member: bool, open_ends: &mut OpenEnds) {
@@ -108,6 +108,13 @@ impl Files {
         if facts(entry).role() == Role::Systemd && path.contains("/systemd/transient/") {
             // Someone else may be reusing the name.
             self.services.remove(file_name(path));
+        }
+
+        // Editors save a file by renaming it and writing a new one. Other jobs' names get reused.
+        if let Some(JobFile::Crontab | JobFile::Unit | JobFile::Hook) = JobFile::from_path(path)
+            && let Some(job) = self.jobs.get_mut(&job_key(entry))
+        {
+            job.removed_micros = None;
         }
         if !is_member
             || (facts(entry).installed_name == "touch" && JobFile::from_path(path).is_none())

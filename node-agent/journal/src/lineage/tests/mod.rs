@@ -261,6 +261,16 @@ fn removed_crontab_is_open_while_a_job_from_its_time_runs() {
 }
 
 #[test]
+fn job_stays_open_after_an_editor_replaces_its_file() {
+    let (mut host, intruder, colleague) = two_logins();
+    host.write(intruder, "/etc/crontab");
+    let editor = host.run(colleague, "vim");
+    host.use_path(editor, Event::Remove, "/etc/crontab");
+    host.write(editor, "/etc/crontab");
+    host.check_with_restart(&["bash"], &["/etc/crontab"]);
+}
+
+#[test]
 fn program_named_after_a_daemon_is_a_member_and_an_open_end() {
     let (mut host, intruder, _) = two_logins();
     host.write(intruder, "/usr/local/bin/cron");
