@@ -24,7 +24,7 @@ use crate::{
 impl State {
     /// Adds a record to the incident that the user requested the response from. A policy's record
     /// goes to the incident in which its containment began, or else to the origin's latest one. An
-    /// agent can write only to incidents that contain one of its alerts.
+    /// agent can write only to incidents that may contain one of its alerts.
     pub(super) fn log_response(
         &mut self,
         alert: &StoredAlert,
@@ -40,7 +40,7 @@ impl State {
         let incident = requested_from
             .or_else(|| self.incidents.latest_for(alert.origin.key))
             .and_then(|id| self.incidents.get(id))
-            .filter(|incident| incident.has_contributor(agent));
+            .filter(|incident| incident.may_have_contributor(agent));
         let Some(id) = incident.map(|incident| incident.id) else {
             return;
         };

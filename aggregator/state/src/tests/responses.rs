@@ -162,6 +162,21 @@ fn expiry_replies_once_despite_a_full_log_and_a_silence() {
 }
 
 #[test]
+fn expiry_notifies_in_an_incident_with_more_senders_than_it_lists() {
+    let (mut state, attack) = paused_incident();
+    for node in 0..40 {
+        let sender = alert_from(&format!("node-{node}"), "miner").sender;
+        admit_alert(&mut state, StoredAlert { sender, ..attack.clone() });
+    }
+    for outcome in [Outcome::Applied, Outcome::Expired] {
+        admit_record(&mut state, &attack, "node-39", &pause(2, outcome));
+    }
+
+    assert_eq!(deliver_notices(&mut state).map(|notices| notices.len()), [1; 3]);
+    assert!(state.incidents.quotas_are_consistent());
+}
+
+#[test]
 fn expiry_reopens_an_ended_incident_and_pages_again() {
     let (mut state, attack) = paused_incident();
     run_script(&mut state, &["1s acknowledge a"]);

@@ -183,6 +183,11 @@ impl Incident {
         self.classification == Some(Classification::TruePositive)
     }
 
+    /// Like [`Self::has_contributor`], but true for any sender once the list is full.
+    pub(crate) fn may_have_contributor(&self, sender: &Sender) -> bool {
+        self.contributors.len() >= CONTRIBUTORS_MAX || self.has_contributor(sender)
+    }
+
     /// Returns whether the sender is in [`Self::contributors`].
     pub(crate) fn has_contributor(&self, sender: &Sender) -> bool {
         self.contributors
