@@ -34,6 +34,41 @@ pub const ENTRIES_FIELD: &str = "activity.entries";
 /// The rule name of the alert that an agent raises when a user flags a journal entry.
 pub const FLAGGED_RULE: &str = "Activity flagged by a user";
 
+/// How long before an attack a server's own changes are suspect. An attacker often makes the server
+/// change its configuration first, and the alert comes when the change takes effect.
+pub const SERVER_LOOKBACK_MICROS: u64 = 600_000_000;
+
+/// Names of the files that a shell runs on startup or exit.
+pub const SHELL_STARTUP_FILES: [&str; 11] = [
+    ".bash_aliases",
+    ".bash_login",
+    ".bash_logout",
+    ".bash_profile",
+    ".bashrc",
+    ".profile",
+    ".zprofile",
+    ".zshenv",
+    ".zshrc",
+    "bash.bashrc",
+    "config.fish",
+];
+
+const CONFIG_EXTENSIONS: [&str; 11] = [
+    "cfg",
+    "cnf",
+    "conf",
+    "config",
+    "gitconfig",
+    "htaccess",
+    "ini",
+    "properties",
+    "toml",
+    "yaml",
+    "yml",
+];
+
+const TEMPORARY_PREFIXES: [&str; 5] = ["/tmp/", "/var/tmp/", "/dev/shm/", "/memfd:", "memfd:"];
+
 /// Directories where packages install programs. `update-motd.d` is included because its scripts run
 /// on every login.
 const SYSTEM_DIRECTORIES: [&str; 11] = [
@@ -188,6 +223,19 @@ pub fn is_system_program(path: &str) -> bool {
     SYSTEM_DIRECTORIES
         .iter()
         .any(|directory| path.starts_with(directory))
+}
+
+/// Returns whether `path` is in a temporary directory or only in memory.
+pub fn is_temporary_file(path: &str) -> bool {
+    TEMPORARY_PREFIXES
+        .iter()
+        .any(|prefix| path.starts_with(prefix))
+}
+
+/// Returns whether `path` is named like a configuration file, and isn't temporary.
+pub fn is_config_file(path: &str) -> bool {
+    let extension = path.rsplit(['.', '/']).next().unwrap_or_default();
+    CONFIG_EXTENSIONS.contains(&extension) && !is_temporary_file(path)
 }
 
 /// Returns whether `address` belongs to the host itself or to a private network.

@@ -45,7 +45,7 @@ pub use process::{
     NANOSECONDS_PER_TICK, Process, ProcessKey, User,
 };
 pub use schema::{ParameterType, Schema};
-pub use script::{CodeSource, evaluated_commands};
+pub use script::{CodeSource, evaluated_commands, file_name};
 pub use source::EventSource;
 pub use syscall_numbers::kind_for_syscall;
 

@@ -312,7 +312,8 @@ fn without_version(program: &str) -> &str {
     program.trim_end_matches(|character: char| character.is_ascii_digit() || character == '.')
 }
 
-pub(super) fn file_name(path: &str) -> &str {
+/// Returns the part of `path` after the last slash.
+pub fn file_name(path: &str) -> &str {
     path.rsplit_once('/').map_or(path, |(_, name)| name)
 }
 

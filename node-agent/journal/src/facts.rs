@@ -3,7 +3,8 @@
 use std::sync::LazyLock;
 
 use tiercel_agent_enrich::is_system_binary;
-use tiercel_detection::event::{NANOSECONDS_PER_TICK, Origin, Process, ProcessKey};
+use tiercel_detection::event::{NANOSECONDS_PER_TICK, Origin, Process, ProcessKey, file_name};
+use tiercel_proto::journal::SHELL_STARTUP_FILES;
 use tiercel_proto::v1::lineage_facts::Role;
 use tiercel_proto::v1::{JournalEntry, LineageFacts};
 
@@ -36,13 +37,12 @@ const PASSIVE_SOCKETS: [&str; 8] = [
 const UNIT_SUFFIXES: [&str; 4] = [".service", ".timer", ".path", ".socket"];
 
 /// Other places from which something runs code later, at a login, a boot or some other event.
-const HOOK_PATHS: [&str; 21] = [
+const HOOK_PATHS: [&str; 20] = [
     "/.config/autostart/",
     "/.git/hooks/",
     "/.ssh/rc",
     "/etc/anacrontab",
     "/etc/apt/apt.conf.d/",
-    "/etc/bash.bashrc",
     "/etc/bashrc",
     "/etc/cron.",
     "/etc/init.d/",
@@ -58,18 +58,6 @@ const HOOK_PATHS: [&str; 21] = [
     "/proc/sys/kernel/core_pattern",
     "/proc/sys/kernel/modprobe",
     "/udev/rules.d/",
-];
-const SHELL_STARTUP_FILES: [&str; 10] = [
-    ".bash_aliases",
-    ".bash_login",
-    ".bash_logout",
-    ".bash_profile",
-    ".bashrc",
-    ".profile",
-    ".zprofile",
-    ".zshenv",
-    ".zshrc",
-    "config.fish",
 ];
 
 /// A file that makes another process start something.
@@ -115,10 +103,6 @@ pub(super) fn is_unit_name(name: &str) -> bool {
 
 pub(super) fn is_passive_socket(path: &str) -> bool {
     PASSIVE_SOCKETS.iter().any(|start| path.starts_with(start))
-}
-
-pub(super) fn file_name(path: &str) -> &str {
-    path.rsplit_once('/').map_or(path, |(_, name)| name)
 }
 
 pub(super) fn process_id(key: ProcessKey) -> ProcessId {

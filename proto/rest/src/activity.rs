@@ -76,7 +76,7 @@ pub struct Command {
     pub listeners: Vec<String>,
     /// Domains that the command resolved.
     pub domains: Vec<String>,
-    /// Files that the command wrote. Includes only writes captured by the agent's rules.
+    /// Files that the command wrote.
     pub written: Vec<String>,
     /// Well-known credential files that the command read. Includes only reads captured by the
     /// agent's rules.

@@ -166,13 +166,22 @@ fn expiry_notifies_in_an_incident_with_more_senders_than_it_lists() {
     let (mut state, attack) = paused_incident();
     for node in 0..40 {
         let sender = alert_from(&format!("node-{node}"), "miner").sender;
-        admit_alert(&mut state, StoredAlert { sender, ..attack.clone() });
+        admit_alert(
+            &mut state,
+            StoredAlert {
+                sender,
+                ..attack.clone()
+            },
+        );
     }
     for outcome in [Outcome::Applied, Outcome::Expired] {
         admit_record(&mut state, &attack, "node-39", &pause(2, outcome));
     }
 
-    assert_eq!(deliver_notices(&mut state).map(|notices| notices.len()), [1; 3]);
+    assert_eq!(
+        deliver_notices(&mut state).map(|notices| notices.len()),
+        [1; 3]
+    );
     assert!(state.incidents.quotas_are_consistent());
 }
 

@@ -2,8 +2,8 @@
 
 use ring::digest::{SHA256, digest};
 use tiercel_alert::Text;
-use tiercel_detection::event::Process;
 use tiercel_detection::event::cgroup::outermost_unit;
+use tiercel_detection::event::{Process, file_name};
 
 use super::programs;
 
@@ -103,7 +103,7 @@ pub(super) fn entry_point(process: &Process) -> Text {
     let path = process.script.as_ref().unwrap_or(&process.exe_path);
     let is_cgi = path.contains("/cgi-bin/") || path.ends_with(".cgi");
     let kind = if is_cgi { "CGI program" } else { "program" };
-    truncate(&format!("{kind} {}", programs::file_name(path)))
+    truncate(&format!("{kind} {}", file_name(path)))
 }
 
 /// Extracts the command from `sh -c COMMAND`.

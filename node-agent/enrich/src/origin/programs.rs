@@ -1,14 +1,12 @@
 //! Uses executable paths to recognize the programs that affect origins. A process can spoof its
 //! name and arguments, but the path comes from the kernel.
 
+use tiercel_detection::event::file_name;
+
 /// Directories where only root can install programs.
 const SYSTEM_DIRECTORIES: [&str; 4] = ["/usr/", "/bin/", "/sbin/", "/nix/store/"];
 
 const SHELLS: [&str; 5] = ["sh", "dash", "bash", "ash", "busybox"];
-
-pub(super) fn file_name(path: &str) -> &str {
-    path.rsplit_once('/').map_or(path, |(_, name)| name)
-}
 
 /// Returns whether the path is in a directory where only root can install programs.
 pub fn is_system_binary(exe_path: &str) -> bool {

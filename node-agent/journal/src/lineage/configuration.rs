@@ -3,30 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tiercel_proto::journal::{is_config_file, is_temporary_file};
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::lineage_facts::Role;
 
 use super::open_ends::OpenEnds;
-use crate::facts::{JobFile, ProcessId, facts, file_name};
+use crate::facts::{JobFile, ProcessId, facts};
 
 const FILES_MAX: usize = 8;
 const PACKAGE_MANAGERS_MAX: usize = 256;
-
-const TEMPORARY_DIRECTORIES: [&str; 3] = ["/dev/shm/", "/tmp/", "/var/tmp/"];
-const EXTENSIONS: [&str; 11] = [
-    "cfg",
-    "cnf",
-    "conf",
-    "config",
-    "gitconfig",
-    "htaccess",
-    "ini",
-    "properties",
-    "toml",
-    "yaml",
-    "yml",
-];
 
 #[derive(Debug, Default)]
 pub(super) struct Configuration {
@@ -60,7 +46,7 @@ impl Configuration {
         let path = &entry.target;
         let is_open_end = match JobFile::from_path(path) {
             Some(_) => !is_member,
-            None => is_configuration(path),
+            None => is_config_file(path) || (path.contains("/etc/") && !is_temporary_file(path)),
         };
         if !is_open_end || self.authors.contains_key(path) {
             return;
@@ -79,12 +65,4 @@ impl Configuration {
             ));
         }
     }
-}
-
-fn is_configuration(path: &str) -> bool {
-    let extension = file_name(path).rsplit('.').next().unwrap_or_default();
-    (path.contains("/etc/") || EXTENSIONS.contains(&extension))
-        && !TEMPORARY_DIRECTORIES
-            .iter()
-            .any(|start| path.starts_with(start))
 }

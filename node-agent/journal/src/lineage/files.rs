@@ -6,6 +6,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use rustc_hash::FxHashMap;
 use tiercel_alert::Text;
 use tiercel_detection::event::cgroup::{is_managed_by_user, outermost_unit};
+use tiercel_detection::event::file_name;
 use tiercel_proto::journal::is_system_program;
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
@@ -14,7 +15,7 @@ use tiercel_proto::v1::lineage_facts::{Event, Role};
 use super::open_ends::OpenEnds;
 use super::{command, mentions};
 use crate::facts::{
-    JobFile, TICK_MICROS, ancestor_started_micros, facts, file_name, is_unit_name, started_micros,
+    JobFile, TICK_MICROS, ancestor_started_micros, facts, is_unit_name, started_micros,
 };
 use crate::outline::Outline;
 
@@ -100,7 +101,12 @@ impl Files {
             let mut units = entry.cgroup.split(|byte| *byte == b'/');
             units.any(|unit| unit.starts_with(template.as_bytes()))
         };
-        entry.programs.into_iter().any(was_written) || self.services.keys().any(runs_in) || self.jobs.keys().any(|(path, _)| path.as_bytes() == entry.target)
+        entry.programs.into_iter().any(was_written)
+            || self.services.keys().any(runs_in)
+            || self
+                .jobs
+                .keys()
+                .any(|(path, _)| path.as_bytes() == entry.target)
     }
 
     fn observe_write(&mut self, entry: &JournalEntry, is_member: bool, open_ends: &mut OpenEnds) {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use rustc_hash::FxHashMap;
 use tiercel_alert::{Redactor, Text};
 use tiercel_detection::event::Process;
+use tiercel_proto::journal::SERVER_LOOKBACK_MICROS;
 use tiercel_proto::v1::lineage_facts::Event;
 use tiercel_proto::v1::{JournalEntry, LineageRoots};
 
@@ -24,9 +25,6 @@ pub(crate) const IDLE_MICROS: u64 = 3_600_000_000;
 /// How far a lineage can precede its first alert.
 const DAY_MICROS: u64 = 24 * IDLE_MICROS;
 
-/// An intruder may reconfigure a service first, and the alert comes when the setting takes effect.
-const SERVICE_LOOKBACK_MICROS: u64 = 600_000_000;
-
 impl Tracer {
     /// The time to allow for [`Self::load`] while a user waits.
     pub const LOAD_TIMEOUT: Duration = Duration::from_millis(2_500);
@@ -42,7 +40,7 @@ impl Tracer {
         let mut tracer = Self::new(roots, redactor);
         let mut start = tracer.find_start(journal, table, deadline);
         if !tracer.servers.is_empty() {
-            start = start.saturating_sub(SERVICE_LOOKBACK_MICROS);
+            start = start.saturating_sub(SERVER_LOOKBACK_MICROS);
         }
         match journal {
             Some(journal) => journal.replay(start, deadline, |entry| {

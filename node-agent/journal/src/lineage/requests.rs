@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use tiercel_alert::Text;
+use tiercel_detection::event::file_name;
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::lineage_facts::{Event, Role};
@@ -16,7 +17,7 @@ use tiercel_proto::v1::lineage_facts::{Event, Role};
 use super::open_ends::OpenEnds;
 use super::{command, mentions};
 use crate::entry::decode_origin;
-use crate::facts::{JobFile, ProcessId, facts, file_name, started_micros};
+use crate::facts::{JobFile, ProcessId, facts, started_micros};
 use crate::outline::Outline;
 
 /// How long a connected client can cause something to start. It allows for an image pull.

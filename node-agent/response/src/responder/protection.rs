@@ -6,8 +6,8 @@
 //! same path in a container, isn't enough. An attacker could load code into a protected program to
 //! gain its protection, so system programs are only protected when run by root or systemd.
 
-use tiercel_detection::event::INIT_PID;
 use tiercel_detection::event::cgroup::{is_managed_by_user, outermost_unit};
+use tiercel_detection::event::{INIT_PID, file_name};
 
 use crate::config::Protect;
 use crate::messages::{ContainerNames, Identity};
@@ -132,10 +132,6 @@ pub(super) fn for_container(
     } else {
         None
     }
-}
-
-fn file_name(path: &str) -> &str {
-    path.rsplit_once('/').map_or(path, |(_, name)| name)
 }
 
 /// Returns the program's name if it's installed in one of the host's system directories.

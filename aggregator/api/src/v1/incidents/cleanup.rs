@@ -3,7 +3,9 @@
 
 use std::collections::HashSet;
 
-use tiercel_proto::journal::is_secret_file;
+use tiercel_proto::journal::{
+    SERVER_LOOKBACK_MICROS, SHELL_STARTUP_FILES, is_config_file, is_secret_file,
+};
 use tiercel_proto::v1::Relation;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest::{self as rest, CleanupKind};
@@ -15,12 +17,6 @@ const FILES_PER_KIND_MAX: usize = 50;
 /// Lower than the other kinds' limit, because a build or a package manager writes thousands.
 const OTHER_FILES_MAX: usize = 10;
 
-/// How long before the first alert a server's own changes are suspect. An attacker often makes the
-/// server change its configuration first, and the alert comes when the change takes effect.
-const SERVER_LOOKBACK_MICROS: u64 = 600_000_000;
-
-const CONFIG_SUFFIXES: [&str; 5] = [".cfg", ".cnf", ".conf", ".htaccess", ".ini"];
-
 const UNIT_DIRECTORIES: [&str; 3] = ["/systemd/system/", "/systemd/transient/", "/systemd/user/"];
 
 const ACCOUNT_FILES: [&str; 5] = [
@@ -29,19 +25,6 @@ const ACCOUNT_FILES: [&str; 5] = [
     "/etc/group",
     "/etc/gshadow",
     "/etc/sudoers",
-];
-
-/// Files that a shell runs on startup or exit.
-const SHELL_FILES: [&str; 9] = [
-    ".bash_login",
-    ".bash_logout",
-    ".bash_profile",
-    ".bashrc",
-    ".profile",
-    ".zprofile",
-    ".zshenv",
-    ".zshrc",
-    "bash.bashrc",
 ];
 
 /// Path prefixes for classifying files that aren't recognized by name.
@@ -294,7 +277,6 @@ fn classify_written_file(path: &str) -> Option<CleanupKind> {
     let is_unit = UNIT_DIRECTORIES.iter().any(|units| path.contains(units))
         && !directory.starts_with("/sys/");
     let is_git_hook = directory.ends_with(".git/hooks") && !name.ends_with(".sample");
-    let is_config = CONFIG_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
 
     if is_bookkeeping(path) {
         None
@@ -304,7 +286,7 @@ fn classify_written_file(path: &str) -> Option<CleanupKind> {
         Some(CleanupKind::Unit)
     } else if ACCOUNT_FILES.contains(&path) {
         Some(CleanupKind::Account)
-    } else if SHELL_FILES.contains(&name) || is_git_hook {
+    } else if SHELL_STARTUP_FILES.contains(&name) || is_git_hook {
         Some(CleanupKind::Startup)
     } else {
         let mut kinds = PREFIXES.into_iter();
@@ -312,7 +294,7 @@ fn classify_written_file(path: &str) -> Option<CleanupKind> {
             kinds.find(|(_, prefixes)| prefixes.iter().any(|prefix| path.starts_with(prefix)));
         found
             .map(|(kind, _)| kind)
-            .or(is_config.then_some(CleanupKind::Config))
+            .or(is_config_file(path).then_some(CleanupKind::Config))
     }
 }
 

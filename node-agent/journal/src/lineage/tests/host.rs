@@ -8,12 +8,13 @@ use tiercel_agent_host::clock::now;
 use tiercel_alert::Timestamp;
 use tiercel_detection::event::{
     NANOSECONDS_PER_TICK, Origin, Process, ProcessKey, Server, ServerRole, SshConnection, User,
+    file_name,
 };
 use tiercel_proto::v1::lineage_facts::Event;
 use tiercel_proto::v1::{AlertedProcess, JournalEntry, LineageRoots, Relation};
 
 use crate::entry::{EntryBuilder, gap, micros, process_origin};
-use crate::facts::{file_name, role};
+use crate::facts::role;
 use crate::recorder::{Action, Observation};
 use crate::tests::TestJournal;
 use crate::{Lineage, Snapshot, Tracer, root};

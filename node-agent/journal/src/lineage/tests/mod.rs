@@ -490,7 +490,9 @@ fn application_that_started_late_is_the_server() {
     ] {
         let mut host = Host::new(1 << 20);
         let first = host.service("shop.service", launchers[0]);
-        let launcher = launchers[1..].iter().fold(first, |parent, name| host.run(parent, name));
+        let launcher = launchers[1..]
+            .iter()
+            .fold(first, |parent, name| host.run(parent, name));
         host.wait(MINUTE_MILLIS);
         let wrapper = host.run(launcher, "npm start");
         let shop = host.run(wrapper, "shop");

@@ -5,15 +5,13 @@ use std::net::IpAddr;
 
 use tiercel_detection::indicators::IndicatorListBuilder;
 use tiercel_http_client::Url;
-use tiercel_proto::journal::is_internal_address;
+use tiercel_proto::journal::{is_internal_address, is_temporary_file};
 use tiercel_rest::{self as rest, IndicatorKind};
 use tiercel_state::Classification;
 
 use crate::auth::Principal;
 use crate::v1::incidents::report::Report;
 use crate::{Api, ApiError};
-
-const TEMPORARY_DIRECTORIES: [&str; 5] = ["/tmp/", "/var/tmp/", "/dev/shm/", "/memfd:", "memfd:"];
 
 /// What is known about an incident's indicators.
 #[derive(Debug, Default)]
@@ -129,10 +127,7 @@ impl Evidence {
     }
 
     fn is_planted(&self, path: &str) -> bool {
-        self.written_paths.contains(path)
-            || TEMPORARY_DIRECTORIES
-                .iter()
-                .any(|directory| path.starts_with(directory))
+        self.written_paths.contains(path) || is_temporary_file(path)
     }
 
     fn address_caution(&self, host: &str) -> Option<&'static str> {
