@@ -416,7 +416,8 @@ def find_silent_worker_jobs(host):
     host.start_agents([RuleSet("built-in", True, [], fields=FIELDS, config=AGENT_CONFIG)])
     host.must_run(f"podman run {CONTAINER_OPTIONS} sh /srv/jobs")
 
-    warnings = [alert["output_fields"] for alert in host.stop_agents()["built-in"] if notifies(alert)]
+    alerts = host.stop_agents()["built-in"]
+    warnings = [alert["output_fields"] for alert in alerts if alert["source"] == "syscall" and notifies(alert)]
     reported = {(fields["proc.name"], fields.get(name)) for fields in warnings for name in TARGET_FIELDS}
     return [
         job
