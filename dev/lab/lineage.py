@@ -265,6 +265,20 @@ def test_postgresql(host):
     assert "reinitializing" not in log, log
 
 
+def test_late_application(host):
+    handler = 'request.on("data", code => require("child_process").exec(`${code}`)).on("end", () => response.end())'
+    host.run(f"""
+        echo 'require("http").createServer((request, response) => {handler}).listen(3000)' >/srv/shop.js
+        systemd-run --unit shop sh -c 'sleep 31; node /srv/shop.js; exit'
+    """)
+    wait_for("the application", lambda: host.run("ss -Hltn sport = 3000"))
+
+    implant = Loop("implant", "injected")
+    host.run(f"curl --fail --data @- localhost:3000 <<<'{ALERT_COMMAND}; {implant.code(host)}'")
+    Incident(host, ALERT_COMMAND).check_stops([implant], "kill", "lineage")
+    host.run("curl --fail localhost:3000")
+
+
 # Each batch gets a new lab, and its tests run concurrently on separate hosts.
 BATCHES = [
     [
@@ -275,6 +289,7 @@ BATCHES = [
     [
         ("before-alert-restart", "app-1", partial(test_launchers, alerts_first=False, restarts=True)),
         ("after-alert-restart", "web-1", partial(test_launchers, alerts_first=True, restarts=True)),
+        ("late-application", "db-1", test_late_application),
     ],
     [
         ("login-actions", "app-1", test_login_actions),
