@@ -8,6 +8,7 @@
 set -euo pipefail
 
 readonly state_dir=/tmp/tiercel-kubernetes network=tiercel-kubernetes
+readonly audit_log=$state_dir/audit/audit.log
 if [ -n "${IPV6:-}" ]; then
   readonly outside=fd00:213::1 node=fd00:213::2 link=(126 nodad) pod_cidr=fd00:214::/64 \
   service_cidr=fd00:96::/112 any=::
@@ -53,7 +54,7 @@ make_network() {
 }
 
 configure() {
-  mkdir -p "$state_dir"/{cni,pki,volumes} "$(dirname "$CONTAINERD_ADDRESS")"
+  mkdir -p "$state_dir"/{audit,cni,pki,volumes} "$(dirname "$CONTAINERD_ADDRESS")"
   cat >"$state_dir/kubeadm.yaml" <<EOF
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
@@ -108,6 +109,19 @@ podLogsDir: $state_dir/pod-logs
 resolvConf: ""
 volumePluginDir: $state_dir/plugins
 EOF
+  # The policy that docs/tasks/kubernetes-audit.md recommends.
+  cat >"$state_dir/audit-policy.yaml" <<EOF
+apiVersion: audit.k8s.io/v1
+kind: Policy
+rules:
+  - level: Request
+    resources:
+      - {group: "", resources: [pods, pods/ephemeralcontainers, replicationcontrollers, configmaps]}
+      - {group: apps, resources: [deployments, daemonsets, statefulsets, replicasets]}
+      - {group: batch, resources: [jobs, cronjobs]}
+      - {group: rbac.authorization.k8s.io}
+  - level: Metadata
+EOF
   cat >"$state_dir/Corefile" <<EOF
 .:53 {
   bind $node
@@ -124,6 +138,7 @@ start_control_plane() {
   spawn etcd etcd --data-dir "$state_dir/etcd" --unsafe-no-fsync
   spawn apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$node" \
     --secure-port 6443 \
+    --audit-policy-file "$state_dir/audit-policy.yaml" --audit-log-path "$audit_log" \
     --allow-privileged --authorization-mode Node,RBAC --service-cluster-ip-range "$service_cidr" \
     --client-ca-file "$pki/ca.crt" --tls-cert-file "$pki/apiserver.crt" \
     --tls-private-key-file "$pki/apiserver.key" \
@@ -244,6 +259,7 @@ case ${1:-} in
     make_storage
     printf 'export PATH=%q:$PATH KUBECONFIG=%q CONTAINERD_ADDRESS=%q CONTAINERD_PID=%q\n' \
       "$tools/bin" "$KUBECONFIG" "$CONTAINERD_ADDRESS" "$(cat "$state_dir/containerd.pid")" >"$state_dir/env"
+    printf 'export AUDIT_LOG=%q\n' "$audit_log" >>"$state_dir/env"
     echo "$state_dir/env"
     ;;
   stop) stop ;;
