@@ -11,7 +11,7 @@ use flate2::write::DeflateEncoder;
 use prost::Message as _;
 use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
 
-use crate::v1::{Activity, JournalEntry, OriginFields, Relation};
+use crate::v1::{Activity, Container, JournalEntry, OriginFields, Relation};
 
 /// Maximum encoded size of the entries in one [`Activity`].
 pub const ACTIVITY_BYTES_MAX: usize = 32 << 10;
@@ -21,6 +21,9 @@ pub const ACTIVITY_ENTRIES_MAX: usize = 400;
 
 /// Maximum size of each string in an entry, so that any entry fits in an `Activity`.
 pub const TEXT_BYTES_MAX: usize = 4 << 10;
+
+/// Fits any valid pod name, or repository and tag.
+const CONTAINER_TEXT_BYTES_MAX: usize = 384;
 
 /// Maximum size of an encoded [`AgentResponse`](crate::v1::AgentResponse).
 pub const RESPONSE_BYTES_MAX: usize = 64 << 10;
@@ -124,6 +127,21 @@ impl OriginFields {
     }
 }
 
+impl Container {
+    fn truncate(&mut self, bytes_max: usize) {
+        for text in [
+            &mut self.id,
+            &mut self.name,
+            &mut self.pod_namespace,
+            &mut self.pod_name,
+            &mut self.image,
+            &mut self.image_digest,
+        ] {
+            truncate_with_ellipsis(text, bytes_max);
+        }
+    }
+}
+
 impl JournalEntry {
     /// Returns the fields that a journal search matches against.
     pub fn searchable_fields(&self) -> [&str; 8] {
@@ -158,6 +176,9 @@ impl JournalEntry {
         if let Some(connection) = &mut self.connection {
             truncate_with_ellipsis(&mut connection.client, bytes_max);
             truncate_with_ellipsis(&mut connection.server, bytes_max);
+        }
+        if let Some(container) = &mut self.container {
+            container.truncate(bytes_max.min(CONTAINER_TEXT_BYTES_MAX));
         }
     }
 

@@ -7,13 +7,13 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use prost::Message as _;
 use serde_json::json;
-use tiercel_alert::{FieldValue, Redactor, Timestamp};
-use tiercel_detection::event::{Endpoint, Origin, Process};
+use tiercel_alert::{FieldValue, Redactor, Text, Timestamp};
+use tiercel_detection::event::{Container, Endpoint, Origin, Process};
 use tiercel_detection::field::{FieldId, origin_value};
 use tiercel_proto::journal::{TEXT_BYTES_MAX, truncate_with_ellipsis};
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::lineage_facts::Event;
-use tiercel_proto::v1::{Connection, JournalEntry, OriginFields};
+use tiercel_proto::v1::{self, Connection, JournalEntry, OriginFields};
 
 use super::facts::{self, process_id};
 use super::recorder::{Action, Observation};
@@ -77,6 +77,7 @@ impl EntryBuilder {
                 entry.connection = login_connection(process);
                 entry.exe_path = mask_path(&process.exe_path);
                 entry.script = process.script.as_deref().map(mask_path).unwrap_or_default();
+                entry.is_installed = process.is_installed;
                 entry.server_client = process
                     .server_client()
                     .map(ToString::to_string)
@@ -144,6 +145,7 @@ impl EntryBuilder {
         entry.facts = Some(facts);
         entry.parent_pid = u32::try_from(process.parent_pid).unwrap_or_default();
         entry.user = user_name(process);
+        entry.container = process.container.as_deref().map(describe_container);
         entry.command_line = mask_secrets(&process.command_line, redactor);
 
         // Truncate after masking, because a truncated secret might not be recognized.
@@ -248,6 +250,22 @@ pub(super) fn decode_origin(entry: &JournalEntry) -> OriginFields {
 pub fn mask_secrets(text: &str, redactor: Option<&Redactor>) -> String {
     let masked = redactor.and_then(|redactor| redactor.mask(text));
     masked.unwrap_or_else(|| text.to_owned())
+}
+
+pub fn describe_container(container: &Container) -> v1::Container {
+    let text = |text: &Option<Text>| text.as_deref().unwrap_or_default().to_owned();
+    let mut image = text(&container.image_repository);
+    if let Some(tag) = container.image_tag.as_deref().filter(|tag| !tag.is_empty()) {
+        image.extend([":", tag]);
+    }
+    v1::Container {
+        id: container.id.to_string(),
+        name: text(&container.name),
+        pod_namespace: text(&container.pod_namespace),
+        pod_name: text(&container.pod_name),
+        image,
+        image_digest: text(&container.image_digest),
+    }
 }
 
 fn login_connection(process: &Process) -> Option<Connection> {

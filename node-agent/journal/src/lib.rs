@@ -54,7 +54,9 @@ use tiercel_agent_uplink::UplinkHandle;
 use tiercel_alert::Redactor;
 
 pub use config::JournalConfig;
-pub use entry::{have_same_origin, mask_secrets, process_origin, stable_origin};
+pub use entry::{
+    describe_container, have_same_origin, mask_secrets, process_origin, stable_origin,
+};
 pub use excerpt::read_excerpt;
 pub use lineage::{Lineage, Member, Tracer};
 pub use recorder::{Recorder, Trigger};

@@ -6,7 +6,7 @@ use std::time::Instant;
 use prost::Message as _;
 use tiercel_agent_enrich::{ip_sockets, is_running};
 use tiercel_agent_host::clock::boot_ns;
-use tiercel_agent_journal::{Lineage, Member, mask_secrets};
+use tiercel_agent_journal::{Lineage, Member, describe_container, mask_secrets};
 use tiercel_agent_response::ResponderHandle;
 use tiercel_alert::Redactor;
 use tiercel_proto::journal::{RESPONSE_PAYLOAD_BYTES_MAX, truncate_with_ellipsis};
@@ -93,5 +93,6 @@ fn describe(
         relation: member.relation.into(),
         handoff: member.handoff.clone(),
         alerted: member.alerted,
+        container: process.container.as_deref().map(describe_container),
     }
 }

@@ -44,7 +44,7 @@ pub(crate) fn format_time(unix_micros: u64) -> String {
 
 pub(crate) fn describe_relation(relation: Relation) -> LineageRelation {
     match relation {
-        Relation::Unrelated => LineageRelation::Unrelated,
+        Relation::Unrelated | Relation::Runtime | Relation::Probe => LineageRelation::Unrelated,
         Relation::Server => LineageRelation::Server,
         Relation::SessionStartup => LineageRelation::SessionStartup,
         Relation::Descendant => LineageRelation::Descendant,

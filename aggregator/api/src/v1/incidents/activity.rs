@@ -216,7 +216,7 @@ impl StoredActivity {
                 Relation::Handoff => 1,
                 Relation::SessionStartup => 2,
                 Relation::Server => 3,
-                Relation::Unrelated => 4,
+                Relation::Unrelated | Relation::Runtime | Relation::Probe => 4,
             });
         stored.entries.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
         stored.entries.dedup_by(|a, b| sort_key(a) == sort_key(b));
