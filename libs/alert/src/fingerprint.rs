@@ -666,17 +666,17 @@ mod tests {
         assert_eq!(first, second);
         assert_eq!(&*first.resource, "shop/web");
 
-        // If the alert names the workload, the workload becomes the resource. The origin is still
-        // derived from the pod name, so the two alerts start separate incidents in the same group.
+        // The workload that Kubernetes reports takes precedence over the pod name.
         let pod_with_workload =
             |name| pod(name).replace('}', r#","k8smeta.workload.name":"report-2"}"#);
         let [first, second] = identities(
             ("node-1", &pod_with_workload("one")),
             ("node-2", &pod_with_workload("other")),
         );
+        assert_eq!(first, second);
         assert_eq!(
-            (&*first.resource, first.spread_key, first.incident_group),
-            ("shop/report-2", second.spread_key, second.incident_group)
+            [&*first.resource, &*first.origin.name],
+            ["shop/report-2"; 2]
         );
 
         // The same activity on two hosts produces two findings with the same spread key.

@@ -210,11 +210,18 @@ impl Alert {
     /// Returns `NAMESPACE/WORKLOAD` for the pod where the event happened, or for an audit event's
     /// target pod.
     ///
-    /// The workload is always inferred from the pod name, because audit events don't name the
-    /// workload. This gives a pod's audit events and syscalls the same origin.
+    /// The workload is inferred from the pod name unless the alert names it. Audit events never do.
     pub fn workload(&self) -> Option<String> {
         let (namespace, pod) = self.own_or_target_pod()?;
-        Some(format!("{namespace}/{}", infer_workload(pod)))
+        let name = self.corrected_workload().unwrap_or(infer_workload(pod));
+        Some(format!("{namespace}/{name}"))
+    }
+
+    /// Returns the workload name that Kubernetes reports, if the pod name implies a different one.
+    pub fn corrected_workload(&self) -> Option<&str> {
+        let (_, pod) = self.pod()?;
+        self.text("k8smeta.workload.name")
+            .filter(|name| *name != infer_workload(pod))
     }
 
     /// Returns the namespace and name of the pod where the event happened, or of an audit event's
@@ -296,7 +303,11 @@ impl Alert {
             return names.into_iter().filter_map(named_field).collect();
         }
         if let Some((namespace, pod)) = self.pod() {
-            return vec![("k8s.ns.name", namespace), ("k8s.pod.name", pod)];
+            // Omitting a redundant name keeps the fields stable while the API server is down.
+            let workload = self.corrected_workload();
+            let mut fields = vec![("k8s.ns.name", namespace), ("k8s.pod.name", pod)];
+            fields.extend(workload.map(|name| ("k8smeta.workload.name", name)));
+            return fields;
         }
 
         let names = [

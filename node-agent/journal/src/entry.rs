@@ -193,6 +193,8 @@ pub fn process_origin(process: &Process, redactor: Option<&Redactor>) -> OriginF
     }
 
     if let Some(container) = &process.container {
+        let mut objects = container.pod_objects.iter();
+        let workload = objects.find(|object| object.is_workload);
         for (name, value) in [
             ("container.id", Some(&container.id)),
             (
@@ -202,6 +204,7 @@ pub fn process_origin(process: &Process, redactor: Option<&Redactor>) -> OriginF
             ("container.name", container.name.as_ref()),
             ("k8s.ns.name", container.pod_namespace.as_ref()),
             ("k8s.pod.name", container.pod_name.as_ref()),
+            ("k8smeta.workload.name", workload.map(|object| &object.name)),
         ] {
             alert.add_field(
                 name,

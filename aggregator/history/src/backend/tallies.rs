@@ -28,13 +28,14 @@ const TREND_HOURS: usize = 24;
 const LOCATIONS_MAX: usize = 10_000;
 
 /// The fields that identify where an alert occurred: the hostname, plus the fields that
-/// [`tiercel_alert::Alert::pod`] reads.
-const LOCATION_FIELDS: [&str; 5] = [
+/// [`tiercel_alert::Alert::workload`] reads.
+const LOCATION_FIELDS: [&str; 6] = [
     "hostname",
     "k8s.ns.name",
     "k8smeta.ns.name",
     "k8s.pod.name",
     "k8smeta.pod.name",
+    "k8smeta.workload.name",
 ];
 
 /// A summary of one finding's matching alerts.

@@ -68,6 +68,8 @@ const AUDIT_REQUEST: [&str; 3] = [
 ];
 const AUDIT_NAMESPACE: &str = "ka.target.namespace";
 
+const WORKLOAD: &str = "k8smeta.workload.name";
+
 /// The five random characters at the end of a pod name.
 const RANDOM_SUFFIX: &str = "-[bcdfghjklmnpqrstvwxz2456789]{5}";
 /// The part before the random suffix: a Deployment's pod template hash or a CronJob's scheduled
@@ -312,6 +314,7 @@ async fn read_variants(
         &ORIGIN,
         &NAMESPACE,
         &POD,
+        &[WORKLOAD],
         &CONTAINER,
         &PROGRAM,
         &AUDIT_POD,
@@ -494,13 +497,28 @@ fn audit_fields(alert: &Alert) -> Vec<&'static str> {
     [&AUDIT_REQUEST, names].concat()
 }
 
-/// Returns predicates that match exactly the pod names in the alert's workload. This is the inverse
+/// Returns predicates that match exactly the pods in the alert's workload. This is the inverse
 /// of [`Alert::workload`].
 fn pod_predicates(field: &'static str, alert: &Alert) -> Option<Vec<Predicate>> {
     let workload = alert.workload()?;
     let (namespace, _) = alert.own_or_target_pod()?;
     let name = workload.strip_prefix(namespace)?.strip_prefix('/')?;
-    Some(workload_predicates(field, name))
+    if alert.corrected_workload().is_some() {
+        return Some(vec![any_of(WORKLOAD, &[name.to_owned()].into())]);
+    }
+
+    let mut predicates = workload_predicates(field, name);
+    predicates.extend(alert.text(WORKLOAD).map(no_other_workload));
+    Some(predicates)
+}
+
+/// Also matches alerts that are raised before the agent knows the pod's owner.
+fn no_other_workload(name: &str) -> Predicate {
+    Predicate {
+        field: WORKLOAD,
+        operator: "=~",
+        value: format!("({})?", escape(name)),
+    }
 }
 
 fn workload_predicates(field: &'static str, name: &str) -> Vec<Predicate> {
@@ -833,6 +851,37 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn reported_workload_overrides_the_pod_name() {
+        let pods = [
+            ("db-0", "db"),
+            ("db-1", ""),
+            ("db-2", "db-2"),
+            ("x", "db-2"),
+        ]
+        .map(|(pod, workload)| {
+            Variant::from_fields([
+                ("k8s.ns.name", "shop"),
+                ("k8s.pod.name", pod),
+                (WORKLOAD, workload),
+            ])
+        });
+        let covered = |example: &Variant| {
+            let predicates = pod_predicates("k8s.pod.name", &example.to_alert()).unwrap();
+            pods.each_ref().map(|pod| {
+                predicates.iter().all(|predicate| {
+                    predicate
+                        .compile()
+                        .unwrap()
+                        .accepts(pod.value(predicate.field))
+                })
+            })
+        };
+
+        assert_eq!(covered(&pods[0]), [true, true, false, false]);
+        assert_eq!(covered(&pods[2]), [false, false, true, true]);
     }
 
     #[test]

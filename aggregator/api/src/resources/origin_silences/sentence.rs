@@ -4,7 +4,10 @@
 use tiercel_alert::{Origin, OriginKey, OriginKind};
 use tiercel_detection::search::matcher::Matcher;
 
-use super::{AUDIT_POD, METACHARACTERS, POD, Predicate, administration, workload_predicates};
+use super::{
+    AUDIT_POD, METACHARACTERS, POD, Predicate, WORKLOAD, administration, no_other_workload,
+    workload_predicates,
+};
 
 /// Lists are truncated after this many values.
 const LISTED_MAX: usize = 3;
@@ -114,6 +117,10 @@ impl RemainingMatchers<'_> {
     }
 
     fn take_workload(&mut self) -> Option<String> {
+        if let Some(names) = self.take_values(WORKLOAD) {
+            return Some(format!("from the workload {}", format_list(&names, "or")));
+        }
+
         let is_same = |matcher: &Matcher, predicate: &Predicate| {
             matcher.parts() == (predicate.field, predicate.operator, &*predicate.value)
         };
@@ -122,7 +129,8 @@ impl RemainingMatchers<'_> {
             let matcher = self.0.iter().find(|matcher| matcher.parts().0 == field)?;
             let (prefix, _) = matcher.parts().2.split_once('(')?;
             let name = split_alternatives(prefix)?.pop()?;
-            let predicates = workload_predicates(field, &name);
+            let mut predicates = workload_predicates(field, &name);
+            predicates.push(no_other_workload(&name));
             is_same(matcher, predicates.first()?).then_some((name, predicates))
         })?;
 
