@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::field_name::{Classification, FieldClass};
 use super::hash_input::HashInput;
 use super::normalize::{mask_hostname, mask_timestamps, normalize, words};
+use super::origin::truncate;
 use super::resource::without_random_suffix;
 use super::{Alert, FieldValue, LIST_DEPTH_MAX, Origin, OriginKind, Text};
 
@@ -57,6 +58,9 @@ pub struct SpreadKey(pub u128);
 /// Identifies an incident group. Incidents from Kubernetes workloads are grouped if they started
 /// with the same activity. Other incidents are grouped if their origins differ only by host and
 /// they started with the same rule and program.
+///
+/// A script can start any number of exec sessions, so a workload's sessions are grouped if they
+/// started with the same activity. Interactive sessions all start alike, and are never grouped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct IncidentGroupKey(pub u128);
@@ -85,7 +89,11 @@ impl Alert {
         let host = self.host(sender);
         let workload = self.workload();
         let origin_parts = self.origin_parts(sender_kind, &host, workload.as_deref());
-        let origin = origin_parts.to_origin(sender_kind);
+        let mut origin = origin_parts.to_origin(sender_kind);
+        let is_exec_session = origin.kind == OriginKind::ExecSession;
+        if is_exec_session && let Some((namespace, pod)) = self.pod() {
+            origin.name = truncate(&format!("{namespace}/{pod}"));
+        }
 
         let mut builder = FingerprintBuilder {
             alert: self,
@@ -104,6 +112,10 @@ impl Alert {
             builder.activity.push(text);
         }
         for (name, value) in &self.fields {
+            // A session's ID is part of the location, through the origin's key.
+            if is_exec_session && &**name == "origin.name" {
+                continue;
+            }
             let depth = 0;
             builder.add_field(name, value, depth);
         }
@@ -126,6 +138,15 @@ impl Alert {
 
         let incident_group = if origin.kind == OriginKind::Workload {
             spread_key
+        } else if is_exec_session {
+            if self.is_true("origin.has_tty") || self.is_true("origin.is_debug") {
+                origin.key.0
+            } else {
+                let mut group_input = HashInput::default();
+                group_input.push(&resource);
+                group_input.bytes.extend(spread_key.to_le_bytes());
+                group_input.hash()
+            }
         } else {
             let program = self.first_text(&["proc.exepath", "proc.name"]);
             let mut group_input = origin_parts.host_independent_hash_input(sender_kind);

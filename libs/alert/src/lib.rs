@@ -238,6 +238,11 @@ impl Alert {
             .ok()?;
         Some(&self.fields[index].1)
     }
+
+    /// Returns whether a boolean output field is present and true.
+    pub fn is_true(&self, name: &str) -> bool {
+        self.field(name) == Some(&FieldValue::Bool(true))
+    }
 }
 
 impl FieldValue {

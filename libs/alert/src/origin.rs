@@ -23,7 +23,8 @@ pub struct Origin {
     pub kind: OriginKind,
     /// The host. Empty for workloads and Kubernetes users.
     pub host: Text,
-    /// The login user, job owner or Kubernetes user.
+    /// The login user, job owner or Kubernetes user. An exec session's users are added to its
+    /// incident's origin when their audit events arrive, and don't affect the key.
     pub user: Text,
     /// The login's client address. Under tmux or screen, this lists the addresses of all the user's
     /// active logins, separated by `, `.
@@ -64,6 +65,10 @@ pub enum OriginKind {
     /// All pods of a Kubernetes workload, and the audit events about them. The name is
     /// `NAMESPACE/WORKLOAD`.
     Workload,
+    /// A command that the runtime started in a running pod, or an ephemeral container. The name is
+    /// `NAMESPACE/POD`, but the key is computed from the session's ID.
+    #[strum(serialize = "exec")]
+    ExecSession,
     /// A non-Kubernetes container. The name is the container name, falling back to the image.
     Container,
     /// The user behind an audit event that doesn't target a pod.
@@ -142,7 +147,7 @@ impl<'a> OriginParts<'a> {
     }
 }
 
-fn truncate(text: &str) -> Text {
+pub(super) fn truncate(text: &str) -> Text {
     match text {
         // Avoid allocating for an empty string.
         "" => Text::default(),
@@ -188,6 +193,8 @@ impl Origin {
             OriginKind::Job if user.is_empty() => format!("scheduled job {name}"),
             OriginKind::Job => format!("scheduled job for {user}: {name}"),
             OriginKind::Service => format!("service {}", name.trim_end_matches(".service")),
+            OriginKind::ExecSession if user.is_empty() => format!("exec session in {name}"),
+            OriginKind::ExecSession => format!("exec session by {user} in {name}"),
             OriginKind::Container => format!("container {name}"),
             OriginKind::KubernetesUser => format!("Kubernetes user {user}"),
             OriginKind::Workload | OriginKind::Host | OriginKind::Component => name.to_string(),
@@ -236,6 +243,15 @@ impl Alert {
         }
     }
 
+    /// Returns the ID of the exec session in which the event happened.
+    pub fn exec_session(&self) -> Option<&str> {
+        if self.is_syscall() && self.text("origin.kind")? == OriginKind::ExecSession.name() {
+            self.text("origin.name")
+        } else {
+            None
+        }
+    }
+
     /// Returns the alert's origin. `workload` must come from [`Self::workload`].
     pub(super) fn origin_parts<'a>(
         &'a self,
@@ -271,6 +287,9 @@ impl Alert {
             };
         }
 
+        if let Some(session) = self.exec_session() {
+            return OriginParts::named(OriginKind::ExecSession, host, session);
+        }
         if let Some(workload) = workload {
             return OriginParts::named(OriginKind::Workload, "", workload);
         }
@@ -293,6 +312,10 @@ impl Alert {
     pub fn origin_fields(&self) -> Vec<(&'static str, &str)> {
         let named_field = |name| Some((name, self.text(name)?));
 
+        if self.exec_session().is_some() {
+            let names = ["k8s.ns.name", "k8s.pod.name", "origin.kind", "origin.name"];
+            return names.into_iter().filter_map(named_field).collect();
+        }
         if matches!(self.text("origin.kind"), Some("login" | "job" | "service")) {
             let names = [
                 "origin.address",

@@ -38,6 +38,7 @@ pub(crate) fn origin_kind(kind: OriginKind) -> rest::OriginKind {
         OriginKind::Job => rest::OriginKind::Job,
         OriginKind::Service => rest::OriginKind::Service,
         OriginKind::Workload => rest::OriginKind::Workload,
+        OriginKind::ExecSession => rest::OriginKind::ExecSession,
         OriginKind::Container => rest::OriginKind::Container,
         OriginKind::KubernetesUser => rest::OriginKind::KubernetesUser,
         OriginKind::Host => rest::OriginKind::Host,

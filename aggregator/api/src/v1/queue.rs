@@ -340,6 +340,10 @@ impl<'a> Group<'a> {
     /// Names the group after its origin, with a host or workload count if it spans more than one.
     fn name(&self) -> String {
         let origin = &self.first().origin;
+        if origin.kind == OriginKind::ExecSession && self.incidents.len() > 1 {
+            return self.name_exec_sessions();
+        }
+
         let locations: BTreeSet<&str> = self
             .incidents
             .iter()
@@ -357,6 +361,27 @@ impl<'a> Group<'a> {
         } else {
             format!("{count} hosts, {description}")
         }
+    }
+
+    fn name_exec_sessions(&self) -> String {
+        let origins = || self.incidents.iter().map(|incident| &incident.origin);
+        let users = BTreeSet::from_iter(origins().map(|origin| match &*origin.user {
+            "" => "an unknown user",
+            user => user,
+        }));
+        let users = match Vec::from_iter(users).as_slice() {
+            users @ ([_] | [_, _]) => users.join(" and "),
+            _ => "several users".to_owned(),
+        };
+
+        let pod = &self.first().origin.name;
+        let others = if origins().all(|origin| origin.name == *pod) {
+            ""
+        } else {
+            " and other replicas"
+        };
+        let count = self.incidents.len();
+        format!("{count} exec sessions by {users} in {pod}{others}")
     }
 
     /// Returns the first incident's rules in order, followed by any additional rules from the other

@@ -15,6 +15,8 @@ use super::shorten;
 /// These limits keep the sentence readable at a glance.
 const ACTIONS_MAX: usize = 3;
 const NAME_CHARS_MAX: usize = 64;
+/// On EKS, a Kubernetes user can be a long ARN that ends with the person's name.
+const USER_CHARS_MAX: usize = 160;
 
 /// An escalation has only a few steps, but a sender can make up any number.
 const STEPS_MAX: usize = 8;
@@ -150,6 +152,14 @@ fn describe_subject(origin: &Origin, most_severe: &Alert, alerts: &[&Alert]) -> 
                 1 => format!("A pod of {name}"),
                 _ => format!("Pods of {name}"),
             }
+        }
+        OriginKind::ExecSession if origin.user.is_empty() => {
+            format!("An exec session in pod {name}")
+        }
+        OriginKind::ExecSession => {
+            let users = origin.user.split(" or ");
+            let users = Vec::from_iter(users.map(|user| quote_up_to(user, USER_CHARS_MAX)));
+            format!("An exec session by {} in pod {name}", users.join(" or "))
         }
         OriginKind::Container => format!("Container {name}{on_host}"),
         OriginKind::KubernetesUser => format!("Kubernetes user {user}"),
@@ -394,15 +404,19 @@ fn file_name(path: &str) -> &str {
 /// Quotes a name unless it's a single plain word, so that a file named `x. It has stopped` can't
 /// pass for part of the sentence. Symbols that could imitate the closing quote are replaced.
 fn quote(name: &str) -> String {
+    quote_up_to(name, NAME_CHARS_MAX)
+}
+
+fn quote_up_to(name: &str, chars_max: usize) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:@+".contains(c);
     if !name.is_empty() && !name.ends_with('.') && name.chars().all(is_plain) {
-        return shorten(name, NAME_CHARS_MAX);
+        return shorten(name, chars_max);
     }
 
     let is_modifier_letter = |c| ('\u{2b0}'..='\u{2ff}').contains(&c);
     let is_unsafe = |c: char| !c.is_ascii() && (!c.is_alphanumeric() || is_modifier_letter(c));
     let text = sanitize(name).replace(is_unsafe, "?").replace('"', "'");
-    format!("\"{}\"", shorten(&text, NAME_CHARS_MAX))
+    format!("\"{}\"", shorten(&text, chars_max))
 }
 
 #[cfg(test)]

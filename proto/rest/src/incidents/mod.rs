@@ -99,11 +99,13 @@ pub struct Origin {
     /// The hostname. Empty for workloads and Kubernetes users.
     pub host: String,
     /// The user behind a login or scheduled job, or the Kubernetes user.
+    /// For an exec session, every user who could have started it, separated by ` or `.
     pub user: String,
     /// The login's source address. Inside tmux or screen, the addresses of all of the user's open
     /// logins, separated by `, `.
     pub address: String,
     /// The job's command, the service's unit, or the name of the workload, container or component.
+    /// For an exec session, `NAMESPACE/POD`.
     pub name: String,
     /// A description of the origin without its host, such as `login by carol from 192.0.2.7`. Empty
     /// if the origin is the host itself.
@@ -118,6 +120,7 @@ string_enum! {
         Job = "job",
         Service = "service",
         Workload = "workload",
+        ExecSession = "exec",
         Container = "container",
         KubernetesUser = "kubernetes_user",
         Host = "host",

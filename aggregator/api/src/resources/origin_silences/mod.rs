@@ -34,6 +34,8 @@ const SILENCES_MAX: usize = 100;
 /// The default silence duration. Expiration forces someone to check that the silence is still
 /// needed.
 const DEFAULT_DAYS: u32 = 30;
+/// Few exec sessions last longer than this, and their silences are useless afterward.
+const EXEC_SESSION_DAYS: u32 = 1;
 
 const METACHARACTERS: &str = r"\.+*?()|[]{}^$";
 
@@ -207,6 +209,12 @@ fn derive_proposal(
     let activity = Activity::from_incidents(incidents, variants)?;
     let origin = &incidents[0].origin;
     let is_login = origin.kind == OriginKind::Login;
+    let is_exec_session = origin.kind == OriginKind::ExecSession;
+    let days = if is_exec_session {
+        EXEC_SESSION_DAYS
+    } else {
+        DEFAULT_DAYS
+    };
 
     let administration_rules = BTreeSet::from(administration::RULES.map(str::to_owned));
     let looks_like_administration =
@@ -247,12 +255,12 @@ fn derive_proposal(
         // The generated rule file appends to each rule's condition, but correlation rules have no
         // top-level condition.
         rule_file: rule_file::generate(&rules, &predicates)
-            .filter(|_| rules.is_disjoint(correlations)),
+            .filter(|_| rules.is_disjoint(correlations) && !is_exec_session),
         rules: rules.into_iter().collect(),
         administration: is_login.then_some(is_administration),
         hosts: has_host(origin).then(|| activity.selection.hostnames.into_iter().collect()),
         address: is_remote_login(origin).then(|| origin.address.to_string()),
-        days: (origin.kind != OriginKind::Job).then_some(DEFAULT_DAYS),
+        days: (origin.kind != OriginKind::Job).then_some(days),
         incidents: seen_incidents.collect(),
     })
 }
@@ -416,6 +424,10 @@ impl Selector {
             OriginKind::Login | OriginKind::Job | OriginKind::Service => {
                 exact_fields.extend(ORIGIN)
             }
+            // A session's user is inferred, often after its alerts, so it can't select them.
+            OriginKind::ExecSession => {
+                exact_fields.extend(["origin.kind", "origin.name", "k8s.ns.name"]);
+            }
             OriginKind::Component => exact_fields.push("origin.name"),
             OriginKind::Workload => {
                 let (pod_field, preceding_fields) = if is_audit {
@@ -577,15 +589,18 @@ impl Activity {
             );
         }
 
-        // A job's name is its command, which often includes the hostname. Collect the names
-        // separately so that different names don't prevent merging the incidents.
-        let mut job_names = BTreeSet::new();
+        // A job's name is its command, which often includes the hostname, and each exec session
+        // has its own name. Collect the names separately so that the incidents can be merged.
+        let mut names = BTreeSet::new();
         let mut combined: Option<Self> = None;
         for (incident, variants) in by_origin.into_values() {
             let mut activity = Self::for_origin(incident, &variants)?;
-            if incident.origin.kind == OriginKind::Job {
+            if matches!(
+                incident.origin.kind,
+                OriginKind::Job | OriginKind::ExecSession
+            ) {
                 let name = activity.selector.predicate_mut("origin.name");
-                job_names.extend(name.map(|predicate| std::mem::take(&mut predicate.value)));
+                names.extend(name.map(|predicate| std::mem::take(&mut predicate.value)));
             }
             match &mut combined {
                 Some(combined) => combined.merge(activity)?,
@@ -594,10 +609,10 @@ impl Activity {
         }
 
         let mut combined = combined.ok_or_else(|| rejected("no incidents specified".to_owned()))?;
-        if !job_names.is_empty()
+        if !names.is_empty()
             && let Some(predicate) = combined.selector.predicate_mut("origin.name")
         {
-            *predicate = any_of("origin.name", &job_names);
+            *predicate = any_of("origin.name", &names);
         }
         Ok(combined)
     }
@@ -707,6 +722,10 @@ impl Activity {
                 "anyone who can log in as {} may be able to use this origin, from any address",
                 origin.user
             ));
+        }
+        if origin.kind == OriginKind::ExecSession {
+            warnings
+                .push("other exec sessions will still alert, even for the same user".to_owned());
         }
         if origin.kind == OriginKind::Host && self.selector.program_field.is_some() {
             warnings.push(

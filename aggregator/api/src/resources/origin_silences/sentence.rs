@@ -19,6 +19,7 @@ pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> S
     let rules = remaining.take_rules();
     let origin = remaining
         .take_origin()
+        .or_else(|| remaining.take_exec_sessions())
         .or_else(|| remaining.take_workload());
     let hosts = match remaining.take_values("hostname") {
         Some(hosts) => format!(", on {}", format_list(&hosts, "and")),
@@ -114,6 +115,17 @@ impl RemainingMatchers<'_> {
             "from the"
         };
         Some(format!("{preposition} {}", origin.describe()))
+    }
+
+    fn take_exec_sessions(&mut self) -> Option<String> {
+        let mut remaining = Self(self.0.clone());
+        if remaining.take_values("origin.kind")? != [OriginKind::ExecSession.name()] {
+            return None;
+        }
+        let sessions = format_list(&remaining.take_values("origin.name")?, "or");
+
+        *self = remaining;
+        Some(format!("during exec session {sessions}"))
     }
 
     fn take_workload(&mut self) -> Option<String> {

@@ -27,6 +27,8 @@ pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
     match origin.kind {
         OriginKind::Service => parts.push(origin.name.trim_end_matches(".service").to_owned()),
         OriginKind::Login | OriginKind::Job => parts.push(origin.describe()),
+        OriginKind::ExecSession if origin.user.is_empty() => parts.push("exec session".to_owned()),
+        OriginKind::ExecSession => parts.push(format!("exec session by {}", origin.user)),
         OriginKind::Workload | OriginKind::Container | OriginKind::Host => {
             parts.extend(launcher(alert).map(str::to_owned));
         }

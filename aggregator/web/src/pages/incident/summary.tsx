@@ -27,6 +27,7 @@ const ORIGIN_LABELS: Record<Incident["origin"]["kind"], string> = {
   job: "Scheduled job",
   service: "Service",
   workload: "Kubernetes workload",
+  exec: "Exec session",
   container: "Container",
   kubernetes_user: "Kubernetes user",
   host: "No known login, job or service",
@@ -139,6 +140,17 @@ function Origin({ origin }: Pick<Incident, "origin">) {
       <>
         Sender {sanitize(host)} exceeded its finding quota. This incident collects its additional
         alerts regardless of origin, so they could include an attack.
+      </>
+    );
+  }
+
+  if (kind === "exec") {
+    return (
+      <>
+        {ORIGIN_LABELS[kind]} {user && `by Kubernetes user ${sanitize(user)} `}in pod{" "}
+        {sanitize(name)}
+        <OriginPart preposition="on" field="hostname" value={host} />
+        {!user && ". The user is unknown, because no Kubernetes audit event has matched."}
       </>
     );
   }
