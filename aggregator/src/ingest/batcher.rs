@@ -299,7 +299,13 @@ fn text_bytes(text: &Text) -> usize {
 }
 
 fn origin_bytes(origin: &Origin) -> usize {
-    let fields = [&origin.host, &origin.user, &origin.address, &origin.name];
+    let fields = [
+        &origin.cluster,
+        &origin.host,
+        &origin.user,
+        &origin.address,
+        &origin.name,
+    ];
     fields.into_iter().map(text_bytes).sum()
 }
 
@@ -548,6 +554,7 @@ mod tests {
             origin: Origin {
                 key: OriginKey(u128::MAX),
                 kind: OriginKind::Login,
+                cluster: "c".repeat(200).into(),
                 host: "h".repeat(200).into(),
                 user: "u".repeat(200).into(),
                 address: "a".repeat(200).into(),

@@ -325,6 +325,7 @@ fields! {
     JsonObj "json.obj": Json Text "CHARBUF" None [] "the whole event as indented JSON";
     JsonRawtime "json.rawtime": Json Text "CHARBUF" None [] "time in nanoseconds since the epoch";
     JsonValue "json.value": Json Text "CHARBUF" Required [] "value at a JSON pointer ([/requestObject/spec]); strings without quotes, other values as JSON";
+    K8sClusterName "k8s.cluster.name": Event Text "CHARBUF" None [] "Kubernetes cluster name, from node.cluster in agent.yaml";
     K8sDeploymentId "k8s.deployment.id": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
     K8sDeploymentLabel "k8s.deployment.label": Container Text "CHARBUF" Required [NEVER_SET] "replaced by the k8smeta fields";
     K8sDeploymentLabels "k8s.deployment.labels": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
@@ -391,7 +392,7 @@ fields! {
     KaAuthOpenshiftDecision "ka.auth.openshift.decision": KubernetesAudit Text "CHARBUF" None [] "OpenShift authentication decision";
     KaAuthOpenshiftUsername "ka.auth.openshift.username": KubernetesAudit Text "CHARBUF" None [] "username in the OpenShift authentication decision";
     KaAuthReason "ka.auth.reason": KubernetesAudit Text "CHARBUF" None [] "reason for ka.auth.decision";
-    KaClusterName "ka.cluster.name": KubernetesAudit Text "CHARBUF" None [NOT_LIVE] "cluster name; not included in audit events";
+    KaClusterName "ka.cluster.name": KubernetesAudit Text "CHARBUF" None [] "same as k8s.cluster.name";
     KaImpuserName "ka.impuser.name": KubernetesAudit Text "CHARBUF" None [] "impersonated user";
     KaReqBindingRole "ka.req.binding.role": KubernetesAudit Text "CHARBUF" None [] "role that the binding grants";
     KaReqBindingSubjectHasName "ka.req.binding.subject.has_name": KubernetesAudit Text "CHARBUF" Required [] "always true; kept for legacy rules";

@@ -53,6 +53,7 @@ fn is_common_to_all_sources(id: FieldId) -> bool {
             | FieldId::EvtPlugininfo
             | FieldId::EvtIsAsync
             | FieldId::EvtAsynctype
+            | FieldId::K8sClusterName
             | FieldId::Static
     )
 }

@@ -4,7 +4,7 @@ pub(crate) mod time;
 
 use std::sync::Arc;
 
-use tiercel_alert::{Text, Timestamp};
+use tiercel_alert::{Text, Timestamp, split_cluster};
 
 /// The settings used to render every rule output.
 #[derive(Debug, Clone)]
@@ -31,6 +31,11 @@ impl OutputContext {
             static_fields: Arc::default(),
             include_origin: false,
         }
+    }
+
+    pub(crate) fn cluster(&self) -> Option<&str> {
+        let (_, cluster) = split_cluster(&self.hostname);
+        (!cluster.is_empty()).then_some(cluster)
     }
 
     pub(crate) fn static_field(&self, key: &str) -> Option<&str> {

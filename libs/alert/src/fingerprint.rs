@@ -50,7 +50,7 @@ impl std::str::FromStr for Fingerprint {
 }
 
 /// A fingerprint that ignores where the alert happened. The same activity has the same key on every
-/// host and workload, which shows how far it has spread.
+/// host and workload in a Kubernetes cluster, which shows how far it has spread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SpreadKey(pub u128);
@@ -88,7 +88,9 @@ impl Alert {
         let resource = self.resource(sender);
         let host = self.host(sender);
         let workload = self.workload();
-        let origin_parts = self.origin_parts(sender_kind, &host, workload.as_deref());
+        let origin_parts = self
+            .origin_parts(sender_kind, &host, workload.as_deref())
+            .in_cluster(self.cluster());
         let mut origin = origin_parts.to_origin(sender_kind);
         let is_exec_session = origin.kind == OriginKind::ExecSession;
         if is_exec_session && let Some((namespace, pod)) = self.pod() {
@@ -110,6 +112,10 @@ impl Alert {
         builder.location.bytes.extend(origin.key.0.to_le_bytes());
         for text in [sender_kind, &self.source, &self.rule] {
             builder.activity.push(text);
+        }
+        // Fields are normalized, which could make two cluster names equal.
+        if !origin.cluster.is_empty() {
+            builder.activity.push(&origin.cluster);
         }
         for (name, value) in &self.fields {
             // A session's ID is part of the location, through the origin's key.

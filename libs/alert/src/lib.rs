@@ -11,6 +11,7 @@
 //! This crate must not perform I/O, read the clock or depend on other workspace crates.
 
 mod activity;
+mod cluster;
 mod field_name;
 mod fingerprint;
 mod hash_input;
@@ -28,9 +29,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use cluster::{CLUSTER_FIELD, split_cluster, with_cluster};
 pub use fingerprint::{Fingerprint, Identity, IncidentGroupKey, SpreadKey};
 pub use json::{AlertParseError, JsonKeys, LIST_DEPTH_MAX};
-pub use origin::{Origin, OriginKey, OriginKind};
+pub use origin::{CLOUD_ID_FIELDS, CLOUD_USER_FIELDS, Origin, OriginKey, OriginKind};
 pub use redaction::{MASK, Redactor, SecretPattern};
 pub use tactics::Tactics;
 pub use token_bucket::TokenBucket;

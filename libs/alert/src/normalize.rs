@@ -111,6 +111,7 @@ pub(super) fn mask_timestamps(text: &str) -> Cow<'_, str> {
 
 /// Masks `hostname` wherever it isn't part of a longer word or number.
 pub(super) fn mask_hostname<'a>(text: &'a str, hostname: &str) -> Cow<'a, str> {
+    let (hostname, _) = super::split_cluster(hostname);
     if hostname.is_empty() || !text.contains(hostname) {
         return text.into();
     }

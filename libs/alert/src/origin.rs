@@ -10,20 +10,34 @@ use serde::{Deserialize, Serialize};
 use super::hash_input::HashInput;
 use super::normalize::mask_hostname;
 use super::resource::infer_workload;
-use super::{Alert, Text};
+use super::{Alert, Text, split_cluster};
 
 /// The maximum length of each origin field. The alert's sender controls these strings, and they're
 /// stored in the replicated state. The origin key is computed before truncation.
 const TEXT_BYTES_MAX: usize = 200;
+
+/// The fields in which Falco's cloud plugins name the acting user. The first nonempty field wins.
+pub const CLOUD_USER_FIELDS: [&str; 5] = [
+    "ct.user.arn",
+    "ct.user",
+    "gcp.user",
+    "okta.actor.name",
+    "github.user",
+];
+
+/// The fields that distinguish cloud users with the same name. The first nonempty field wins.
+pub const CLOUD_ID_FIELDS: [&str; 2] = ["ct.user.accountid", "okta.actor.id"];
 
 /// Who or what is behind an alert. Fields that don't apply to the origin's kind are empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     pub key: OriginKey,
     pub kind: OriginKind,
-    /// The host. Empty for workloads and Kubernetes users.
+    /// The Kubernetes cluster, if it has a name.
+    pub cluster: Text,
+    /// The host. Empty for workloads, Kubernetes users and cloud users.
     pub host: Text,
-    /// The login user, job owner or Kubernetes user. An exec session's users are added to its
+    /// The login user, job owner, Kubernetes user or cloud user. An exec session's users are added to its
     /// incident's origin when their audit events arrive, and don't affect the key.
     pub user: Text,
     /// The login's client address. Under tmux or screen, this lists the addresses of all the user's
@@ -73,6 +87,8 @@ pub enum OriginKind {
     Container,
     /// The user behind an audit event that doesn't target a pod.
     KubernetesUser,
+    /// The user behind an event from a cloud service. The name is the event source.
+    CloudUser,
     /// Anything on a host with no more specific origin, such as Falco alerts from outside
     /// containers. The name is the event source, or empty for syscalls.
     Host,
@@ -94,8 +110,11 @@ impl OriginKind {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OriginParts<'a> {
     kind: OriginKind,
+    cluster: &'a str,
     host: &'a str,
     user: &'a str,
+    /// Distinguishes users with the same name.
+    user_id: &'a str,
     address: &'a str,
     name: &'a str,
 }
@@ -104,11 +123,17 @@ impl<'a> OriginParts<'a> {
     fn named(kind: OriginKind, host: &'a str, name: &'a str) -> Self {
         Self {
             kind,
+            cluster: "",
             host,
             user: "",
+            user_id: "",
             address: "",
             name,
         }
+    }
+
+    pub(super) fn in_cluster(self, cluster: &'a str) -> Self {
+        Self { cluster, ..self }
     }
 
     /// Returns hash input that is the same for this origin on every host. The hostname is masked in
@@ -129,6 +154,10 @@ impl<'a> OriginParts<'a> {
         ] {
             input.push(text);
         }
+        if !self.cluster.is_empty() || !self.user_id.is_empty() {
+            input.push(self.cluster);
+            input.push(self.user_id);
+        }
         input
     }
 
@@ -139,6 +168,7 @@ impl<'a> OriginParts<'a> {
         Origin {
             key: OriginKey(input.secure_hash()),
             kind: self.kind,
+            cluster: truncate(self.cluster),
             host: truncate(self.host),
             user: truncate(self.user),
             address: truncate(self.address),
@@ -158,7 +188,10 @@ pub(super) fn truncate(text: &str) -> Text {
 impl Origin {
     /// Returns the [`OriginKind::Overflow`] origin for a sender.
     pub fn overflow(sender_kind: &str, sender: &str) -> Self {
-        OriginParts::named(OriginKind::Overflow, sender, "").to_origin(sender_kind)
+        let (_, cluster) = split_cluster(sender);
+        OriginParts::named(OriginKind::Overflow, sender, "")
+            .in_cluster(cluster)
+            .to_origin(sender_kind)
     }
 
     /// Returns the login's client addresses.
@@ -197,6 +230,7 @@ impl Origin {
             OriginKind::ExecSession => format!("exec session by {user} in {name}"),
             OriginKind::Container => format!("container {name}"),
             OriginKind::KubernetesUser => format!("Kubernetes user {user}"),
+            OriginKind::CloudUser => format!("{name} user {user}"),
             OriginKind::Workload | OriginKind::Host | OriginKind::Component => name.to_string(),
             OriginKind::Overflow => "too many findings".to_owned(),
         }
@@ -204,8 +238,13 @@ impl Origin {
 }
 
 impl fmt::Display for Origin {
-    /// Writes the display name, such as `shop/checkout` or `web-3, service nginx`.
+    /// Writes the display name, such as `prod, shop/checkout` or `web-3, service nginx`.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (_, host_cluster) = split_cluster(&self.host);
+        if !self.cluster.is_empty() && *self.cluster != *host_cluster {
+            write!(formatter, "{}, ", self.cluster)?;
+        }
+
         let description = self.describe();
         let has_both = !self.host.is_empty() && !description.is_empty();
         let separator = if has_both { ", " } else { "" };
@@ -279,11 +318,9 @@ impl Alert {
         };
         if let Some(kind) = reported_kind.filter(|_| &*self.source != "k8s_audit") {
             return OriginParts {
-                kind,
-                host,
                 user: field("origin.user"),
                 address: field("origin.address"),
-                name: field("origin.name"),
+                ..OriginParts::named(kind, host, field("origin.name"))
             };
         }
 
@@ -297,6 +334,15 @@ impl Alert {
             return OriginParts {
                 user,
                 ..OriginParts::named(OriginKind::KubernetesUser, "", "")
+            };
+        }
+        if self.may_have_cloud_user()
+            && let Some(user) = self.first_text(&CLOUD_USER_FIELDS)
+        {
+            return OriginParts {
+                user,
+                user_id: self.first_text(&CLOUD_ID_FIELDS).unwrap_or_default(),
+                ..OriginParts::named(OriginKind::CloudUser, "", &self.source)
             };
         }
         if let Some(container) = self.container().filter(|_| self.is_syscall()) {
@@ -340,6 +386,11 @@ impl Alert {
         ];
         let mut fields = names.into_iter().filter_map(named_field);
         Vec::from_iter(fields.find(|(_, value)| Some(*value) == self.container()))
+    }
+
+    /// Returns whether the alert comes from an event source that Tiercel doesn't implement.
+    pub fn may_have_cloud_user(&self) -> bool {
+        !self.is_syscall() && !matches!(&*self.source, "k8s_audit" | "internal")
     }
 
     fn is_syscall(&self) -> bool {
@@ -453,6 +504,52 @@ mod tests {
     }
 
     #[test]
+    fn cluster_affects_every_key() {
+        for (source, fields, name) in [
+            ("syscall", POD, "prod, shop/cart"),
+            ("syscall", r#""proc.name": "sh""#, "prod, web-3"),
+            (
+                "k8s_audit",
+                r#""ka.user.name": "kim""#,
+                "prod, Kubernetes user kim",
+            ),
+        ] {
+            let [prod, others @ ..] = ["prod", "staging", ""].map(|cluster| {
+                let fields = format!(r#"{fields}, "k8s.cluster.name": "{cluster}""#);
+                identity("http_input", "web-3", source, &fields)
+            });
+
+            assert_eq!(prod.origin.to_string(), name);
+            for other in others {
+                assert_ne!(prod.origin.key, other.origin.key);
+                assert_ne!(prod.fingerprint, other.fingerprint);
+                assert_ne!(prod.spread_key, other.spread_key);
+                assert_ne!(prod.incident_group, other.incident_group);
+            }
+        }
+    }
+
+    #[test]
+    fn cloud_alerts_are_grouped_by_user() {
+        let post = |host, fields: &str| identity("http_input", host, "cloud", fields);
+        for field in CLOUD_USER_FIELDS {
+            let [kim, eve] = ["kim", "eve"].map(|user| format!(r#""{field}": "{user}""#));
+            let first = post("falco-0", &kim);
+
+            assert_eq!(first.origin.to_string(), "cloud user kim");
+            assert_eq!(first.origin, post("falco-1", &kim).origin);
+            assert_ne!(first.origin.key, post("falco-0", &eve).origin.key);
+            assert_ne!(first.incident_group, post("falco-0", &eve).incident_group);
+        }
+
+        let [first, second] = [1, 2].map(|account| {
+            let fields = format!(r#""ct.user": "kim", "ct.user.accountid": "{account}""#);
+            post("falco-0", &fields).origin.key
+        });
+        assert_ne!(first, second);
+    }
+
+    #[test]
     fn groups_same_program_across_hosts() {
         let read = |host, program, file| {
             let fields = format!(r#""proc.exepath": "{program}", "fd.name": "{file}""#);
@@ -477,6 +574,7 @@ mod tests {
         };
 
         assert_eq!(group("web-1", "web-1"), group("web-2", "web-2"));
+        assert_eq!(group("web-1@a", "web-1"), group("web-2@a", "web-2"));
         assert_ne!(group("web-1", "web-1"), group("web-2", "web-1"));
         assert_eq!(group("web-1", "web-10"), group("web-2", "web-10"));
         assert_eq!(group("back", "all"), group("web-2", "all"));

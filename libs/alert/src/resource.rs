@@ -1,6 +1,6 @@
 //! Determines an alert's resource: the workload, container or host where the alert happened.
 
-use super::{Alert, FieldValue};
+use super::{Alert, FieldValue, with_cluster};
 
 /// The alphabet for names that Kubernetes generates. It omits vowels to avoid forming words.
 const RANDOM_ALPHABET: &str = "bcdfghjklmnpqrstvwxz2456789";
@@ -29,10 +29,8 @@ impl Alert {
             let workload = self
                 .text("k8smeta.workload.name")
                 .or_else(|| self.text("k8smeta.deployment.name"));
-            return format!(
-                "{namespace}/{}",
-                workload.unwrap_or_else(|| infer_workload(pod))
-            );
+            let workload = workload.unwrap_or_else(|| infer_workload(pod));
+            return with_cluster(&format!("{namespace}/{workload}"), self.cluster());
         }
 
         let host = self.host(sender);

@@ -36,8 +36,9 @@ const PREVIEW_TOP_MAX: usize = 10;
 /// Maximum number of rules and receivers counted in a preview.
 const PREVIEW_VALUES_MAX: usize = 100_000;
 /// The fields that determine an alert's resource.
-const RESOURCE_FIELDS: [&str; 10] = [
+const RESOURCE_FIELDS: [&str; 11] = [
     "hostname",
+    "k8s.cluster.name",
     "k8s.ns.name",
     "k8smeta.ns.name",
     "k8s.pod.name",

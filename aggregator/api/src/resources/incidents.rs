@@ -447,6 +447,7 @@ pub(crate) fn describe(incident: &Incident) -> rest::Incident {
 fn describe_origin(origin: &Origin) -> rest::Origin {
     rest::Origin {
         kind: to_rest::origin_kind(origin.kind),
+        cluster: origin.cluster.to_string(),
         host: origin.host.to_string(),
         user: origin.user.to_string(),
         address: origin.address.to_string(),

@@ -41,6 +41,7 @@ pub(crate) fn origin_kind(kind: OriginKind) -> rest::OriginKind {
         OriginKind::ExecSession => rest::OriginKind::ExecSession,
         OriginKind::Container => rest::OriginKind::Container,
         OriginKind::KubernetesUser => rest::OriginKind::KubernetesUser,
+        OriginKind::CloudUser => rest::OriginKind::CloudUser,
         OriginKind::Host => rest::OriginKind::Host,
         OriginKind::Component => rest::OriginKind::Component,
         OriginKind::Overflow => rest::OriginKind::Overflow,

@@ -353,13 +353,19 @@ impl<'a> Group<'a> {
         let description = origin.describe();
 
         if count == 1 {
-            origin.to_string()
-        } else if origin.kind == OriginKind::Workload {
+            return origin.to_string();
+        }
+
+        let name = if origin.kind == OriginKind::Workload {
             format!("{count} workloads")
         } else if description.is_empty() {
             format!("{count} hosts")
         } else {
             format!("{count} hosts, {description}")
+        };
+        match &*origin.cluster {
+            "" => name,
+            cluster => format!("{cluster}, {name}"),
         }
     }
 

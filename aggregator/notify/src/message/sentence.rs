@@ -163,6 +163,7 @@ fn describe_subject(origin: &Origin, most_severe: &Alert, alerts: &[&Alert]) -> 
         }
         OriginKind::Container => format!("Container {name}{on_host}"),
         OriginKind::KubernetesUser => format!("Kubernetes user {user}"),
+        OriginKind::CloudUser => format!("Cloud user {user}"),
         OriginKind::Component => format!("Tiercel{on_host}"),
         OriginKind::Host if !origin.name.is_empty() => format!("The {name} event source{on_host}"),
         OriginKind::Host if alerts.len() == 1 => format!("A process{on_host}"),

@@ -136,7 +136,7 @@ impl DigestEntry {
             sender: alert.sender.clone(),
             can_span_hosts: matches!(
                 alert.origin.kind,
-                OriginKind::Workload | OriginKind::KubernetesUser
+                OriginKind::Workload | OriginKind::KubernetesUser | OriginKind::CloudUser
             ),
             number: 1,
             suppressed: 0,

@@ -507,6 +507,7 @@ fn alert(notation: &str, receivers: &str) -> StoredAlert {
         origin: tiercel_alert::Origin {
             key: OriginKey(hash(&origin_name)),
             kind,
+            cluster: "".into(),
             host: "".into(),
             user: "".into(),
             address: "".into(),

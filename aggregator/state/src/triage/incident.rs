@@ -637,6 +637,7 @@ impl Incident {
     fn base_bytes(&self) -> usize {
         let origin = &self.origin;
         INCIDENT_BYTES
+            + origin.cluster.len()
             + origin.host.len()
             + origin.user.len()
             + origin.address.len()

@@ -46,6 +46,7 @@ impl<'a> AuditEventView<'a> {
             FieldId::EvtRawtimeNs => Value::Unsigned(time.0 % time::NANOSECONDS_PER_SECOND),
             FieldId::EvtSource => Value::text(EventSource::KubernetesAudit.name()),
             FieldId::EvtHostname => Value::text(&context.hostname),
+            FieldId::K8sClusterName => Value::text(context.cluster()?),
             FieldId::EvtPluginname => Value::text(PLUGIN),
             FieldId::EvtPlugininfo => Value::owned(event.value.to_string()),
             FieldId::EvtIsAsync => Value::Bool(false),
@@ -62,6 +63,9 @@ impl Fields for AuditEventView<'_> {
                 .static_field(field.argument.key()?)
                 .map(Value::text),
             Class::Event => self.evt_value(field.id),
+            Class::KubernetesAudit if field.id == FieldId::KaClusterName => {
+                self.context.cluster().map(Value::text)
+            }
             Class::KubernetesAudit => audit::value(&self.event.value, field),
             Class::Json => json::value(self.event, self.context, field),
             Class::Process

@@ -70,6 +70,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::EvtIsTracingFork => Value::Bool(view.event.context.is_tracing_fork),
         FieldId::Static => Value::text(view.context.static_field(field.argument.key()?)?),
         FieldId::EvtHostname => Value::text(&view.context.hostname),
+        FieldId::K8sClusterName => Value::text(view.context.cluster()?),
         // As in Falco: `<` for syscalls, which are recorded on exit, and `>` for other events.
         FieldId::EvtDir => Value::text(if schema.is_syscall { "<" } else { ">" }),
         FieldId::EvtType => Value::text(event.kind.name()),

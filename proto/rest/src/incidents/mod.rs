@@ -96,9 +96,11 @@ string_enum! {
 pub struct Origin {
     /// The origin type.
     pub kind: OriginKind,
-    /// The hostname. Empty for workloads and Kubernetes users.
+    /// The Kubernetes cluster, if it has a name.
+    pub cluster: String,
+    /// The hostname. Empty for workloads, Kubernetes users and cloud users.
     pub host: String,
-    /// The user behind a login or scheduled job, or the Kubernetes user.
+    /// The user behind a login or scheduled job, or the Kubernetes or cloud user.
     /// For an exec session, every user who could have started it, separated by ` or `.
     pub user: String,
     /// The login's source address. Inside tmux or screen, the addresses of all of the user's open
@@ -123,6 +125,7 @@ string_enum! {
         ExecSession = "exec",
         Container = "container",
         KubernetesUser = "kubernetes_user",
+        CloudUser = "cloud_user",
         Host = "host",
         Component = "component",
         Overflow = "overflow",

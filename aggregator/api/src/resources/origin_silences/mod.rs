@@ -14,7 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use tiercel_alert::{Alert, FieldValue, Origin, OriginKey, OriginKind, Priority};
+use tiercel_alert::{
+    Alert, CLOUD_ID_FIELDS, CLOUD_USER_FIELDS, CLUSTER_FIELD, FieldValue, Origin, OriginKey,
+    OriginKind, Priority,
+};
 use tiercel_detection::search::SearchCondition;
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_history::{Filter, Variant};
@@ -154,7 +157,7 @@ pub(crate) async fn propose(
 }
 
 /// Returns one matcher list for each silence needed to cover the incident's alerts that match
-/// `filter`, on any host.
+/// `filter`, on any host in its Kubernetes cluster.
 pub(crate) async fn covering_matchers(
     api: &Api,
     incident: &Arc<Incident>,
@@ -316,7 +319,14 @@ async fn read_variants(
     incidents: &[Arc<Incident>],
     filter: Filter,
 ) -> Result<BTreeMap<String, Vec<Variant>>, ApiError> {
-    let common = ["incident", "rule", "hostname", "source", AUDIT_NAMESPACE];
+    let common = [
+        "incident",
+        "rule",
+        "hostname",
+        "source",
+        CLUSTER_FIELD,
+        AUDIT_NAMESPACE,
+    ];
     let fields = [
         &common[..],
         &ORIGIN,
@@ -327,6 +337,8 @@ async fn read_variants(
         &PROGRAM,
         &AUDIT_POD,
         &AUDIT_REQUEST,
+        &CLOUD_USER_FIELDS,
+        &CLOUD_ID_FIELDS,
     ];
 
     let mut by_incident: BTreeMap<String, Vec<Variant>> = BTreeMap::new();
@@ -387,7 +399,7 @@ fn group_by_selector(
 fn has_host(origin: &Origin) -> bool {
     !matches!(
         origin.kind,
-        OriginKind::Workload | OriginKind::KubernetesUser
+        OriginKind::Workload | OriginKind::KubernetesUser | OriginKind::CloudUser
     )
 }
 
@@ -443,6 +455,11 @@ impl Selector {
                 predicates.extend(pod_predicates(pod_field, &alert)?);
             }
             OriginKind::KubernetesUser => exact_fields.extend(audit_fields(&alert)),
+            OriginKind::CloudUser => {
+                exact_fields.extend(through_first_present(&alert, &CLOUD_USER_FIELDS));
+                exact_fields.extend(through_first_present(&alert, &CLOUD_ID_FIELDS));
+                exact_fields.push("origin.kind");
+            }
             OriginKind::Container => {
                 // A container with a generated name is identified by its image. Even then, match on
                 // the name as well, because a named container from the same image is a different
@@ -463,6 +480,9 @@ impl Selector {
                 if is_audit {
                     exact_fields.extend(audit_fields(&alert));
                 }
+                if alert.may_have_cloud_user() {
+                    exact_fields.extend(CLOUD_USER_FIELDS);
+                }
                 program_field = PROGRAM
                     .into_iter()
                     .find(|field| alert.text(field).is_some());
@@ -472,7 +492,7 @@ impl Selector {
 
         let equalities = exact_fields
             .into_iter()
-            .chain(["source"])
+            .chain([CLUSTER_FIELD, "source"])
             .map(|field| Predicate {
                 field,
                 operator: "=",
@@ -731,6 +751,11 @@ impl Activity {
             warnings.push(
                 "these alerts have no login, job or service, so anyone who runs the same program is silenced too"
                     .to_owned(),
+            );
+        }
+        if origin.kind == OriginKind::Host && !matches!(&*origin.name, "" | "internal") {
+            warnings.push(
+                "these alerts have no known user field, so the silence covers everybody".to_owned(),
             );
         }
         warnings

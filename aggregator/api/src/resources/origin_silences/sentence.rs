@@ -1,7 +1,7 @@
 //! Summarizes a silence in one sentence. The sentence is derived from the matchers instead of being
 //! stored, so it stays accurate when the silence is edited.
 
-use tiercel_alert::{Origin, OriginKey, OriginKind};
+use tiercel_alert::{CLUSTER_FIELD, Origin, OriginKey, OriginKind};
 use tiercel_detection::search::matcher::Matcher;
 
 use super::{
@@ -26,6 +26,7 @@ pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> S
         None if remaining.has_field("hostname") => String::new(),
         None => ", on all hosts".to_owned(),
     };
+    let cluster = remaining.take_cluster();
 
     // If the silence targets an origin, omit the matchers on `source` and on empty fields. They
     // only rule out other kinds of origin.
@@ -44,7 +45,7 @@ pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> S
     let conditions = Vec::from_iter(remaining.0.iter().map(ToString::to_string)).join(" and ");
     let separator = if conditions.is_empty() { "" } else { " where " };
     format!(
-        "Silences {rules}{}{separator}{conditions}{hosts}.",
+        "Silences {rules}{}{separator}{conditions}{hosts}{cluster}.",
         origin.unwrap_or_default()
     )
 }
@@ -70,6 +71,15 @@ impl RemainingMatchers<'_> {
         };
         self.0.remove(index);
         Some(values)
+    }
+
+    fn take_cluster(&mut self) -> String {
+        let is_cluster = |matcher: &&Matcher| matches!(matcher.parts(), (CLUSTER_FIELD, "=", _));
+        let index = self.0.iter().position(is_cluster);
+        match index.map(|index| self.0.remove(index).parts().2) {
+            None | Some("") => String::new(),
+            Some(cluster) => format!(" in cluster {cluster}"),
+        }
     }
 
     fn take_rules(&mut self) -> String {
@@ -101,6 +111,7 @@ impl RemainingMatchers<'_> {
         let origin = Origin {
             key: OriginKey(0),
             kind,
+            cluster: "".into(),
             host: "".into(),
             user: take("origin.user")?,
             address: take("origin.address")?,
@@ -198,6 +209,10 @@ mod tests {
     fn description_never_understates_matchers() {
         for (matchers, expected) in [
             ("hostname = db-1", "all alerts, on db-1"),
+            (
+                "k8s.cluster.name = prod",
+                "all alerts, on all hosts in cluster prod",
+            ),
             ("hostname != db-1", "all alerts where hostname != db-1"),
             (r"hostname =~ db-\d", r"all alerts where hostname =~ db-\d"),
             ("hostname =~ a|b|c|d|e", "all alerts, on a, b, c and 2 more"),

@@ -32,7 +32,10 @@ pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
         OriginKind::Workload | OriginKind::Container | OriginKind::Host => {
             parts.extend(launcher(alert).map(str::to_owned));
         }
-        OriginKind::KubernetesUser | OriginKind::Component | OriginKind::Overflow => {
+        OriginKind::KubernetesUser
+        | OriginKind::CloudUser
+        | OriginKind::Component
+        | OriginKind::Overflow => {
             return String::new();
         }
     }

@@ -30,6 +30,7 @@ const ORIGIN_LABELS: Record<Incident["origin"]["kind"], string> = {
   exec: "Exec session",
   container: "Container",
   kubernetes_user: "Kubernetes user",
+  cloud_user: "Cloud user",
   host: "No known login, job or service",
   component: "Tiercel component",
   overflow: "Multiple origins",
@@ -134,7 +135,7 @@ function formatTimeSpan({ incident, timeline }: IncidentDetails): string {
 
 /** Describes an origin. The user, address and host each link to the incidents that share them. */
 function Origin({ origin }: Pick<Incident, "origin">) {
-  const { kind, host, user, address, name } = origin;
+  const { kind, cluster, host, user, address, name } = origin;
   if (kind === "overflow") {
     return (
       <>
@@ -150,10 +151,13 @@ function Origin({ origin }: Pick<Incident, "origin">) {
         {ORIGIN_LABELS[kind]} {user && `by Kubernetes user ${sanitize(user)} `}in pod{" "}
         {sanitize(name)}
         <OriginPart preposition="on" field="hostname" value={host} />
+      <OriginPart preposition="in cluster" field="k8s.cluster.name" value={cluster} />
         {!user && ". The user is unknown, because no Kubernetes audit event has matched."}
       </>
     );
   }
+
+  if (kind === "cloud_user") return <>{sanitize(`${ORIGIN_LABELS[kind]} ${user} in ${name}`)}</>;
 
   const isKubernetesUser = kind === "kubernetes_user";
   return (
