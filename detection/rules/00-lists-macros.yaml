@@ -368,10 +368,11 @@
      or (container.type = docker and container.image startswith 'sha256:' and not k8s.pod.name exists and not container.labels contains com.docker.compose))
 
 # A container's entrypoint and its children, for the first 15 seconds and until they accept connections. Commands run
-# with "exec" are in another session. A user who fakes a container by creating namespaces has CAP_SYS_ADMIN in them.
+# with "exec" are in another session, and a debug container is an exec session. A user who fakes a container by creating
+# namespaces has CAP_SYS_ADMIN in them.
 - macro: container_is_starting
   condition: >
-    (in_container and container.uptime < 15000000000 and proc.sid = 1 and proc.tty = 0 and not proc.server.role exists
+    (in_container and container.uptime < 15000000000 and proc.sid = 1 and proc.tty = 0 and not proc.server.role exists and not origin.kind = exec
      and (container.privileged = true or not thread.cap_effective contains CAP_SYS_ADMIN))
 
 # Variables such as PATH and PERL5OPT make a script run other code, so a running container's scripts aren't trusted. Use

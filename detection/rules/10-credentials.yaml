@@ -307,21 +307,25 @@
   desc: >
     A shell utility or file transfer tool read a pod's Kubernetes API token. Applications normally read the token
     through a client library.
-    False positives: startup scripts that call the API with curl.
+    False positives: scripts that call the API with curl after the container's first 15 seconds.
     What to do: search the Kubernetes audit log for requests made with the token, and rotate it.
   condition: >
     file_opened_for_reading
     and fd.name glob '*/secrets/kubernetes.io/serviceaccount/*token'
     and (proc.real_name in (non_network_programs) or is_shell or proc.real_name in (file_transfer_tools))
+    and not (container_is_starting and k8s.pod.name exists)
   output: Kubernetes service account token read by a shell utility | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [container, k8s, filesystem, mitre_credential_access, T1552.001, T1528]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: cat, container.id: 0123456789ab}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: cat, container.id: 0123456789ab, k8s.pod.name: a, container.uptime: 1, proc.sid: 1, proc.tty: 0, origin.kind: exec}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: cat, container.id: 0123456789ab, k8s.pod.name: a, container.uptime: 1, proc.sid: 1, proc.tty: 0, proc.server.role: command}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: coredns, container.id: 0123456789ab}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/ca.crt, proc.name: cat, container.id: 0123456789ab}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: cat, container.id: 0123456789ab, k8s.pod.name: a, container.uptime: 1, proc.sid: 1, proc.tty: 0}
 
 - rule: Keyboard, screen or microphone accessed by unexpected program
   desc: >

@@ -11,6 +11,11 @@
 - macro: is_munin_node
   condition: (origin.kind = service and origin.name = munin-node.service and user.uid = 0 and proc.program = /usr/sbin/munin-node)
 
+# Servers such as BusyBox's httpd answer each client from a forked child. If that child starts a shell, the next rule
+# reports it.
+- macro: is_image_server_answering_client
+  condition: (proc.is_installed = true and proc.server.role = server and fd.is_server = true and not origin.kind = exec)
+
 - rule: Standard streams redirected to a network connection
   desc: >
     A shell, interpreter, relay tool, containerized process or program in a temporary directory redirected both stdin
@@ -22,7 +27,8 @@
   condition: >
     evt.type in (dup, dup2, dup3, fcntl) and (evt.type != fcntl or evt.arg.cmd contains F_DUPFD) and evt.rawres in (0, 1) and fd.typechar in ('4', '6')
     and proc.stdin.type in (ipv4, ipv6) and proc.stdout.type in (ipv4, ipv6)
-    and (is_shell or is_interpreter or proc.real_name in (relay_tools) or proc.exepath pmatch (temp_directories) or in_container)
+    and (is_shell or is_interpreter or proc.real_name in (relay_tools) or proc.exepath pmatch (temp_directories)
+         or (in_container and not is_image_server_answering_client))
     and not (proc.real_name in (sshd, sshd-session, in.telnetd, rsync, git-daemon) and is_system_program)
     and not is_socket_activated
     and not is_munin_node
@@ -33,9 +39,13 @@
   examples:
     fires:
       - {evt.type: dup2, evt.rawres: 1, fd.typechar: '4', proc.stdin.type: ipv4, proc.stdout.type: ipv4, proc.name: bash}
+      - {evt.type: dup2, evt.rawres: 1, fd.typechar: '4', proc.stdin.type: ipv4, proc.stdout.type: ipv4, proc.server.role: server, container.id: 0123456789ab, proc.name: httpd, proc.is_installed: true, fd.is_server: false}
+      - {evt.type: dup2, evt.rawres: 1, fd.typechar: '4', proc.stdin.type: ipv4, proc.stdout.type: ipv4, proc.server.role: server, container.id: 0123456789ab, proc.name: httpd, proc.is_installed: false, fd.is_server: true}
+      - {evt.type: dup2, evt.rawres: 1, fd.typechar: '4', proc.stdin.type: ipv4, proc.stdout.type: ipv4, proc.server.role: server, container.id: 0123456789ab, proc.name: perl, proc.is_installed: true, fd.is_server: true}
     quiet:
       - {evt.type: dup2, evt.rawres: 1, fd.typechar: '4', proc.stdin.type: file, proc.stdout.type: ipv4, proc.name: bash}
       - {evt.type: dup2, evt.rawres: 7, fd.typechar: '4', proc.stdin.type: ipv4, proc.stdout.type: ipv4, proc.name: bash}
+      - {evt.type: dup2, evt.rawres: 1, fd.typechar: '4', proc.stdin.type: ipv4, proc.stdout.type: ipv4, proc.server.role: server, container.id: 0123456789ab, proc.name: httpd, proc.is_installed: true, fd.is_server: true}
 
 - rule: Shell attached to a network connection
   desc: >

@@ -319,6 +319,9 @@
       - {evt.type: execve, proc.name: base64, proc.args: -w0 /etc/hostname, container.id: 0123456789ab}
       - {evt.type: execve, proc.name: base64, proc.args: -d, container.id: host}
 
+- list: cni_directories
+  items: [/opt/cni/bin, /usr/lib/cni, /usr/libexec/cni, /home/kubernetes/bin]
+
 - list: namespace_programs
   items: [systemd, systemd-udevd, udevadm, systemd-machine, systemd-network, systemctl, machinectl, ip, lsns, lxc-attach, lxc-info, lxcfs, bwrap, flatpak, snap-confine, snap-update-ns, chrome, chromium, firefox, rootlesskit, slirp4netns, pasta, passt, passt.avx2, fuse-overlayfs, newuidmap, newgidmap, calico-node, cilium-agent, flanneld, multus, weaver, aws-k8s-agent, cnitool, bridge, host-local, portmap, loopback, dhcp, unshare]
 
@@ -334,6 +337,7 @@
     and not is_container_runtime
     and not (proc.real_name = nsenter and not in_container)
     and not (proc.real_name in (namespace_programs) and is_system_program)
+    and not (proc.trusted_program pmatch (cni_directories) and not in_container)
     and not is_service_launcher
     and not is_agent
   output: Namespace entered by unexpected program | type=%evt.arg.nstype result=%evt.res user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -348,6 +352,7 @@
       - {evt.type: setns, proc.name: nsenter, proc.exepath: /usr/bin/nsenter, container.id: host}
       - {evt.type: setns, proc.name: 'runc:[1:CHILD]', proc.exepath: /usr/bin/runc, container.id: host, proc.is_installed: true, proc.real_name: runc, proc.trusted_program: /usr/bin/runc}
       - {evt.type: setns, proc.name: ip, proc.exepath: /usr/sbin/ip, container.id: host, proc.is_installed: true}
+      - {evt.type: setns, proc.name: ptp, proc.trusted_program: /opt/cni/bin/ptp, container.id: host}
 
 - list: systemd_namespace_helpers
   items: [systemd-dissect, systemd-executo, systemd-homewor, systemd-mountwo, systemd-nsresou]
