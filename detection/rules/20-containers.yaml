@@ -1,11 +1,30 @@
 # Suspicious activity in containers, and container escapes.
 
+- rule: Interactive shell in a pod
+  desc: >
+    Someone opened a shell with a terminal in a Kubernetes pod, for example with kubectl exec, debug or run.
+    False positives: administrators who are troubleshooting.
+    What to do: review the commands that followed, and confirm them with the user who opened the shell.
+  condition: >
+    program_started and in_container and is_shell and proc.tty != 0 and k8s.pod.name exists
+    and (runs_code_from_stdin or (origin.kind = exec and proc.sid = val(proc.vpid)))
+  output: Interactive shell in a pod | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: WARNING
+  tags: [container, k8s, process, mitre_execution, T1059.004, T1609]
+  overlaps: [Terminal shell in container]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: sh, container.id: 0123456789ab, k8s.pod.name: a, proc.tty: 34816, proc.args: ''}
+      - {evt.type: execve, proc.name: sh, container.id: 0123456789ab, k8s.pod.name: a, proc.tty: 34816, proc.args: -c uptime, origin.kind: exec, proc.sid: 7, proc.vpid: 7}
+    quiet:
+      - {evt.type: execve, proc.name: sh, container.id: 0123456789ab, k8s.pod.name: a, proc.tty: 0, proc.args: -c uptime, origin.kind: exec, proc.sid: 7, proc.vpid: 7}
+      - {evt.type: execve, proc.name: sh, container.id: 0123456789ab, k8s.pod.name: a, proc.tty: 34816, proc.args: /entrypoint.sh, proc.sid: 1, proc.vpid: 1}
+
 - rule: Interactive shell in a container
   desc: >
     A shell was started in a container with a terminal attached. In production, this is either an operator or an
     attacker.
-    False positives: operators using docker exec or kubectl exec, and build containers. Add an exception for their
-    images or namespaces.
+    False positives: operators using docker exec, and build containers. Add an exception for their images.
     What to do: use the login user and the parent processes to find out who opened the shell.
   condition: program_started and in_container and is_shell and proc.tty != 0
   output: Interactive shell in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
