@@ -11,7 +11,7 @@
 #     exceptions: [{name: backup, fields: proc.exepath, values: [/opt/backup/bin/backup-agent]}]
 #     override: {exceptions: append}
 #
-# Use the lists in 03-declarations.yaml to declare your automation, backups and audits.
+# Use the lists in 03-declarations.yaml to declare your automation, backups, audits and Kubernetes infrastructure.
 #
 # Macros named expected_* match nothing by default. Override them to define exceptions. Process names are truncated to
 # 15 bytes, as they are in the kernel.

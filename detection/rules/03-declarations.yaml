@@ -1,4 +1,4 @@
-# Declares the automation in your environment. All four lists are empty by default. Extend them in your own rule file,
+# Declares the automation and Kubernetes infrastructure in your environment. Extend these lists in your own rule file,
 # as described in docs/tasks/automation.md:
 #
 #   - list: automation_accounts
@@ -22,6 +22,16 @@
 # Paths of programs and scripts that may read secrets when root runs them. This covers their child processes too.
 - list: backup_and_audit_programs
   items: []
+
+# Containers that manage a cluster's network, storage or monitoring. Each item is NAMESPACE/IMAGE, without a tag.
+- list: infrastructure_images
+  items: [kube-system/registry.k8s.io/kube-proxy]
+
+# Exec sessions have an origin.kind, and so do containers whose metadata a local user controls.
+- macro: is_infrastructure
+  condition: >
+    (in_container and concat(k8s.ns.name, '/', container.image.repository) in (infrastructure_images)
+     and not origin.kind exists and proc.tty = 0)
 
 # Only root's jobs are trusted, because any user can put a declared job's command in their own crontab.
 - macro: is_root_job

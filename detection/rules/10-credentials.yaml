@@ -14,7 +14,7 @@
 - macro: is_service_loading_its_key
   condition: >
     (fd.name pmatch (key_directories) and proc.is_installed = true
-     and ((origin.kind = service and not in_container) or container_is_starting)
+     and ((origin.kind = service and not in_container) or container_is_starting or is_infrastructure)
      and (not in_network_service or proc.program pmatch (library_directories))
      and not proc.real_name in (file_readers, file_tree_tools, file_transfer_tools, shells, interpreters))
 
@@ -314,6 +314,7 @@
     and fd.name glob '*/secrets/kubernetes.io/serviceaccount/*token'
     and (proc.real_name in (non_network_programs) or is_shell or proc.real_name in (file_transfer_tools))
     and not (container_is_starting and k8s.pod.name exists)
+    and not (is_infrastructure and not is_service_command)
   output: Kubernetes service account token read by a shell utility | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [container, k8s, filesystem, mitre_credential_access, T1552.001, T1528]

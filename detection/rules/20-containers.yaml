@@ -54,9 +54,9 @@
     A container was started with the same capabilities as root on the host. It can load kernel modules, mount devices
     and access the host. The rule works without container runtime metadata, because it also checks the first process's
     capabilities.
-    False positives: storage, network and monitoring agents. Add an exception for their images.
+    False positives: storage, network and monitoring agents. Declare pods in infrastructure_images.
     What to do: find out who started the container, and with which manifest or command.
-  condition: container_entrypoint_started and is_privileged and not is_container_runtime
+  condition: container_entrypoint_started and is_privileged and not is_container_runtime and not is_infrastructure
   output: Privileged container started | privileged=%container.privileged capabilities=%thread.cap_effective user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_privilege_escalation, mitre_execution, T1610, T1611]
@@ -74,7 +74,7 @@
   desc: >
     A container was started with access to the host's root directory, /etc, /root, /proc, kubelet directory or container
     runtime socket. An attacker who controls the container controls the host.
-    False positives: node agents, including Tiercel's. Add an exception for their images.
+    False positives: node agents, including Tiercel's. Declare pods in infrastructure_images.
     What to do: review container.mounts in the alert, and check whether a narrower or read-only mount would be enough.
   condition: >
     container_entrypoint_started
@@ -82,6 +82,7 @@
          or container.mounts startswith '/root:' or container.mounts contains ',/root:' or container.mounts startswith '/proc:' or container.mounts contains ',/proc:'
          or container.mounts startswith '/var/lib/kubelet:' or container.mounts contains ',/var/lib/kubelet:' or container.mounts contains docker.sock or container.mounts contains containerd.sock
          or container.mounts contains crio.sock)
+    and not is_infrastructure
   output: Container started with a sensitive host mount | mounts=%container.mounts user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, filesystem, mitre_privilege_escalation, T1610, T1611]
@@ -99,13 +100,14 @@
   desc: >
     A process mounted a filesystem inside a running container, which requires a capability that most containers don't
     have. Attackers do this to reach the host's disks, cgroup files or /proc.
-    False positives: storage drivers, image builders, and sandboxes such as bubblewrap.
+    False positives: image builders, sandboxes such as bubblewrap, and storage drivers missing from infrastructure_images.
     What to do: check the device and the mount point. A block device or cgroup filesystem suggests an escape attempt.
     Newer tools use move_mount, in which case the device and mount point appear only in the command line.
   condition: >
     evt.type in (mount, move_mount) and succeeded and in_container
     and not is_container_runtime
     and not (proc.real_name = systemd and is_trusted_program) and not is_service_launcher
+    and not is_infrastructure
   output: File system mounted in a container | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [container, filesystem, mitre_privilege_escalation, T1611]
@@ -114,10 +116,15 @@
       - {evt.type: mount, evt.arg.dev: /dev/vda1, evt.arg.dir: /mnt, evt.arg.type: ext4, proc.name: mount, container.id: 0123456789ab}
       - {evt.type: mount, evt.arg.dev: cgroup, evt.arg.dir: /tmp/c, evt.arg.type: cgroup, proc.name: mount, container.id: 0123456789ab}
       - {evt.type: move_mount, proc.name: mount, proc.cmdline: mount /dev/vda1 /mnt, container.id: 0123456789ab}
+      - {evt.type: mount, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0, origin.kind: exec}
+      - {evt.type: mount, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 34816}
+      - {evt.type: mount, container.id: 0123456789ab, k8s.ns.name: shop, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0}
+      - {evt.type: mount, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy/x, proc.tty: 0}
     quiet:
       - {evt.type: mount, evt.arg.dev: overlay, evt.arg.dir: /, evt.arg.type: overlay, proc.name: 'runc:[2:INIT]', container.id: 0123456789ab, proc.is_installed: true, proc.real_name: runc, proc.trusted_program: /usr/bin/runc}
       - {evt.type: mount, evt.failed: true, evt.arg.dev: /dev/vda1, evt.arg.dir: /mnt, evt.arg.type: ext4, proc.name: mount, container.id: 0123456789ab}
       - {evt.type: mount, evt.arg.dev: /dev/vdb1, evt.arg.dir: /mnt, evt.arg.type: ext4, proc.name: mount, container.id: host}
+      - {evt.type: mount, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0}
 
 - rule: Sensitive path exposed or masked by a mount
   desc: >
@@ -144,18 +151,22 @@
       - {evt.type: mount, evt.arg.dev: /srv/a, evt.arg.dir: /srv/b, evt.arg.flags: BIND, proc.name: mount}
       - {evt.type: mount, evt.arg.dev: /var/lib/docker/containers/1/hosts, evt.arg.dir: /etc/passwd, proc.name: runc, proc.is_installed: true, proc.trusted_program: /usr/bin/runc}
 
+- list: host_memory_files
+  items: [/dev/mem, /dev/kmem, /dev/port, /proc/kcore]
+
 - rule: Host disk or memory opened in a container
   desc: >
     A process in a container opened a host disk, a partition or physical memory. This lets it bypass permission checks
     to read or modify any file on the host.
-    False positives: storage and monitoring agents in privileged containers.
+    False positives: storage and monitoring agents missing from infrastructure_images.
     What to do: stop the container. Assume that the host's data was exposed and, if the device was opened for writing,
     tampered with.
   condition: >
     evt.type in (open, openat, openat2) and succeeded and in_container
     and (fd.name glob '/dev/sd[a-z]*' or fd.name glob '/dev/vd[a-z]*' or fd.name glob '/dev/xvd[a-z]*' or fd.name glob '/dev/nvme[0-9]*' or fd.name glob '/dev/dm-*'
-         or fd.name in (/dev/mem, /dev/kmem, /dev/port, /proc/kcore))
+         or fd.name in (host_memory_files))
     and not is_container_runtime
+    and not (is_infrastructure and not fd.name in (host_memory_files))
   output: Host disk or memory opened in a container | device=%fd.name flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [container, filesystem, mitre_privilege_escalation, T1611, T1006]
@@ -163,9 +174,11 @@
   examples:
     fires:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /dev/nvme0n1p1, proc.name: debugfs, container.id: 0123456789ab}
+      - {evt.type: openat, fd.name: /dev/mem, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /dev/null, proc.name: sh, container.id: 0123456789ab}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /dev/sda, proc.name: smartctl, container.id: host}
+      - {evt.type: openat, fd.name: /dev/sdb, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0}
 
 - rule: File opened by handle in a container
   desc: >
@@ -190,13 +203,14 @@
     A process connected to the Docker, containerd, CRI-O or Podman control socket. This lets it start a privileged
     container, which amounts to root access on the host. In containers, the rule covers all programs. On the host, it
     covers shells, interpreters, file transfer and relay tools, and programs in temporary directories.
-    False positives: monitoring agents and CI runners.
+    False positives: CI runners, and monitoring agents missing from infrastructure_images.
     What to do: check which containers were created around the time of the alert.
   condition: >
     evt.type = connect and succeeded and fd.typechar = 'u'
     and (fd.name contains docker.sock or fd.name contains containerd.sock or fd.name contains crio.sock or fd.name contains podman.sock)
     and (in_container or is_shell or is_interpreter or proc.real_name in (file_transfer_tools) or proc.real_name in (relay_tools) or proc.exepath pmatch (temp_directories))
     and not is_container_runtime
+    and not (is_infrastructure and not proc.real_name in (file_transfer_tools, relay_tools))
   output: Container runtime socket used by unexpected program | socket=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, network, mitre_privilege_escalation, mitre_execution, T1611, T1609]
@@ -237,7 +251,7 @@
     the capability that these sockets require, CAP_NET_RAW.
     False positives: DHCP clients, network plugins and packet capture tools.
     What to do: check whether the pod needs CAP_NET_RAW.
-  condition: evt.type = socket and succeeded and in_container and evt.arg.domain contains AF_PACKET
+  condition: evt.type = socket and succeeded and in_container and evt.arg.domain contains AF_PACKET and not is_infrastructure
   output: Packet socket opened in a container | domain=%evt.arg.domain type=%evt.arg.type protocol=%evt.arg.proto user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, network, mitre_credential_access, mitre_discovery, T1040, T1557]
@@ -359,6 +373,7 @@
     and not (proc.trusted_program pmatch (cni_directories) and not in_container)
     and not is_service_launcher
     and not is_agent
+    and not is_infrastructure
   output: Namespace entered by unexpected program | type=%evt.arg.nstype result=%evt.res user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_privilege_escalation, T1611]

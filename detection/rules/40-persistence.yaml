@@ -558,7 +558,8 @@
     and not is_managed_change
     and not (proc.exepath = /usr/bin/tiercel-aggregator and is_system_program and fs.path.written pmatch (/etc/tiercel/certs, /etc/tiercel/admin, /etc/tiercel/aggregator.yaml))
     and not is_service_launcher
-    and not (container_is_starting and not fs.path.written pmatch (/etc/ssh, /etc/pam.d, /etc/security) and not fs.path.written glob '/etc/ld[.-]*')
+    and not ((container_is_starting or (is_infrastructure and not fs.path.written pmatch (/etc/kubernetes)))
+             and not fs.path.written pmatch (/etc/ssh, /etc/pam.d, /etc/security) and not fs.path.written glob '/etc/ld[.-]*')
   output: File written under /etc | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1098, T1565.001]
@@ -577,6 +578,7 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.uptime: 1000000, proc.sid: 14, proc.tty: 0}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/.pwd.lock, proc.name: systemd-executo, proc.exepath: /usr/lib/systemd/systemd-executor, proc.pexepath: /usr/bin/bash}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: 0123456789ab, fs.path.written: /etc/ssl/certs/ca-certificates.crt.new, proc.trusted_program: /usr/sbin/update-ca-certificates}
+      - {evt.type: rename, fs.path.written: /etc/kubernetes/manifests/a.yaml, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0}
     quiet:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.uptime: 1000000, proc.sid: 1, proc.tty: 0}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, proc.trusted_lineage: /usr/bin/buildah}
@@ -586,3 +588,4 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: bash, proc.exepath: /usr/bin/bash, proc.trusted_lineage: [/var/lib/dpkg/info/a.postinst, /usr/bin/dpkg]}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}
       - {evt.type: renameat, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: mv, proc.pname: update-ca-certi, proc.trusted_lineage: /usr/sbin/update-ca-certificates}
+      - {evt.type: rename, fs.path.written: /etc/cni/net.d/a.conf, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0}

@@ -121,7 +121,7 @@
     loaded, nothing that the node reports can be trusted.
     False positives: driver containers.
     What to do: if the call succeeded, remove the node from the cluster and reimage it.
-  condition: evt.type in (init_module, finit_module) and in_container
+  condition: evt.type in (init_module, finit_module) and in_container and not (is_infrastructure and proc.real_name = modprobe)
   output: Kernel module loaded from a container | result=%evt.res descriptor=%fd.name arguments=%evt.arg.uargs user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [container, process, mitre_persistence, mitre_privilege_escalation, T1547.006, T1611]
@@ -130,8 +130,10 @@
     fires:
       - {evt.type: finit_module, proc.name: insmod, container.id: 0123456789ab}
       - {evt.type: init_module, evt.failed: true, proc.name: x, container.id: 0123456789ab}
+      - {evt.type: finit_module, proc.name: insmod, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0}
     quiet:
       - {evt.type: finit_module, proc.name: modprobe, proc.exepath: /usr/bin/kmod, container.id: host}
+      - {evt.type: finit_module, proc.name: modprobe, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0}
 
 - rule: Kernel module loaded by unexpected program
   desc: >
@@ -211,6 +213,7 @@
     evt.type = bpf and succeeded and evt.arg.cmd contains BPF_PROG_LOAD
     and not (proc.real_name in (bpf_programs) and (is_system_program or is_agent))
     and not is_container_runtime
+    and not is_infrastructure
   output: BPF program loaded by unexpected program | command=%evt.arg.cmd user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_persistence, mitre_defense_evasion, mitre_credential_access, T1014, T1205.002]

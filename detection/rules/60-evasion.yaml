@@ -86,6 +86,7 @@
              and (proc.args contains --no-preserve-root
                   or proc.args regex '.* /([*]|(etc|home|boot|srv|var|var/(log|www|backups|lib/(mysql|postgresql|mongodb)))/?)?')))
     and not run_by_trusted_automation
+    and not (is_infrastructure and (proc.real_name startswith mkfs or proc.real_name in (mke2fs, wipefs, blkdiscard)))
   output: Bulk data destruction | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, filesystem, mitre_impact, mitre_defense_evasion, T1485, T1561, T1070.004]
@@ -96,10 +97,12 @@
       - {evt.type: execve, proc.name: rm, proc.args: -rf --no-preserve-root /}
       - {evt.type: execve, proc.name: dd, proc.args: 'if=/dev/zero of=/dev/sda bs=1M'}
       - {evt.type: execve, proc.name: rm, proc.args: '-rf /var/lib/mysql/'}
+      - {evt.type: execve, proc.name: shred, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0}
     quiet:
       - {evt.type: execve, proc.name: rm, proc.args: '-rf /var/www/shop/cache'}
       - {evt.type: execve, proc.name: rm, proc.args: -rf /tmp/build}
       - {evt.type: execve, proc.name: dd, proc.args: 'if=/dev/zero of=/tmp/file bs=1M'}
+      - {evt.type: execve, proc.name: mke2fs, proc.args: /dev/sdb, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0}
 
 # evt.arg.pid resolves to the name of the host process with that PID. If the sender is in another PID namespace, the PID
 # refers to an unrelated process, because host processes aren't visible there.
@@ -368,6 +371,7 @@
     and not (proc.real_name in (iptables, nft) and proc.trusted_lineage in (/usr/sbin/firewalld, /usr/sbin/ufw, /usr/sbin/netfilter-persistent) and scripts_are_trusted)
     and not run_by_system_unit and not container_is_starting
     and not is_managed_change
+    and not is_infrastructure
   output: Firewall disabled | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, network, mitre_defense_evasion, T1562.004]

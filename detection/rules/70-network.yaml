@@ -100,6 +100,7 @@
     and (is_shell or proc.real_name in (file_transfer_tools, relay_tools) or proc.exepath pmatch (temp_directories) or (is_service_command and runs_inline_code)
          or (in_container and is_interpreter))
     and not run_by_configuration_manager
+    and not (is_infrastructure and not is_service_command)
   output: Cloud metadata service contacted by unexpected program | connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, network, mitre_credential_access, mitre_discovery, T1552.005]
