@@ -1,6 +1,5 @@
 # Rules for Kubernetes audit events: permission changes and node access. They're loaded only if `kubernetes_audit` is
-# configured. The audit policy must log request objects for pods, roles and bindings (the Request or RequestResponse
-# level). The Metadata level is enough for other resources.
+# configured. They need the details that deploy/kubernetes/audit-policy.yaml logs.
 
 - macro: audit_never_true
   condition: (jevt.rawtime = 0)
@@ -9,75 +8,132 @@
 - macro: audit_succeeded
   condition: (ka.stage = ResponseComplete and ka.response.code startswith 2)
 
+# GitOps tools send dry runs whenever they check for drift.
 - macro: audit_writes
-  condition: (ka.verb in (create, update, patch))
+  condition: (ka.verb in (create, update, patch) and not ka.uri.param[dryRun] = All)
 
 # Kubernetes controllers and kubelets use these accounts. Their requests result from earlier requests by other users.
 - macro: audit_system_user
   condition: (ka.user.name startswith "system:serviceaccount:kube-system:" or ka.user.name startswith "system:node:")
 
-- macro: audit_pod
-  condition: (ka.target.resource = pods and not ka.target.subresource exists)
+# These only copy a pod template, which was evaluated when its author submitted it.
+- list: audit_workload_controllers
+  items: [
+    system:kube-controller-manager, system:serviceaccount:kube-system:cronjob-controller, system:serviceaccount:kube-system:daemon-set-controller,
+    system:serviceaccount:kube-system:deployment-controller, system:serviceaccount:kube-system:job-controller, system:serviceaccount:kube-system:replicaset-controller,
+    system:serviceaccount:kube-system:replication-controller, system:serviceaccount:kube-system:statefulset-controller
+    ]
+
+# A kubelet's record of a static pod. Creating one starts nothing.
+- macro: audit_mirror_pod
+  condition: (ka.user.name startswith "system:node:" and jevt.value[/requestObject/metadata/annotations/kubernetes.io~1config.mirror] exists)
+
+- macro: audit_pod_written
+  condition: (audit_succeeded and audit_writes and ka.target.resource = pods and not ka.user.name in (audit_workload_controllers) and not audit_mirror_pod)
+
+- macro: audit_workload_written
+  condition: >
+    (audit_succeeded and audit_writes and not ka.target.subresource exists and not ka.user.name in (audit_workload_controllers)
+     and ka.target.resource in (cronjobs, daemonsets, deployments, jobs, replicasets, replicationcontrollers, statefulsets))
 
 - macro: audit_configmap_has_credentials
   condition: >
     (ka.req.configmap.obj icontains "password" or ka.req.configmap.obj icontains "passphrase"
     or ka.req.configmap.obj icontains "secret_access_key" or ka.req.configmap.obj icontains "private key")
 
-# Override this macro to allow specific privileged pods.
-- macro: audit_expected_privileged_pod
-  condition: (audit_never_true)
-
 - rule: Privileged pod created
   desc: >
-    A user created a pod with a privileged container, or added one to an existing pod. A privileged container can take
-    over its node with a single mount.
-    False positives: network and storage drivers. Exclude them with the audit_expected_privileged_pod macro.
+    A user created or changed a pod with a privileged container, or added one to an existing pod. A privileged container
+    can take over its node with a single mount.
+    False positives: operators that create their own network or storage pods.
     What to do: find out who created the pod and where the image came from. If the pod is unexpected, delete it.
   condition: >
-    audit_succeeded
-    and ((audit_pod and ka.verb = create and (ka.req.pod.containers.privileged intersects (true) or ka.req.pod.initContainers.privileged intersects (true)))
-         or (ka.target.subresource = ephemeralcontainers and audit_writes and ka.req.pod.ephemeralContainers.privileged intersects (true)))
-    and not audit_expected_privileged_pod
-  output: Privileged pod created | user=%ka.user.name pod=%ka.target.pod.name namespace=%ka.target.namespace images=%ka.req.pod.containers.image sources=%ka.sourceips agent=%ka.useragent
+    audit_pod_written and (not ka.target.subresource exists or ka.target.subresource = ephemeralcontainers)
+    and ka.req.workload.privileges intersects (privileged)
+  output: Privileged pod created | user=%ka.user.name as=%ka.impuser.name verb=%ka.verb resource=%ka.target.resource pod=%ka.target.pod.name namespace=%ka.target.namespace privileges=%ka.req.workload.privileges paths=%ka.req.workload.host_paths images=%ka.req.workload.images subresource=%ka.target.subresource debuggers=%ka.req.pod.ephemeralContainers.name sources=%ka.sourceips agent=%ka.useragent
   priority: WARNING
   source: k8s_audit
   tags: [k8s, mitre_privilege_escalation, T1610, T1611]
   examples:
     fires:
-      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.pod.containers.privileged: ['false', 'true'], jevt.rawtime: 5}
-      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.pod.initContainers.privileged: ['true'], jevt.rawtime: 5}
-      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: patch, ka.target.subresource: ephemeralcontainers, ka.req.pod.ephemeralContainers.privileged: ['true'], jevt.rawtime: 5}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.workload.privileges: [privileged], ka.user.name: 'system:serviceaccount:kube-system:default'}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.workload.privileges: [privileged], ka.user.name: 'system:node:a'}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: patch, ka.target.resource: pods, ka.target.subresource: ephemeralcontainers, ka.req.workload.privileges: [privileged]}
     quiet:
-      - {ka.stage: ResponseComplete, ka.response.code: 403, ka.verb: create, ka.target.resource: pods, ka.req.pod.containers.privileged: ['true'], jevt.rawtime: 5}
-      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.pod.containers.privileged: ['false'], jevt.rawtime: 5}
+      - {ka.stage: ResponseComplete, ka.response.code: 403, ka.verb: create, ka.target.resource: pods, ka.req.workload.privileges: [privileged]}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.workload.privileges: [hostPID]}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.workload.privileges: [privileged], ka.user.name: 'system:serviceaccount:kube-system:daemon-set-controller'}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.workload.privileges: [privileged], ka.user.name: 'system:node:a', 'jevt.value[/requestObject/metadata/annotations/kubernetes.io~1config.mirror]': a}
 
 - list: audit_sensitive_host_paths
-  items: [/, /etc, /root, /proc, /var/lib/kubelet, /etc/kubernetes, /var/run/docker.sock, /run/containerd/containerd.sock]
+  items: [
+    /, /etc, /etc/kubernetes, /etc/kubernetes/manifests, /etc/kubernetes/pki, /proc, /root, /var, /var/lib, /var/lib/kubelet,
+    /run, /run/docker.sock, /run/containerd, /run/containerd/containerd.sock, /run/crio, /run/crio/crio.sock,
+    /var/run, /var/run/docker.sock, /var/run/containerd, /var/run/containerd/containerd.sock, /var/run/crio, /var/run/crio/crio.sock
+    ]
 
-- macro: audit_expected_host_access_pod
-  condition: (audit_never_true)
+- macro: audit_has_host_access
+  condition: (ka.req.workload.privileges intersects (hostIPC, hostNetwork, hostPID) or ka.req.workload.host_paths intersects (audit_sensitive_host_paths))
 
 - rule: Pod created with host access
   desc: >
-    A user created a pod that shares host namespaces or mounts host paths that give it control of the node.
-    False positives: node agents, including Tiercel's. Exclude them with the audit_expected_host_access_pod macro.
+    A user created or changed a pod that shares host namespaces or mounts host paths that give it control of the node.
+    False positives: administrators who debug a node.
     What to do: check the mounts, the user and where the image came from. If the pod is unexpected, delete it.
-  condition: >
-    audit_succeeded and audit_pod and ka.verb = create
-    and (ka.req.pod.host_pid = true or ka.req.pod.host_ipc = true or ka.req.pod.host_network = true
-    or ka.req.pod.volumes.hostpath intersects (audit_sensitive_host_paths))
-    and not audit_system_user and not audit_expected_host_access_pod
-  output: Pod created with host access | user=%ka.user.name pod=%ka.target.pod.name namespace=%ka.target.namespace pid=%ka.req.pod.host_pid ipc=%ka.req.pod.host_ipc network=%ka.req.pod.host_network paths=%ka.req.pod.volumes.hostpath images=%ka.req.pod.containers.image sources=%ka.sourceips
+  condition: audit_pod_written and not ka.target.subresource exists and audit_has_host_access
+  output: Pod created with host access | user=%ka.user.name as=%ka.impuser.name verb=%ka.verb resource=%ka.target.resource pod=%ka.target.pod.name namespace=%ka.target.namespace privileges=%ka.req.workload.privileges paths=%ka.req.workload.host_paths images=%ka.req.workload.images sources=%ka.sourceips agent=%ka.useragent
   priority: WARNING
   source: k8s_audit
   tags: [k8s, mitre_privilege_escalation, T1611]
   examples:
     fires:
-      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.user.name: mallory, ka.req.pod.host_pid: 'true', jevt.rawtime: 5}
-      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.user.name: mallory, ka.req.pod.volumes.hostpath: [/data, /etc/kubernetes], jevt.rawtime: 5}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.user.name: mallory, ka.req.workload.privileges: [hostPID]}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.user.name: mallory, ka.req.workload.host_paths: [/data, /etc/kubernetes]}
     quiet:
-      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.user.name: 'system:serviceaccount:kube-system:daemon-set-controller', ka.req.pod.host_network: 'true', jevt.rawtime: 5}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.user.name: 'system:serviceaccount:kube-system:daemon-set-controller', ka.req.workload.privileges: [hostNetwork]}
+
+# This rule ignores infrastructure_images, because a workload's author can make a declared image run any command.
+- rule: Privileged workload deployed
+  desc: >
+    A user created or changed a DaemonSet, Deployment, Job or other workload whose pods are privileged, share host
+    namespaces or mount sensitive host paths. Such pods can take over their nodes.
+    False positives: installing or upgrading a node agent, including Tiercel's. Mark the incident as expected, which
+    covers only that user, namespace and set of images.
+    What to do: confirm the change with the user. If it's unexpected, delete the workload and inspect its nodes.
+  condition: audit_workload_written and (ka.req.workload.privileges intersects (privileged) or audit_has_host_access)
+  output: Privileged workload deployed | user=%ka.user.name as=%ka.impuser.name verb=%ka.verb resource=%ka.target.resource name=%ka.target.name namespace=%ka.target.namespace privileges=%ka.req.workload.privileges paths=%ka.req.workload.host_paths images=%ka.req.workload.images sources=%ka.sourceips agent=%ka.useragent
+  priority: WARNING
+  source: k8s_audit
+  tags: [k8s, mitre_privilege_escalation, T1610, T1611]
+  examples:
+    fires:
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: daemonsets, ka.user.name: mallory, ka.req.workload.privileges: [privileged]}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: cronjobs, ka.user.name: mallory, ka.req.workload.host_paths: [/]}
+    quiet:
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: replicasets, ka.user.name: 'system:serviceaccount:kube-system:deployment-controller', ka.req.workload.privileges: [privileged]}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: daemonsets, 'ka.uri.param[dryRun]': All, ka.req.workload.privileges: [privileged]}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: deployments, ka.req.workload.host_paths: [/data]}
+
+- rule: Workload created without audit details
+  desc: >
+    The audit event for a new pod or workload has no pod spec, so the rules can't tell whether it's privileged. Either
+    the audit policy doesn't log the request, or the event was truncated, which an attacker can cause with padding.
+    False positives: large workloads on platforms that limit the size of audit events.
+    What to do: inspect the workload, and compare your audit policy with the one in the manual.
+  condition: >
+    (audit_workload_written or (audit_pod_written and not ka.target.subresource exists)) and ka.response.code = 201
+    and not ka.req.workload.images exists and not jevt.value[/objectRef/apiGroup] contains .
+  output: Workload created without audit details | user=%ka.user.name as=%ka.impuser.name verb=%ka.verb resource=%ka.target.resource name=%ka.target.name namespace=%ka.target.namespace sources=%ka.sourceips
+  priority: WARNING
+  source: k8s_audit
+  tags: [k8s, mitre_execution, T1610]
+  examples:
+    fires:
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: daemonsets}
+    quiet:
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: daemonsets, ka.req.workload.images: nginx}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.target.subresource: eviction}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: jobs, 'jevt.value[/objectRef/apiGroup]': batch.example.org}
 
 - macro: audit_expected_shell
   condition: (audit_never_true)
@@ -113,7 +169,8 @@
   condition: >
     audit_succeeded and audit_writes and ka.target.resource in (clusterrolebindings, rolebindings)
     and ka.req.binding.role = cluster-admin
-  output: Cluster-admin role granted | user=%ka.user.name binding=%ka.target.name subjects=%ka.req.binding.subjects verb=%ka.verb sources=%ka.sourceips
+    and not ka.user.name = "system:apiserver"
+  output: Cluster-admin role granted | user=%ka.user.name binding=%ka.target.name namespace=%ka.target.namespace subjects=%ka.req.binding.subjects verb=%ka.verb sources=%ka.sourceips
   priority: CRITICAL
   source: k8s_audit
   tags: [k8s, mitre_persistence, mitre_privilege_escalation, T1098]
@@ -132,6 +189,7 @@
     audit_succeeded and audit_writes and ka.target.resource in (roles, clusterroles)
     and (ka.req.role.rules.verbs intersects ("*") or ka.req.role.rules.resources intersects ("*"))
     and not audit_system_user
+    and not ka.user.name = "system:apiserver"
   output: Role with wildcard permissions created | user=%ka.user.name role=%ka.target.name namespace=%ka.target.namespace rules=%ka.req.role.rules
   priority: WARNING
   source: k8s_audit
@@ -160,12 +218,14 @@
 
 - rule: Anonymous request allowed
   desc: >
-    The API server allowed an unauthenticated request to something other than a health check or version endpoint.
-    False positives: requests for kubeadm's cluster-info, and monitoring systems.
+    The API server allowed an unauthenticated request to something other than a health check, the version or the
+    cluster-info ConfigMap that joining nodes read.
+    False positives: monitoring systems.
     What to do: check the request path. Disable anonymous access or restrict its permissions.
   condition: >
     audit_succeeded and ka.user.name = "system:anonymous"
     and not (ka.uri startswith /healthz or ka.uri startswith /livez or ka.uri startswith /readyz or ka.uri startswith /version)
+    and not (ka.verb = get and ka.target.resource = configmaps and ka.target.namespace = kube-public and ka.target.name = cluster-info)
   output: Anonymous request allowed | verb=%ka.verb uri=%ka.uri reason=%ka.auth.reason sources=%ka.sourceips agent=%ka.useragent
   priority: WARNING
   source: k8s_audit
@@ -176,3 +236,4 @@
     quiet:
       - {ka.stage: ResponseComplete, ka.response.code: 200, ka.user.name: 'system:anonymous', ka.verb: get, ka.uri: '/livez?verbose'}
       - {ka.stage: ResponseComplete, ka.response.code: 403, ka.user.name: 'system:anonymous', ka.verb: list, ka.uri: /api/v1/secrets}
+      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.user.name: 'system:anonymous', ka.verb: get, ka.target.resource: configmaps, ka.target.namespace: kube-public, ka.target.name: cluster-info}

@@ -472,6 +472,9 @@ fields! {
     KaReqServicePorts "ka.req.service.ports": KubernetesAudit Text "CHARBUF" Optional [LIST] "service ports as JSON objects; an index selects one port";
     KaReqServiceType "ka.req.service.type": KubernetesAudit Text "CHARBUF" None [] "service type";
     KaReqVolumeHostpath "ka.req.volume.hostpath": KubernetesAudit Text "CHARBUF" Required [] "whether a volume mounts the given host path; a trailing * matches by prefix";
+    KaReqWorkloadHostPaths "ka.req.workload.host_paths": KubernetesAudit Text "CHARBUF" None [LIST] "normalized host paths in the pod spec or template that the request creates or changes";
+    KaReqWorkloadImages "ka.req.workload.images": KubernetesAudit Text "CHARBUF" None [] "images in the pod spec or template, without tags or digests, sorted and separated by commas";
+    KaReqWorkloadPrivileges "ka.req.workload.privileges": KubernetesAudit Text "CHARBUF" None [LIST] "which of hostIPC, hostNetwork, hostPID and privileged the pod spec or template enables";
     KaRespName "ka.resp.name": KubernetesAudit Text "CHARBUF" None [] "object name in the response";
     KaResponseCode "ka.response.code": KubernetesAudit Text "CHARBUF" None [] "HTTP response status code";
     KaResponseReason "ka.response.reason": KubernetesAudit Text "CHARBUF" None [] "reason the request failed";

@@ -6,6 +6,7 @@ use serde_json::Value as Json;
 
 use super::super::{Argument, FieldId, FieldRef, Value};
 use super::json::text;
+use super::workload::Workload;
 
 /// Where a field's value comes from.
 enum FieldSource {
@@ -196,6 +197,15 @@ fn computed_value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
             )
         }
         FieldId::KaReqVolumeHostpath => has_host_path(event, key(argument)?).map(bool_text),
+        FieldId::KaReqWorkloadHostPaths => {
+            list(Workload::from_event(event)?.host_paths().map(Cow::Owned))
+        }
+        FieldId::KaReqWorkloadImages => Workload::from_event(event)?.images().map(Value::owned),
+        FieldId::KaReqWorkloadPrivileges => list(
+            Workload::from_event(event)?
+                .privileges()
+                .map(|name| name.into()),
+        ),
         _ => None,
     }
 }
@@ -316,7 +326,7 @@ fn first_image(event: &Json) -> Option<Cow<'_, str>> {
 
 /// Strips the tag and digest from an image reference. A colon before a slash introduces the
 /// registry port, not a tag.
-fn repository(image: Cow<'_, str>) -> Cow<'_, str> {
+pub(super) fn repository(image: Cow<'_, str>) -> Cow<'_, str> {
     let end = image.find('@').unwrap_or(image.len());
     let name_start = image[..end].rfind('/').map_or(0, |slash| slash + 1);
     let end = image[name_start..end]

@@ -4,6 +4,7 @@ mod audit;
 mod json;
 #[cfg(test)]
 mod tests;
+mod workload;
 
 use tiercel_alert::Timestamp;
 

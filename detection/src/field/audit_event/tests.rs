@@ -213,3 +213,94 @@ fn json_and_evt_fields() {
         "#]],
     );
 }
+
+/// Returns the privileges, host paths and images for a request.
+fn workload(verb: &str, target: &str, request: &Json, response: &Json) -> String {
+    let mut target = target.split('/');
+    let event = AuditEvent {
+        number: 1,
+        time: Timestamp(0),
+        value: json!({
+            "auditID": "1", "verb": verb, "requestObject": request, "responseObject": response,
+            "objectRef": {"resource": target.next(), "subresource": target.next()},
+        }),
+    };
+    let context = context();
+    let view = AuditEventView::new(&event, &context);
+    let values = ["privileges", "host_paths", "images"]
+        .into_iter()
+        .filter_map(|name| {
+            let field = FieldRef::parse(&format!("ka.req.workload.{name}")).unwrap();
+            Some(view.value(&field)?.to_field_value().to_string())
+        });
+    Vec::from_iter(values).join(" ")
+}
+
+#[test]
+fn workload_fields_cover_pods_and_templates() {
+    let pod = json!({"spec": {
+        "hostPID": true, "hostIPC": false,
+        "containers": [{"image": "web:1"}, {"image": "web:2"}],
+        "initContainers": [{"image": "setup", "securityContext": {"privileged": true}}],
+        "ephemeralContainers": [{"image": "debug"}],
+        "volumes": [{"hostPath": {"path": "//etc/./"}}, {"hostPath": {"path": "/"}}, {"emptyDir": {}}],
+    }});
+    let job = json!({"spec": {"template": pod}});
+    let cron_job = json!({"spec": {"jobTemplate": job}});
+
+    for (resource, request) in [("pods", &pod), ("jobs", &job), ("cronjobs", &cron_job)] {
+        assert_eq!(
+            workload("create", resource, request, &Json::Null),
+            "(hostPID,privileged) (/etc,/) setup,web"
+        );
+    }
+    assert_eq!(
+        workload("update", "pods/ephemeralcontainers", &pod, &Json::Null),
+        "(hostPID) (/etc,/) debug"
+    );
+}
+
+#[test]
+fn workload_fields_cover_patches_that_change_the_pod_spec() {
+    let template = |template: Json| json!({"spec": {"template": template}});
+    let operation = |op: &str, path: &str, value: Json| json!([{"op": op, "path": format!("/spec/template/spec/{path}"), "value": value}]);
+    let container = json!({"image": "csi", "securityContext": {"privileged": true}});
+    let response = template(json!({"spec": {"containers": [container]}}));
+
+    for (patch, without_response) in [
+        (
+            template(json!({"spec": {"containers": [{"command": ["sh"]}]}})),
+            "",
+        ),
+        (template(json!({"spec": {"hostPID": true}})), "(hostPID)"),
+        (
+            operation("add", "containers/-", container),
+            "(privileged) csi",
+        ),
+        (
+            operation(
+                "add",
+                "containers/-1/securityContext/privileged",
+                json!(true),
+            ),
+            "(privileged)",
+        ),
+        (
+            operation("copy", "hostNetwork", Json::Null),
+            "(hostNetwork)",
+        ),
+        (operation("remove", &"a/".repeat(100_000), Json::Null), ""),
+    ] {
+        assert_eq!(
+            workload("patch", "daemonsets", &patch, &response),
+            "(privileged) csi"
+        );
+        assert_eq!(
+            workload("patch", "daemonsets", &patch, &Json::Null),
+            without_response
+        );
+    }
+
+    let restart = template(json!({"metadata": {"annotations": {"restartedAt": "now"}}}));
+    assert_eq!(workload("patch", "daemonsets", &restart, &response), "");
+}

@@ -1,0 +1,116 @@
+//! The `ka.req.workload.*` fields. Unlike Falco's `ka.req.pod.*` fields, they also cover pod
+//! templates and patches.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value as Json, json};
+
+use super::audit::repository;
+
+const HOST_NAMESPACES: [&str; 3] = ["hostIPC", "hostNetwork", "hostPID"];
+
+/// Bounds the nesting that a JSON Patch path can create. The deepest setting that matters, a
+/// CronJob container's `privileged`, is at depth 9.
+const PATCH_DEPTH_MAX: usize = 16;
+
+/// The pod spec that a request creates or changes.
+pub(super) struct Workload {
+    /// The whole spec, or the parts of it that a patch contains.
+    specs: Vec<Json>,
+    container_lists: &'static [&'static str],
+}
+
+impl Workload {
+    pub(super) fn from_event(event: &Json) -> Option<Self> {
+        let target = &event["objectRef"];
+        let pointer = match target["resource"].as_str()? {
+            "pods" => "/spec",
+            "cronjobs" => "/spec/jobTemplate/spec/template/spec",
+            _ => "/spec/template/spec",
+        };
+        let spec_of = |object: &Json| object.pointer(pointer).cloned();
+
+        let request = &event["requestObject"];
+        let mut specs = match request.as_array() {
+            Some(operations) => {
+                let objects = operations.iter().filter_map(to_partial_object);
+                objects.filter_map(|object| spec_of(&object)).collect()
+            }
+            None => Vec::from_iter(spec_of(request)),
+        };
+
+        // A patch can replace a privileged container's command without mentioning its privileges.
+        if event["verb"] == "patch"
+            && (!specs.is_empty() || request.is_null())
+            && let Some(result) = spec_of(&event["responseObject"])
+        {
+            specs = vec![result];
+        }
+
+        Some(Self {
+            specs,
+            container_lists: if target["subresource"] == "ephemeralcontainers" {
+                &["ephemeralContainers"]
+            } else {
+                &["containers", "initContainers"]
+            },
+        })
+    }
+
+    pub(super) fn privileges(&self) -> impl Iterator<Item = &'static str> {
+        let is_privileged = self
+            .containers()
+            .any(|container| container["securityContext"]["privileged"] == true);
+        let shared = HOST_NAMESPACES
+            .into_iter()
+            .filter(|key| self.specs.iter().any(|spec| spec[*key] == true));
+        shared.chain(is_privileged.then_some("privileged"))
+    }
+
+    pub(super) fn host_paths(&self) -> impl Iterator<Item = String> {
+        self.items("volumes").filter_map(|volume| {
+            // The API server rejects `..`.
+            let names = volume["hostPath"]["path"].as_str()?.split('/');
+            let names = Vec::from_iter(names.filter(|name| !matches!(*name, "" | ".")));
+            Some(format!("/{}", names.join("/")))
+        })
+    }
+
+    /// Returns one string, so that a silence can require exactly this set of images.
+    pub(super) fn images(&self) -> Option<String> {
+        let images: BTreeSet<_> = self
+            .containers()
+            .filter_map(|container| Some(repository(container["image"].as_str()?.into())))
+            .collect();
+        (!images.is_empty()).then(|| Vec::from_iter(images).join(","))
+    }
+
+    fn containers(&self) -> impl Iterator<Item = &Json> {
+        self.container_lists.iter().flat_map(|key| self.items(key))
+    }
+
+    fn items(&self, key: &'static str) -> impl Iterator<Item = &Json> {
+        let specs = self.specs.iter();
+        specs.filter_map(move |spec| spec[key].as_array()).flatten()
+    }
+}
+
+/// Converts a JSON Patch operation to an object that contains only what the operation changes.
+fn to_partial_object(operation: &Json) -> Option<Json> {
+    let value = match operation["op"].as_str()? {
+        "test" => return None,
+        // The value isn't in the request, so assume that it turns the setting on.
+        "copy" | "move" => Json::Bool(true),
+        _ => operation["value"].clone(),
+    };
+
+    let keys = operation["path"].as_str()?.split('/').skip(1);
+    let keys = Vec::from_iter(keys.take(PATCH_DEPTH_MAX));
+    Some(keys.into_iter().rfold(value, |inner, key| {
+        if key == "-" || key.parse::<i64>().is_ok() {
+            json!([inner])
+        } else {
+            json!({key: inner})
+        }
+    }))
+}
