@@ -323,6 +323,28 @@ async fn audit_silence_matches_kubernetes_user() {
 }
 
 #[tokio::test]
+async fn audit_silence_is_limited_to_namespace_and_images() {
+    for (field, images, other_images) in [
+        ("ka.req.workload.images", json!("csi"), json!("csi,miner")),
+        (
+            "ka.req.pod.containers.image",
+            json!(["csi:1", "registrar:2"]),
+            json!(["miner"]),
+        ),
+    ] {
+        let fields = json!({
+            "ka.user.name": "kim", "ka.target.resource": "daemonsets", "ka.target.namespace": "storage", field: images,
+        });
+        let non_matching = [
+            json!({"ka.target.namespace": "shop"}),
+            json!({"ka.impuser.name": "eve"}),
+            json!({field: other_images}),
+        ];
+        check_proposal("k8s_audit", &fields, &[], &non_matching).await;
+    }
+}
+
+#[tokio::test]
 async fn rejects_incident_missing_from_history() {
     let scenario = Scenario::new();
     scenario.server.cluster.admit(1);

@@ -65,13 +65,17 @@ const CONTAINER: [&str; 3] = [
     "container.id",
 ];
 
-/// The audit event fields that identify the requesting user and the resource type.
-const AUDIT_REQUEST: [&str; 3] = [
+/// The audit event fields that say who made a request, where, and for what.
+const AUDIT_REQUEST: [&str; 6] = [
     "ka.user.name",
+    "ka.impuser.name",
+    "ka.target.namespace",
     "ka.target.resource",
     "ka.target.subresource",
+    "ka.req.workload.images",
 ];
-const AUDIT_NAMESPACE: &str = "ka.target.namespace";
+/// The list in which Falco's audit rules report a pod's images.
+const AUDIT_IMAGE_LIST: &str = "ka.req.pod.containers.image";
 
 const WORKLOAD: &str = "k8smeta.workload.name";
 
@@ -325,7 +329,7 @@ async fn read_variants(
         "hostname",
         "source",
         CLUSTER_FIELD,
-        AUDIT_NAMESPACE,
+        AUDIT_IMAGE_LIST,
     ];
     let fields = [
         &common[..],
@@ -444,7 +448,6 @@ impl Selector {
             OriginKind::Workload => {
                 let (pod_field, preceding_fields) = if is_audit {
                     exact_fields.extend(AUDIT_REQUEST);
-                    exact_fields.push(AUDIT_NAMESPACE);
                     through_first_present(&alert, &AUDIT_POD).split_last()?
                 } else {
                     exact_fields.push("origin.kind");
@@ -489,6 +492,10 @@ impl Selector {
             }
             OriginKind::Overflow => return None,
         }
+        if let Some(images) = alert.text(AUDIT_IMAGE_LIST) {
+            let images = images.split(", ").map(str::to_owned).collect();
+            predicates.push(any_of(AUDIT_IMAGE_LIST, &images));
+        }
 
         let equalities = exact_fields
             .into_iter()
@@ -516,8 +523,8 @@ fn through_first_present(
     first.map_or(fields, |first| &fields[..=first])
 }
 
-/// Returns the fields to match for an audit event that doesn't target a pod: the user, the resource
-/// type and the pod name fields. The pod name fields are empty here, so matching on them excludes
+/// Returns the fields to match for an audit event that doesn't target a pod: [`AUDIT_REQUEST`]
+/// and the pod name fields. The pod name fields are empty here, so matching on them excludes
 /// events that do target a pod. The origin of those events is the pod's workload.
 fn audit_fields(alert: &Alert) -> Vec<&'static str> {
     let may_name_pod = matches!(alert.text("ka.target.resource"), None | Some("pods"));

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 
 use uuid::Uuid;
 
-use super::Predicate;
+use super::{AUDIT_IMAGE_LIST, Predicate};
 
 /// Returns a rule file that changes `rules` to exclude the events that match all `predicates`.
 /// Returns `None` unless the predicates select an event source that rule files apply to.
@@ -18,6 +18,13 @@ pub(super) fn generate(rules: &BTreeSet<String>, predicates: &[Predicate]) -> Op
         .iter()
         .find(|predicate| predicate.field == "source")?;
     if !matches!(&*source.value, "syscall" | "k8s_audit") {
+        return None;
+    }
+    // Conditions can't compare a list with `=` or `regex`.
+    if predicates
+        .iter()
+        .any(|predicate| predicate.field == AUDIT_IMAGE_LIST)
+    {
         return None;
     }
 

@@ -31,6 +31,7 @@ pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> S
     // If the silence targets an origin, omit the matchers on `source` and on empty fields. They
     // only rule out other kinds of origin.
     if origin.is_some()
+        || remaining.has_field("ka.user.name")
         || remaining
             .0
             .iter()
