@@ -2,16 +2,19 @@
 
 use tiercel_alert::{Alert, FieldValue, Text};
 
-use crate::event::Event;
+use crate::event::{Container, Event};
 use crate::field::{FieldId, Fields, origin_value};
 use crate::output_context::OutputContext;
 use crate::rule::Rule;
 
-const ORIGIN_FIELDS: [FieldId; 5] = [
+const ORIGIN_FIELDS: [FieldId; 8] = [
     FieldId::OriginAddress,
     FieldId::OriginEntry,
+    FieldId::OriginHasTty,
+    FieldId::OriginIsDebug,
     FieldId::OriginKind,
     FieldId::OriginName,
+    FieldId::OriginStartTs,
     FieldId::OriginUser,
 ];
 
@@ -82,6 +85,9 @@ pub fn add_context(alert: &mut Alert, event: &Event, context: &OutputContext) {
                 add_field(alert, id, value.to_field_value());
             }
         }
+        if let Some(container) = &event.process.container {
+            add_container_fields(alert, container);
+        }
     }
 
     if let Some(client) = event.process.server_client() {
@@ -104,6 +110,28 @@ pub fn add_context(alert: &mut Alert, event: &Event, context: &OutputContext) {
         let name = FieldValue::Text(workload.name.clone());
         add_field(alert, FieldId::K8smetaWorkloadKind, kind);
         add_field(alert, FieldId::K8smetaWorkloadName, name);
+    }
+}
+
+fn add_container_fields(alert: &mut Alert, container: &Container) {
+    for (id, value) in [
+        (FieldId::ContainerId, Some(&container.id)),
+        (
+            FieldId::ContainerImageDigest,
+            container.image_digest.as_ref(),
+        ),
+        (
+            FieldId::ContainerImageRepository,
+            container.image_repository.as_ref(),
+        ),
+        (FieldId::ContainerImageTag, container.image_tag.as_ref()),
+        (FieldId::ContainerName, container.name.as_ref()),
+        (FieldId::K8sNsName, container.pod_namespace.as_ref()),
+        (FieldId::K8sPodName, container.pod_name.as_ref()),
+    ] {
+        if let Some(value) = value.filter(|value| !value.is_empty()) {
+            add_field(alert, id, FieldValue::Text(value.clone()));
+        }
     }
 }
 

@@ -9,6 +9,7 @@ mod capture_details;
 pub mod cgroup;
 mod context;
 mod dns;
+mod exec_session;
 mod fd;
 pub mod flags;
 mod kind;
@@ -35,6 +36,7 @@ pub use context::{
     Resources,
 };
 pub use dns::{DnsMessage, DnsPacket};
+pub use exec_session::{ContainerEntry, ContainerSpec, ExecSession, RuntimeCommand};
 pub use fd::{Endpoint, FdKind, FileDescriptor, L4Protocol, Role, Socket};
 pub use kind::{EventKind, kinds};
 pub use kind_set::KindSet;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tiercel_alert::{ProcessSummary, Text, Timestamp};
 
+use super::exec_session::{ContainerEntry, ContainerSpec};
 use super::fd::FdKind;
 use super::origin::{Launcher, Origin, Server};
 
@@ -168,6 +169,8 @@ pub struct Container {
     /// The pod, its namespace and its owners. Includes only the objects received from the API
     /// server so far.
     pub pod_objects: Arc<[KubernetesObject]>,
+    /// `None` until it's received from the API server.
+    pub spec: Option<Arc<ContainerSpec>>,
 }
 
 /// Maximum number of ancestor processes listed in an alert. Attacks that start in a container or
@@ -283,6 +286,8 @@ pub struct Process {
     pub cgroup: Text,
     /// `None` for host processes.
     pub container: Option<Arc<Container>>,
+    /// `None` for host processes, and if it's unknown.
+    pub container_entry: Option<ContainerEntry>,
     /// If the original parent has exited, that parent and its ancestors; otherwise empty. The
     /// kernel reparents orphans, so without this list a process could daemonize to hide what
     /// started it.

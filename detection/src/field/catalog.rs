@@ -496,12 +496,15 @@ fields! {
     OriginAddress "origin.address": Origin Text "CHARBUF" None [] "SSH client address; under tmux, screen or systemd --user, the addresses of all the \
          user's active SSH logins, sorted and separated by a comma and a space";
     OriginEntry "origin.entry": Origin Text "CHARBUF" None [] "entry point through which a service launched the process: `CGI program NAME`, `program \
-         NAME` or `command COMMAND`";
+         NAME` or `command COMMAND`; for an exec session, its command, if that was captured in full";
+    OriginHasTty "origin.has_tty": Origin Bool "BOOL" None [] "whether the exec session started with a terminal";
+    OriginIsDebug "origin.is_debug": Origin Bool "BOOL" None [] "whether the exec session is an ephemeral container, as created by `kubectl debug`";
     OriginKey "origin.key": Origin Text "CHARBUF" None [] "opaque ID of the login, job, service or container, for use in a correlation's `by`";
-    OriginKind "origin.kind": Origin Text "CHARBUF" None [] "origin type: login, job or service";
+    OriginKind "origin.kind": Origin Text "CHARBUF" None [] "origin type: login, job, service or exec";
     OriginName "origin.name": Origin Text "CHARBUF" None [] "unit name for a service; command or timer unit for a job; `tmux`, `screen` or `systemd \
          --user` for processes running under those programs; console or session name for a login \
-         with no address";
+         with no address; opaque ID for an exec session";
+    OriginStartTs "origin.start_ts": Origin RelativeTime "RELTIME" None [] "exec session start time, in nanoseconds since the epoch";
     OriginUser "origin.user": Origin Text "CHARBUF" None [] "user who owns the login or job, unaffected by sudo; the UID if the user has no name";
     ProcAargs "proc.aargs": Process Text "CHARBUF" Optional [] "ancestor's arguments ([1] is the parent)";
     ProcAcmdline "proc.acmdline": Process Text "CHARBUF" Optional [NO_FIELD_COMPARISON NO_TRANSFORM] "ancestor's name and arguments ([1] is the parent); matches any ancestor if the index is \

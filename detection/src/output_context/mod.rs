@@ -17,7 +17,7 @@ pub struct OutputContext {
     pub time_format: TimeFormat,
     /// The `static.*` field names and values. The engine copies them from its rule set.
     pub static_fields: Arc<[(Text, Text)]>,
-    /// Whether to add the `origin.*` fields, which the cluster uses to group alerts into incidents.
+    /// Whether to add the origin, container and pod fields, which the cluster needs for incidents.
     /// Without them, alerts have the same fields as in Falco.
     pub include_origin: bool,
 }

@@ -11,8 +11,8 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use tiercel_agent_capture::kernel_event::CgroupChange;
 use tiercel_agent_host::host_files::{MOUNT_NAMESPACE, PID_NAMESPACE};
 use tiercel_alert::Text;
-use tiercel_detection::event::Container;
 use tiercel_detection::event::cgroup::{self, Membership};
+use tiercel_detection::event::{Container, ProcessKey};
 
 use crate::accounts::AccountScope;
 use crate::containers::describe::{self, ContainerUpdate, RuntimeContainer};
@@ -69,6 +69,8 @@ struct KnownContainer {
     is_removed: bool,
     /// The value of [`Containers::age_seconds`] when the container was added.
     added_at_seconds: u64,
+    /// When the runtime started its first known command in the container.
+    first_command_ns: u64,
 }
 
 /// Container table counters.
@@ -363,6 +365,14 @@ impl Containers {
         Some(known.container.clone())
     }
 
+    /// Records that the runtime started a command in a container. Returns whether it's the oldest.
+    pub(super) fn record_command(&mut self, full_id: &str, process: ProcessKey) -> bool {
+        self.containers.get_mut(full_id).is_none_or(|known| {
+            known.first_command_ns = known.first_command_ns.min(process.started_boot_ns);
+            known.first_command_ns == process.started_boot_ns
+        })
+    }
+
     /// Returns the host's PID, mount, network and user namespaces.
     pub(super) fn host_namespaces(&self) -> [u32; 4] {
         self.host_namespaces
@@ -428,6 +438,7 @@ impl Containers {
             pending,
             is_removed: false,
             added_at_seconds: self.age_seconds,
+            first_command_ns: u64::MAX,
         }
     }
 
@@ -518,7 +529,10 @@ impl Containers {
             self.pending_count -= usize::from(!update.is_partial);
         }
 
-        let container = describe::from_details(&update.id, update.details.as_deref()?);
+        let mut container = describe::from_details(&update.id, update.details.as_deref()?);
+        Arc::make_mut(&mut container)
+            .spec
+            .clone_from(&known.container.spec);
         let container = with_current_pod(&container, host).unwrap_or(container);
         let previous = std::mem::replace(&mut known.container, container.clone());
         (previous != container).then_some(container)
@@ -624,15 +638,25 @@ impl Containers {
     }
 }
 
-/// Returns an updated container if its pod's Kubernetes objects have changed.
+/// Returns an updated container if its pod's Kubernetes objects have changed or its spec has
+/// arrived. The spec never changes, and is still needed after the pod has been deleted.
 fn with_current_pod(container: &Container, host: &dyn Host) -> Option<Arc<Container>> {
-    let pod_objects = host.pod_objects(container.pod_uid.as_ref()?)?;
-    if pod_objects == container.pod_objects {
+    let pod_objects = container
+        .pod_uid
+        .as_ref()
+        .and_then(|uid| host.pod_objects(uid));
+    let pod_objects = pod_objects.unwrap_or_else(|| container.pod_objects.clone());
+    let spec = container
+        .spec
+        .clone()
+        .or_else(|| host.container_spec(container));
+    if pod_objects == container.pod_objects && spec == container.spec {
         return None;
     }
 
     Some(Arc::new(Container {
         pod_objects,
+        spec,
         ..container.clone()
     }))
 }

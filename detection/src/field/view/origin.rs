@@ -2,14 +2,14 @@
 
 use super::super::{FieldId, Value};
 use crate::event::cgroup::is_managed_by_user;
-use crate::event::{Event, Origin, Process, User};
+use crate::event::{Event, ExecSession, Origin, Process, User};
 
 /// Extracts an `origin.*` field. For processes in a shared session such as tmux, `origin.address`
 /// is `open_logins`; see [`EventContext::open_logins`](crate::event::EventContext::open_logins).
 ///
-/// Containerized processes don't have these fields, unless the container runs under a per-user
-/// service manager. In that case the container ID can't be trusted, because the user can name a
-/// cgroup to impersonate any container.
+/// Containerized processes have these fields only in an exec session, or if the container runs under
+/// a per-user service manager. In that case the container ID can't be trusted, because the user can
+/// name a cgroup to impersonate any container.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields belong to other classes"
@@ -20,7 +20,7 @@ pub fn origin_value<'a>(
     id: FieldId,
 ) -> Option<Value<'a>> {
     if process.container.is_some() && !is_managed_by_user(&process.cgroup) {
-        return None;
+        return session_value(process.exec_session()?, id);
     }
 
     let origin = process.origin.as_deref()?;
@@ -34,8 +34,25 @@ pub fn origin_value<'a>(
     }
 }
 
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "an exec session has no other fields"
+)]
+fn session_value(session: ExecSession<'_>, id: FieldId) -> Option<Value<'_>> {
+    let command = session.command;
+    Some(match id {
+        FieldId::OriginKind => Value::text("exec"),
+        FieldId::OriginName => Value::owned(session.name()),
+        FieldId::OriginEntry => Value::owned(command.arguments.as_ref()?.join(" ")),
+        FieldId::OriginHasTty => Value::Bool(command.has_tty),
+        FieldId::OriginIsDebug => Value::Bool(session.is_debug()),
+        FieldId::OriginStartTs => Value::Unsigned(command.started_at.0),
+        _ => return None,
+    })
+}
+
 /// Returns `origin.key`. It omits a shared session's addresses, which change as the user logs in and
-/// out.
+/// out. Exec sessions have their container's key, because an attack can be split over many of them.
 pub(super) fn key(event: &Event) -> Value<'static> {
     let process = &event.process;
     let container = process.container.as_ref();

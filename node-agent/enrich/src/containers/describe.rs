@@ -142,6 +142,7 @@ pub(crate) fn from_details(id: &Text, details: &ContainerDetails) -> Arc<Contain
         pod_ip: some(&details.pod_ip),
         pod_labels: details.pod_labels.as_deref().map(Arc::from),
         pod_objects: Arc::default(),
+        spec: None,
     })
 }
 

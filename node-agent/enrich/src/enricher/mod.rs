@@ -1,5 +1,6 @@
 //! Tracks host state and uses it to turn kernel events into the events that rules see.
 
+mod container_entry;
 mod container_start;
 mod counters;
 mod dns;
@@ -200,7 +201,11 @@ impl Enricher {
             .iter()
             .map(|process| (process.pid, process))
             .collect();
-        for process in &snapshot.processes {
+
+        // A container's init must precede its exec sessions, even if PIDs have wrapped around.
+        let mut oldest_first = Vec::from_iter(&snapshot.processes);
+        oldest_first.sort_by_key(|process| process.start_ticks);
+        for process in oldest_first {
             // The process and any ancestors that haven't been added yet.
             let chain: Vec<_> = std::iter::successors(remaining.remove(&process.pid), |child| {
                 remaining.remove(&child.parent_pid)

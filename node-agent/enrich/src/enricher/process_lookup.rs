@@ -5,6 +5,7 @@ use tiercel_agent_host::host_files::{MOUNT_NAMESPACE, USER_NAMESPACE};
 use tiercel_detection::event::Process;
 
 use super::Enricher;
+use super::container_entry::Sighting;
 use crate::container_table::ProcessContext;
 use crate::host::ScannedProcess;
 use crate::origin;
@@ -133,6 +134,7 @@ impl Enricher {
         let in_scope = self.is_scope_root(id) || self.processes.in_scope(parent);
         self.processes.insert(process, id, parent, in_scope, now_ns);
         self.open_logins.add(id, &self.processes);
+        self.update_container_entry(id, Sighting::Scan);
         self.identify_scanned_program(id, scanned);
         self.find_scanned_server(id);
 

@@ -6,6 +6,7 @@ use rustc_hash::FxHashMap;
 use tiercel_detection::event::Process;
 
 use super::Enricher;
+use super::container_entry::Sighting;
 use crate::host::{RunningProcess, RunningProcesses, ScannedProcess};
 use crate::origin::{self, PreviousProgram};
 use crate::process::{ProcessInstance, boot_ns_to_ticks};
@@ -243,6 +244,7 @@ impl Enricher {
                 exited_ancestors: previous.exited_ancestors,
                 fork_chain: previous.fork_chain,
                 inherited_tree: previous.inherited_tree,
+                container_entry: previous.container_entry,
                 origin: previous.origin,
                 launcher: previous.launcher,
                 server: previous.server,
@@ -251,6 +253,7 @@ impl Enricher {
             origin::update_after_exec(known, &previous_program, self.host.as_mut());
         });
         self.open_logins.add(id, &self.processes);
+        self.update_container_entry(id, Sighting::Scan);
         self.identify_scanned_program(id, scanned);
     }
 

@@ -10,6 +10,7 @@ use tiercel_alert::Text;
 use tiercel_detection::event::{Container, Process, ProcessKey, kind_for_syscall, kinds, path};
 
 use super::Enricher;
+use super::container_entry::Sighting;
 use crate::accounts::AccountScope;
 use crate::container_table::ProcessContext;
 use crate::origin::{self, PreviousProgram};
@@ -144,6 +145,7 @@ impl Enricher {
             origin::record_ssh_client(process, exec);
         });
         self.open_logins.add(id, &self.processes);
+        self.update_container_entry(id, Sighting::Exec(exec));
 
         self.resolve_script(id);
         self.identify_executed_program(id, exec);
@@ -271,6 +273,7 @@ impl Enricher {
             .insert(process, child, parent, in_scope, now_ns);
         self.processes
             .set_privileges(child, privileges.for_child(task));
+        self.update_container_entry(child, Sighting::Fork);
     }
 
     fn container_after_fork(

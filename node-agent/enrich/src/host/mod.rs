@@ -14,7 +14,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tiercel_agent_host::host_files::NamedFile;
 use tiercel_alert::Text;
-use tiercel_detection::event::KubernetesObject;
+use tiercel_detection::event::{Container, ContainerSpec, KubernetesObject};
 
 use crate::containers::{ContainerCandidate, ContainerUpdate, LookupCounts, RuntimeContainer};
 use crate::sockets::Listener;
@@ -197,6 +197,11 @@ pub trait Host: Send + std::fmt::Debug {
 
     /// Returns a local pod, its namespace and its owners; `None` during replay.
     fn pod_objects(&self, _uid: &str) -> Option<Arc<[KubernetesObject]>> {
+        None
+    }
+
+    /// Returns a container's part of its pod spec; `None` during replay.
+    fn container_spec(&self, _container: &Container) -> Option<Arc<ContainerSpec>> {
         None
     }
 

@@ -27,7 +27,7 @@ use tiercel_agent_host::host_files::{
     NamedFile, NamedFilesQuery, host_namespaces, mount_namespace, own_host_pid,
 };
 use tiercel_alert::Text;
-use tiercel_detection::event::KubernetesObject;
+use tiercel_detection::event::{Container, ContainerSpec, KubernetesObject};
 
 use super::accounts::files::AccountId;
 use super::accounts::name_service::NameService;
@@ -246,6 +246,10 @@ impl Host for LinuxHost {
 
     fn pod_objects(&self, uid: &str) -> Option<Arc<[KubernetesObject]>> {
         self.runtimes.as_ref()?.pod_objects(uid)
+    }
+
+    fn container_spec(&self, container: &Container) -> Option<Arc<ContainerSpec>> {
+        self.runtimes.as_ref()?.container_spec(container)
     }
 
     fn lookup_counts(&self) -> LookupCounts {

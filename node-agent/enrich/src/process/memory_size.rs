@@ -46,6 +46,8 @@ pub(super) fn memory_size(process: &Process) -> usize {
         .descriptors
         .as_ref()
         .map_or(0, |descriptors| size_of_val(&*descriptors.inherited));
+    let command = process.runtime_command();
+    let command_arguments = command.and_then(|command| command.arguments.as_deref());
 
     BASE_BYTES
         + text_bytes
@@ -53,6 +55,7 @@ pub(super) fn memory_size(process: &Process) -> usize {
         + process.cgroup.len()
         + list_size(&process.arguments)
         + list_size(&process.environment)
+        + command_arguments.map_or(0, list_size)
         + exited_ancestor_bytes
         + size_of_val(&*process.fork_chain)
 }

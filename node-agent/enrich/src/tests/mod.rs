@@ -3,6 +3,7 @@
 
 mod dns;
 mod events;
+mod exec_sessions;
 mod origins;
 mod privileges;
 mod resync;

@@ -10,7 +10,9 @@ use tiercel_agent_capture::kernel_event::{
 };
 use tiercel_agent_host::host_files::NamedFile;
 use tiercel_alert::Text;
-use tiercel_detection::event::{Event, FdKind, L4Protocol, ParameterValue};
+use tiercel_detection::event::{
+    Container, ContainerSpec, Event, FdKind, L4Protocol, ParameterValue,
+};
 
 use crate::containers::{ContainerCandidate, ContainerUpdate, RuntimeContainer};
 use crate::{
@@ -29,6 +31,7 @@ pub(super) struct HostData {
     pub(super) processes: BTreeMap<u32, ScannedProcess>,
     pub(super) accounts: BTreeMap<u32, AccountTables>,
     pub(super) containers: BTreeMap<Text, RuntimeContainer>,
+    pub(super) container_spec: Option<Arc<ContainerSpec>>,
     pub(super) files: Vec<NamedFile>,
     /// The answer for every path.
     pub(super) ownership: Option<Ownership>,
@@ -88,6 +91,10 @@ impl Host for TestHost {
             data.queries.push(format!("runtime {engine} {id}"));
             data.has_runtimes
         })
+    }
+
+    fn container_spec(&self, _container: &Container) -> Option<Arc<ContainerSpec>> {
+        self.edit(|data| data.container_spec.clone())
     }
 
     fn container_updates(&mut self) -> Vec<ContainerUpdate> {

@@ -3,6 +3,7 @@
 
 mod owners;
 mod pods;
+mod probes;
 mod server;
 #[cfg(test)]
 mod tests;

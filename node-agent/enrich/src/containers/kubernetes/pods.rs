@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
-use tiercel_detection::event::KubernetesObject;
+use tiercel_detection::event::{Container, ContainerSpec, KubernetesObject};
 use tokio::sync::Notify;
 
 use super::types::{Pod, PodList, WatchEvent};
-use crate::containers::describe::{ContainerDetails, Labels, convert_labels};
+use crate::containers::describe::{ContainerDetails, Labels, convert_labels, find_label};
 use crate::containers::image;
 
 /// Maximum number of cached pods; additional pods are ignored. Kubernetes allows 110 pods per node
@@ -38,6 +38,25 @@ impl SharedPods {
     /// Returns a pod, its namespace and its owners.
     pub(in crate::containers) fn objects(&self, uid: &str) -> Option<Arc<[KubernetesObject]>> {
         self.lock().objects.get(uid).cloned()
+    }
+
+    pub(in crate::containers) fn container_spec(
+        &self,
+        container: &Container,
+    ) -> Option<Arc<ContainerSpec>> {
+        let name = find_label(container.labels.as_ref()?, "io.kubernetes.container.name")?;
+        let pods = self.lock();
+        let spec = &pods.find(container)?.spec;
+
+        let is_ephemeral = spec
+            .ephemeral_containers
+            .iter()
+            .any(|other| other.name == *name);
+        let probes = spec.container(&name)?.probes.0.clone();
+        Some(Arc::new(ContainerSpec {
+            probes,
+            is_ephemeral,
+        }))
     }
 
     /// Adds the pod's current labels to a container, and fills in the IP address if it's missing.
@@ -80,6 +99,20 @@ impl Pods {
                 anyhow::bail!("API server terminated the watch: {}", status.message)
             }
         }
+    }
+
+    /// A static pod has a different UID on the API server, so it's found by name.
+    fn find(&self, container: &Container) -> Option<&Pod> {
+        self.by_uid.get(container.pod_uid.as_deref()?).or_else(|| {
+            self.by_uid.values().find(|Pod { metadata, .. }| {
+                container.pod_name.as_deref() == Some(&metadata.name)
+                    && container.pod_namespace.as_deref() == Some(&metadata.namespace)
+                    && metadata
+                        .owner_references
+                        .iter()
+                        .any(|owner| owner.kind == "Node")
+            })
+        })
     }
 
     fn insert(&mut self, pod: Pod) {
@@ -135,15 +168,7 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
         let (engine, container_id) = container.container_id.split_once("://")?;
         (container_id == id).then_some((engine, container))
     })?;
-    let specs = [
-        &spec.containers,
-        &spec.init_containers,
-        &spec.ephemeral_containers,
-    ];
-    let container_spec = specs
-        .into_iter()
-        .flatten()
-        .find(|container| container.name == container_status.name)?;
+    let container_spec = spec.container(&container_status.name)?;
 
     // The spec has the requested image, and the status has the one that is running. Prefer the
     // running image's digest.

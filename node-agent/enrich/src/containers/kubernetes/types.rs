@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use super::probes::Probes;
+
 /// Any object for which only the metadata is needed, such as a node or a pod's owner.
 #[derive(Debug, Deserialize)]
 pub(super) struct Object {
@@ -87,12 +89,28 @@ pub(super) struct PodSpec {
     pub(super) ephemeral_containers: Vec<Container>,
 }
 
+impl PodSpec {
+    pub(super) fn container(&self, name: &str) -> Option<&Container> {
+        let lists = [
+            &self.containers,
+            &self.init_containers,
+            &self.ephemeral_containers,
+        ];
+        lists
+            .into_iter()
+            .flatten()
+            .find(|container| container.name == name)
+    }
+}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Container {
     pub(super) name: String,
     pub(super) image: String,
     pub(super) security_context: Option<SecurityContext>,
+    #[serde(flatten)]
+    pub(super) probes: Probes,
 }
 
 #[derive(Debug, Default, Deserialize)]

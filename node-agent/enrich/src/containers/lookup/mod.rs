@@ -19,7 +19,7 @@ use std::{io, thread};
 
 use tiercel_agent_host::health::components;
 use tiercel_alert::Text;
-use tiercel_detection::event::KubernetesObject;
+use tiercel_detection::event::{Container, ContainerSpec, KubernetesObject};
 use tokio::sync::{Semaphore, mpsc};
 use tracing::{debug, warn};
 
@@ -189,6 +189,10 @@ impl Lookups {
     /// Returns a local pod, its namespace and its owners.
     pub fn pod_objects(&self, uid: &str) -> Option<Arc<[KubernetesObject]>> {
         self.pods.as_ref()?.objects(uid)
+    }
+
+    pub(crate) fn container_spec(&self, container: &Container) -> Option<Arc<ContainerSpec>> {
+        self.pods.as_ref()?.container_spec(container)
     }
 
     /// Returns the metadata received since the previous call.

@@ -218,6 +218,7 @@ fn docker_provides_container_metadata() {
                         "",
                     ),
                     pod_objects: [],
+                    spec: None,
                 },
             )
         "#]],
@@ -684,6 +685,7 @@ fn cri_provides_container_and_pod_metadata() {
                         "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5",
                     ),
                     pod_objects: [],
+                    spec: None,
                 },
             )
         "#]],
