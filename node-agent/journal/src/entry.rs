@@ -171,6 +171,7 @@ impl EntryBuilder {
 pub fn have_same_origin(a: &Process, b: &Process) -> bool {
     a.origin.as_ref().map(Arc::as_ptr) == b.origin.as_ref().map(Arc::as_ptr)
         && a.container.as_ref().map(Arc::as_ptr) == b.container.as_ref().map(Arc::as_ptr)
+        && a.runtime_command().map(Arc::as_ptr) == b.runtime_command().map(Arc::as_ptr)
         && a.cgroup == b.cgroup
         && a.login_user == b.login_user
         && a.user == b.user

@@ -6,7 +6,7 @@ use tiercel_agent_enrich::is_system_binary;
 use tiercel_detection::event::{NANOSECONDS_PER_TICK, Origin, Process, ProcessKey, file_name};
 use tiercel_proto::journal::SHELL_STARTUP_FILES;
 use tiercel_proto::v1::lineage_facts::Role;
-use tiercel_proto::v1::{JournalEntry, LineageFacts};
+use tiercel_proto::v1::{JournalEntry, LineageFacts, Relation};
 
 /// Identifies a process across agent restarts, clock changes and reboots.
 pub(super) type ProcessId = u64;
@@ -136,7 +136,18 @@ pub(super) fn identify(process: &Process) -> LineageFacts {
         boot: *BOOT,
         process: process_id(process.key),
         is_session_startup,
+        default_relation: default_relation(process).into(),
         ..LineageFacts::default()
+    }
+}
+
+fn default_relation(process: &Process) -> Relation {
+    if process.is_runtime_or_sandbox() {
+        Relation::Runtime
+    } else if process.is_probe() {
+        Relation::Probe
+    } else {
+        Relation::Unrelated
     }
 }
 

@@ -14,7 +14,8 @@ const BURST: f64 = 3_000.0;
 const TOKENS_PER_SECOND: f64 = 1.0 / 6.0;
 
 /// The per-user quota, as a multiple of the per-origin quota. It covers all of a non-root user's
-/// origins together, because a user can create any number of origins, such as cron jobs.
+/// origins together, because a user can create any number of origins, such as cron jobs. A pod's exec
+/// sessions count as one user.
 const USER_QUOTA_FACTOR: f64 = 4.0;
 
 /// An entry costs one token, plus one for every `BYTES_PER_TOKEN` of its encoded size.
@@ -45,7 +46,11 @@ impl Quotas {
         }
 
         let (origin_quota, user) = self.origins.entry(entry.origin.clone()).or_insert_with(|| {
-            let user = decode_origin(entry).fields.remove("origin.user");
+            let mut fields = decode_origin(entry).fields;
+            let user = fields.remove("origin.user").or_else(|| {
+                let pod = fields.get("origin.kind").and(fields.get("k8s.pod.name"))?;
+                Some(format!("{}/{pod}", fields.get("k8s.ns.name")?))
+            });
             (
                 TokenBucket::new(TOKENS_PER_SECOND, BURST),
                 user.filter(|user| user != "root"),

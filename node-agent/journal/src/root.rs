@@ -70,6 +70,10 @@ pub(super) fn find<'a>(
         process: Some(root),
         servers: Vec::new(),
     };
+    if let Some(session) = process.exec_session() {
+        return without_server(session.command.process);
+    }
+
     let is_workload = process.container.is_some() && !is_managed_by_user(&process.cgroup);
     let ancestors = process.fork_chain.iter().rev().copied().filter_map(look_up);
     let mut chain = Vec::from_iter(ancestors.filter(|other| service(other) == service(process)));
@@ -96,7 +100,7 @@ pub(super) fn find<'a>(
         find_application(&chain, process, oldest).or_else(|| find_server(&chain, process, oldest))
     });
     let Some(first) = server else {
-        // In a container, this is an exec session.
+        // In a container, this is a probe or a command such as `docker exec`.
         return without_server(if is_workload {
             process.tree()
         } else {

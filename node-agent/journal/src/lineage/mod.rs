@@ -27,7 +27,7 @@ use self::configuration::Configuration;
 use self::files::Files;
 use self::open_ends::OpenEnds;
 use self::requests::Requests;
-use crate::entry::{EntryBuilder, JOURNAL_ORIGIN, encode_origin};
+use crate::entry::{EntryBuilder, JOURNAL_ORIGIN, decode_origin, encode_origin};
 use crate::facts::{JobFile, ProcessId, ancestor_started_micros, facts, started_micros};
 use crate::outline::Outline;
 use crate::root::LISTENER_STARTUP_NS;
@@ -87,7 +87,10 @@ pub(crate) struct Attribution {
 
 impl Attribution {
     pub(crate) fn is_member(&self) -> bool {
-        !matches!(self.relation, Relation::Unrelated | Relation::Server)
+        matches!(
+            self.relation,
+            Relation::SessionStartup | Relation::Descendant | Relation::Handoff
+        )
     }
 
     /// Returns the entry as it's sent to the cluster, if it belongs in `origin`'s activity.
@@ -107,7 +110,7 @@ impl Attribution {
 pub struct Tracer {
     roots: LineageRoots,
     origins: Vec<Bytes>,
-    /// The logins and jobs among `origins`. All of their processes are roots.
+    /// The logins, exec sessions and jobs among `origins`. All of their processes are roots.
     sessions: Vec<Bytes>,
     builder: EntryBuilder,
     /// When the oldest known member started, or the time of the first alert if that is earlier.
@@ -121,6 +124,8 @@ pub struct Tracer {
     servers: FxHashSet<ProcessId>,
     /// Servers that have executed a program since the first alert.
     replaced_servers: FxHashSet<ProcessId>,
+    /// Processes that alerted while they were the runtime or a sandbox.
+    alerted_runtimes: FxHashSet<ProcessId>,
     /// The cgroups of the services and containers that alerted.
     attacked_cgroups: FxHashSet<String>,
     alerted_containers: FxHashSet<String>,
@@ -170,10 +175,21 @@ impl Tracer {
         if !facts.container_id.is_empty() && self.alerted_containers.len() < CGROUPS_MAX {
             self.alerted_containers.insert(facts.container_id.clone());
         }
+        if facts.default_relation() == Relation::Runtime {
+            if self.alerted_runtimes.len() < PROCESSES_MAX {
+                self.alerted_runtimes.insert(facts.process);
+            } else {
+                self.open_ends.add_overflow("processes");
+            }
+        }
 
         let is_session = self.sessions.contains(&entry.origin);
         let is_service = !facts.servers.is_empty() || !facts.container_id.is_empty();
-        if is_service && !is_session && self.attacked_cgroups.len() < CGROUPS_MAX {
+        let is_exec_session =
+            is_session && decode_origin(entry).fields.contains_key("k8s.pod.name");
+        if (is_service && !is_session || is_exec_session)
+            && self.attacked_cgroups.len() < CGROUPS_MAX
+        {
             self.attacked_cgroups.insert(facts.cgroup.clone());
         }
 
@@ -416,6 +432,7 @@ impl Tracer {
         let facts = facts(entry);
         let is_forwarded_port = entry.kind() == Kind::Connect && facts.role() == Role::Sshd;
         let (relation, handoff) = match link {
+            _ if self.is_routine_runtime(entry) => (Relation::Runtime, None),
             Some(Link::Descendant) if facts.is_session_startup && !is_forwarded_port => {
                 (Relation::SessionStartup, None)
             }
@@ -424,10 +441,20 @@ impl Tracer {
             Some(Link::SharedServer) => (Relation::Server, None),
             _ if self.servers.contains(&facts.process) => (Relation::Server, None),
             Some(Link::JobRunner(_) | Link::Bystander | Link::Service) | None => {
-                (Relation::Unrelated, None)
+                (facts.default_relation(), None)
             }
         };
         Attribution { relation, handoff }
+    }
+
+    /// The runtime's process goes on to become the container's command, so its own link says nothing
+    /// about what it did before that.
+    fn is_routine_runtime(&self, entry: &JournalEntry) -> bool {
+        let facts = facts(entry);
+        facts.default_relation() == Relation::Runtime
+            && !self.alerted_runtimes.contains(&facts.process)
+            && !self.nearest_link(entry).is_some_and(Link::is_member)
+            && !self.sessions.contains(&entry.origin)
     }
 
     /// Attributes a unit file that systemd wrote to the member that requested it.
@@ -467,7 +494,7 @@ fn is_session(origin: &OriginFields) -> bool {
     let field = |name: &str| origin.fields.get(name).map_or("", String::as_str);
     match field("origin.kind") {
         "login" => !SHARED_SESSIONS.contains(&field("origin.name")),
-        kind => kind == "job",
+        kind => matches!(kind, "exec" | "job"),
     }
 }
 

@@ -69,7 +69,7 @@ impl Tracer {
             }
 
             let attribution = self.attribute(&entry, link);
-            if attribution.relation == Relation::Unrelated {
+            if !attribution.is_member() && attribution.relation != Relation::Server {
                 outsiders.push(self.hide_foreign_command(entry));
                 continue;
             }
@@ -121,8 +121,9 @@ impl Tracer {
     /// Returns whether a service's process was detached or started during the attack. An intruder
     /// can send a server many commands, and not all of them alert.
     fn is_stray(&self, process: &Process, entry: &JournalEntry, servers: &[&Process]) -> bool {
-        let is_new_command =
-            entry.kind() == Kind::Exec && entry.time_unix_micros >= self.began_micros;
+        let is_new_command = entry.kind() == Kind::Exec
+            && facts(entry).default_relation() == Relation::Unrelated
+            && entry.time_unix_micros >= self.began_micros;
         let has_running_server = service(process).is_some()
             && servers
                 .iter()

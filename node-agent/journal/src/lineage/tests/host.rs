@@ -281,6 +281,7 @@ impl Host {
             let prefix = match member.relation {
                 Relation::Server => "server: ",
                 Relation::Handoff => "handoff: ",
+                Relation::Runtime | Relation::Probe => "routine: ",
                 Relation::Unrelated | Relation::SessionStartup | Relation::Descendant => "",
             };
             format!("{prefix}{}", member.process.command_line)

@@ -5,7 +5,7 @@ mod host;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tiercel_detection::event::Container;
+use tiercel_detection::event::{Container, ContainerEntry, ContainerSpec, RuntimeCommand};
 use tiercel_proto::v1::Relation;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::lineage_facts::Event;
@@ -465,6 +465,74 @@ fn daemon_from_another_exec_session_is_an_open_end() {
     host.exit(second);
     host.run(app, "sleep 2");
     host.check(&[], &["sleep 1"]);
+}
+
+/// Starts a program in a pod whose init is `app` and whose probe is `check`.
+fn run_in_pod(host: &mut Host, program: &str) -> u32 {
+    host.wait(MINUTE_MILLIS);
+    let pid = host.fork(INIT);
+    let spec = ContainerSpec {
+        probes: vec![vec!["check".into()]],
+        is_ephemeral: false,
+    };
+    let process = host.edit(pid);
+    process.parent_pid = 0;
+    process.cgroup = "/kubepods/web".into();
+    process.container = Some(Arc::new(Container {
+        id: "web".into(),
+        full_id: "web".into(),
+        pod_namespace: Some("shop".into()),
+        pod_name: Some("web".into()),
+        spec: Some(spec.into()),
+        ..Container::default()
+    }));
+    process.container_entry = Some(ContainerEntry::Runtime);
+    host.write(pid, "/rootfs/dev");
+
+    let process = host.edit(pid);
+    let command = RuntimeCommand {
+        process: process.key,
+        is_init: program == "app",
+        arguments: Some([program.into()].into()),
+        unattended_hash: Some(program.into()),
+        ..RuntimeCommand::default()
+    };
+    process.container_entry = Some(ContainerEntry::Command(command.into()));
+    host.exec(pid, program)
+}
+
+#[test]
+fn exec_session_is_a_root_and_excludes_the_rest_of_its_pod() {
+    let mut host = Host::new(1 << 20);
+    let [_, _, intruder, _] =
+        ["app", "top", "sh", "check"].map(|program| run_in_pod(&mut host, program));
+    host.run(intruder, "sleep 1");
+    let reader = host.run(intruder, "cat");
+    host.alert(reader);
+    host.exit(intruder);
+
+    assert_eq!(host.roots.origins[0].fields["origin.kind"], "exec");
+    host.check_with_restart(&["sleep 1", "cat"], &[]);
+}
+
+#[test]
+fn probe_is_routine_unless_it_alerts() {
+    use Relation::{Descendant, Probe, Runtime, Unrelated};
+
+    let mut host = Host::new(1 << 20);
+    let [_, _, hijacked] = ["app", "check", "check"].map(|program| run_in_pod(&mut host, program));
+    host.alert(hijacked);
+
+    let mut tracer = Tracer::new(&host.roots, None);
+    tracer.add_root(&host.unwritten.pop().unwrap());
+    let in_pod = host
+        .unwritten
+        .iter()
+        .filter(|entry| entry.container.is_some());
+    assert_eq!(
+        Vec::from_iter(in_pod.map(|entry| tracer.observe(entry).relation)),
+        [Runtime, Unrelated, Runtime, Probe, Runtime, Descendant]
+    );
 }
 
 #[test]
