@@ -11,7 +11,8 @@ use tiercel_proto::v1::{self, OriginFields, Relation};
 
 use super::messages::{Origin, Verdict};
 use super::targets::{
-    describe_container, describe_login, is_in_pod, is_shared_session, target_cgroup,
+    describe_container, describe_login, is_exec_session, is_in_pod, is_shared_session,
+    target_cgroup,
 };
 
 /// The part of an incident that is on this node.
@@ -41,6 +42,24 @@ impl<'a> Incident<'a> {
             .fields
             .get("origin.kind")
             .is_some_and(|kind| kind == "login")
+    }
+
+    fn is_exec_session(self) -> bool {
+        is_exec_session(&self.first_origin().fields)
+    }
+
+    /// Returns whether a process is in the pod of the incident's exec session, which may have ended.
+    fn is_in_session_pod(self, process: &Process) -> bool {
+        let Some(container) = &process.container else {
+            return false;
+        };
+        self.roots.origins.iter().any(|origin| {
+            let field = |name: &str| origin.fields.get(name).map(String::as_str);
+            is_exec_session(&origin.fields)
+                && is_in_pod(process)
+                && field("k8s.ns.name") == container.pod_namespace.as_deref()
+                && field("k8s.pod.name") == container.pod_name.as_deref()
+        })
     }
 
     /// Returns the process's origin if it's one of the incident's.
@@ -100,7 +119,10 @@ impl<'a> Incident<'a> {
                 && (target != Target::Process
                     || process.key.started_boot_ns == request.started_boot_nanos)
         });
-        if named.is_some_and(|process| !self.contains(process)) {
+        let is_eligible = |process: &Process| {
+            self.contains(process) || target == Target::Container && self.is_in_session_pod(process)
+        };
+        if named.is_some_and(|process| !is_eligible(process)) {
             return Err(Verdict::rejected(format!(
                 "PID {} is not part of this incident",
                 request.pid
@@ -112,7 +134,7 @@ impl<'a> Incident<'a> {
             Target::Container => named
                 .map_or_else(|| self.only_container(action), Ok)
                 .map(Some),
-            Target::Login if !self.is_login() => {
+            Target::Login if !self.is_login() && !self.is_exec_session() => {
                 Err(Verdict::rejected("the incident's origin is not a login"))
             }
             Target::Login => Ok(named.filter(|process| {
@@ -156,7 +178,7 @@ impl<'a> Incident<'a> {
 
             // A pod's origin names that one pod, even after its containers have restarted.
             (is_listed || action == Action::Isolate && is_in_pod(process))
-                && self.own_origin(process).is_some()
+                && (self.own_origin(process).is_some() || self.is_in_session_pod(process))
         };
         let members = self.lineage.members.iter().map(|member| &member.process);
         let mut processes = Vec::from_iter(members.chain(self.table.iter().filter(has_alerted)));
@@ -179,8 +201,7 @@ impl<'a> Incident<'a> {
                 .filter(|member| member.relation != Relation::Server)
         };
         let has_lineage = members().any(|member| allows_host || member.process.container.is_some());
-        let has_login = allows_host
-            && self.is_login()
+        let has_login = (allows_host && self.is_login() || self.is_exec_session())
             && members().any(|member| member.relation != Relation::Handoff);
 
         let whole = [(Target::Lineage, has_lineage), (Target::Login, has_login)].into_iter();
@@ -206,7 +227,9 @@ impl<'a> Incident<'a> {
     pub(super) fn describe(self, target: Target, pid: u32) -> String {
         match target {
             Target::Process => format!("process {pid}"),
-            Target::Login if self.is_login() => describe_login(&self.first_origin()),
+            Target::Login if self.is_login() || self.is_exec_session() => {
+                describe_login(&self.first_origin())
+            }
             Target::Login | Target::Container | Target::Lineage => {
                 format!("the incident's {target}")
             }
@@ -239,6 +262,9 @@ impl<'a> Incident<'a> {
             (Action::Isolate | Action::Pause, Target::Container) => {
                 "A restarted or replacement container isn't covered."
             }
+            (_, Target::Login | Target::Lineage) if self.is_exec_session() => {
+                "This doesn't prevent new exec sessions."
+            }
             (_, Target::Login | Target::Lineage)
                 if self.first_origin().fields.contains_key("origin.name") && self.is_login() =>
             {
@@ -256,9 +282,58 @@ impl<'a> Incident<'a> {
 
 #[cfg(test)]
 mod tests {
-    use tiercel_detection::event::Container;
+    use tiercel_detection::event::{Container, ContainerEntry, RuntimeCommand};
 
     use super::*;
+
+    #[test]
+    fn pod_remains_a_target_after_its_exec_session_ends() {
+        let process = |pid, pod: &str, is_init| {
+            let command = RuntimeCommand {
+                is_init,
+                ..RuntimeCommand::default()
+            };
+            Arc::new(Process {
+                cgroup: format!("/default/{pod}").into(),
+                container: Some(Arc::new(Container {
+                    id: pod.into(),
+                    full_id: pod.into(),
+                    pod_namespace: Some("shop".into()),
+                    pod_name: Some(pod.into()),
+                    ..Container::default()
+                })),
+                container_entry: Some(ContainerEntry::Command(command.into())),
+                ..Process::unknown(pid)
+            })
+        };
+        let incident = Incident {
+            roots: &v1::LineageRoots {
+                origins: vec![process_origin(&process(4, "b", false), None)],
+                ..Default::default()
+            },
+            lineage: &Lineage::default(),
+            table: &[process(2, "a", true), process(3, "b", true)],
+            redactor: None,
+        };
+        let find = |pid, action, target| {
+            let request = v1::Respond {
+                pid,
+                ..Default::default()
+            };
+            Some(
+                incident
+                    .find_subject(&request, action, target)
+                    .ok()??
+                    .key
+                    .pid,
+            )
+        };
+
+        assert_eq!(find(0, Action::Isolate, Target::Container), Some(3));
+        assert_eq!(find(3, Action::Isolate, Target::Container), Some(3));
+        assert_eq!(find(2, Action::Isolate, Target::Container), None);
+        assert_eq!(find(3, Action::Kill, Target::Process), None);
+    }
 
     #[test]
     fn replica_that_has_not_alerted_is_never_chosen() {

@@ -12,9 +12,9 @@ use tiercel_proto::v1::OriginFields;
 
 use crate::messages::{Origin, ResponseEntry};
 
-/// The first of these fields that an origin has names its owner. Only a service has a name but no
-/// user. Containers outside Kubernetes have none of them, and so share an owner.
-const OWNER_FIELDS: [&str; 3] = ["origin.user", "origin.name", "k8s.ns.name"];
+/// The first of these fields that an origin has names its owner. Only a service has just a
+/// name. Containers outside Kubernetes have none of them, and so share an owner.
+const OWNER_FIELDS: [&str; 3] = ["origin.user", "k8s.ns.name", "origin.name"];
 
 /// Returns the part of an origin that names its owner.
 pub(crate) fn owner_of(origin: &Origin) -> Origin {

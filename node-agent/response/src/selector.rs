@@ -166,7 +166,8 @@ impl Selector {
         let continues_fork_loop = process.fork_chain.len() >= LINEAGE_DEPTH_MAX
             && process.key.started_boot_ns > root.key.started_boot_ns
             && (&process.cgroup, &process.origin, process.user.id)
-                == (&root.cgroup, &root.origin, root.user.id);
+                == (&root.cgroup, &root.origin, root.user.id)
+            && process.container_entry == root.container_entry;
         has_known_ancestor && !has_other_origin || continues_fork_loop
     }
 
@@ -242,6 +243,12 @@ fn is_started_as_service(process: &Process) -> bool {
 /// Returns whether two processes belong to the same login. All of a user's connections from one
 /// address count as a single login, but each tmux or screen server and each user unit is separate.
 fn is_same_login(a: &Process, b: &Process) -> bool {
+    if let Some(session) = a.exec_session() {
+        return b
+            .exec_session()
+            .is_some_and(|other| other.name() == session.name());
+    }
+
     let (Some(origin), Some(other)) = (&a.origin, &b.origin) else {
         return false;
     };

@@ -37,7 +37,7 @@ pub(super) enum Extent {
     Single(ProcessKey),
     /// A process and its descendants.
     Tree(Arc<Process>),
-    /// The login that a process belongs to.
+    /// The login or exec session that a process belongs to.
     LoginOf(Arc<Process>),
     Cgroup(String),
     /// The incident's login: its lineage, without handoffs.
@@ -279,14 +279,19 @@ pub(super) fn identity(process: &Process, parent: Option<&Process>) -> Identity 
 }
 
 fn is_login(process: &Process) -> bool {
-    process.origin.as_deref().is_some_and(Origin::is_login)
+    process.exec_session().is_some() || process.origin.as_deref().is_some_and(Origin::is_login)
+}
+
+pub(super) fn is_exec_session(origin: &super::messages::Origin) -> bool {
+    origin.get("origin.kind").is_some_and(|kind| kind == "exec")
 }
 
 pub(super) fn is_shared_session(process: &Process) -> bool {
-    matches!(
-        process.origin.as_deref(),
-        Some(Origin::SharedSession { .. })
-    )
+    process.exec_session().is_none()
+        && matches!(
+            process.origin.as_deref(),
+            Some(Origin::SharedSession { .. })
+        )
 }
 
 pub(super) fn is_in_pod(process: &Process) -> bool {

@@ -13,6 +13,7 @@ use tiercel_proto::response::Target;
 use super::ledger::Ledger;
 use crate::config::ResponderSettings;
 use crate::messages::{Cause, Request, Verdict};
+use crate::targets::is_exec_session;
 
 /// The maximum event age for automatic actions. Acting any later could affect something unrelated
 /// to the event.
@@ -58,7 +59,7 @@ impl Checks {
         // The executor spares any other members that run on the host.
         let mut members = request.selection.members.iter();
         let is_in_container = match &request.subject {
-            _ if request.target == Target::Login => false,
+            _ if request.target == Target::Login => is_exec_session(&request.entry.origin),
             Some(subject) => subject.container.is_some(),
             None => members.any(|member| member.container.is_some()),
         };
