@@ -16,7 +16,8 @@ else
   readonly outside=10.213.0.1 node=10.213.0.2 link=(30) pod_cidr=10.214.0.0/24 \
   service_cidr=10.96.0.0/16 any=0.0.0.0
 fi
-tools=$(realpath "$(dirname "$0")/../../.tools/cluster")
+root=$(realpath "$(dirname "$0")/../..")
+tools=$(realpath "$root/.tools/cluster")
 export PATH=$tools/bin:$PATH KUBECONFIG=$state_dir/admin.conf \
   CONTAINERD_ADDRESS=/run/k3s/containerd/containerd.sock
 
@@ -109,19 +110,6 @@ podLogsDir: $state_dir/pod-logs
 resolvConf: ""
 volumePluginDir: $state_dir/plugins
 EOF
-  # The policy that docs/tasks/kubernetes-audit.md recommends.
-  cat >"$state_dir/audit-policy.yaml" <<EOF
-apiVersion: audit.k8s.io/v1
-kind: Policy
-rules:
-  - level: Request
-    resources:
-      - {group: "", resources: [pods, pods/ephemeralcontainers, replicationcontrollers, configmaps]}
-      - {group: apps, resources: [deployments, daemonsets, statefulsets, replicasets]}
-      - {group: batch, resources: [jobs, cronjobs]}
-      - {group: rbac.authorization.k8s.io}
-  - level: Metadata
-EOF
   cat >"$state_dir/Corefile" <<EOF
 .:53 {
   bind $node
@@ -138,7 +126,8 @@ start_control_plane() {
   spawn etcd etcd --data-dir "$state_dir/etcd" --unsafe-no-fsync
   spawn apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$node" \
     --secure-port 6443 \
-    --audit-policy-file "$state_dir/audit-policy.yaml" --audit-log-path "$audit_log" \
+    --audit-policy-file "$root/deploy/kubernetes/audit-policy.yaml" \
+    --audit-log-path "$audit_log" --audit-log-maxsize 10000 \
     --allow-privileged --authorization-mode Node,RBAC --service-cluster-ip-range "$service_cidr" \
     --client-ca-file "$pki/ca.crt" --tls-cert-file "$pki/apiserver.crt" \
     --tls-private-key-file "$pki/apiserver.key" \
