@@ -6,15 +6,16 @@
 # afterward. Otherwise, starts a local cluster with the images from `make packages`, and also runs
 # the tests that need node access and the suites sourced below.
 #
-# For the local cluster, TESTS selects any of `tutorial chart identity members response falco`, or
-# `release` to test the output of `make release`. IPV6=1 makes the cluster IPv6-only, which the
-# `falco` suite doesn't support.
+# For the local cluster, TESTS selects any of `tutorial chart identity members response incidents
+# falco`, or `release` to test the output of `make release`. IPV6=1 makes the cluster IPv6-only,
+# which the `incidents` and `falco` suites don't support.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 source "$root/dev/shell.sh"
 PATH=$PATH:$root/.tools/kubernetes/bin
 source "$root/dev/kubernetes/falco.sh"
 source "$root/dev/kubernetes/identity.sh"
+source "$root/dev/kubernetes/incidents.sh"
 source "$root/dev/kubernetes/response.sh"
 source "$root/dev/kubernetes/tutorial.sh"
 install_arguments=(--set agent.config.containers.kubernetes_api.enabled=true "$@")
@@ -383,7 +384,7 @@ in_new_cluster() {
     install_arguments+=(--set "agent.securityContext.capabilities.add={${capabilities// /}}")
   fi
   (cd "$root/target/packages" && run_docs air-gapped)
-  for test in ${TESTS:-tutorial chart identity members response falco}; do "test_$test"; done
+  for test in ${TESTS:-tutorial chart identity members response incidents falco}; do "test_$test"; done
 }
 
 test_chart() {
