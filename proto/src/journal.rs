@@ -9,7 +9,7 @@ use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use prost::Message as _;
-use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
+use tiercel_alert::{Alert, CLUSTER_FIELD, FieldValue, Priority, Timestamp, split_cluster};
 
 use crate::v1::{Activity, Container, JournalEntry, OriginFields, Relation};
 
@@ -102,10 +102,14 @@ impl OriginFields {
     }
 
     /// Returns a placeholder alert that contains only this origin. Used for incident lookup, scope
-    /// checks and the alert history, which all operate on alerts.
+    /// checks and the alert history, which all operate on alerts. The cluster comes from
+    /// `hostname`, never from the fields.
     pub fn to_alert(&self, hostname: &str) -> Alert {
-        let fields = self.fields.iter();
-        Alert {
+        let fields = self
+            .fields
+            .iter()
+            .filter(|(name, _)| *name != CLUSTER_FIELD);
+        let mut alert = Alert {
             time: Timestamp(0),
             rule: "activity".into(),
             priority: Priority::Debug,
@@ -123,7 +127,13 @@ impl OriginFields {
                 .collect(),
             tags: [].into(),
             processes: Vec::new(),
+        };
+
+        let (_, cluster) = split_cluster(hostname);
+        if !cluster.is_empty() {
+            alert.add_field(CLUSTER_FIELD, FieldValue::Text(cluster.into()));
         }
+        alert
     }
 }
 
@@ -348,6 +358,14 @@ mod tests {
         ] {
             assert!(!is_secret_file(path), "{path}");
         }
+    }
+
+    #[test]
+    fn origin_fields_cannot_choose_a_cluster() {
+        let fields = [(CLUSTER_FIELD.to_owned(), "prod".to_owned())].into();
+        let forged = OriginFields { fields };
+        assert_eq!(forged.to_alert("node-1@staging").cluster(), "staging");
+        assert_eq!(forged.to_alert("node-1").cluster(), "");
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod flood;
 mod harness;
 mod history;
 mod hostile_clients;
+mod multiple_clusters;
 mod revocation;
 mod rule_bundles;
 mod storm;

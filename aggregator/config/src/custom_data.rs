@@ -1,4 +1,4 @@
-//! Custom fields and tags that are added to every alert, such as the cluster name.
+//! Custom fields and tags that are added to every alert, such as the region.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

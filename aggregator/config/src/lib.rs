@@ -130,6 +130,8 @@ pub struct AgentCaSettings {
 /// The Kubernetes cluster whose nodes may join.
 #[derive(Debug, Clone)]
 pub struct KubernetesSettings {
+    /// The cluster's name, or empty.
+    pub cluster: String,
     /// The Kubernetes username of the agents' service account.
     pub agent_user: String,
     pub api_server: HttpOptions,

@@ -203,6 +203,8 @@ pub(super) struct RawAgentCa {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawKubernetes {
+    /// Name of this Kubernetes cluster, which must match its agents' `node.cluster`. Default: none.
+    pub(super) cluster: Option<Located<String>>,
     /// The agents' service account, as NAMESPACE/NAME.
     pub(super) service_account: Located<String>,
     /// API server URL. Default: https://kubernetes.default.svc.

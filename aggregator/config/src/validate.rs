@@ -17,7 +17,7 @@ use tiercel_http_client::{HttpOptions, OptionError, is_confidential, read_secret
 use tiercel_notify::{Receivers, check_label, read_matchers};
 use tiercel_raft::{BackupRecipients, Member, MemberId, check_address};
 use tiercel_state::{Access, Audience, GroupBy, InhibitRule, Policy, Route, Router, TimeInterval};
-use tiercel_tls::ClientRole;
+use tiercel_tls::{ClientRole, check_cluster_name};
 
 use crate::raw::{
     RawAgentCa, RawApiProxy, RawBackend, RawBackup, RawClientRole, RawCluster, RawConfig, RawDedup,
@@ -286,8 +286,15 @@ fn kubernetes(raw: RawKubernetes, document: &mut Document) -> KubernetesSettings
         );
     }
 
+    if let Some(cluster) = &raw.cluster
+        && let Err(error) = check_cluster_name(&cluster.value)
+    {
+        document.error(cluster, error.to_string());
+    }
+
     let service_account_file = |file| Path::new(SERVICE_ACCOUNT_DIRECTORY).join(file);
     KubernetesSettings {
+        cluster: raw.cluster.map(|name| name.value).unwrap_or_default(),
         agent_user: format!("system:serviceaccount:{namespace}:{name}"),
         api_server: HttpOptions {
             url: Some(raw.url.unwrap_or_else(|| KUBERNETES_URL_DEFAULT.to_owned())),

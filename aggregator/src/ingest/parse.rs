@@ -3,12 +3,13 @@
 
 use metrics::{Counter, counter};
 use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
-use tiercel_alert::{Alert, FieldValue, Text};
+use tiercel_alert::{Alert, CLUSTER_FIELD, FieldValue, Text, split_cluster, with_cluster};
 use tiercel_proto::convert::ConvertError;
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::error::{ErrorCode, WireError};
 use tiercel_proto::response::Record;
 use tiercel_proto::v1;
+use tiercel_proto::v1::field_value::Kind;
 use tiercel_raft::wall_clock;
 use tiercel_state::{Batch, Item, Numbering, Sender, SenderKind, StoredAlert, is_reserved};
 use tiercel_tls::is_same_host;
@@ -42,6 +43,9 @@ const SEQUENCE_MAX: u64 = 1 << 62;
 /// The output field that preserves an agent's reported hostname if it differs from the agent's
 /// name.
 const REPORTED_HOSTNAME_FIELD: &str = "tiercel.reported_hostname";
+
+/// Falco's field for the cluster of an audit event.
+const AUDIT_CLUSTER_FIELD: &str = "ka.cluster.name";
 
 /// Converts received messages to batches for the log.
 #[derive(Debug, Clone)]
@@ -132,6 +136,10 @@ impl Parser {
                     .map(Box::new);
 
                 match self.to_stored(message, sender.clone(), config) {
+                    // Enough tags can make truncation remove every field.
+                    Ok(alert) if &*alert.origin.cluster != split_cluster(&sender.name).1 => {
+                        invalid_item("alert is too large to keep its cluster name")
+                    }
                     Ok(alert) => Item::Alert(StoredAlert { response, ..alert }),
                     Err(error) => invalid_item(&error.to_string()),
                 }
@@ -157,15 +165,24 @@ impl Parser {
         sender: Sender,
         config: &SharedConfig,
     ) -> Result<StoredAlert, ConvertError> {
-        if sender.kind == SenderKind::Agent && !config.honor_hostnames.contains(&sender.name) {
-            self.enforce_hostname(&mut message, &sender.name);
+        if sender.kind == SenderKind::Agent {
+            if config.honor_hostnames.contains(&sender.name) {
+                let (node, _) = split_cluster(&message.hostname);
+                message.hostname = with_cluster(node, split_cluster(&sender.name).1);
+            } else {
+                self.enforce_hostname(&mut message, &sender.name);
+            }
         }
+        assign_cluster(&mut message, &sender);
+
         let custom_data = &config.http_input.custom_data;
         if !custom_data.is_empty() {
             message.truncate();
             let mut alert = Alert::try_from(message)?;
             custom_data.add_to(&mut alert);
             message = (&alert).into();
+            // Custom fields can read the cluster, but must not change an agent's.
+            assign_cluster(&mut message, &sender);
         }
 
         config.router.route(message, sender, wall_clock())
@@ -192,6 +209,59 @@ impl Parser {
             message.fields.insert(0, field);
         }
     }
+}
+
+/// Takes an agent's cluster from its certificate, whatever the alert claims. An internal alert gets
+/// the cluster of the agent that it's about. The HTTP input can't verify anything in an alert, so
+/// its senders name their own cluster.
+fn assign_cluster(message: &mut v1::Alert, sender: &Sender) {
+    let fields = &mut message.fields;
+    match sender.kind {
+        SenderKind::Agent => {
+            let (_, cluster) = split_cluster(&sender.name);
+            let is_audit = message.source == "k8s_audit";
+            set_field(
+                fields,
+                AUDIT_CLUSTER_FIELD,
+                if is_audit { cluster } else { "" },
+            );
+            set_field(fields, CLUSTER_FIELD, cluster);
+        }
+        SenderKind::Cluster => set_field(fields, CLUSTER_FIELD, split_cluster(&message.hostname).1),
+        SenderKind::HttpInput => {
+            if field_text(fields, CLUSTER_FIELD).is_none()
+                && let Some(cluster) = field_text(fields, AUDIT_CLUSTER_FIELD).map(str::to_owned)
+            {
+                set_field(fields, CLUSTER_FIELD, &cluster);
+            }
+        }
+    }
+}
+
+/// Sets a field. An empty `value` only clears an existing field.
+fn set_field(fields: &mut Vec<v1::Field>, name: &str, value: &str) {
+    if value.is_empty() {
+        for field in fields.iter_mut().filter(|field| field.name == name) {
+            field.value = Some((&FieldValue::Missing).into());
+        }
+    } else {
+        fields.retain(|field| field.name != name);
+        let kind = Some(Kind::Text(value.to_owned()));
+        let field = v1::Field {
+            name: name.to_owned(),
+            value: Some(v1::FieldValue { kind }),
+        };
+        // Truncation removes fields from the end.
+        fields.insert(0, field);
+    }
+}
+
+fn field_text<'a>(fields: &'a [v1::Field], name: &str) -> Option<&'a str> {
+    let field = fields.iter().find(|field| field.name == name)?;
+    let Some(Kind::Text(text)) = &field.value.as_ref()?.kind else {
+        return None;
+    };
+    Some(text.as_str()).filter(|text| !matches!(*text, "" | "<NA>"))
 }
 
 fn invalid_item(reason: &str) -> Item {
@@ -373,6 +443,55 @@ mod tests {
             false,
         );
         check(Sender::cluster(), "db-1", "db-1", false);
+    }
+
+    fn audit_alert_from_prod(field: &str) -> Alert {
+        let mut alert = v1::OriginFields::default().to_alert("");
+        alert.source = "k8s_audit".into();
+        alert.hostname = "node-1@prod".into();
+        alert.add_field(field, FieldValue::Text("prod".into()));
+        alert
+    }
+
+    #[test]
+    fn agent_cannot_claim_another_cluster() {
+        let mut config = SharedConfig::from(Route::root("hook".into(), Vec::new()));
+        config.honor_hostnames = vec!["shared@staging".into()];
+        let parser = Parser::new(config);
+        let fields = ["k8s.cluster.name", "ka.cluster.name"];
+        for claim in fields.map(audit_alert_from_prod) {
+            for (agent, hostname, expected) in [
+                ("node-1@staging", "node-1@staging", Some("staging")),
+                ("shared@staging", "node-1@staging", Some("staging")),
+                ("node-1", "node-1", None),
+            ] {
+                let stored = parser.parse_alert(&claim, testing::agent(agent)).unwrap();
+                let alert = stored.decode().unwrap();
+                assert_eq!(&*alert.hostname, hostname);
+                assert_eq!(fields.map(|field| alert.text(field)), [expected; 2]);
+            }
+
+            let falco = Sender {
+                kind: SenderKind::HttpInput,
+                name: "10.0.0.5".into(),
+            };
+            for sender in [falco, Sender::cluster()] {
+                let stored = parser.parse_alert(&claim, sender).unwrap();
+                assert_eq!(&*stored.origin.cluster, "prod");
+            }
+        }
+    }
+
+    #[test]
+    fn oversized_alert_cannot_leave_its_cluster() {
+        let parser = Parser::new(Route::root("hook".into(), Vec::new()));
+        let mut message = v1::Alert::from(audit_alert_from_prod("k8s.cluster.name"));
+        message.tags = vec!["x".repeat(200); 8_000];
+        let kind = Some(v1::item::Kind::Alert(message));
+
+        let sender = testing::agent("node-1@staging");
+        let item = parser.parse_item(v1::Item { kind }, &sender, &parser.config.get());
+        assert!(matches!(item, Item::Invalid { .. }), "{item:?}");
     }
 
     #[test]

@@ -47,6 +47,9 @@ pub(crate) enum AgentsCommand {
 pub(crate) enum AgentTokenCommand {
     /// Create a token and print the command to run on the new host.
     Create {
+        /// Kubernetes cluster that the agents belong to. Prints only the token.
+        #[arg(long, value_name = "NAME")]
+        cluster: Option<String>,
         /// Number of hosts that can join with the token.
         #[arg(long, default_value = "1")]
         uses: NonZeroU32,
@@ -107,14 +110,27 @@ async fn run_token(
     output: &mut Output,
 ) -> anyhow::Result<()> {
     match command {
-        AgentTokenCommand::Create { uses, expires_in } => {
+        AgentTokenCommand::Create {
+            cluster,
+            uses,
+            expires_in,
+        } => {
             let token = NewAgentToken {
+                cluster: cluster.clone(),
                 uses: Some(*uses),
                 expires_in: Some(expires_in.clone()),
             };
             let added: TokenAdded = client.post(TOKENS, &token).await?;
             if output.is_structured() {
                 return Ok(output.data(&added)?);
+            }
+            if let Some(cluster) = cluster {
+                message(&format!(
+                    "agents in cluster {cluster} can join with this token (max uses: {uses}, \
+                     expires: {}):",
+                    added.expires_at
+                ));
+                return Ok(output.line(&added.token.0)?);
             }
             print_join_command(client, &added, *uses, output).await
         }
@@ -150,13 +166,14 @@ async fn print_join_command(
 }
 
 fn token_table(tokens: &[AgentToken]) -> Table {
-    let mut table = Table::new(&["ID", "USES", "EXPIRES"]);
+    let mut table = Table::new(&["ID", "USES", "EXPIRES", "CLUSTER"]);
     for token in tokens {
         let uses = token.uses.map(|uses| uses.to_string());
         table.row(&[
             &token.id,
             uses.as_deref().unwrap_or("unlimited"),
             token.expires_at.as_deref().unwrap_or("never"),
+            &token.cluster,
         ]);
     }
     table

@@ -10,6 +10,9 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Version};
 /// used as names.
 const PART_BYTES_MAX: usize = 253;
 
+/// The maximum length of a Kubernetes cluster name. It matches the limit for label values.
+const CLUSTER_BYTES_MAX: usize = 63;
+
 /// A peer's role, which determines its permissions.
 #[derive(
     Debug,
@@ -118,7 +121,8 @@ impl FromStr for ClientRole {
 }
 
 /// A peer's identity: `spiffe://<trust domain>/<role>/<name>`, or `.../client/<client role>/<name>`
-/// for clients.
+/// for clients. An agent named `<node>@<cluster>` is `.../agent/<cluster>/<node>`, because SPIFFE
+/// doesn't allow `@`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity {
     trust_domain: String,
@@ -134,7 +138,14 @@ impl Identity {
     /// [`Identity::with_client_role`].
     pub fn new(trust_domain: &str, role: Role, name: &str) -> Result<Self, IdentityError> {
         check_trust_domain(trust_domain)?;
-        check_part(name).map_err(|reason| IdentityError::Name {
+        let node = match name.split_once('@') {
+            Some((node, cluster)) if role == Role::Agent => {
+                check_cluster_name(cluster)?;
+                node
+            }
+            Some(_) | None => name,
+        };
+        check_part(node).map_err(|reason| IdentityError::Name {
             text: name.into(),
             reason,
         })?;
@@ -201,7 +212,10 @@ impl fmt::Display for Identity {
         if let Some(client_role) = self.client_role {
             write!(formatter, "{client_role}/")?;
         }
-        formatter.write_str(&self.name)
+        match self.name.split_once('@') {
+            Some((node, cluster)) => write!(formatter, "{cluster}/{node}"),
+            None => formatter.write_str(&self.name),
+        }
     }
 }
 
@@ -217,6 +231,11 @@ impl FromStr for Identity {
         let (role, name) = path.split_once('/').ok_or_else(invalid)?;
 
         let role = role.parse()?;
+        if role == Role::Agent
+            && let Some((cluster, node)) = name.split_once('/')
+        {
+            return Self::new(trust_domain, role, &format!("{node}@{cluster}"));
+        }
         if role != Role::Client {
             return Self::new(trust_domain, role, name);
         }
@@ -280,8 +299,14 @@ fn spiffe_ids(der: &[u8]) -> Vec<String> {
 }
 
 /// Returns whether two names appear to refer to the same host, differing only in case or a domain
-/// suffix, like `web-1` and `web-1.example.org`.
+/// suffix, like `web-1` and `web-1.example.org`. Hosts in different Kubernetes clusters never match.
 pub fn is_same_host(left: &str, right: &str) -> bool {
+    let [(left, left_cluster), (right, right_cluster)] =
+        [left, right].map(|name| name.split_once('@').unwrap_or((name, "")));
+    if left_cluster != right_cluster {
+        return false;
+    }
+
     let (short, long) = if left.len() <= right.len() {
         (left, right)
     } else {
@@ -295,6 +320,19 @@ pub fn is_same_host(left: &str, right: &str) -> bool {
 /// Checks that a string is a valid trust domain.
 pub fn check_trust_domain(text: &str) -> Result<(), IdentityError> {
     check_part(text).map_err(|reason| IdentityError::TrustDomain {
+        text: text.to_owned(),
+        reason,
+    })
+}
+
+/// Checks that a string is a valid name for a Kubernetes cluster.
+pub fn check_cluster_name(text: &str) -> Result<(), IdentityError> {
+    let result = if text.len() > CLUSTER_BYTES_MAX {
+        Err("must not be longer than 63 characters")
+    } else {
+        check_part(text)
+    };
+    result.map_err(|reason| IdentityError::Cluster {
         text: text.to_owned(),
         reason,
     })
@@ -356,6 +394,8 @@ pub enum IdentityError {
     ClientRole { role: String },
     #[error("invalid trust domain `{text}`: {reason}")]
     TrustDomain { text: String, reason: &'static str },
+    #[error("invalid cluster name `{text}`: {reason}")]
+    Cluster { text: String, reason: &'static str },
     #[error("invalid name `{text}`: {reason}")]
     Name { text: String, reason: &'static str },
 }
@@ -381,6 +421,34 @@ mod tests {
             ("ada", Some(ClientRole::Admin))
         );
         assert_eq!(client.to_string(), "spiffe://tiercel/client/admin/ada");
+    }
+
+    #[test]
+    fn only_an_agent_has_a_cluster() {
+        let uri = "spiffe://t/agent/prod/node-1";
+        let identity: Identity = uri.parse().unwrap();
+        assert_eq!(identity.name(), "node-1@prod");
+        assert_eq!(identity.to_string(), uri);
+
+        for path in [
+            "agent/a/b/c",
+            "agent/a/b@c",
+            "agent//b",
+            "agent/a/",
+            "aggregator/a@b",
+        ] {
+            assert!(
+                format!("spiffe://t/{path}").parse::<Identity>().is_err(),
+                "{path}"
+            );
+        }
+    }
+
+    #[test]
+    fn hosts_in_different_clusters_differ() {
+        assert!(is_same_host("web@prod", "web.example.org@prod"));
+        assert!(!is_same_host("web@prod", "web@prod.eu"));
+        assert!(!is_same_host("web", "web.example.org@prod"));
     }
 
     #[track_caller]
@@ -417,6 +485,10 @@ mod tests {
         );
         check_rejected(
             "spiffe://t/agent/../x",
+            "invalid cluster name `..`: must not start with `.` or `-`",
+        );
+        check_rejected(
+            "spiffe://t/aggregator/../x",
             "invalid name `../x`: only letters, digits, `.`, `-` and `_` are allowed",
         );
         check_rejected(

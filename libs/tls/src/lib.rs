@@ -37,8 +37,8 @@ pub use handshake_error::HandshakeError;
 pub use handshakes::Handshaker;
 pub use https::HttpsFiles;
 pub use identity::{
-    ClientRole, Identity, IdentityError, Role, check_trust_domain, is_client_only, is_cluster_ca,
-    is_same_host,
+    ClientRole, Identity, IdentityError, Role, check_cluster_name, check_trust_domain,
+    is_client_only, is_cluster_ca, is_same_host,
 };
 pub use peer::{Peer, peer};
 pub use pending::{PENDING_MAX, PendingPeer, PendingPeers, source_network};

@@ -315,6 +315,7 @@ fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
         server_name: config.server_name.clone(),
         tls: config.tls.clone(),
         join: config.join.clone(),
+        kubernetes_cluster: config.kubernetes_cluster.clone(),
         spool: SpoolOptions {
             directory: config.spool.directory.clone(),
             bytes_max: config.spool.max_size,

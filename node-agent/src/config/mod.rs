@@ -277,6 +277,8 @@ pub struct UplinkConfig {
     /// The agent's certificate and the cluster CA.
     pub tls: TlsFiles,
     pub join: Option<JoinConfig>,
+    /// The Kubernetes cluster that the certificate should name, or empty.
+    pub kubernetes_cluster: String,
     /// The on-disk queue of unacked alerts.
     pub spool: SpoolConfig,
     /// Output for critical alerts that are not acked in time.

@@ -40,6 +40,9 @@ pub(super) struct RawConfig {
 pub(super) struct RawNode {
     /// Hostname to report in alerts. Default: the machine's hostname.
     pub(super) name: Option<Located<String>>,
+    /// Name of this node's Kubernetes cluster, which must match the join token or certificate. The
+    /// node name becomes `NAME@CLUSTER`. Default: none.
+    pub(super) cluster: Option<Located<String>>,
     /// Labels used to select this node's rule bundle. The `hostname` label is set to the node name.
     pub(super) labels: BTreeMap<String, String>,
     /// Add this node's Kubernetes labels to `labels`. Uses the connection settings in

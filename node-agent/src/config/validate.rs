@@ -9,11 +9,12 @@ use tiercel_agent_capture::{CGROUP_RATE_LIMIT_DEFAULT, Scope};
 use tiercel_agent_enrich::containers::{ApiServer, ContainerOptions, RuntimeSockets};
 use tiercel_agent_journal::JournalConfig;
 use tiercel_agent_uplink::JoinConfig;
-use tiercel_alert::{Redactor, SecretPattern};
+use tiercel_alert::{Redactor, SecretPattern, split_cluster, with_cluster};
 use tiercel_config::{ByteSize, Document, Located, TimeSpan};
 use tiercel_detection::TimeFormat;
 use tiercel_http_client::Url;
 use tiercel_proto::bundle::PublicKey;
+use tiercel_tls::check_cluster_name;
 
 use super::outputs::{outputs, take_fallback};
 use super::raw::{
@@ -64,11 +65,12 @@ const SERVICE_ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/servicea
 /// Validates every key. Errors are reported to `document`, and invalid values fall back to their
 /// defaults so that a single pass finds all errors.
 pub(super) fn validate(mut raw: RawConfig, hostname: &str, document: &mut Document) -> Config {
-    let node_name = raw
+    let name = raw
         .node
         .name
         .clone()
         .map_or_else(|| hostname.to_owned(), |name| node_name(name, document));
+    let node_name = with_cluster(&name, cluster_name(&raw.node, document));
     let kubernetes_audit = KubernetesAuditConfig {
         webhook: raw
             .kubernetes_audit
@@ -82,7 +84,7 @@ pub(super) fn validate(mut raw: RawConfig, hostname: &str, document: &mut Docume
     // bundles.
     let uses_api = raw.containers.kubernetes_api.enabled || raw.node.kubernetes_labels;
     let api = if uses_api {
-        kubernetes_api(&raw.containers.kubernetes_api, &node_name, document)
+        kubernetes_api(&raw.containers.kubernetes_api, &name, document)
     } else {
         None
     };
@@ -175,7 +177,20 @@ fn node_name(name: Located<String>, document: &mut Document) -> String {
     if name.value.is_empty() || name.value.chars().any(is_blank) {
         document.error(&name, "expected a name without whitespace");
     }
+    if name.value.contains('@') {
+        document.error(&name, "expected a name without `@`; use `node.cluster`");
+    }
     name.value
+}
+
+fn cluster_name<'a>(node: &'a RawNode, document: &mut Document) -> &'a str {
+    let Some(cluster) = &node.cluster else {
+        return "";
+    };
+    if let Err(error) = check_cluster_name(&cluster.value) {
+        document.error(cluster, error.to_string());
+    }
+    &cluster.value
 }
 
 /// Validates `rules.public_keys`, which are used to verify rule bundle signatures. Returns `None`,
@@ -486,6 +501,7 @@ fn uplink(
             .map(|address| address.value)
             .collect(),
         server_name: raw.server_name,
+        kubernetes_cluster: split_cluster(node_name).1.to_owned(),
         tls: TlsFiles {
             // The files don't have to exist yet. The agent can start without them and creates them
             // when it joins the cluster.

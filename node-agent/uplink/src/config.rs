@@ -17,6 +17,8 @@ pub struct UplinkConfig {
     pub tls: TlsFiles,
     /// Where to get a certificate. If unset, the TLS files must already exist.
     pub join: Option<JoinConfig>,
+    /// The Kubernetes cluster that the certificate should name, or empty.
+    pub kubernetes_cluster: String,
     /// Where alerts are stored until they are acked.
     pub spool: SpoolOptions,
     /// The version shown in the agent list.

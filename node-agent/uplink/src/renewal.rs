@@ -11,6 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use tiercel_agent_host::ticker;
+use tiercel_alert::split_cluster;
 use tiercel_certs::{SigningRequest, replace_ca_file};
 use tiercel_health::State;
 use tiercel_proto::error::{Chain, WireError};
@@ -54,6 +55,7 @@ pub(super) struct Certificate {
     pub(super) credentials: Arc<OnceLock<Credentials>>,
     /// The files that an operator must provide, if the agent can't join automatically.
     required_files: Option<TlsFiles>,
+    kubernetes_cluster: String,
     renewal_error: Arc<Mutex<Option<String>>>,
 }
 
@@ -62,6 +64,7 @@ impl Certificate {
         Self {
             credentials,
             required_files: config.join.is_none().then(|| config.tls.clone()),
+            kubernetes_cluster: config.kubernetes_cluster.clone(),
             renewal_error: Arc::default(),
         }
     }
@@ -72,6 +75,8 @@ impl Certificate {
             return self.health_without_credentials();
         };
         let renewal_error = self.renewal_error.lock();
+        let identity = credentials.identity();
+        let name = identity.name();
 
         let remaining = time_left(credentials);
         let expiry = match remaining.as_secs() / 3_600 {
@@ -97,6 +102,10 @@ impl Certificate {
             (Ok(()), _) if !credentials.is_renewable() && remaining < WARN_BEFORE_MANUAL => (
                 State::Degraded,
                 format!("{expiry}; renew it with `tiercel-certs renew`"),
+            ),
+            (Ok(()), _) if split_cluster(name).1 != self.kubernetes_cluster => (
+                State::Degraded,
+                format!("certificate is for {name}, which does not match `node.cluster`"),
             ),
             (Ok(()), _) => (State::Ok, "valid".to_owned()),
         }

@@ -103,6 +103,8 @@ pub struct AgentToken {
     /// The token ID, which is the first part of the token. The token from `agent_ca.token_file` has
     /// the ID `preloaded`.
     pub id: String,
+    /// The Kubernetes cluster that the token enrolls agents in, or empty.
+    pub cluster: String,
     /// Number of remaining uses. Absent if unlimited.
     pub uses: Option<u32>,
     /// When the token expires. Absent if it never does.
@@ -113,6 +115,8 @@ pub struct AgentToken {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewAgentToken {
+    /// The Kubernetes cluster that the token enrolls agents in. Default: none.
+    pub cluster: Option<String>,
     /// Number of hosts that can enroll with the token. Default: 1.
     pub uses: Option<NonZeroU32>,
     /// Time until the token expires, at most `1year`. Default: `24h`.
@@ -140,7 +144,7 @@ pub struct MissingHost {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewAgent {
-    /// Name of the node.
+    /// Name of the node, followed by `@CLUSTER` if the token is for a Kubernetes cluster.
     pub name: String,
     /// The part of the join token before the colon.
     pub token: Secret,

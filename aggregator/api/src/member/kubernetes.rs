@@ -4,6 +4,7 @@ use anyhow::ensure;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tiercel_aggregator_config::KubernetesSettings;
+use tiercel_alert::split_cluster;
 use tiercel_http_client::{HttpClient, StatusCode, read_text};
 use tiercel_state::UnixMillis;
 
@@ -55,6 +56,10 @@ impl Kubernetes {
         Self { settings }
     }
 
+    pub(crate) fn cluster(&self) -> &str {
+        &self.settings.cluster
+    }
+
     /// Returns the node that runs the token's pod, or `None` if the token isn't valid for the
     /// agents' service account or isn't bound to a pod. Fails if the token review can't be
     /// completed.
@@ -93,8 +98,13 @@ impl Kubernetes {
         Ok(Some(UnixMillis(time.as_millisecond().try_into()?)))
     }
 
-    /// Returns whether the node was removed from the cluster, or is being removed.
-    pub async fn is_node_removed(&self, name: &str) -> anyhow::Result<bool> {
+    /// Returns whether an agent's node was removed from this cluster, or is being removed.
+    pub async fn is_node_removed(&self, agent: &str) -> anyhow::Result<bool> {
+        let (name, cluster) = split_cluster(agent);
+        if cluster != self.cluster() {
+            return Ok(false);
+        }
+
         Ok(self.node(name).await?.is_none_or(|node| {
             let mut taints = node.spec.taints.iter();
             node.metadata.deletion_timestamp.is_some()

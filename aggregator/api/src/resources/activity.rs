@@ -11,8 +11,9 @@ use crate::Api;
 /// The fields that have the same values in an origin's activity as in its alerts. A scope can be
 /// applied to activity only if it uses no other fields. `origin.address` is excluded because the
 /// journal doesn't record it for processes running in tmux.
-const SCOPE_FIELDS: [&str; 6] = [
+const SCOPE_FIELDS: [&str; 7] = [
     "hostname",
+    "k8s.cluster.name",
     "k8s.ns.name",
     "k8s.pod.name",
     "origin.kind",
@@ -35,6 +36,12 @@ pub(crate) fn scope_error(scope: Option<&SearchCondition>) -> Option<String> {
         "your scope uses `{}`, which cannot be used to filter journal entries",
         unsupported.name()
     ))
+}
+
+/// Returns whether a scope covers either all of a host's activity or none of it.
+pub(crate) fn selects_whole_hosts(scope: &SearchCondition) -> bool {
+    let mut fields = scope.fields().iter();
+    fields.all(|field| matches!(field.name(), "hostname" | "k8s.cluster.name"))
 }
 
 /// Formats an untrusted timestamp from an agent, clamping it to a valid range.

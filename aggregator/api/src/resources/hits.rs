@@ -51,8 +51,8 @@ pub(crate) fn scope(principal: &Principal) -> Result<Option<SearchCondition>, Ap
     if let Some(reason) = scope_error(scope.as_ref()) {
         return Err(ApiError::Forbidden {
             message: format!("you cannot search activity: {reason}"),
-            hint: "ask an admin for a scope that uses only hostname, k8s.ns.name, k8s.pod.name, \
-                 origin.kind, origin.name or origin.user"
+            hint: "ask an admin for a scope that uses only hostname, k8s.cluster.name, \
+                 k8s.ns.name, k8s.pod.name, origin.kind, origin.name or origin.user"
                 .to_owned(),
         });
     }

@@ -1971,6 +1971,7 @@ async fn join_token_is_single_use() {
         StatusCode::FORBIDDEN
     );
     assert_eq!(join("../x", secret).await.0, StatusCode::BAD_REQUEST);
+    assert_eq!(join("web-9@prod", secret).await.0, StatusCode::FORBIDDEN);
 
     // The node gets a valid agent certificate for its name.
     let (status, joined) = join("web-9", secret).await;

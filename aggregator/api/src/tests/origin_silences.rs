@@ -80,7 +80,8 @@ async fn check_proposal(source: &str, fields: &Value, matching: &[Value], non_ma
             "{changes}: {proposal:#}"
         );
     }
-    for changes in non_matching {
+    let other_cluster = json!({"k8s.cluster.name": "other"});
+    for changes in non_matching.iter().chain([&other_cluster]) {
         assert!(
             !proposal_matches(&proposal, &alert_with(changes)),
             "{changes}: {proposal:#}"
@@ -120,6 +121,7 @@ async fn silenced_backup_command_still_pages_from_login() {
             r#"origin.user = "root""#,
             r#"origin.address = """#,
             r#"origin.name = "tar czf /backup/etc.tgz /etc""#,
+            r#"k8s.cluster.name = """#,
             r#"source = "syscall""#,
             r#"hostname =~ "db-1|db-2|web\\.1""#,
         ])
@@ -292,6 +294,33 @@ async fn workload_silence_covers_new_pods_but_not_other_workloads() {
         )
         .await;
     }
+}
+
+#[tokio::test]
+async fn cloud_silence_matches_user_and_account() {
+    for field in tiercel_alert::CLOUD_USER_FIELDS {
+        let non_matching = [json!({field: "eve"}), json!({"ct.user.accountid": "2"})];
+        let matching = [json!({"ct.region": "eu-west-1"})];
+        check_proposal("cloud", &json!({field: "kim"}), &matching, &non_matching).await;
+    }
+}
+
+#[tokio::test]
+async fn silence_without_cloud_user_warns_that_it_covers_everybody() {
+    let mut scenario = Scenario::new();
+    scenario.post_from_falco(&[Alert {
+        source: "vault".into(),
+        ..alert(
+            1,
+            "falco-0",
+            "Warning",
+            READ_RULE,
+            &json!({"vault.who": "kim"}),
+        )
+    }]);
+
+    let proposal = propose(&scenario, &scenario.incidents(&[]).await, json!({})).await;
+    assert!(text(&proposal["warnings"][0]).ends_with("covers everybody"));
 }
 
 #[tokio::test]

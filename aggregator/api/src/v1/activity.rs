@@ -14,7 +14,7 @@ use tiercel_rest as rest;
 use tiercel_state::{Change, Incident, UnixMillis, UserAction};
 
 use crate::auth::Principal;
-use crate::resources::activity::{failure_reason, format_time};
+use crate::resources::activity::{failure_reason, format_time, selects_whole_hosts};
 use crate::resources::audit::apply_user_action;
 use crate::resources::hits;
 use crate::server::extract::Json;
@@ -71,7 +71,7 @@ struct Search<'a> {
     /// Set if the search term is an SSH connection.
     connection: Option<v1::Connection>,
     incidents: Vec<Arc<Incident>>,
-    /// False if the scope uses any field other than `hostname`. The user then sees only the hosts
+    /// False if the scope covers only parts of hosts. The user then sees only the hosts
     /// that have a match within the scope.
     can_list_hosts: bool,
     /// How far back each listed host was searched.
@@ -86,8 +86,7 @@ impl<'a> Search<'a> {
         text: &str,
         incidents: Vec<Arc<Incident>>,
     ) -> Self {
-        let mut fields = scope.iter().flat_map(SearchCondition::fields);
-        let can_list_hosts = fields.all(|field| field.name() == "hostname");
+        let can_list_hosts = scope.as_ref().is_none_or(selects_whole_hosts);
         Self {
             api,
             now: api.view.now(),

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
+use tiercel_alert::split_cluster;
 use tiercel_certs::is_service_account_token;
 use tiercel_rest as rest;
 use tiercel_state::{
     AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Revocation, SecretHash,
     UnixMillis, UserAction, rfc3339,
 };
-use tiercel_tls::{Role, is_same_host};
+use tiercel_tls::{Role, check_cluster_name, is_same_host};
 
 use crate::auth::{Principal, ensure_preloaded, new_secret, sha256};
 use crate::resources::audit::apply_user_action;
@@ -38,6 +39,7 @@ pub(crate) async fn list(
             .filter(|(_, token)| token.is_valid(now));
         tokens.extend(valid.map(|(id, token)| rest::AgentToken {
             id: id.to_string(),
+            cluster: token.cluster.to_string(),
             uses: token.remaining_uses,
             expires_at: token.expires_at.map(rfc3339),
         }));
@@ -49,9 +51,20 @@ pub(crate) async fn list(
 pub(crate) async fn create(
     State(api): State<Arc<Api>>,
     principal: Principal,
-    Json(rest::NewAgentToken { uses, expires_in }): Json<rest::NewAgentToken>,
+    Json(rest::NewAgentToken {
+        cluster,
+        uses,
+        expires_in,
+    }): Json<rest::NewAgentToken>,
 ) -> Result<Json<rest::TokenAdded>, ApiError> {
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
+    if let Some(Err(error)) = cluster.as_deref().map(check_cluster_name) {
+        return Err(ApiError::invalid_parameter(
+            "cluster",
+            error,
+            "use a name such as prod-eu",
+        ));
+    }
 
     let hint = "use a duration of up to a year, such as 1h or 30days";
     let lifetime = query::parse_duration(
@@ -79,6 +92,7 @@ pub(crate) async fn create(
         id: id.into(),
         token: AgentToken {
             hash,
+            cluster: cluster.unwrap_or_default().into(),
             expires_at: Some(expires_at),
             remaining_uses: Some(uses),
         },
@@ -202,6 +216,12 @@ fn check_name(
     name: &str,
     credential: &Credential,
 ) -> Result<Option<UnixMillis>, ApiError> {
+    // Naming the aggregators' Kubernetes cluster must not let its revoked nodes back in.
+    let former_name = match credential {
+        Credential::JoinToken(_) => name,
+        Credential::PodToken { .. } => split_cluster(name).0,
+    };
+
     let mut invalidated_at = None;
     let mut revoked = None;
     let mut connected = None;
@@ -210,7 +230,10 @@ fn check_name(
         revoked = state
             .revocations()
             .iter()
-            .filter(|((role, other), _)| *role == Role::Agent && is_same_host(name, other))
+            .filter(|((role, other), _)| {
+                *role == Role::Agent
+                    && (is_same_host(name, other) || is_same_host(former_name, other))
+            })
             .find(|(_, revocation)| !credential.is_newer_than(revocation))
             .map(|((_, other), _)| other.clone());
         connected = state
@@ -265,7 +288,9 @@ async fn verify_token(
     // Kubernetes concurrently.
     let _permit = api.auth.lookups.acquire().await.ok();
     if let Some(kubernetes) = ca.kubernetes().filter(|_| is_service_account_token(token)) {
-        let credential = verify_pod_token(kubernetes, token, agent).await?;
+        let (node, _) = split_cluster(agent);
+        let credential = verify_pod_token(kubernetes, token, node).await?;
+        check_cluster(agent, kubernetes.cluster())?;
         api.operations.catch_up().await?;
         return Ok(Enrollment {
             credential,
@@ -281,21 +306,38 @@ async fn verify_token(
     // The token may have just been created on another member.
     api.operations.catch_up().await?;
     let now = api.view.now();
-    let mut id = None;
+    let mut found = None;
     api.view.read(&mut |state| {
-        id = state
+        found = state
             .agent_tokens()
             .find(|(_, token)| token.hash == hash && token.is_valid(now))
-            .map(|(id, _)| id.clone());
+            .map(|(id, token)| (id.clone(), token.cluster.clone()));
     });
-    let id = id.ok_or_else(|| ApiError::Forbidden {
+    let (id, cluster) = found.ok_or_else(|| ApiError::Forbidden {
         message: "unknown, used, revoked or expired agent token".to_owned(),
         hint: "run `tiercelctl agents token create` to get a new token".to_owned(),
     })?;
+    check_cluster(agent, &cluster)?;
 
     Ok(Enrollment {
         credential: Credential::JoinToken(hash),
         author: Author::new(AuthorKind::Token, id),
+    })
+}
+
+fn check_cluster(agent: &str, token_cluster: &str) -> Result<(), ApiError> {
+    if split_cluster(agent).1 == token_cluster {
+        return Ok(());
+    }
+
+    let message = match token_cluster {
+        "" => format!("cannot enroll {agent} with a token that has no cluster"),
+        _ => format!("cannot enroll {agent} with a token for cluster {token_cluster}"),
+    };
+    Err(ApiError::Forbidden {
+        message,
+        hint: "`node.cluster` in agent.yaml (`clusterName` in Helm) must match the token"
+            .to_owned(),
     })
 }
 

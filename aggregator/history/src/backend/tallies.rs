@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use rustc_hash::FxHashMap;
-use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, Tactics, Text, Timestamp};
+use tiercel_alert::{
+    Alert, FieldValue, Fingerprint, Priority, Tactics, Text, Timestamp, with_cluster,
+};
 use tiercel_detection::field::Value;
 use tiercel_proto::AlertId;
 use tiercel_state::UnixMillis;
@@ -29,8 +31,9 @@ const LOCATIONS_MAX: usize = 10_000;
 
 /// The fields that identify where an alert occurred: the hostname, plus the fields that
 /// [`tiercel_alert::Alert::workload`] reads.
-const LOCATION_FIELDS: [&str; 6] = [
+const LOCATION_FIELDS: [&str; 7] = [
     "hostname",
+    "k8s.cluster.name",
     "k8s.ns.name",
     "k8smeta.ns.name",
     "k8s.pod.name",
@@ -394,7 +397,11 @@ pub(super) fn occurrences(
                 location.value("hostname"),
             );
             if occurrences.workloads.len() < LOCATIONS_MAX {
-                occurrences.workloads.extend(location.to_alert().workload());
+                let alert = location.to_alert();
+                let workload = alert
+                    .workload()
+                    .map(|name| with_cluster(&name, alert.cluster()));
+                occurrences.workloads.extend(workload);
             }
         }
     })?;

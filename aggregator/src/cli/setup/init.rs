@@ -134,6 +134,7 @@ fn create_invitations(api: &ApiClient<'_>) -> anyhow::Result<Invitations> {
     let rest::PasswordLink { link, .. } = api.post("users/admin/reset-password", &reset)?;
 
     let token = rest::NewAgentToken {
+        cluster: None,
         uses: Some(AGENT_TOKEN_USES),
         expires_in: None,
     };

@@ -40,6 +40,7 @@ impl State {
         let incident = requested_from
             .or_else(|| self.incidents.latest_for(alert.origin.key))
             .and_then(|id| self.incidents.get(id))
+            .filter(|incident| incident.origin.cluster == alert.origin.cluster)
             .filter(|incident| incident.may_have_contributor(agent));
         let Some(id) = incident.map(|incident| incident.id) else {
             return;

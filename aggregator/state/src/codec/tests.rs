@@ -173,6 +173,7 @@ fn commands() -> Vec<Command> {
 
     let token = AgentToken {
         hash: [1; 32],
+        cluster: "prod".into(),
         expires_at: Some(UnixMillis(u64::MAX)),
         remaining_uses: Some(2),
     };

@@ -26,6 +26,9 @@ const PRELOADED_ID: &str = "preloaded";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentToken {
     pub hash: SecretHash,
+    /// The Kubernetes cluster that the token enrolls agents in. Empty for agents outside any named
+    /// cluster.
+    pub cluster: Text,
     /// `None` if the token doesn't expire.
     pub expires_at: Option<UnixMillis>,
     /// `None` if the number of uses is unlimited.
@@ -40,6 +43,9 @@ impl AgentToken {
 
 impl fmt::Display for AgentToken {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.cluster.is_empty() {
+            write!(formatter, "cluster {}, ", self.cluster)?;
+        }
         match self.remaining_uses {
             Some(uses) => formatter.write_str(&pluralize(uses, "use")),
             None => formatter.write_str("unlimited uses"),
@@ -110,6 +116,7 @@ impl AgentTokens {
 
                 let token = AgentToken {
                     hash,
+                    cluster: Text::default(),
                     expires_at: None,
                     remaining_uses: None,
                 };
@@ -169,6 +176,7 @@ mod tests {
         for (id, hash) in [("a".into(), A), ("b".into(), B)] {
             let token = AgentToken {
                 hash,
+                cluster: Text::default(),
                 expires_at: Some(NOW.plus_ms(10)),
                 remaining_uses: Some(2),
             };

@@ -43,6 +43,7 @@ impl Setup {
             aggregators: aggregators.iter().map(ToString::to_string).collect(),
             server_name: None,
             join: None,
+            kubernetes_cluster: String::new(),
             tls: self.pki.issue(
                 Role::Agent,
                 &format!("web-{}", self.cluster.read(|state| state.agents.len())),

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use rustc_hash::FxHashMap;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tiercel_alert::Alert;
+use tiercel_alert::{Alert, with_cluster};
 use tiercel_detection::search::{SearchCondition, quote};
 use tiercel_history::{Filter, Occurrences, Query};
 use tiercel_rest as rest;
@@ -205,7 +205,10 @@ impl Artifact {
         for location in &incident.locations {
             occurrences.hostnames.remove(&*location.hostname);
         }
-        occurrences.workloads.remove(&*incident.origin.name);
+        occurrences.workloads.remove(&with_cluster(
+            &incident.origin.name,
+            &incident.origin.cluster,
+        ));
 
         let is_unique_to_incident =
             occurrences.hostnames.is_empty() && occurrences.workloads.is_empty();

@@ -16,7 +16,7 @@ use tiercel_state::{UserAction, Watch, WatchChange, Watches, rfc3339};
 
 use super::report::Report;
 use crate::auth::Principal;
-use crate::resources::activity::{failure_reason, scope_error};
+use crate::resources::activity::{failure_reason, scope_error, selects_whole_hosts};
 use crate::resources::audit::apply_user_action;
 use crate::resources::incidents;
 use crate::server::consistency::Consistency;
@@ -168,10 +168,7 @@ async fn apply(
 
     let mut missing = send_to_agents(api).await;
     if let Some(scope) = principal.scope()? {
-        let can_list_hosts = scope
-            .fields()
-            .iter()
-            .all(|field| field.name() == "hostname");
+        let can_list_hosts = selects_whole_hosts(&scope);
         missing.retain(|host| {
             can_list_hosts && scope.matches_alert(&OriginFields::default().to_alert(&host.hostname))
         });
