@@ -135,21 +135,17 @@
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.target.subresource: eviction}
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: jobs, 'jevt.value[/objectRef/apiGroup]': batch.example.org}
 
-- macro: audit_expected_shell
-  condition: (audit_never_true)
-
 - rule: Command run in a pod
   desc: >
     A user ran a command in a pod, attached to a pod, or added an ephemeral container to a pod. The alert fires when the
-    session starts.
-    False positives: cluster administrators. Exclude them with the audit_expected_shell macro.
+    session starts, and names the user on the session's incident.
+    False positives: cluster administrators. Silence them instead of changing this rule, so that they're still named.
     What to do: check whether the user is on call. The node's events show which commands were run.
   condition: >
     ka.stage in (ResponseStarted, ResponseComplete) and ka.target.resource = pods
-    and ka.target.subresource in (exec, attach, ephemeralcontainers) and ka.verb in (create, get, update, patch)
+    and (ka.target.subresource in (exec, attach) or (ka.target.subresource = ephemeralcontainers and audit_writes))
     and not ka.response.code startswith 4 and not (ka.stage = ResponseComplete and ka.response.code = 101)
-    and not audit_expected_shell
-  output: Command run in a pod | user=%ka.user.name pod=%ka.target.name namespace=%ka.target.namespace action=%ka.target.subresource command=%ka.uri.param[command] sources=%ka.sourceips agent=%ka.useragent
+  output: Command run in a pod | user=%ka.user.name as=%ka.impuser.name pod=%ka.target.name resource=%ka.target.resource namespace=%ka.target.namespace action=%ka.target.subresource container=%ka.uri.param[container] debug_containers=%ka.req.pod.ephemeralContainers.name command=%ka.req.exec.command code=%ka.response.code sources=%ka.sourceips agent=%ka.useragent
   priority: NOTICE
   source: k8s_audit
   tags: [k8s, mitre_execution, T1609]
@@ -159,6 +155,8 @@
     quiet:
       - {ka.stage: ResponseComplete, ka.response.code: 101, ka.verb: create, ka.target.resource: pods, ka.target.subresource: exec, jevt.rawtime: 5}
       - {ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: get, ka.target.resource: pods, ka.target.subresource: log, jevt.rawtime: 5}
+      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: get, ka.target.resource: pods, ka.target.subresource: ephemeralcontainers}
+      - {ka.stage: ResponseStarted, ka.response.code: 403, ka.verb: get, ka.target.resource: pods, ka.target.subresource: exec}
 
 - rule: Cluster-admin role granted
   desc: >

@@ -407,6 +407,7 @@ fields! {
     KaReqContainerImage "ka.req.container.image": KubernetesAudit Text "CHARBUF" None [] "first container's image";
     KaReqContainerImageRepository "ka.req.container.image.repository": KubernetesAudit Text "CHARBUF" None [] "first container's image, without the tag or digest";
     KaReqContainerPrivileged "ka.req.container.privileged": KubernetesAudit Text "CHARBUF" None [] "whether any container is privileged";
+    KaReqExecCommand "ka.req.exec.command": KubernetesAudit Text "CHARBUF" None [] "command and arguments of an exec request";
     KaReqPodContainersAddCapabilities "ka.req.pod.containers.add_capabilities": KubernetesAudit Text "CHARBUF" Optional [LIST] "capabilities added to each container; an index selects one container";
     KaReqPodContainersAllowPrivilegeEscalation "ka.req.pod.containers.allow_privilege_escalation": KubernetesAudit Text "CHARBUF" Optional [LIST] "each container's allowPrivilegeEscalation setting; an index selects one container";
     KaReqPodContainersArgs "ka.req.pod.containers.args": KubernetesAudit Text "CHARBUF" Optional [LIST] "each container's arguments; an index selects one container";

@@ -167,9 +167,11 @@ fn field_source(id: FieldId) -> FieldSource {
 fn computed_value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
     let argument = &field.argument;
     match field.id {
-        FieldId::KaUriParam => {
-            query_parameter(event.get("requestURI")?.as_str()?, key(argument)?).map(Value::owned)
-        }
+        FieldId::KaUriParam => query_values(event, key(argument)?)?
+            .into_iter()
+            .next()
+            .map(Value::owned),
+        FieldId::KaReqExecCommand => Some(Value::owned(query_values(event, "command")?.join(" "))),
         FieldId::KaTargetPodName => pod_name(event).map(|name| Value::Text(text(name))),
         // Always true. Kept for compatibility with legacy rules.
         FieldId::KaReqBindingSubjectHasName => Some(Value::text("true")),
@@ -255,37 +257,33 @@ fn key(argument: &Argument) -> Option<&str> {
     }
 }
 
-/// Returns the first value of a query parameter. A `+` is decoded as a space.
-fn query_parameter(uri: &str, parameter: &str) -> Option<String> {
-    let query = uri.split_once('?')?.1;
-    let query = query.split_once('#').map_or(query, |(query, _)| query);
-    let parameters = query
+/// Returns a query parameter's values. Like the API server, skips malformed pairs and gives `#` no
+/// special meaning. Otherwise, a client could show rules a different command than it runs.
+fn query_values(event: &Json, parameter: &str) -> Option<Vec<String>> {
+    let (_, query) = event.get("requestURI")?.as_str()?.split_once('?')?;
+    let values: Vec<String> = query
         .split('&')
-        .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    parameters
-        .into_iter()
-        .find(|(name, _)| url_decode(name) == parameter)
-        .map(|(_, value)| url_decode(value))
+        .filter(|pair| !pair.contains(';'))
+        .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+        .filter(|(name, _)| url_decode(name).as_deref() == Some(parameter))
+        .filter_map(|(_, value)| url_decode(value))
+        .collect();
+    (!values.is_empty()).then_some(values)
 }
 
 /// Decodes `%XX` and `+` in a query string component.
-fn url_decode(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, tail)) = rest.split_first() {
-        let escaped = tail
-            .get(..2)
-            .filter(|_| *first == b'%')
-            .and_then(|digits| std::str::from_utf8(digits).ok());
-        if let Some(byte) = escaped.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            bytes.push(byte);
-            rest = &tail[2..];
-        } else {
-            bytes.push(if *first == b'+' { b' ' } else { *first });
-            rest = tail;
-        }
+fn url_decode(text: &str) -> Option<String> {
+    let mut decoded = Vec::with_capacity(text.len());
+    let mut bytes = text.bytes();
+    while let Some(byte) = bytes.next() {
+        let mut digit = || char::from(bytes.next()?).to_digit(16);
+        decoded.push(match byte {
+            b'%' => u8::try_from(digit()? * 16 + digit()?).ok()?,
+            b'+' => b' ',
+            _ => byte,
+        });
     }
-    String::from_utf8_lossy(&bytes).into_owned()
+    Some(String::from_utf8_lossy(&decoded).into_owned())
 }
 
 /// Returns the pod name from the request, or from the response if the API server generated the

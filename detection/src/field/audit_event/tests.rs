@@ -304,3 +304,18 @@ fn workload_fields_cover_patches_that_change_the_pod_spec() {
     let restart = template(json!({"metadata": {"annotations": {"restartedAt": "now"}}}));
     assert_eq!(workload("patch", "daemonsets", &restart, &response), "");
 }
+
+#[test]
+fn query_is_parsed_as_the_api_server_does() {
+    let uri =
+        "/exec?container=a;b&container=web&command=%zz&command=sh&x=#&command=-c&command=id%3B+ls";
+    check(
+        json!({"requestURI": uri}),
+        "ka.uri.param[container] ka.uri.param[command] ka.req.exec.command",
+        expect![[r#"
+            ka.uri.param[container] web
+            ka.uri.param[command] sh
+            ka.req.exec.command sh -c id; ls
+        "#]],
+    );
+}
