@@ -377,6 +377,7 @@ pub fn records(count: u64) -> Vec<Record> {
                 targets: Arc::from([Target::ungrouped("audit")]),
                 muted_by: None,
                 response: None,
+                exec: None,
                 inhibitions: Arc::from([]),
                 body: v1::Alert::from(&alert).encode_to_vec().into(),
                 processes: Vec::new().into(),

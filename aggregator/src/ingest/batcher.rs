@@ -566,6 +566,7 @@ mod tests {
             targets: (0..200).map(target).collect(),
             muted_by: None,
             response: None,
+            exec: None,
             inhibitions: [Inhibition {
                 key: tiercel_state::InhibitionKey(u128::MAX),
                 source_for_ms: Some(300_000),

@@ -131,6 +131,11 @@ pub(super) const INHIBITION_SOURCES_DROPPED: Family = counter(
     "tiercel_aggregator_inhibition_sources_dropped_total",
     "Inhibition source alerts ignored because their sender exceeded its quota (replicated).",
 );
+pub(super) const EXECS_EVICTED: Family = counter(
+    "tiercel_aggregator_execs_evicted_total",
+    "Exec sessions and requests that can no longer be matched because their sender reached a limit \
+     (replicated).",
+);
 pub(super) const DEAD_LETTERS: Family = gauge(
     "tiercel_aggregator_dead_letters",
     "Undeliverable notifications and archive alerts that can be resent (replicated).",

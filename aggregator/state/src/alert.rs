@@ -13,7 +13,7 @@ use tiercel_proto::journal::FLAGGED_RULE;
 use tiercel_proto::response::Record;
 use tiercel_proto::{ConvertError, v1};
 
-use crate::{GroupKey, InhibitionKey, UnixMillis, rfc3339};
+use crate::{Exec, GroupKey, InhibitionKey, UnixMillis, rfc3339};
 
 /// Who delivered an alert to the cluster. The cluster determines this itself, because alert fields
 /// are untrusted.
@@ -125,6 +125,8 @@ pub struct StoredAlert {
     /// The record of a response action, such as killing a process, if the agent attached one. An
     /// alert with a record is added to the incident log instead of being triaged.
     pub response: Option<Box<Record>>,
+    /// The exec session that raised the alert, or the exec request that it reports.
+    pub exec: Option<Box<Exec>>,
 }
 
 /// A receiver that an alert was routed to.
@@ -229,6 +231,7 @@ impl StoredAlert {
             body,
             processes: Bytes::new(),
             response: None,
+            exec: Exec::from_alert(alert).map(Box::new),
         }
     }
 
@@ -286,6 +289,9 @@ pub(crate) const KEY_HANDOVER_RULE: &str = "Tiercel internal: cluster keys hande
 
 /// The rule name in the notice that a pause or isolation ended although nobody asked for that.
 pub const CONTAINMENT_ENDED_RULE: &str = "Containment ended";
+
+/// The rule name in the notice that names an exec session's users.
+pub const EXEC_USER_RULE: &str = "Exec session attributed";
 
 /// Silences don't apply to key handovers. Otherwise, an analyst who found a join token could
 /// silence the alert before using the token. Nor do they apply to the end of a containment, because

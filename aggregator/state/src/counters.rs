@@ -65,6 +65,8 @@ pub struct Counters {
     pub overflowed: u64,
     /// Inhibition source alerts ignored because their sender was over quota.
     pub inhibition_sources_dropped: u64,
+    /// Exec sessions and requests evicted because their sender reached a limit.
+    pub execs_evicted: u64,
 
     /// Alert-receiver pairs: each notified or rate-limited alert counts once per receiver. This is
     /// the sum of the next five counters.

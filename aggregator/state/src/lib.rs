@@ -49,6 +49,7 @@ mod counters;
 mod delivery;
 mod effect;
 mod error;
+mod exec;
 mod fleet;
 mod format;
 mod handover;
@@ -69,8 +70,8 @@ pub use accounts::{
     SecretHash, User,
 };
 pub use alert::{
-    Audience, COMPONENT_STATE_FIELD, CONTAINMENT_ENDED_RULE, DecodeAlertError, Grouping,
-    Inhibition, Sender, SenderKind, StoredAlert, Target, decode_alert, internal_alert,
+    Audience, COMPONENT_STATE_FIELD, CONTAINMENT_ENDED_RULE, DecodeAlertError, EXEC_USER_RULE,
+    Grouping, Inhibition, Sender, SenderKind, StoredAlert, Target, decode_alert, internal_alert,
 };
 pub use apply::{
     Attempt, Backlog, Deliveries, Explanation, LastError, LoggedNotification, NewCluster,
@@ -86,6 +87,7 @@ pub use delivery::archives::{ArchiveAlert, ArchiveProgress, ArchivedBatch, Archi
 pub use delivery::attempt::{AttemptResult, Completion, FailureReason, Owner};
 pub use effect::{AlertOutcome, AlertSink, ArchiveCursor, Effect, Record};
 pub use error::UserActionError;
+pub use exec::Exec;
 pub use fleet::agent_tokens::{AgentToken, AgentTokenChange};
 pub use fleet::agents::Presence;
 pub use fleet::agents::{
@@ -113,7 +115,7 @@ pub use suppress::silences::{Matchers, Recurrence, Silence, SilenceState};
 pub use tiercel_alert::{Fingerprint, SpreadKey};
 pub use time::{UnixMillis, rfc3339};
 pub use triage::decision::{
-    Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, SeenIncident,
+    Attribution, Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, SeenIncident,
 };
 pub use triage::incident::{Contributor, Incident, IncidentLocation, IncidentRule};
 pub use user_action::UserAction;

@@ -121,6 +121,7 @@ impl NotificationEvent {
                 IncidentEvent::Notified { .. }
                 | IncidentEvent::Reopened { .. }
                 | IncidentEvent::Expired
+                | IncidentEvent::Attributed(_)
                 | IncidentEvent::Responded { .. },
             )
             | None => Default::default(),

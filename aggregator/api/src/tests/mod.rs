@@ -3,6 +3,7 @@
 mod bundles;
 mod day;
 mod dead_letters;
+mod exec_sessions;
 mod incidents;
 mod messages;
 mod origin_silences;

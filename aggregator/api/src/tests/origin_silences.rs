@@ -30,7 +30,7 @@ async fn assert_rejected(scenario: &Scenario, options: Value, reason: &str) {
 }
 
 /// Sends the same requests as the "This is expected" dialog, for all open incidents.
-async fn mark_expected(scenario: &Scenario, options: Value) -> Value {
+pub(super) async fn mark_expected(scenario: &Scenario, options: Value) -> Value {
     let incidents = scenario.incidents(&[("status", "open")]).await;
     let proposal = propose(scenario, &incidents, options).await;
     scenario.resolve(&incidents, "benign").await;
@@ -47,7 +47,7 @@ fn proposal_matches(proposal: &Value, alert: &Alert) -> bool {
     matchers.all(|matcher| Matcher::parse(text(matcher)).unwrap().matches(alert))
 }
 
-fn with_changes(fields: &Value, changes: &Value) -> Value {
+pub(super) fn with_changes(fields: &Value, changes: &Value) -> Value {
     let mut fields = fields.as_object().unwrap().clone();
     fields.extend(changes.as_object().unwrap().clone());
     fields.into()

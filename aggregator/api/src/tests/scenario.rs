@@ -20,6 +20,8 @@ pub(super) struct Scenario {
     pub(super) server: TestServer,
     /// All notifications that [`PAGER`] has received.
     pub(super) notifications: Vec<Notification>,
+    /// The receiver's ID for its messages. Pagers return an empty one.
+    pub(super) reference: &'static str,
     config: SharedConfig,
     client: Client,
     log_index: u64,
@@ -64,6 +66,7 @@ impl Scenario {
             client: server.admin(),
             server,
             notifications: Vec::new(),
+            reference: "",
             config,
             log_index: 0,
         }
@@ -125,7 +128,7 @@ impl Scenario {
         self.server
             .history
             .record(self.log_index, records.collect());
-        deliver(&mut state, &mut self.notifications);
+        deliver(&mut state, &mut self.notifications, self.reference);
     }
 
     /// Fires all timers due by `until` and delivers the resulting notifications.
@@ -141,7 +144,7 @@ impl Scenario {
         while state.next_due() <= until {
             let at = state.next_due();
             state.apply(Command::Tick { at });
-            deliver(&mut state, &mut self.notifications);
+            deliver(&mut state, &mut self.notifications, self.reference);
         }
     }
 
@@ -276,7 +279,7 @@ impl Scenario {
 
 /// Simulates the [`PAGER`] receiver: appends each due notification to `notifications` and marks it
 /// as delivered.
-fn deliver(state: &mut State, notifications: &mut Vec<Notification>) {
+fn deliver(state: &mut State, notifications: &mut Vec<Notification>, reference: &str) {
     let at = state.now();
 
     // A notification must be claimed before it is sent. The owner is arbitrary.
@@ -299,7 +302,7 @@ fn deliver(state: &mut State, notifications: &mut Vec<Notification>) {
         // A reference is the receiver's ID for the message. Any reference, even an empty one,
         // allows the message to be updated later.
         let result = AttemptResult::Delivered {
-            reference: Some("".into()),
+            reference: Some(reference.into()),
         };
         state.apply(Command::Complete {
             at,

@@ -340,10 +340,8 @@ impl<'a> Group<'a> {
     /// Names the group after its origin, with a host or workload count if it spans more than one.
     fn name(&self) -> String {
         let origin = &self.first().origin;
-        if origin.kind == OriginKind::ExecSession && self.incidents.len() > 1 {
-            return self.name_exec_sessions();
-        }
-
+        let has_several_sessions =
+            origin.kind == OriginKind::ExecSession && self.incidents.len() > 1;
         let locations: BTreeSet<&str> = self
             .incidents
             .iter()
@@ -352,11 +350,13 @@ impl<'a> Group<'a> {
         let count = locations.len();
         let description = origin.describe();
 
-        if count == 1 {
+        if count == 1 && !has_several_sessions {
             return origin.to_string();
         }
 
-        let name = if origin.kind == OriginKind::Workload {
+        let name = if has_several_sessions {
+            self.name_exec_sessions()
+        } else if origin.kind == OriginKind::Workload {
             format!("{count} workloads")
         } else if description.is_empty() {
             format!("{count} hosts")

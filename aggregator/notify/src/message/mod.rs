@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde_json::json;
 use tiercel_alert::{Alert, Priority, Text};
 use tiercel_state::{
-    ArchiveAlert, CONTAINMENT_ENDED_RULE, Content, Notification, NotificationEvent,
+    ArchiveAlert, CONTAINMENT_ENDED_RULE, Content, EXEC_USER_RULE, Notification, NotificationEvent,
 };
 use uuid::Uuid;
 
@@ -118,9 +118,10 @@ impl Message {
             .as_ref()
             .map(|advice| format!("What to do: {}", shorten(advice, ADVICE_CHARS_MAX)));
 
-        // The summary covers syscall alerts and containment notices, but not other sources' fields.
+        // The summary covers syscall alerts and incident notices, but not other sources' fields.
         let brief = notification.incident.is_some()
-            && (&*details.source == "syscall" || &*details.rule == CONTAINMENT_ENDED_RULE);
+            && (&*details.source == "syscall"
+                || matches!(&*details.rule, CONTAINMENT_ENDED_RULE | EXEC_USER_RULE));
 
         Self {
             title: format!("{subject}{}", count_suffix(notification, &document)),

@@ -23,6 +23,7 @@ impl State {
         self.counters.accepted += 1;
         self.counters.inhibition_sources_dropped +=
             self.inhibition_sources.record(id, &alert, self.now);
+        self.record_exec_request(&alert, policy, effects);
         if alert.is_recovery {
             self.resolve_recovered(&alert, effects);
         }
@@ -60,6 +61,7 @@ impl State {
         let triaged = self
             .incidents
             .add(record.id, alert, self.now, policy.dedup_window_ms);
+        self.record_exec_session(alert, triaged.incident, policy, effects);
 
         self.counters.overflowed += u64::from(triaged.is_overflow());
         self.counters.incidents += u64::from(triaged.is_first_warning);

@@ -8,6 +8,7 @@ mod content;
 mod decide;
 mod delivery;
 pub(crate) mod delivery_log;
+mod exec_users;
 mod explain;
 mod messages;
 mod notify;
@@ -49,6 +50,7 @@ use crate::suppress::rate_limits::RateLimits;
 use crate::suppress::silences::Silences;
 use crate::triage::containments::Containments;
 use crate::triage::incidents::Incidents;
+use crate::triage::recent_execs::RecentExecs;
 use crate::{
     Admission, AgentChange, AgentToken, AgentUpdates, ApplyResult, Archives, AuthorKind, Batch,
     BatchReply, Command, ConfigVersions, Counters, DIRECT_SPOOL, Effect, Incident, IncidentStatus,
@@ -81,6 +83,7 @@ pub struct State {
     // Triage.
     pub(crate) incidents: Incidents,
     containments: Containments,
+    recent_execs: RecentExecs,
 
     // Suppression.
     pub(crate) silences: Silences,
@@ -466,6 +469,7 @@ impl State {
         let time = self.expiry_time(self.now);
         self.silences.prune_expired(time);
         self.sweep_incidents(time, effects);
+        self.recent_execs.expire(time);
         self.agents.expire(time);
         self.rule_bundles.expire(&self.agents);
         self.counters.producers_expired += self.producers.expire(&self.agents, time);

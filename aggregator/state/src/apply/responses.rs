@@ -16,6 +16,7 @@ use crate::delivery::conversations::RECORD_BYTES;
 use crate::delivery::digest::{Digest, DigestEntry};
 use crate::delivery::outbox::{OutboxEntry, Purpose};
 use crate::triage::containments::containment_key;
+use crate::triage::incident::Recipient;
 use crate::{
     CONTAINMENT_ENDED_RULE, Effect, Incident, IncidentStatus, MessageKey, Policy, Sender, State,
     StoredAlert, direct_id, internal_alert,
@@ -91,12 +92,25 @@ impl State {
         };
 
         // A compromised agent can make up any number of records, so the usual limits apply.
-        let rate_limit_verdict = self.charge_rate_limit(&notice, policy);
-        for recipient in &incident.recipients {
+        let verdict = self.charge_rate_limit(&notice, policy);
+        let recipients = &incident.recipients;
+        self.notify_recipients(incident, recipients, &entry, verdict, policy, effects);
+    }
+
+    pub(super) fn notify_recipients(
+        &mut self,
+        incident: &Incident,
+        recipients: &[Recipient],
+        entry: &DigestEntry,
+        rate_limit_verdict: Action,
+        policy: &Policy,
+        effects: &mut Vec<Effect>,
+    ) {
+        for recipient in recipients {
             let receiver = &recipient.receiver;
             let subject =
                 Subject::incident_group(incident.incident_group, recipient.audience, policy);
-            let action = if self.make_room_for(receiver, &entry) {
+            let action = if self.make_room_for(receiver, entry) {
                 rate_limit_verdict
             } else {
                 Action::OverQuota
@@ -143,7 +157,7 @@ impl State {
         }
     }
 
-    fn latest_thread(&self, receiver: &Text, incident: AlertId) -> Option<MessageKey> {
+    pub(super) fn latest_thread(&self, receiver: &Text, incident: AlertId) -> Option<MessageKey> {
         let messages = self.conversations.receiver(receiver)?.messages.iter();
         let (key, message) = messages
             .filter(|(_, message)| message.incidents.contains(&incident))

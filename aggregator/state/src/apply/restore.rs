@@ -7,6 +7,7 @@ use crate::cluster::expiry_clock::ExpiryClock;
 use crate::delivery::outbox::DeliveryState;
 use crate::suppress::inhibition::InhibitionSources;
 use crate::suppress::rate_limits::RateLimits;
+use crate::triage::recent_execs::RecentExecs;
 use crate::{Author, Change, FailureReason, MembershipChange, MembershipError, State, UnixMillis};
 
 /// Parameters for the new cluster.
@@ -88,6 +89,7 @@ impl State {
         self.archives.set_clock_back(now);
         self.rate_limits = RateLimits::default();
         self.inhibition_sources = InhibitionSources::default();
+        self.recent_execs = RecentExecs::default();
         self.last_errors.clear();
 
         let ids: Vec<_> = self.outbox.iter().map(|(id, _)| *id).collect();

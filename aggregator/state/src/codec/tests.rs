@@ -435,6 +435,7 @@ fn type_layouts() -> String {
         SenderKind,
         BucketKind,
         Lane,
+        crate::exec::ExecKind,
         Numbering,
         Item,
         FailureReason,

@@ -444,10 +444,13 @@ impl Message {
             .is_some_and(|reference| !reference.is_empty())
     }
 
+    pub(crate) fn is_page(&self) -> bool {
+        self.reference.as_deref() == Some("")
+    }
+
     /// Returns whether people would see a reply. A pager ignores additions to an acknowledged page.
     pub(crate) fn shows_replies(&self) -> bool {
-        let is_page = self.reference.as_deref() == Some("");
-        self.subject.audience.is_human() && !(is_page && self.is_decided)
+        self.subject.audience.is_human() && !(self.is_page() && self.is_decided)
     }
 
     /// Returns how long to wait after a delivery before checking whether the message's alert count

@@ -525,6 +525,7 @@ fn alert(notation: &str, receivers: &str) -> StoredAlert {
             .collect(),
         muted_by: (receivers == "muted").then(|| "night".into()),
         response: None,
+        exec: None,
         inhibitions: inhibitions(name).into(),
         body: Bytes::from(v1::Alert::from(&alert).encode_to_vec()),
         processes: Vec::new().into(),

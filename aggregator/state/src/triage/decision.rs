@@ -138,4 +138,13 @@ pub enum IncidentEvent {
         agent: Sender,
         record: Box<Record>,
     },
+    Attributed(Attribution),
+}
+
+/// A sender's report of an API request that matches an incident's exec session.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attribution {
+    /// `None` stands for all the users that the incident has no room for.
+    pub user: Option<Text>,
+    pub reporter: Sender,
 }

@@ -2,6 +2,8 @@
 //! Triage state (status, assignee, classification and log) belongs to the incident, not to its
 //! findings or alerts.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Fingerprint, IncidentGroupKey, Origin, OriginKind, Priority, Tactics, Text};
 use tiercel_proto::AlertId;
@@ -10,9 +12,10 @@ use tiercel_proto::response::Record;
 use super::finding::{FINDING_BYTES, Finding, Occurrence};
 use crate::collections::persistent_map::PersistentMap;
 use crate::collections::quotas::Quotas;
+use crate::exec::USER_BYTES_MAX;
 use crate::{
-    Audience, Author, AuthorKind, Classification, Decision, IncidentEvent, IncidentStatus,
-    LogEntry, MessageKey, SeenIncident, Sender, StoredAlert, UnixMillis,
+    Attribution, Audience, Author, AuthorKind, Classification, Decision, IncidentEvent,
+    IncidentStatus, LogEntry, MessageKey, SeenIncident, Sender, StoredAlert, UnixMillis,
 };
 
 const HOUR_MS: u64 = 3_600_000;
@@ -34,8 +37,8 @@ pub(crate) const FINDINGS_PER_RULE_MAX: u64 = 25_000;
 const LOCATIONS_MAX: usize = 16;
 const CONTRIBUTORS_MAX: usize = 32;
 
-/// Maximum number of log entries. Past this limit, the oldest entry that isn't a comment or a
-/// response is evicted.
+/// Maximum number of log entries. Past this limit, the oldest entry that isn't a comment, a
+/// response or an attribution is evicted.
 const LOG_ENTRIES_MAX: usize = 400;
 /// Maximum number of comments in the log. Additional comments are rejected.
 const COMMENTS_MAX: usize = LOG_ENTRIES_MAX / 2;
@@ -44,12 +47,18 @@ const COMMENTS_MAX: usize = LOG_ENTRIES_MAX / 2;
 /// appear in the alert history.
 const RESPONSES_MAX: usize = 150;
 const RESPONSES_PER_AGENT_MAX: usize = 50;
+/// Maximum number of users that one sender, and all senders of one kind, can name for an exec
+/// session. One forger therefore can't crowd out the real user.
+const USERS_PER_SENDER_MAX: usize = 3;
+const USERS_PER_SENDER_KIND_MAX: usize = 2 * USERS_PER_SENDER_MAX;
 
 /// Fixed overhead charged to a sender's quota, on top of string lengths. `INCIDENT_BYTES` is
 /// charged once per incident. `PART_BYTES` is charged for each rule, each location, each extra
 /// occurrence, and each contributor after the first.
 const INCIDENT_BYTES: usize = 800;
 const PART_BYTES: usize = 160;
+/// Charged in advance for an exec session's users, who appear in both the log and the origin.
+const EXEC_USERS_BYTES: usize = 2 * USERS_PER_SENDER_KIND_MAX * 2 * USER_BYTES_MAX;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
@@ -83,8 +92,8 @@ pub struct Incident {
     /// several.
     pub contributors: Vec<Contributor>,
     /// Incremented whenever a finding of at least notice priority is added, escalates, reaches a
-    /// new location or is reported by a second sender. A decision can specify the revision that its
-    /// author saw.
+    /// new location or is reported by a second sender, and when an exec session's known users
+    /// change. A decision can specify the revision that its author saw.
     pub revision: u64,
 
     pub status: IncidentStatus,
@@ -218,7 +227,9 @@ impl Incident {
             IncidentEvent::Reopened { .. } | IncidentEvent::Recovered | IncidentEvent::Expired => {
                 true
             }
-            IncidentEvent::Notified { .. } | IncidentEvent::Responded { .. } => false,
+            IncidentEvent::Notified { .. }
+            | IncidentEvent::Responded { .. }
+            | IncidentEvent::Attributed(_) => false,
         })
     }
 
@@ -554,10 +565,11 @@ impl Incident {
 
     pub(crate) fn log(&mut self, event: IncidentEvent, at: UnixMillis) {
         if self.log.len() >= LOG_ENTRIES_MAX
-            && let Some(oldest) = self
-                .log
-                .iter()
-                .position(|entry| !is_comment(entry) && as_response(entry).is_none())
+            && let Some(oldest) = self.log.iter().position(|entry| {
+                !is_comment(entry)
+                    && as_response(entry).is_none()
+                    && as_attribution(entry).is_none()
+            })
         {
             self.log.remove(oldest);
         }
@@ -593,6 +605,57 @@ impl Incident {
             record: Box::new(record),
         };
         self.log(event, now);
+    }
+
+    /// Returns the attribution to log for a matching API request, unless it would add nothing.
+    pub(crate) fn new_attribution(&self, user: Text, reporter: Sender) -> Option<Attribution> {
+        let named = || self.attributions().filter(|known| known.user.is_some());
+        let same_kind = named().filter(|known| known.reporter.kind == reporter.kind);
+        let same_sender = || named().filter(|known| known.reporter == reporter);
+        if same_sender().any(|known| known.user.as_ref() == Some(&user)) {
+            return None;
+        }
+
+        let has_room = same_sender().count() < USERS_PER_SENDER_MAX
+            && same_kind.count() < USERS_PER_SENDER_KIND_MAX;
+        (has_room || !self.has_unlisted_users()).then(|| Attribution {
+            user: has_room.then_some(user),
+            reporter,
+        })
+    }
+
+    pub(crate) fn attribute(&mut self, attribution: Attribution, now: UnixMillis) {
+        self.log(IncidentEvent::Attributed(attribution), now);
+
+        let users = self.describe_users();
+        if !self.origin.user.is_empty() && self.origin.user != users {
+            self.revision += 1;
+        }
+        self.origin.user = users;
+    }
+
+    fn describe_users(&self) -> Text {
+        let reported = |by_agent: bool| -> BTreeSet<&str> {
+            self.attributions()
+                .filter(|known| known.reporter.is_agent() == by_agent)
+                .filter_map(|known| known.user.as_deref())
+                .collect()
+        };
+        let (by_agents, by_others) = (reported(true), reported(false));
+
+        let mut users = Vec::from_iter(by_agents.iter().map(|user| (*user).to_owned()));
+        let unverified = by_others.difference(&by_agents);
+        users.extend(unverified.map(|user| format!("{user} (unverified)")));
+        users.extend(self.has_unlisted_users().then(|| "others".to_owned()));
+        users.join(" or ").into()
+    }
+
+    fn attributions(&self) -> impl Iterator<Item = &Attribution> {
+        self.log.iter().filter_map(as_attribution)
+    }
+
+    fn has_unlisted_users(&self) -> bool {
+        self.attributions().any(|known| known.user.is_none())
     }
 
     /// Drops the findings and releases their memory from the senders' quotas.
@@ -636,13 +699,25 @@ impl Incident {
 
     fn base_bytes(&self) -> usize {
         let origin = &self.origin;
+        let user_bytes = if origin.kind == OriginKind::ExecSession {
+            EXEC_USERS_BYTES
+        } else {
+            origin.user.len()
+        };
         INCIDENT_BYTES
             + origin.cluster.len()
             + origin.host.len()
-            + origin.user.len()
+            + user_bytes
             + origin.address.len()
             + origin.name.len()
     }
+}
+
+fn as_attribution(entry: &LogEntry) -> Option<&Attribution> {
+    let IncidentEvent::Attributed(attribution) = &entry.event else {
+        return None;
+    };
+    Some(attribution)
 }
 
 fn as_response(entry: &LogEntry) -> Option<(&Sender, &Record)> {

@@ -225,7 +225,8 @@ pub struct LogEntry {
 string_enum! {
     /// The type of an incident log entry. `notified` records the first notification delivered to a
     /// receiver. `new_findings` means that new findings reopened an acknowledged incident.
-    /// `recovered` means that a component is healthy again.
+    /// `recovered` means that a component is healthy again. `attributed` means that a Kubernetes
+    /// API request matches the exec session.
     pub enum LogEntryKind {
         Notified = "notified",
         Acknowledged = "acknowledged",
@@ -236,6 +237,7 @@ string_enum! {
         NewFindings = "new_findings",
         Recovered = "recovered",
         Response = "response",
+        Attributed = "attributed",
         Expired = "expired",
     }
 }

@@ -3,7 +3,8 @@
 use tiercel_proto::response::{Outcome, Requester};
 use tiercel_rest::{self as rest, LogEntryKind};
 use tiercel_state::{
-    CONTAINMENT_ENDED_RULE, Classification, Decision, Incident, IncidentEvent, LogEntry, rfc3339,
+    Attribution, CONTAINMENT_ENDED_RULE, Classification, Decision, Incident, IncidentEvent,
+    LogEntry, SenderKind, rfc3339,
 };
 
 use crate::auth::Principal;
@@ -20,13 +21,15 @@ pub(super) fn describe(incident: &Incident, principal: &Principal) -> Vec<rest::
 }
 
 /// Entries for response actions can name out-of-scope pods or rules, so scoped users see only the
-/// actions that they requested.
+/// actions that they requested. Attributions can name out-of-scope senders.
 fn is_visible(entry: &LogEntry, principal: &Principal) -> bool {
-    let IncidentEvent::Responded { record, .. } = &entry.event else {
+    if principal.access.scope.is_empty() {
         return true;
+    }
+    let IncidentEvent::Responded { record, .. } = &entry.event else {
+        return !matches!(entry.event, IncidentEvent::Attributed(_));
     };
-    principal.access.scope.is_empty()
-        || matches!(&record.requester, Requester::User { author, .. } if *author == principal.author.to_string())
+    matches!(&record.requester, Requester::User { author, .. } if *author == principal.author.to_string())
 }
 
 fn describe_entry(entry: &LogEntry, incident: &Incident, principal: &Principal) -> rest::LogEntry {
@@ -105,6 +108,19 @@ fn describe_event(event: &IncidentEvent, incident: &Incident) -> (LogEntryKind, 
                 record.describe()
             ),
         ),
+        IncidentEvent::Attributed(Attribution { user, reporter }) => {
+            let kind = if reporter.kind == SenderKind::Agent {
+                "agent"
+            } else {
+                "HTTP client"
+            };
+            let user = user.as_deref().unwrap_or("more users than can be listed");
+            let text = format!(
+                "{kind} {} reported a matching API request by {user}",
+                reporter.name
+            );
+            (LogEntryKind::Attributed, text)
+        }
         IncidentEvent::Recovered => (
             LogEntryKind::Recovered,
             "resolved because the component recovered".to_owned(),
