@@ -103,10 +103,22 @@ impl Enricher {
 
     /// Returns false for a runtime's last exec, which starts a program that the container chose.
     fn may_run_own_copy(&self, id: ProcessInstance) -> bool {
-        self.parent_in_same_container(id).is_some()
-            && self.processes.get(id).is_some_and(|process| {
-                process.is_installed && SELF_COPYING_PROGRAMS.contains(&&*process.real_name)
-            })
+        let Some(process) = self.processes.get(id) else {
+            return false;
+        };
+        // runc can move its child to the container's cgroup before the child has copied itself.
+        let has_runtime_mounts = self
+            .processes
+            .parent_of(id)
+            .and_then(|parent| self.processes.get(parent))
+            .is_some_and(|parent| {
+                parent.real_name == process.real_name
+                    && parent.mount_namespace == process.mount_namespace
+            });
+
+        (has_runtime_mounts || self.parent_in_same_container(id).is_some())
+            && process.is_installed
+            && SELF_COPYING_PROGRAMS.contains(&&*process.real_name)
     }
 
     fn identify_program(&mut self, id: ProcessInstance, executable: &Executable<'_>) {

@@ -2,9 +2,9 @@
 
 use expect_test::{Expect, expect};
 use tiercel_agent_capture::kernel_event::{
-    CgroupChange, KernelEvent, KernelEventData, PathCall, Scalar, UserPath,
+    CgroupChange, ExeLocation, KernelEvent, KernelEventData, PathCall, Scalar, UserPath,
 };
-use tiercel_agent_host::host_files::{INITIAL_PID_NAMESPACE, PID_NAMESPACE};
+use tiercel_agent_host::host_files::{INITIAL_PID_NAMESPACE, MOUNT_NAMESPACE, PID_NAMESPACE};
 use tiercel_detection::event::{KindSet, kinds};
 
 use super::test_host::*;
@@ -438,6 +438,32 @@ fn in_container(mut kernel_event: KernelEvent, cgroup: &str) -> KernelEvent {
     task.namespaces = CONTAINER_NAMESPACES;
     task.virtual_pid = 1;
     kernel_event
+}
+
+#[test]
+fn runtime_may_copy_itself_until_it_has_the_container_mounts() {
+    let mut runtime_namespaces = HOST_NAMESPACES;
+    runtime_namespaces[MOUNT_NAMESPACE] = 77;
+    let runc = |pid, parent, location, namespaces| {
+        let mut event = exec(pid, parent, "runc");
+        task_mut(&mut event).namespaces = namespaces;
+        if let KernelEventData::Exec(exec) = &mut event.data {
+            exec.exe_location = location;
+        }
+        event
+    };
+
+    for (namespaces, is_installed) in [(runtime_namespaces, true), (CONTAINER_NAMESPACES, false)] {
+        let mut enricher = enricher(&TestHost::default());
+        enricher.handle(&runc(200, 100, ExeLocation::RootOwned, runtime_namespaces));
+        enricher.handle(&runc(201, 200, ExeLocation::RootOwned, runtime_namespaces));
+
+        let mut copy = runc(201, 200, ExeLocation::Detached, namespaces);
+        task_mut(&mut copy).cgroup = format!("/docker/{CONTAINER_ID}").into();
+        let event = enricher.handle(&copy).unwrap();
+        assert!(event.process.container.is_some());
+        assert_eq!(event.process.is_installed, is_installed);
+    }
 }
 
 #[test]
