@@ -14,7 +14,7 @@
 - macro: is_service_loading_its_key
   condition: >
     (fd.name pmatch (key_directories) and proc.is_installed = true
-     and ((origin.kind = service and not in_container) or container_is_starting or is_infrastructure)
+     and ((origin.kind = service and not in_container) or container_is_starting)
      and (not in_network_service or proc.program pmatch (library_directories))
      and not proc.real_name in (file_readers, file_tree_tools, file_transfer_tools, shells, interpreters))
 
