@@ -4,7 +4,6 @@
 
 # Pods.
 release: ""
-global: ""
 image.registry: {docker.io: "", else: "- set `images`"}
 image.repository: {falcosecurity/falco: "", falcosecurity/falco-no-driver: "", else: "- set `images`"}
 image.pullPolicy: {ifnotpresent: "", else: "- set `images`"}

@@ -13,6 +13,13 @@ images:
   pullPolicy: IfNotPresent
 # Image pull secrets, as a list of {name: NAME}.
 imagePullSecrets: []
+# Values shared with a parent chart. `imageRegistry` replaces `images.registry`, including its path. Other keys are ignored.
+global: {imageRegistry: ""}
+
+# Labels for all objects and pods. They can't replace the chart's own labels.
+commonLabels: {}
+# Additional manifests, as objects or strings. They are rendered as Helm templates.
+extraObjects: []
 
 # Prefix for all object names. Defaults to the release name.
 fullnameOverride: ""

@@ -190,3 +190,4 @@
 # Allowing another directory doesn't disallow the imported secrets or the HTTP input token.
 - values: {tty: true, aggregator: {config: {directories: {secrets: [/vault/secrets]}}}}
   aggregator: ["secrets: [/etc/tiercel/certs/http-input-token, /etc/tiercel/falco/outputs, /run/tiercel, /vault/secrets]"]
+- {values: {extraObjects: ["kind: ["]}, error: ["extraObjects[0]"]}

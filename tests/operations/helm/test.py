@@ -103,6 +103,28 @@ def check_preview(values, objects):
         failures.append(f"{values}: the preview is wrong about the pods or the token: {text}")
 
 
+def check_common_values(values):
+    """Checks that the conventional Helm values reach every object, and change nothing else."""
+    extra = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "{{ .Release.Name }}-a"}}
+    common = {
+        "commonLabels": {"team": "x", "app.kubernetes.io/component": "ignored"},
+        "global": {"imageRegistry": "mirror.example.org"},
+        "extraObjects": [extra, "\n---\n".join(json.dumps(extra).replace("-a", suffix) for suffix in ["-b", "-c"])],
+    }
+    before, after = (render(values | added, release="tiercel") for added in [{}, common])
+    for suffix in "abc":
+        assert after.pop(f"ConfigMap/tiercel-{suffix}")["metadata"]["labels"]["team"] == "x"
+
+    for obj in (obj for key, obj in after.items() if "/" in key):
+        while obj:
+            assert obj["metadata"]["labels"].pop("team") == "x"
+            spec = obj.get("spec", {})
+            obj = spec.get("template") or spec.get("jobTemplate")
+    del after["CronJob/tiercel-certificates"]["spec"]["jobTemplate"]["metadata"]
+    before, after = (re.sub("certificates-[0-9a-f]{8}", "", str(objects)) for objects in [before, after])
+    assert before.replace("localhost/tiercel-", "mirror.example.org/tiercel-") == after
+
+
 def check_installations(cases):
     for name, values in cases.items():
         validate(name, values, KUBERNETES_VERSIONS)
@@ -125,6 +147,7 @@ def check_effects(cases):
                 if (text.removeprefix("not ") in actual) == text.startswith("not ") or ("error" in objects) != (key == "error"):
                     failures.append(f"{key}: expected `{text}` in {actual}")
 
+    check_common_values(cases["native Tiercel values"])
     agent_values = render(cases["alerts to Slack and Alertmanager"])["Secret/falco-agent-falco"]["data"]["values.yaml"]
     assert b"hooks.slack.com" not in base64.b64decode(agent_values), "receiver secrets leaked to agents"
     assert helm(cases["gRPC with certificates"]).stdout == helm(cases["gRPC with certificates"]).stdout, "rendering must be deterministic for Argo CD"

@@ -13,7 +13,7 @@ immutable.
 {{- define "tiercel.labels" -}}
 {{- $name := eq (first .) "agent" | ternary (last .).Values.falcoName "" | default "tiercel" }}
 {{- $common := dict "app.kubernetes.io/name" $name "app.kubernetes.io/version" (last .).Chart.AppVersion "app.kubernetes.io/managed-by" (last .).Release.Service }}
-{{- merge (include "tiercel.selector" . | fromJson) $common (eq (len .) 3 | ternary (index . 1) dict | default dict) | toJson }}
+{{- merge (include "tiercel.selector" . | fromJson) $common (eq (len .) 3 | ternary (index . 1) dict | default dict) (last .).Values.commonLabels | toJson }}
 {{- end }}
 
 {{/* Object metadata. Takes (list NAME COMPONENT [EXTRA_LABELS] ROOT). Callers can append more metadata keys. */}}
@@ -28,7 +28,7 @@ metadata:
 {{- define "tiercel.image" -}}
 {{- $images := (last .).Values.images }}
 {{- $digest := get ((last .).Chart.Annotations | default dict | toJson | fromJson) (printf "tiercel/%s-digest" (first .)) -}}
-image: {{ $images.registry }}/tiercel-{{ first . }}:{{ $images.tag | default (list (last .).Chart.AppVersion $digest | compact | join "@") }}
+image: {{ (last .).Values.global.imageRegistry | default $images.registry | trimSuffix "/" }}/tiercel-{{ first . }}:{{ $images.tag | default (list (last .).Chart.AppVersion $digest | compact | join "@") }}
 imagePullPolicy: {{ $images.pullPolicy }}
 {{- end }}
 

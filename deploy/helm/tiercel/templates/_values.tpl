@@ -6,7 +6,7 @@ to this chart's values.
 {{- define "tiercel.values" -}}
 {{- if not (hasKey .Values "falcoValues") }}
   {{- $defaults := .Files.Get "defaults.yaml" | fromYaml }}
-  {{- $falco := omit .Values "global" }}
+  {{- $falco := omit .Values }}
   {{- range $key, $_ := $defaults }}
     {{- $_ := unset $falco $key }}
     {{- if kindIs "invalid" (index $.Values $key) }}{{ $_ := unset $.Values $key }}{{ include "tiercel.fillDefaults" (list $.Values $defaults) }}{{ end }}

@@ -39,13 +39,16 @@ spec:
   concurrencyPolicy: Forbid
   successfulJobsHistoryLimit: 1
   jobTemplate:
+    {{- with .Values.commonLabels }}
+    metadata: {labels: {{ toJson . }}}
+    {{- end }}
     spec:
       template: {{- $pod | nindent 8 }}
 {{- end }}
 
 {{- define "tiercel.certificatesPod" -}}
 {{- $name := include "tiercel.name" . -}}
-metadata: {labels: {{ include "tiercel.selector" (list "certificates" .) }}}
+metadata: {labels: {{ merge (include "tiercel.selector" (list "certificates" .) | fromJson) .Values.commonLabels | toJson }}}
 spec:
   serviceAccountName: {{ $name }}-certificates
   restartPolicy: OnFailure
