@@ -26,8 +26,8 @@ fullnameOverride: ""
 # Namespace for all objects. Defaults to the release namespace.
 namespaceOverride: ""
 # Keeps log pipelines and policies that select Falco pods working. If set, agents use this value as their `app.kubernetes.io/name`
-# label, their container is named `falco`, and the aggregators don't print alerts. Defaults to `falco` if any Falco chart values are
-# set or the release name contains `falco`.
+# label, their container is named `falco`, and the aggregators don't print alerts. Setting it also makes the chart treat unknown
+# values as Falco's instead of rejecting them. Defaults to `falco` if a Falco-specific value is set or the release name contains `falco`.
 falcoName: ""
 
 # Rule set to load: `builtin`, `falco` or `both`. Agents pull the Falco project's rules from ghcr.io (see `rules.pull` in agent.yaml).

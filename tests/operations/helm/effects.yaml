@@ -191,3 +191,9 @@
 - values: {tty: true, aggregator: {config: {directories: {secrets: [/vault/secrets]}}}}
   aggregator: ["secrets: [/etc/tiercel/certs/http-input-token, /etc/tiercel/falco/outputs, /run/tiercel, /vault/secrets]"]
 - {values: {extraObjects: ["kind: ["]}, error: ["extraObjects[0]"]}
+# Only a release that replaces Falco accepts values that this chart doesn't have.
+- {values: {commonAnnotations: {a: b}}, release: tiercel, error: [unknown value commonAnnotations., falcoName=falco]}
+- {values: {tolerations: [{key: a}]}, release: tiercel, error: ["did you mean agent.tolerations?"]}
+- {values: {tolerations: [{key: a}], falcoName: falco}, release: security, DaemonSet/security-agent: ["tolerations: [{key: a}]"], agent: [falco-rules]}
+- {values: {image: {repository: falcosecurity/falco}}, release: security, agent: [falco-rules]}
+- {values: {enabled: true, removed: null, global: {a: b}}, release: tiercel, agent: [not pull], aggregator: [stdout]}

@@ -1,7 +1,7 @@
 {{/*
 Normalizes `.Values`. Every template includes this first. `helm upgrade --reuse-values` ignores this chart's defaults, so they are
-read from a copy in defaults.yaml. Unrecognized values are collected in `.Values.falcoValues`, and falco-values.yaml maps some of them
-to this chart's values.
+read from a copy in defaults.yaml. If the release replaces Falco, unrecognized values are collected in `.Values.falcoValues`, and
+falco-values.yaml maps some of them to this chart's values. Otherwise, they are errors.
 */}}
 {{- define "tiercel.values" -}}
 {{- if not (hasKey .Values "falcoValues") }}
@@ -12,6 +12,11 @@ to this chart's values.
     {{- if kindIs "invalid" (index $.Values $key) }}{{ $_ := unset $.Values $key }}{{ include "tiercel.fillDefaults" (list $.Values $defaults) }}{{ end }}
   {{- end }}
   {{- include "tiercel.checkValues" (list $falco (keys $defaults)) }}
+  {{- if not (include "tiercel.replacesFalco" .) }}
+    {{- /* A parent chart's `condition` usually refers to `enabled`. */}}
+    {{- include "tiercel.rejectValues" (list (omit $falco "enabled") .) }}
+    {{- $falco = dict }}
+  {{- end }}
   {{- $_ := set .Values "falcoValues" $falco }}
   {{- $falco = deepCopy $falco }}
   {{- if eq (toString ($falco.falcosidekick).enabled) "false" }}{{ $_ := unset $falco "falcosidekick" }}{{ end }}
@@ -37,6 +42,25 @@ to this chart's values.
   {{- if and (not .Values.falcoName) (or .Values.falcoValues (contains "falco" .Release.Name)) }}{{ $_ := set .Values "falcoName" "falco" }}{{ end }}
   {{- if eq (toString ((($falco.falcosidekick).webui).redis).storageEnabled) "false" }}
     {{- $_ := mergeOverwrite .Values.aggregator (dict "replicas" 1 "persistence" (dict "enabled" false)) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Non-empty if the release is named after Falco, or sets `falcoName` or a value that is specific to Falco's chart. */}}
+{{- define "tiercel.replacesFalco" -}}
+{{- $names := list .Release.Name .Values.nameOverride .Values.fullnameOverride .Values.image }}
+{{- $specific := pick .Values "falco" "falcoctl" "falcosidekick" "falcotalon" "falco-talon" "falcoHostnameEnv" "collectors" "driver" "ebpf"
+  "fakeEventGenerator" "gvisor" "k8s-metacollector" "kubernetesSupport" "leastPrivileged" "mounts" "podPriorityClassName" "responseActions" "tty" }}
+{{- if or .Values.falcoName $specific (contains "falco" (toJson $names)) }}yes{{ end }}
+{{- end }}
+
+{{/* Fails on any value that isn't null, which is how `--set` removes one. Takes (list VALUES ROOT). */}}
+{{- define "tiercel.rejectValues" -}}
+{{- range $name, $value := first . }}
+  {{- if not (kindIs "invalid" $value) }}
+    {{- $hint := "." }}
+    {{- with get (omit ((last $).Files.Get "falco-values.yaml" | fromYaml) "nameOverride") $name }}{{ $hint = printf "; did you mean %s?" . }}{{ end }}
+    {{- fail (printf "unknown value %s%s If these values are for Falco's chart, set falcoName=falco" $name $hint) }}
   {{- end }}
 {{- end }}
 {{- end }}
