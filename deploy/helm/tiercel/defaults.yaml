@@ -34,7 +34,7 @@ falcoName: ""
 # `auto` selects `both` if `customRules` or any other Falco chart values are set, and `builtin` otherwise.
 rules: auto
 
-# Custom rule files, keyed by filename and loaded after the selected rule set. For example:
+# Custom rule files, keyed by filename and loaded after the selected rule set and `agent.config.rules.files`. For example:
 #   customRules:
 #     shop.yaml: |-
 #       - rule: ...

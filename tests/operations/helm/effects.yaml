@@ -197,3 +197,10 @@
 - {values: {tolerations: [{key: a}], falcoName: falco}, release: security, DaemonSet/security-agent: ["tolerations: [{key: a}]"], agent: [falco-rules]}
 - {values: {image: {repository: falcosecurity/falco}}, release: security, agent: [falco-rules]}
 - {values: {enabled: true, removed: null, global: {a: b}}, release: tiercel, agent: [not pull], aggregator: [stdout]}
+# `rules.files` neither drops `customRules` nor loads them twice.
+- {values: {customRules: {a.yaml: "[]"}, agent: {config: {rules: {files: [/team]}}}}, agent: ["files: [/team, /etc/tiercel/rules.d]"]}
+- {values: {tty: true, customRules: {a.yaml: "[]"}, agent: {config: {rules: {files: []}}}}, agent: ["files: [/etc/tiercel/rules.d]"]}
+- values: {customRules: {a.yaml: "[]"}, agent: {config: {rules: {files: [/etc/tiercel/rules.d/, /team]}}}}
+  agent: ["files: [/etc/tiercel/rules.d/, /team]"]
+- values: {customRules: {a.yaml: "[]", b.yaml: "[]"}, agent: {config: {rules: {files: [/etc/tiercel/rules.d/b.yaml]}}}}
+  agent: ["files: [/etc/tiercel/rules.d/b.yaml, /etc/tiercel/rules.d/a.yaml]"]

@@ -23,6 +23,7 @@ falco-values.yaml maps some of them to this chart's values. Otherwise, they are 
   {{- if eq (toString (($falco.falcosidekick).webui).enabled) "false" }}{{ $_ := unset $falco.falcosidekick "webui" }}{{ end }}
   {{- $_ := set .Values "sidekickValues" ($falco.falcosidekick | default dict) }}
   {{- $_ := set .Values "customRules" (.Values.customRules | default dict) }}
+  {{- include "tiercel.keepCustomRules" (list .Values.agent.config .Values.customRules) }}
   {{- if $falco.resources }}{{ include "tiercel.fillResourceDefaults" $falco.resources }}{{ end }}
   {{- range $from, $to := .Files.Get "falco-values.yaml" | fromYaml }}
     {{- $value := $falco }}
@@ -62,6 +63,21 @@ falco-values.yaml maps some of them to this chart's values. Otherwise, they are 
     {{- with get (omit ((last $).Files.Get "falco-values.yaml" | fromYaml) "nameOverride") $name }}{{ $hint = printf "; did you mean %s?" . }}{{ end }}
     {{- fail (printf "unknown value %s%s If these values are for Falco's chart, set falcoName=falco" $name $hint) }}
   {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Appends the `customRules` that a user's `rules.files` doesn't list. Takes (list AGENT_CONFIG CUSTOM_RULES). */}}
+{{- define "tiercel.keepCustomRules" -}}
+{{- $rules := (first .).rules | default dict }}
+{{- if and (last .) (hasKey $rules "files") }}
+  {{- $directory := "/etc/tiercel/rules.d" }}
+  {{- $listed := list }}{{ $missing := list }}
+  {{- range $rules.files }}{{ $listed = append $listed (clean .) }}{{ end }}
+  {{- range $name, $_ := last . }}
+    {{- $path := printf "%s/%s" $directory $name }}
+    {{- if not (or (has $directory $listed) (has $path $listed)) }}{{ $missing = append $missing $path }}{{ end }}
+  {{- end }}
+  {{- $_ := set $rules "files" (concat $rules.files (eq (len $missing) (len (last .)) | ternary (list $directory) $missing)) }}
 {{- end }}
 {{- end }}
 
