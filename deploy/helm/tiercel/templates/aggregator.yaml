@@ -160,6 +160,8 @@ spec:
             - {name: tiercel-certs, mountPath: /etc/tiercel/certs, readOnly: true}
             - {name: tiercel-pause, mountPath: /etc/tiercel/pause, readOnly: true}
             - {name: data, mountPath: /var/lib/tiercel/aggregator}
+            # For manual backups. The agents report files that a shell creates in the data directory.
+            - {name: tiercel-tmp, mountPath: /var/tmp/tiercel}
             {{- if $secretName }}
             - {name: tiercel-secrets, mountPath: /etc/tiercel/secrets, readOnly: true}
             {{- end }}
@@ -174,6 +176,7 @@ spec:
         - {name: tiercel-config, configMap: {name: {{ $name }}}}
         - {name: tiercel-certs, secret: {secretName: {{ $name }}, defaultMode: 0440}}
         - {name: tiercel-pause, configMap: {name: {{ $name }}-pause, optional: true}}
+        - {name: tiercel-tmp, emptyDir: {}}
         {{- with $secretName }}
         # Optional so that a missing Secret can't block startup and cost the cluster its quorum.
         - {name: tiercel-secrets, secret: {secretName: {{ . }}, optional: true, defaultMode: 0440}}
