@@ -132,9 +132,23 @@ pub struct AgentCaSettings {
 pub struct KubernetesSettings {
     /// The cluster's name, or empty.
     pub cluster: String,
-    /// The Kubernetes username of the agents' service account.
-    pub agent_user: String,
+    pub agent_account: ServiceAccount,
+    pub audit_account: Option<ServiceAccount>,
     pub api_server: HttpOptions,
+}
+
+/// A Kubernetes service account.
+#[derive(Debug, Clone)]
+pub struct ServiceAccount {
+    pub namespace: String,
+    pub name: String,
+}
+
+impl ServiceAccount {
+    /// Returns the name that the account authenticates as.
+    pub fn username(&self) -> String {
+        format!("system:serviceaccount:{}:{}", self.namespace, self.name)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

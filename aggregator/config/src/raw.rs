@@ -207,6 +207,9 @@ pub(super) struct RawKubernetes {
     pub(super) cluster: Option<Located<String>>,
     /// The agents' service account, as NAMESPACE/NAME.
     pub(super) service_account: Located<String>,
+    /// The service account of an agent that only evaluates audit logs, as NAMESPACE/NAME. Its pod
+    /// enrolls as NAME on any node. Requires permission to get that account. Default: none.
+    pub(super) audit_service_account: Option<Located<String>>,
     /// API server URL. Default: https://kubernetes.default.svc.
     pub(super) url: Option<String>,
     /// PEM-encoded CA certificate for the API server. Default: this pod's service account CA.

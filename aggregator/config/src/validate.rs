@@ -28,7 +28,7 @@ use crate::time_intervals::{find_intervals, parse_intervals};
 use crate::{
     AgentCaSettings, ApiProxy, ApiSettings, ApiToken, BackupRetention, BackupSchedule, Cluster,
     Config, DEFAULT_DATA_DIR, Directories, HttpInputTls, KubernetesSettings, Listen, OidcRole,
-    OidcSettings, SharedConfig, TlsFiles, Watchdog, http_input,
+    OidcSettings, ServiceAccount, SharedConfig, TlsFiles, Watchdog, http_input,
 };
 
 const fn seconds(seconds: u64) -> TimeSpan {
@@ -276,8 +276,7 @@ fn agent_ca(raw: RawAgentCa, document: &mut Document) -> AgentCaSettings {
     }
 }
 
-fn kubernetes(raw: RawKubernetes, document: &mut Document) -> KubernetesSettings {
-    let account = &raw.service_account;
+fn service_account(account: &Located<String>, document: &mut Document) -> ServiceAccount {
     let (namespace, name) = account.value.split_once('/').unwrap_or_default();
     if namespace.is_empty() || name.is_empty() {
         document.error(
@@ -285,7 +284,13 @@ fn kubernetes(raw: RawKubernetes, document: &mut Document) -> KubernetesSettings
             "expected NAMESPACE/NAME, such as tiercel/tiercel-agent",
         );
     }
+    ServiceAccount {
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+    }
+}
 
+fn kubernetes(raw: RawKubernetes, document: &mut Document) -> KubernetesSettings {
     if let Some(cluster) = &raw.cluster
         && let Err(error) = check_cluster_name(&cluster.value)
     {
@@ -295,7 +300,10 @@ fn kubernetes(raw: RawKubernetes, document: &mut Document) -> KubernetesSettings
     let service_account_file = |file| Path::new(SERVICE_ACCOUNT_DIRECTORY).join(file);
     KubernetesSettings {
         cluster: raw.cluster.map(|name| name.value).unwrap_or_default(),
-        agent_user: format!("system:serviceaccount:{namespace}:{name}"),
+        agent_account: service_account(&raw.service_account, document),
+        audit_account: raw
+            .audit_service_account
+            .map(|account| service_account(&account, document)),
         api_server: HttpOptions {
             url: Some(raw.url.unwrap_or_else(|| KUBERNETES_URL_DEFAULT.to_owned())),
             ca_file: Some(

@@ -1,9 +1,11 @@
 //! Queries Kubernetes to find out which node a pod runs on and whether a node still exists.
+//!
+//! The audit agent moves between nodes, so its service account stands in for its Node object.
 
 use anyhow::ensure;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tiercel_aggregator_config::KubernetesSettings;
+use tiercel_aggregator_config::{KubernetesSettings, ServiceAccount};
 use tiercel_alert::split_cluster;
 use tiercel_http_client::{HttpClient, StatusCode, read_text};
 use tiercel_state::UnixMillis;
@@ -73,20 +75,32 @@ impl Kubernetes {
         });
         let response = client.send(client.post_to(url).json(&review)).await?;
         let review: Value = serde_json::from_str(&read_text(response).await?)?;
+        Ok(self.reviewed_node(&review["status"]))
+    }
 
+    fn reviewed_node(&self, status: &Value) -> Option<String> {
         // Check the audience in the response too. A Kubernetes authenticator that isn't
         // audience-aware can accept the token without validating the audience.
-        let status = &review["status"];
-        let is_agent = status["authenticated"] == true
-            && status["audiences"] == json!([AUDIENCE])
-            && status["user"]["username"] == *self.settings.agent_user;
-        if !is_agent {
-            return Ok(None);
+        if status["authenticated"] != true || status["audiences"] != json!([AUDIENCE]) {
+            return None;
         }
 
         // A token that isn't bound to a pod has no node name, so it can't identify a node.
-        let node = status["user"]["extra"][NODE_NAME_KEY][0].as_str();
-        Ok(node.map(str::to_owned))
+        let node = status["user"]["extra"][NODE_NAME_KEY][0].as_str()?;
+        let user = &status["user"]["username"];
+        if *user == self.settings.agent_account.username() {
+            return self
+                .audit_account_named(node)
+                .is_none()
+                .then(|| node.to_owned());
+        }
+        let audit = self.settings.audit_account.as_ref()?;
+        (*user == audit.username()).then(|| audit.name.clone())
+    }
+
+    fn audit_account_named(&self, name: &str) -> Option<&ServiceAccount> {
+        let account = self.settings.audit_account.as_ref();
+        account.filter(|account| account.name == name)
     }
 
     /// Returns when the node was added to the cluster, or `None` if there is no such node.
@@ -115,7 +129,13 @@ impl Kubernetes {
     async fn node(&self, name: &str) -> anyhow::Result<Option<Node>> {
         ensure!(!name.contains('/'), "invalid node name");
         let client = self.client()?;
-        let url = client.endpoint_url(&format!("api/v1/nodes/{name}"));
+        let url = client.endpoint_url(&match self.audit_account_named(name) {
+            Some(account) => format!(
+                "api/v1/namespaces/{}/serviceaccounts/{name}",
+                account.namespace
+            ),
+            None => format!("api/v1/nodes/{name}"),
+        });
 
         match client.send(client.get(url)).await {
             Ok(response) => Ok(Some(serde_json::from_str(&read_text(response).await?)?)),
@@ -128,5 +148,43 @@ impl Kubernetes {
     /// are rare, so the cost is negligible.
     fn client(&self) -> anyhow::Result<HttpClient> {
         Ok(self.settings.api_server.client(&[])?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tiercel_http_client::HttpOptions;
+
+    use super::*;
+
+    #[test]
+    fn audit_agent_and_node_agents_cannot_enroll_as_each_other() {
+        let account = |name: &str| ServiceAccount {
+            namespace: "tiercel".to_owned(),
+            name: name.to_owned(),
+        };
+        let kubernetes = Kubernetes::new(KubernetesSettings {
+            cluster: String::new(),
+            agent_account: account("agent"),
+            audit_account: Some(account("audit")),
+            api_server: HttpOptions::default(),
+        });
+
+        for (user, node, expected) in [
+            ("tiercel:agent", Some("node-1"), Some("node-1")),
+            ("tiercel:agent", Some("audit"), None),
+            ("tiercel:audit", Some("node-1"), Some("audit")),
+            ("tiercel:audit", None, None),
+            ("shop:audit", Some("node-1"), None),
+        ] {
+            let username = format!("system:serviceaccount:{user}");
+            let status = json!({
+                "authenticated": true,
+                "audiences": [AUDIENCE],
+                "user": {"username": username, "extra": {NODE_NAME_KEY: [node]}},
+            });
+            let name = kubernetes.reviewed_node(&status);
+            assert_eq!(name.as_deref(), expected, "{user} on {node:?}");
+        }
     }
 }
