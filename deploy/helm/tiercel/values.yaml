@@ -93,6 +93,25 @@ agent:
   # Additional Services. Each entry takes a `name` plus any Service `spec` fields.
   services: []
 
+# An unprivileged agent that receives Kubernetes audit logs on port 9765 of the NAME-audit Service. See docs/tasks/chart.md.
+audit:
+  # Whether to create the Deployment. It is scheduled on the same set of nodes as the aggregators.
+  enabled: false
+  # Secret whose `token` key holds the bearer token that senders must present. Required.
+  secretName: ""
+  # Secret with `tls.crt` and `tls.key`, for HTTPS. Required unless the Service type is ClusterIP.
+  tlsSecretName: ""
+  # Settings for agent.yaml. They override `node`, `redaction`, `rules` and `uplink`, which are inherited from `agent.config`.
+  config: {}
+  # Storage class and size of the spool volume. With `enabled: false`, deleting the pod loses any alerts that it hasn't sent yet.
+  persistence: {enabled: true, storageClassName: "", size: 1Gi}
+  # Resource requests and limits.
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
+    limits: {memory: 512Mi}
+  # Service for the webhook.
+  service: {type: ClusterIP, annotations: {}}
+
 # The aggregator cluster, which stores alerts and sends notifications.
 aggregator:
   # Number of members: 1, 3 or 5. A three-member cluster survives the loss of one member. Remove members from the cluster before

@@ -57,6 +57,8 @@ def render(values, *arguments, variables={}, chart=CHART, release="falco"):
             misplaced = yaml.load(text, yaml.CSafeLoader).keys() - schema(Path(file).stem)["properties"].keys()
             assert not misplaced, f"{misplaced} in {file}"
         objects[daemon] = yaml.load("\n".join(files.values()), yaml.CSafeLoader)
+    if audit := objects.get(f"ConfigMap/{release}-audit"):
+        objects["audit"] = yaml.load(audit["data"]["agent.yaml"], yaml.CSafeLoader)
     return objects
 
 

@@ -145,7 +145,7 @@
 # Agents prove their node identity with a service account token instead of a shared secret.
 - values: {}
   agent: ["token_file: /etc/tiercel/identity/token"]
-  aggregator: ["key_file: /etc/tiercel/certs/agent-ca.key, kubernetes: {service_account: falco/falco-agent}}"]
+  aggregator: ["key_file: /etc/tiercel/certs/agent-ca.key, kubernetes: {audit_service_account: falco/falco-audit, service_account: falco/falco-agent}}"]
   DaemonSet/falco-agent: ["audience: tiercel", "mountPath: /etc/tiercel/identity", "serviceAccountName: falco-agent", "automountServiceAccountToken: false"]
   StatefulSet/falco-aggregator: ["automountServiceAccountToken: true"]
   ClusterRole/falco-falco-aggregator:
@@ -204,3 +204,19 @@
   agent: ["files: [/etc/tiercel/rules.d/, /team]"]
 - values: {customRules: {a.yaml: "[]", b.yaml: "[]"}, agent: {config: {rules: {files: [/etc/tiercel/rules.d/b.yaml]}}}}
   agent: ["files: [/etc/tiercel/rules.d/b.yaml, /etc/tiercel/rules.d/a.yaml]"]
+# The audit agent shares the agents' rules, but none of their access to the node.
+- values:
+    audit: {enabled: true, secretName: shipper, config: {rules: {minimum_priority: error}}}
+    customRules: {a.yaml: "[]"}
+    response: {enabled: true}
+    ruleBundles: {publicKeys: [AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=]}
+    agent:
+      config: {rules: {files: [/team]}, redaction: {patterns: [pin]}}
+      volumes: [{name: team, configMap: {name: team}}, {name: logs, hostPath: {path: /var/log}}]
+      volumeMounts: [{name: team, mountPath: /team}, {name: logs, mountPath: /logs}]
+  audit: ["source: none", "files: [/team, /etc/tiercel/rules.d]", "patterns: [pin]", "kubernetes_labels: false", minimum_priority, bearer_token_file, not response]
+  agent: [not minimum_priority, not audit]
+  Deployment/falco-audit: ["runAsNonRoot: true", "capabilities: {drop: [ALL]}", "claimName: falco-audit", "mountPath: /team", not hostP, not /logs]
+  Service/falco-audit: [not 8765]
+- {values: {audit: {enabled: true}}, error: [audit.secretName is required]}
+- {values: {audit: {enabled: true, secretName: a, service: {type: NodePort}}}, error: [requires audit.tlsSecretName]}

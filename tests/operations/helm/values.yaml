@@ -83,3 +83,6 @@ native Tiercel values:
   ruleBundles: {publicKeys: [AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=]}
   httpRoute: {enabled: true, host: tiercel.example.org, parentRefs: [{name: gateway}]}
   monitoring: {prometheusRule: {enabled: true}, serviceMonitor: {enabled: true}}
+audit logs:
+  agent: {env: [{name: HTTPS_PROXY, value: "http://proxy.example.org:3128"}]}
+  audit: {enabled: true, secretName: audit-token, tlsSecretName: audit-tls, service: {type: LoadBalancer}}

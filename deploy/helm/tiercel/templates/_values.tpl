@@ -24,6 +24,7 @@ falco-values.yaml maps some of them to this chart's values. Otherwise, they are 
   {{- $_ := set .Values "sidekickValues" ($falco.falcosidekick | default dict) }}
   {{- $_ := set .Values "customRules" (.Values.customRules | default dict) }}
   {{- include "tiercel.keepCustomRules" (list .Values.agent.config .Values.customRules) }}
+  {{- include "tiercel.keepCustomRules" (list .Values.audit.config .Values.customRules) }}
   {{- if $falco.resources }}{{ include "tiercel.fillResourceDefaults" $falco.resources }}{{ end }}
   {{- range $from, $to := .Files.Get "falco-values.yaml" | fromYaml }}
     {{- $value := $falco }}

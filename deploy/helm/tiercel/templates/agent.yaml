@@ -241,6 +241,10 @@ rules:
   {{- if $pullsRules }}
   pull: {artifacts: ["falco-rules:5"], interval: 168h}
   {{- end }}
+{{- if .Values.agent.config.kubernetes_audit }}
+# Most nodes never receive an audit event.
+kubernetes_audit: {idle_timeout: 0s}
+{{- end }}
 outputs:
   stdout: {enabled: true}
   {{- $hasNoSocket := and (eq (toString $falco.unixSocketPath) "") (or .Values.certs.existingSecret (.Values.certs.server).crt) }}

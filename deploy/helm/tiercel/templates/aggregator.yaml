@@ -59,6 +59,18 @@ kind: ServiceAccount
 ---
 {{ include "tiercel.clusterRole" (list $name (include "tiercel.aggregatorRules" $writesReports) "aggregator" .) }}
 ---
+# Also needed after `audit.enabled` is turned off, to tell a removed audit agent from one that is offline.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+{{ $metadata }}
+rules: [{apiGroups: [""], resources: [serviceaccounts], resourceNames: [{{ $service }}-audit], verbs: [get]}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+{{ $metadata }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+subjects: [{kind: ServiceAccount, name: {{ $name }}, namespace: {{ include "tiercel.namespace" . }}}]
+---
 apiVersion: apps/v1
 kind: StatefulSet
 {{ $metadata }}
@@ -271,7 +283,9 @@ tls: {ca_file: /etc/tiercel/certs/ca.crt, cert_file: /etc/tiercel/certs/tls.crt,
 agent_ca:
   cert_file: /etc/tiercel/certs/agent-ca.crt
   key_file: /etc/tiercel/certs/agent-ca.key
-  kubernetes: {service_account: {{ include "tiercel.namespace" . }}/{{ $name }}-agent}
+  kubernetes:
+    service_account: {{ include "tiercel.namespace" . }}/{{ $name }}-agent
+    audit_service_account: {{ include "tiercel.namespace" . }}/{{ $name }}-audit
 cluster:
   bootstrap: true
   config_file: /etc/tiercel/config/shared.yaml

@@ -33,6 +33,17 @@ spec:
     - {ports: [{port: 8765, protocol: TCP}]{{ with $scrapers }}, from: {{ toJson . }}{{ end }}}
     {{- /* An extra Service that targets the metrics port must not bypass `networkPolicy.scrapers`. */}}
     - ports: [{{ range without (toStrings $ports | uniq) "8765" "metrics" }}{port: {{ . }}, protocol: TCP}, {{ end }}]
+{{- if .Values.audit.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+{{ include "tiercel.metadata" (list (printf "%s-audit" $name) "audit" .) }}
+spec:
+  podSelector: {matchLabels: {{ include "tiercel.selector" (list "audit" .) }}}
+  ingress:
+    - {ports: [{port: metrics, protocol: TCP}]{{ with $scrapers }}, from: {{ toJson . }}{{ end }}}
+    - ports: [{port: audit, protocol: TCP}]
+{{- end }}
 {{- end }}
 {{- with .Values.sidekickService }}
 {{- if .enabled }}

@@ -1,6 +1,6 @@
 {{- include "tiercel.values" . }}
 {{- $name := include "tiercel.name" . }}
-# `helm test` passes once all members are reachable and caught up, and at least one agent is connected.
+# `helm test` passes once all members are reachable and caught up, and at least one node's agent is connected.
 apiVersion: v1
 kind: Pod
 {{ include "tiercel.metadata" (list (printf "%s-test" $name) "test" .) }}
@@ -21,7 +21,7 @@ spec:
         - |
           tiercelctl cluster wait --timeout 2m
           for attempt in $(seq 60); do
-            tiercelctl agents list | grep -w connected && exit
+            tiercelctl agents list | grep -vw {{ $name }}-audit | grep -w connected && exit
             sleep 2
           done
           echo "no agents are connected; check the {{ $name }}-agent DaemonSet logs"
