@@ -21,6 +21,9 @@ commonLabels: {}
 # Additional manifests, as objects or strings. They are rendered as Helm templates.
 extraObjects: []
 
+# Name of this Kubernetes cluster, which keeps its incidents and silences separate. See docs/tasks/multiple-clusters.md.
+clusterName: ""
+
 # Prefix for all object names. Defaults to the release name.
 fullnameOverride: ""
 # Namespace for all objects. Defaults to the release namespace.

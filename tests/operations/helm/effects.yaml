@@ -220,3 +220,7 @@
   Service/falco-audit: [not 8765]
 - {values: {audit: {enabled: true}}, error: [audit.secretName is required]}
 - {values: {audit: {enabled: true, secretName: a, service: {type: NodePort}}}, error: [requires audit.tlsSecretName]}
+- values: {clusterName: staging, tty: true, audit: {enabled: true, secretName: a}}
+  agent: ["cluster: staging"]
+  audit: ["cluster: staging"]
+  aggregator: ["cluster: staging"]

@@ -231,8 +231,12 @@ spec: {{ set (omit . "name") "selector" (include "tiercel.selector" $agent | fro
 {{- $name := include "tiercel.name" . }}
 {{- $falco := (.Values.falcoValues.falco).grpc | default dict }}
 {{- $pullsRules := or (has .Values.rules (list "both" "falco")) (and (eq .Values.rules "auto") (or .Values.falcoValues .Values.customRules)) -}}
-{{- if .Values.ruleBundles.publicKeys }}
-node: {kubernetes_labels: true}
+{{- if or .Values.clusterName .Values.ruleBundles.publicKeys }}
+node:
+  kubernetes_labels: {{ not (empty .Values.ruleBundles.publicKeys) }}
+  {{- with .Values.clusterName }}
+  cluster: {{ quote . }}
+  {{- end }}
 {{- end }}
 rules:
   public_keys: {{ toJson .Values.ruleBundles.publicKeys }}

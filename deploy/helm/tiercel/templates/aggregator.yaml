@@ -286,6 +286,9 @@ agent_ca:
   kubernetes:
     service_account: {{ include "tiercel.namespace" . }}/{{ $name }}-agent
     audit_service_account: {{ include "tiercel.namespace" . }}/{{ $name }}-audit
+    {{- with .Values.clusterName }}
+    cluster: {{ quote . }}
+    {{- end }}
 cluster:
   bootstrap: true
   config_file: /etc/tiercel/config/shared.yaml
