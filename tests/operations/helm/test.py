@@ -148,7 +148,7 @@ def check_effects(cases):
                 if (text.removeprefix("not ") in actual) == text.startswith("not ") or ("error" in objects) != (key == "error"):
                     failures.append(f"{key}: expected `{text}` in {actual}")
 
-    check_common_values(cases["native Tiercel values"] | cases["audit logs"])
+    check_common_values(cases["native Tiercel values"] | cases["audit logs"] | {"certificates": {"create": True}})
     agent_values = render(cases["alerts to Slack and Alertmanager"])["Secret/falco-agent-falco"]["data"]["values.yaml"]
     assert b"hooks.slack.com" not in base64.b64decode(agent_values), "receiver secrets leaked to agents"
     assert helm(cases["gRPC with certificates"]).stdout == helm(cases["gRPC with certificates"]).stdout, "rendering must be deterministic for Argo CD"
