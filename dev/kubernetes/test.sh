@@ -18,7 +18,7 @@ source "$root/dev/kubernetes/identity.sh"
 source "$root/dev/kubernetes/incidents.sh"
 source "$root/dev/kubernetes/response.sh"
 source "$root/dev/kubernetes/tutorial.sh"
-install_arguments=(--set agent.config.containers.kubernetes_api.enabled=true "$@")
+install_arguments=("$@")
 namespace=tiercel-test
 
 helm() {

@@ -224,3 +224,8 @@
   agent: ["cluster: staging"]
   audit: ["cluster: staging"]
   aggregator: ["cluster: staging"]
+# Agents read pods by default.
+- {values: {}, release: tiercel, agent: ["kubernetes_api: {enabled: true}"], ClusterRole/falco-tiercel-agent: [pods]}
+- values: {agent: {config: {containers: {kubernetes_api: {enabled: false}}}}}
+  release: tiercel
+  ClusterRole/falco-tiercel-agent: [not pods]

@@ -238,6 +238,10 @@ node:
   cluster: {{ quote . }}
   {{- end }}
 {{- end }}
+{{- if not .Values.falcoName }}
+# Only the pod spec tells probes from exec sessions. Replacing Falco doesn't grant access to it unless the values ask for that.
+containers: {kubernetes_api: {enabled: true}}
+{{- end }}
 rules:
   public_keys: {{ toJson .Values.ruleBundles.publicKeys }}
   builtin: {{ ne .Values.rules "falco" }}
