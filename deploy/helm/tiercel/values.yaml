@@ -193,7 +193,8 @@ httpRoute: {enabled: false, parentRefs: [], host: ""}
 
 # Runs a Job that issues and renews the CA and all certificates, and stores them in Secrets. With `create: false`, you must provide
 # the Secrets yourself.
-certificates: {create: true, trustDomain: tiercel}
+# `dnsNames` lists additional names for the aggregators, for agents outside this cluster.
+certificates: {create: true, trustDomain: tiercel, dnsNames: []}
 
 # Certificates for the Falco gRPC API on agent port 5060, either as inline PEM or as an existing Secret with ca.crt, server.crt and
 # server.key. They are mounted at /etc/falco/certs. Client certificates for `falco.http_output.mtls` go in the `client` subdirectory.

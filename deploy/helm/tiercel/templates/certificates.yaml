@@ -67,7 +67,7 @@ spec:
         {{- range list "" (printf ".%s" (include "tiercel.namespace" .)) (printf ".%s.svc" (include "tiercel.namespace" .)) }}
         - --dns={{ $name }}{{ . }}
         {{- end }}
-        {{- range compact (list .Values.ingress.host .Values.httpRoute.host) }}
+        {{- range compact (concat (list .Values.ingress.host .Values.httpRoute.host) .Values.certificates.dnsNames) }}
         - --dns={{ trimPrefix "*." . }}
         {{- end }}
       {{- include "tiercel.unprivileged" . | nindent 6 }}
