@@ -186,6 +186,31 @@ fn expiry_notifies_in_an_incident_with_more_senders_than_it_lists() {
 }
 
 #[test]
+fn record_from_another_cluster_is_ignored_in_a_widespread_incident() {
+    let (mut state, mut attack) = paused_incident();
+    for node in 0..40 {
+        let sender = alert_from(&format!("node-{node}"), "miner").sender;
+        admit_alert(
+            &mut state,
+            StoredAlert {
+                sender,
+                ..attack.clone()
+            },
+        );
+    }
+    let before = logged_outcomes(&state);
+
+    attack.origin.cluster = "staging".into();
+    admit_record(
+        &mut state,
+        &attack,
+        "node-1@staging",
+        &record(7, Outcome::Applied),
+    );
+    assert_eq!(logged_outcomes(&state), before);
+}
+
+#[test]
 fn expiry_reopens_an_ended_incident_and_pages_again() {
     let (mut state, attack) = paused_incident();
     run_script(&mut state, &["1s acknowledge a"]);
