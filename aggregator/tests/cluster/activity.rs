@@ -83,7 +83,11 @@ impl Fleet {
             .buffered(16)
             .collect()
             .await;
+        self.wait_for_agents(count).await;
+        agents
+    }
 
+    async fn wait_for_agents(&self, count: usize) {
         let cluster = &self.harness.member(1).cluster;
         let are_registered = || {
             cluster
@@ -91,7 +95,6 @@ impl Fleet {
                 .then_some(())
         };
         wait_until("the agents to register", are_registered).await;
-        agents
     }
 
     /// Creates a scoped analyst and returns a session cookie.
@@ -393,6 +396,42 @@ fn scoped_user_sees_nothing_out_of_scope() {
                 .to_string()
                 .contains("your scope uses `user.name`")
         );
+    });
+}
+
+#[test]
+fn cluster_scope_hides_the_same_node_and_workload_elsewhere() {
+    run(async {
+        let fleet = Fleet::start(1).await;
+        for name in ["node@staging", "node@prod"] {
+            let mut agent = Agent::connect(&fleet.harness, 1, name).await.unwrap();
+            agent.send_heartbeat().await;
+            send_warning(&mut agent, &pod_origin("shop")).await;
+            let entries = vec![exec_entry(0, format!("typed on {name}"))];
+            let outcome = send_activity(&mut agent, &pod_origin("shop"), entries).await;
+            assert_eq!(outcome, Outcome::Stored);
+            always_respond(agent, Some(matches_in(&["shop"])), 0);
+        }
+        fleet.wait_for_agents(2).await;
+
+        let user = fleet
+            .log_in_as_new_analyst("sam", "k8s.cluster.name = staging")
+            .await;
+        let (_, list) = fleet.request(&user, "/incidents?rule=Shell", None).await;
+        let id = list["incidents"][0]["id"].as_str().unwrap();
+        let (_, details) = fleet
+            .request(&user, &format!("/incidents/{id}"), None)
+            .await;
+        let (_, results) = fleet.search(&user).await;
+
+        let visible = format!("{list} {details} {results}");
+        for expected in [
+            "typed on node@staging",
+            "found on 1 host; searched 1 of 1 host",
+        ] {
+            assert!(visible.contains(expected), "{visible}");
+        }
+        assert!(!visible.contains("prod"), "{visible}");
     });
 }
 
