@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use tiercel_rest::{
-    ActivityMatch, ActivitySearch, EntryReference, FlaggedEntry, JournalExcerpt, NewActivitySearch,
+    ActivityMatch, ActivitySearch, Container, EntryReference, FlaggedEntry, JournalExcerpt,
+    NewActivitySearch,
 };
 
 use crate::client::Client;
@@ -76,7 +77,11 @@ pub(crate) async fn run(
 fn describe_excerpt(excerpt: &JournalExcerpt) -> Vec<String> {
     let mut table = Table::new(&["TIME", "USER", "COMMAND"]);
     for command in &excerpt.commands {
-        table.row(&[&command.time, &command.user, &command.command]);
+        table.row(&[
+            &command.time,
+            &user_in(&command.user, command.container.as_ref()),
+            &command.command,
+        ]);
         for detail in command.details() {
             table.row(&["", "", &format!("  {detail}")]);
         }
@@ -93,6 +98,14 @@ fn describe_excerpt(excerpt: &JournalExcerpt) -> Vec<String> {
     }
     lines.extend(incident_line(&excerpt.hit));
     lines
+}
+
+/// Returns the user, followed by the container if there is one.
+pub(super) fn user_in(user: &str, container: Option<&Container>) -> String {
+    match container {
+        Some(container) => format!("{user} in {}", container.short_name()),
+        None => user.to_owned(),
+    }
 }
 
 fn origin_name(hit: &ActivityMatch) -> String {
@@ -152,7 +165,7 @@ fn table(matches: &[ActivityMatch]) -> Table {
             &hit.last_seen,
             &hit.entries.to_string(),
             &hit.origin,
-            &hit.user,
+            &user_in(&hit.user, hit.container.as_ref()),
             &hit.activity,
         ]);
     }

@@ -1,5 +1,7 @@
 //! Incident activity, running processes and journal searches.
 
+use std::fmt;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +15,8 @@ pub struct Activity {
     /// The commands, ordered by start time. Every entry in the incident's `timeline` belongs to at
     /// least one command. Shell builtins are not recorded.
     pub commands: Vec<Command>,
+    /// The containers that the commands ran in, not counting background commands.
+    pub containers: Vec<Container>,
     /// Known gaps in the recorded activity, one sentence each.
     pub gaps: Vec<String>,
     /// Indicators to search for on other hosts.
@@ -21,6 +25,59 @@ pub struct Activity {
     pub cleanup: Vec<CleanupItem>,
     /// Number of files omitted from `cleanup`.
     pub cleanup_omitted: usize,
+}
+
+/// A container. Fields that are unknown or don't apply are empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Container {
+    /// The container's name, or its ID if the name is unknown.
+    pub name: String,
+    /// The pod's namespace.
+    pub namespace: String,
+    /// The pod's name.
+    pub pod: String,
+    /// The image's repository and tag.
+    pub image: String,
+    /// The image's digest.
+    pub image_digest: String,
+}
+
+impl Container {
+    /// Returns `POD/NAME`, or only the name outside Kubernetes.
+    pub fn short_name(&self) -> String {
+        format!("{}/{}", self.pod, self.name)
+            .trim_matches('/')
+            .to_owned()
+    }
+
+    /// Describes the container and its image.
+    pub fn describe_with_image(&self) -> String {
+        match format!("{}@{}", self.image, self.image_digest).trim_matches('@') {
+            "" => self.to_string(),
+            image => format!("{self}, image {image}"),
+        }
+    }
+}
+
+impl fmt::Display for Container {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let namespace = &self.namespace;
+        match (&*self.name, &*self.pod) {
+            (name, "") => write!(formatter, "container {name}"),
+            ("", pod) => write!(formatter, "pod {namespace}/{pod}"),
+            (name, pod) => write!(formatter, "container {name} of pod {namespace}/{pod}"),
+        }
+    }
+}
+
+/// Returns a phrase such as `on web-1` or `in container app of pod shop/cart-0`.
+fn describe_location(hostname: &str, container: Option<&Container>) -> String {
+    match container {
+        None => format!("on {hostname}"),
+        Some(container) if container.pod.is_empty() => format!("in {container} on {hostname}"),
+        Some(container) => format!("in {container}"),
+    }
 }
 
 string_enum! {
@@ -49,6 +106,8 @@ pub struct Command {
     pub runs: u64,
     /// The host.
     pub hostname: String,
+    /// The container that the process ran in, if any.
+    pub container: Option<Container>,
     /// The effective user.
     pub user: String,
     /// The command line, or a description of the alert if the alert has no process.
@@ -86,6 +145,11 @@ pub struct Command {
 }
 
 impl Command {
+    /// Returns a phrase that names the container or host.
+    pub fn location(&self) -> String {
+        describe_location(&self.hostname, self.container.as_ref())
+    }
+
     /// Returns whether the command triggered no alert and is login startup or outside the lineage.
     pub fn is_background(&self) -> bool {
         use LineageRelation::{Server, SessionStartup, Unrelated};
@@ -168,8 +232,17 @@ pub struct CleanupItem {
     pub path: String,
     /// The host.
     pub hostname: String,
+    /// The container that the process ran in, if any.
+    pub container: Option<Container>,
     /// The first command that changed or read the file.
     pub command: String,
+}
+
+impl CleanupItem {
+    /// Returns a phrase that names the container or host.
+    pub fn location(&self) -> String {
+        describe_location(&self.hostname, self.container.as_ref())
+    }
 }
 
 string_enum! {
@@ -281,6 +354,8 @@ string_enum! {
 pub struct RunningProcess {
     /// The host.
     pub hostname: String,
+    /// The container that the process runs in, if any.
+    pub container: Option<Container>,
     /// The PID on the host.
     pub pid: u32,
     /// When the process was started.
@@ -318,6 +393,11 @@ impl RunningProcess {
             format!("PID {} on {}", self.pid, self.hostname),
             self.user.clone(),
         ];
+        details.extend(
+            self.container
+                .iter()
+                .map(|container| format!("in {container}")),
+        );
         details.extend(self.sockets.iter().cloned());
         details.extend(is_server.then(|| "entry point".to_owned()));
         details.extend(self.handoff.clone());
@@ -361,6 +441,8 @@ pub struct ActivitySearch {
 pub struct ActivityMatch {
     /// The host.
     pub hostname: String,
+    /// The latest entry's container, if any.
+    pub container: Option<Container>,
     /// The origin, such as `login by carol from 192.0.2.7`. Empty if the origin is the host itself.
     pub origin: String,
     /// Number of matching entries.

@@ -38,10 +38,10 @@ pub use accounts::{
     PasswordLink, PasswordReset, Role, Session, Token, TokenAdded, Tokens, User, UserChange, Users,
 };
 pub use activity::{
-    Activity, ActivityMatch, ActivitySearch, CleanupItem, CleanupKind, Command, EntryReference,
-    FlaggedEntry, IncidentMatch, IncidentMatches, Indicator, IndicatorKind, JournalExcerpt,
-    LineageRelation, LineageStatus, NewActivitySearch, OpenEnd, OpenEndKind, RunningProcess,
-    RunningProcesses, SearchedHost,
+    Activity, ActivityMatch, ActivitySearch, CleanupItem, CleanupKind, Command, Container,
+    EntryReference, FlaggedEntry, IncidentMatch, IncidentMatches, Indicator, IndicatorKind,
+    JournalExcerpt, LineageRelation, LineageStatus, NewActivitySearch, OpenEnd, OpenEndKind,
+    RunningProcess, RunningProcesses, SearchedHost,
 };
 pub use agents::{
     Agent, AgentAdded, AgentState, AgentToken, AgentTokens, Agents, MissingHost, NewAgent,

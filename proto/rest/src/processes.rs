@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::activity::Container;
 use crate::alerts::Priority;
 
 /// The process that triggered an alert, its ancestors, and any other descendants of those ancestors
@@ -36,6 +37,8 @@ pub struct Process {
     pub indirect: bool,
     /// The agent that reported the process.
     pub agent: String,
+    /// The container. Known only for processes that triggered an alert.
+    pub container: Option<Container>,
     /// Path of the executable.
     pub exe: String,
     /// The process name and arguments. Long command lines are truncated with `…`.

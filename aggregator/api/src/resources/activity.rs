@@ -1,9 +1,10 @@
 //! Helpers for the handlers that serve process activity from agents' journals: scope checks,
 //! timestamps and agent error messages.
 
+use tiercel_alert::Alert;
 use tiercel_detection::search::SearchCondition;
-use tiercel_proto::v1::{Relation, agent_response};
-use tiercel_rest::LineageRelation;
+use tiercel_proto::v1::{self, Relation, agent_response};
+use tiercel_rest::{self as rest, LineageRelation};
 use tiercel_state::{AgentState, UnixMillis, rfc3339};
 
 use crate::Api;
@@ -57,6 +58,49 @@ pub(crate) fn describe_relation(relation: Relation) -> LineageRelation {
         Relation::Descendant => LineageRelation::Descendant,
         Relation::Handoff => LineageRelation::Handoff,
     }
+}
+
+pub(crate) fn describe_container(container: &v1::Container) -> rest::Container {
+    let v1::Container {
+        id,
+        name,
+        pod_namespace: namespace,
+        pod_name: pod,
+        image,
+        image_digest,
+    } = container.clone();
+    rest::Container {
+        name: if name.is_empty() { id } else { name },
+        namespace,
+        pod,
+        image,
+        image_digest,
+    }
+}
+
+/// Returns the container that an alert's process ran in.
+pub(crate) fn alert_container(alert: &Alert) -> Option<rest::Container> {
+    let text = |name| alert.text(name).unwrap_or_default();
+    let name = alert.first_text(&["container.name", "container.id"]);
+    let is_container = alert
+        .first_text(&["container.id", "container.name"])
+        .is_some_and(|id| id != "host");
+    let (namespace, pod) = alert.pod().unwrap_or_default();
+
+    (is_container || !pod.is_empty()).then(|| rest::Container {
+        name: name.unwrap_or_default().to_owned(),
+        namespace: namespace.to_owned(),
+        pod: pod.to_owned(),
+        image: match (
+            text("container.image.repository"),
+            text("container.image.tag"),
+        ) {
+            ("", _) => text("container.image").to_owned(),
+            (repository, "") => repository.to_owned(),
+            (repository, tag) => format!("{repository}:{tag}"),
+        },
+        image_digest: text("container.image.digest").to_owned(),
+    })
 }
 
 /// Explains why an agent didn't return the expected type of response.

@@ -8,7 +8,7 @@ use tiercel_proto::v1::{JournalEntry, OriginFields};
 use tiercel_rest as rest;
 use tiercel_state::{Incident, IncidentStatus, SenderKind};
 
-use super::activity::{format_time, scope_error};
+use super::activity::{describe_container, format_time, scope_error};
 use super::incidents;
 use crate::auth::Principal;
 use crate::{Api, ApiError};
@@ -89,6 +89,7 @@ pub(crate) fn describe(
 
     rest::ActivityMatch {
         hostname: agent.to_owned(),
+        container: entry.container.as_ref().map(describe_container),
         // The journal doesn't know who is attached to a shared session.
         origin: origin.describe().replace(", no active remote login", ""),
         entries: 1,

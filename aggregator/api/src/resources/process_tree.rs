@@ -3,11 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
-use tiercel_alert::ProcessSummary;
+use tiercel_alert::{Alert, ProcessSummary};
 use tiercel_history::HistoryAlert;
 use tiercel_rest as rest;
 use tiercel_state::{UnixMillis, rfc3339};
 
+use crate::resources::activity::alert_container;
 use crate::resources::to_rest;
 
 /// Merges the processes of the `primary` and `related` alerts into a tree, which may have multiple
@@ -49,6 +50,7 @@ struct Node<'a> {
     /// Whether there may be unknown ancestors between this process and `parent`.
     is_indirect: bool,
     alerts: Vec<rest::ProcessAlert>,
+    container: Option<rest::Container>,
 }
 
 impl<'a> Tree<'a> {
@@ -62,7 +64,14 @@ impl<'a> Tree<'a> {
             parent = Some(node);
         }
 
-        let alerts = &mut self.nodes[parent?].alerts;
+        let Node {
+            alerts, container, ..
+        } = &mut self.nodes[parent?];
+        if alerts.is_empty()
+            && let Ok(parsed) = Alert::from_falco_json(&alert.alert_json)
+        {
+            *container = alert_container(&parsed);
+        }
         match alerts
             .iter_mut()
             .find(|existing| existing.rule == alert.rule)
@@ -99,6 +108,7 @@ impl<'a> Tree<'a> {
             parent: None,
             is_indirect: false,
             alerts: Vec::new(),
+            container: None,
         });
         node
     }
@@ -168,6 +178,7 @@ impl<'a> Tree<'a> {
                 parent,
                 is_indirect,
                 alerts,
+                container,
             } = &mut self.nodes[index];
 
             // A start time of 0 means unknown.
@@ -179,6 +190,7 @@ impl<'a> Tree<'a> {
                 parent: parent.map(|parent| positions[parent]),
                 indirect: *is_indirect,
                 agent: alert.sender.name.to_string(),
+                container: container.take(),
                 exe: process.exe_path.to_string(),
                 command: process.command_line.to_string(),
                 user: process.user.to_string(),

@@ -3,7 +3,7 @@ import { effect, signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { errorMessage, request } from "./client";
 import { can, session } from "./session";
-import type { ActivitySearch } from "./types";
+import type { ActivitySearch, Container } from "./types";
 
 /** Both properties are missing while the request is in flight. */
 export interface Reply<T> {
@@ -51,4 +51,9 @@ export async function searchJournals(text: string): Promise<void> {
   lastSearch.value = search;
   const reply = await postActivity<ActivitySearch>("search", { text });
   if (lastSearch.value === search) lastSearch.value = { ...search, ...reply };
+}
+
+/** Returns `in POD/CONTAINER`, or an empty string for a process on the host. */
+export function inContainer(container: Container | null): string {
+  return container ? `in ${[container.pod, container.name].filter(Boolean).join("/")}` : "";
 }

@@ -19,6 +19,7 @@ export type Classification = Schemas["Classification"];
 export type CleanupItem = Schemas["CleanupItem"];
 export type ClusterChange = Schemas["ClusterChange"];
 export type Command = Schemas["Command"];
+export type Container = Schemas["Container"];
 export type ConditionCheck = Schemas["ConditionCheck"];
 export type ConditionError = Schemas["ConditionError"];
 export type ConfigVersions = Schemas["ConfigVersions"];

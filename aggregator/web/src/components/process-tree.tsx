@@ -1,5 +1,6 @@
 /** A tree of the processes that triggered alerts, with their ancestors. */
 import { useState } from "preact/hooks";
+import { inContainer } from "../api/activity";
 import { priorityClass, shortRuleName } from "../api/alerts";
 import type { ProcessTree as Tree } from "../api/types";
 import { sanitize } from "../format";
@@ -66,6 +67,8 @@ export function ProcessTree({ tree, highlighted, onOpen }: Props) {
   const guides = indentGuides(tree);
   const shown = collapsedVisibility(tree, highlighted).map((isShown) => isShown || isExpanded);
   const hasMultipleHosts = new Set(tree.processes.map(({ agent }) => agent)).size > 1;
+  const containers = tree.processes.map(({ container }) => inContainer(container));
+  const hasMultipleContainers = new Set(containers.filter(Boolean)).size > 1;
 
   let previousUser = "";
   return (
@@ -109,6 +112,9 @@ export function ProcessTree({ tree, highlighted, onOpen }: Props) {
                   <span class="dim"> on {sanitize(process.agent)}</span>
                 )}
               </span>
+              {hasMultipleContainers && process.container && (
+                <span class="dim">{sanitize(inContainer(process.container))}</span>
+              )}
               {process.alerts.map((alert) => (
                 <a
                   key={alert.id}

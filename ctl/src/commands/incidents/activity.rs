@@ -4,6 +4,7 @@ use tiercel_rest::{Activity, IncidentDetails, RunningProcess, RunningProcesses};
 
 use super::INCIDENTS;
 use crate::client::Client;
+use crate::commands::activity::user_in;
 use crate::output::warn;
 use crate::table::Table;
 
@@ -32,10 +33,10 @@ pub(super) fn timeline(details: &IncidentDetails) -> Table {
     let (background, commands): (Vec<_>, Vec<_>) =
         commands.partition(|command| command.is_background());
     for command in commands {
-        let user = if has_several_hosts {
+        let user = if has_several_hosts && command.container.is_none() {
             format!("{}@{}", command.user, command.hostname)
         } else {
-            command.user.clone()
+            user_in(&command.user, command.container.as_ref())
         };
         let time = command.time.get(..TIME_CHARS).unwrap_or_default();
         let suffix = if command.started_earlier {
@@ -126,7 +127,7 @@ pub(super) fn indicator_lines(activity: &Activity) -> Vec<String> {
 pub(super) fn cleanup_lines(activity: &Activity) -> Vec<String> {
     let files = activity.cleanup.iter();
     let mut lines = Vec::from_iter(
-        files.map(|file| format!("{:7}  {} on {}", file.kind, file.path, file.hostname)),
+        files.map(|file| format!("{:7}  {} {}", file.kind, file.path, file.location())),
     );
     if activity.cleanup_omitted > 0 {
         lines.push(format!("and {} more", activity.cleanup_omitted));

@@ -337,6 +337,12 @@ fn format_report(details: &IncidentDetails, running: Option<&RunningProcesses>) 
     if !details.clients.is_empty() {
         lines.push(format!("Client: {}", details.clients.join(", ")));
     }
+    let containers = details
+        .activity
+        .containers
+        .iter()
+        .map(tiercel_rest::Container::describe_with_image);
+    add_section(&mut lines, "Containers", containers.collect());
 
     lines.push(String::new());
     lines.extend(activity::timeline(details).lines());

@@ -78,6 +78,7 @@ pub(super) async fn read(
             indicators: indicators::find(&origin, &stored.entries, &alerts),
             cleanup,
             cleanup_omitted,
+            containers: commands::containers(&commands),
             commands,
             gaps,
         }

@@ -11,6 +11,7 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest::{self as rest, CleanupKind};
 
 use super::commands::{IncidentAlert, JournalRecord};
+use crate::resources::activity::{alert_container, describe_container};
 
 const FILES_PER_KIND_MAX: usize = 50;
 
@@ -152,18 +153,17 @@ pub(super) fn find(
             | Kind::Listen
             | Kind::Dns => None,
         };
-        add_file(
-            &mut files,
+        files.extend(kind.map(|kind| rest::CleanupItem {
             kind,
-            &entry.target,
-            hostname,
-            &entry.command_line,
-        );
+            path: entry.target.clone(),
+            hostname: hostname.to_string(),
+            container: entry.container.as_ref().map(describe_container),
+            command: entry.command_line.clone(),
+        }));
     }
 
     // Alerts fill in anything missing from the journal, for example on hosts that run Falco.
     for IncidentAlert { alert, .. } in alerts {
-        let command = alert.command().unwrap_or_default();
         let is_setuid = alert
             .text("evt.arg.mode")
             .is_some_and(|mode| mode.contains("S_ISUID"));
@@ -174,33 +174,25 @@ pub(super) fn find(
             "fd.name",
         ]);
 
-        if let Some(path) = changed_path.filter(|_| is_setuid) {
-            add_file(
-                &mut files,
-                Some(CleanupKind::Program),
-                path,
-                &alert.hostname,
-                command,
-            );
+        let (kind, path) = if let Some(path) = changed_path.filter(|_| is_setuid) {
+            (Some(CleanupKind::Program), path)
         } else if let Some(path) = alert.text("fs.path.written") {
-            add_file(
-                &mut files,
-                written_kind(path),
-                path,
-                &alert.hostname,
-                command,
-            );
+            (written_kind(path), path)
         } else if let Some(path) = alert.text("fd.name").filter(|path| is_secret_file(path)) {
-            add_file(
-                &mut files,
-                Some(CleanupKind::Secret),
-                path,
-                &alert.hostname,
-                command,
-            );
-        }
+            (Some(CleanupKind::Secret), path)
+        } else {
+            continue;
+        };
+        files.extend(kind.map(|kind| rest::CleanupItem {
+            kind,
+            path: path.to_owned(),
+            hostname: alert.hostname.to_string(),
+            container: alert_container(alert),
+            command: alert.command().unwrap_or_default().to_owned(),
+        }));
     }
 
+    files.retain(|file| file.kind == CleanupKind::Program || !is_bookkeeping(&file.path));
     remove_redundant(&mut files);
 
     // A file that a command names, such as a dump, matters more than a program's working files.
@@ -231,35 +223,19 @@ pub(super) fn find(
 /// Removes duplicates, and `other` items that are listed under a specific kind or are only the
 /// directory of another item.
 fn remove_redundant(files: &mut Vec<rest::CleanupItem>) {
-    let key =
-        |kind: &CleanupKind, host: &str, path: &str| [kind.as_str(), host, path].map(str::to_owned);
+    let key = |kind: &CleanupKind, location: &str, path: &str| {
+        [kind.as_str(), location, path].map(str::to_owned)
+    };
 
     let mut seen = HashSet::new();
     for file in &*files {
         let (directory, _) = file.path.rsplit_once('/').unwrap_or_default();
-        seen.insert(key(&CleanupKind::Other, &file.hostname, directory));
+        seen.insert(key(&CleanupKind::Other, &file.location(), directory));
         if file.kind != CleanupKind::Other {
-            seen.insert(key(&CleanupKind::Other, &file.hostname, &file.path));
+            seen.insert(key(&CleanupKind::Other, &file.location(), &file.path));
         }
     }
-    files.retain(|file| seen.insert(key(&file.kind, &file.hostname, &file.path)));
-}
-
-fn add_file(
-    files: &mut Vec<rest::CleanupItem>,
-    kind: Option<CleanupKind>,
-    path: &str,
-    host: &str,
-    command: &str,
-) {
-    if let Some(kind) = kind.filter(|kind| *kind == CleanupKind::Program || !is_bookkeeping(path)) {
-        files.push(rest::CleanupItem {
-            kind,
-            path: path.to_owned(),
-            hostname: host.to_owned(),
-            command: command.to_owned(),
-        });
-    }
+    files.retain(|file| seen.insert(key(&file.kind, &file.location(), &file.path)));
 }
 
 /// Returns whether `path` is a temporary or shared file of crontab(1), at(1) or systemd.

@@ -5,7 +5,7 @@
 //! redirection targets before the exec, and they write files themselves between commands, long
 //! after they started.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use tiercel_alert::{Alert, ProcessSummary, Text};
 use tiercel_proto::v1::JournalEntry;
@@ -13,7 +13,9 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest as rest;
 use tiercel_state::{Sender, SenderKind};
 
-use crate::resources::activity::{describe_relation, format_time};
+use crate::resources::activity::{
+    alert_container, describe_container, describe_relation, format_time,
+};
 
 /// When this limit is exceeded, only the earliest and latest commands without alerts are kept.
 /// Background commands are counted separately, so that they can't displace the lineage's.
@@ -72,6 +74,8 @@ struct Rows<'a> {
     rows: Vec<Row>,
     /// The index of the latest row for each host and PID.
     latest: HashMap<(&'a str, u32), usize>,
+    /// Each finding's index, paired with each pod that it has been seen in.
+    pods: HashSet<(usize, &'a str)>,
 }
 
 /// Returns the commands in start order, and how many were omitted. `entries` must be sorted by
@@ -111,6 +115,15 @@ pub(super) fn build(
             command.findings.is_empty() && !command.is_background()
         });
     (commands, omitted)
+}
+
+/// Returns the containers of the commands that aren't in the background, in order of appearance.
+pub(super) fn containers(commands: &[rest::Command]) -> Vec<rest::Container> {
+    let shown = commands.iter().filter(|command| !command.is_background());
+    let mut containers = Vec::from_iter(shown.filter_map(|command| command.container.clone()));
+    let mut seen = HashSet::new();
+    containers.retain(|container| seen.insert(container.describe_with_image()));
+    containers
 }
 
 impl<'a> Rows<'a> {
@@ -221,6 +234,9 @@ impl<'a> Rows<'a> {
 
     fn add_alert(&mut self, item: &'a IncidentAlert) {
         let alert = &item.alert;
+        let is_first_in_pod = alert
+            .pod()
+            .is_some_and(|(_, pod)| self.pods.insert((item.finding_index, pod)));
         let process = alert.processes.first().map(pid_and_start);
         let latest_row =
             process.and_then(|(pid, started)| self.find(&alert.hostname, pid, started));
@@ -230,11 +246,12 @@ impl<'a> Rows<'a> {
         }
 
         // If the process has no row, for example on a host without a journal, only a finding's
-        // first alert creates one. The finding's alert count covers the rest.
-        if !item.is_first_in_finding && latest_row.is_none() {
+        // first alert in each pod creates one. The finding's alert count covers the rest.
+        if !item.is_first_in_finding && !is_first_in_pod && latest_row.is_none() {
             return;
         }
         let command = self.push(&alert.hostname, process, alert.time.0 / 1_000);
+        command.container = alert_container(alert);
         command.user = alert.actor().unwrap_or_default();
         command.command = alert
             .command()
@@ -246,6 +263,7 @@ impl<'a> Rows<'a> {
 }
 
 fn set_process(command: &mut rest::Command, entry: &JournalEntry) {
+    command.container = entry.container.as_ref().map(describe_container);
     command.user.clone_from(&entry.user);
     command.command.clone_from(&entry.command_line);
     command.relation = describe_relation(entry.relation());
@@ -319,7 +337,7 @@ fn fold(commands: impl Iterator<Item = rest::Command>) -> Vec<rest::Command> {
 
     for command in commands {
         let identity = [
-            &command.hostname,
+            &command.location(),
             &command.user,
             &command.command,
             &command.program,

@@ -51,9 +51,6 @@ pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
     if let Some((_, pod)) = alert.pod() {
         parts.push(format!("in pod {pod} on {}", alert.hostname));
     }
-    if let Some(image) = alert.text("container.image.repository") {
-        parts.push(format!("image {image}"));
-    }
     parts.join(", ")
 }
 

@@ -16,6 +16,10 @@ impl Markdown {
         running: &rest::RunningProcesses,
     ) -> Self {
         let mut lines = summary(details, running);
+        let containers = details.activity.containers.iter();
+        let containers =
+            containers.map(|container| format!("- {}", escape(&container.describe_with_image())));
+        add_section(&mut lines, "Containers", containers.collect());
         add_section(&mut lines, "Still running", running_lines(running));
         let caveats = running
             .caveats()
@@ -165,12 +169,18 @@ fn command_row(command: &rest::Command, timeline: &[rest::TimelineEntry]) -> Str
     format!(
         "| {} | {} | {} | {} | {} | {} |",
         command.time,
-        escape(&command.hostname),
+        escape(&command.hostname) + &container_suffix(command.container.as_ref()),
         escape(&command.user),
         escape(&command.command),
         escape(&command.details().join("; ")),
         Vec::from_iter(alerts).join(", ")
     )
+}
+
+fn container_suffix(container: Option<&rest::Container>) -> String {
+    container.map_or_else(String::new, |container| {
+        format!(", in {}", escape(&container.short_name()))
+    })
 }
 
 fn running_lines(running: &rest::RunningProcesses) -> Vec<String> {
@@ -217,10 +227,10 @@ fn cleanup_lines(activity: &rest::Activity) -> Vec<String> {
 
 fn cleanup_line(file: &rest::CleanupItem) -> String {
     format!(
-        "- {} {} on {}, by {}",
+        "- {} {} {}, by {}",
         file.kind,
         escape(&file.path),
-        escape(&file.hostname),
+        escape(&file.location()),
         escape(&file.command)
     )
 }
@@ -311,7 +321,7 @@ fn process_lines(processes: &[rest::Process]) -> Vec<String> {
             "  ".repeat(depth),
             escape(&process.command),
             process.pid,
-            escape(&process.user)
+            escape(&process.user) + &container_suffix(process.container.as_ref())
         ));
     }
     lines

@@ -11,7 +11,9 @@ use tiercel_state::{SenderKind, rfc3339};
 
 use super::commands::IncidentAlert;
 use crate::auth::Principal;
-use crate::resources::activity::{describe_relation, failure_reason, format_time, scope_error};
+use crate::resources::activity::{
+    describe_container, describe_relation, failure_reason, format_time, scope_error,
+};
 use crate::{Api, ApiError};
 
 /// Agent request timeout. Users wait for this check before resolving an incident.
@@ -190,6 +192,7 @@ fn describe_open_end(end: v1::OpenEnd, agent: &str) -> rest::OpenEnd {
 fn describe(process: v1::RunningProcess, agent: &str) -> rest::RunningProcess {
     rest::RunningProcess {
         hostname: agent.to_owned(),
+        container: process.container.as_ref().map(describe_container),
         pid: process.pid,
         started_at: format_time(process.started_unix_millis.saturating_mul(1_000)),
         alerted: process.alerted,

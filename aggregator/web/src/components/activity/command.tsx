@@ -1,5 +1,6 @@
 /** A command line and its effects, as shown in timelines. */
 import { useState } from "preact/hooks";
+import { inContainer } from "../../api/activity";
 import { can } from "../../api/session";
 import type { Command } from "../../api/types";
 import { clockOrDateTime, count, sanitize } from "../../format";
@@ -20,6 +21,7 @@ export function CommandDetails({ command, annotations }: Props) {
       `${count(command.runs)} runs until ${clockOrDateTime(command.time, command.last_time)}`,
     command.failure,
     ...annotations,
+    inContainer(command.container),
   ];
 
   return (

@@ -1,5 +1,5 @@
 /** The results of a journal search, and the hosts that weren't fully searched. */
-import type { Reply } from "../../api/activity";
+import { inContainer, type Reply } from "../../api/activity";
 import type { ActivityMatch, ActivitySearch } from "../../api/types";
 import { count, sanitize, shortTime } from "../../format";
 import { activityUrl, href, incidentUrl } from "../../url";
@@ -47,7 +47,8 @@ function Hit({ hit }: { hit: ActivityMatch }) {
       <a href={href(activityUrl(hit.hostname, hit.entry))}>{originName(hit)}</a>:{" "}
       <code>{sanitize(hit.activity)}</code>{" "}
       <span class="dim">
-        {sanitize(hit.user)} · {hit.entries > 1 && `${count(hit.entries)} entries, last `}
+        {sanitize(`${hit.user} ${inContainer(hit.container)}`.trim())} ·{" "}
+        {hit.entries > 1 && `${count(hit.entries)} entries, last `}
         {shortTime(hit.last_seen)}
         {hit.uncertain && " · addresses or ports differ"}
         {hit.incident && " · "}

@@ -1,6 +1,6 @@
 /** The Indicators section, with its fleet-wide journal search, and the Cleanup section. */
 import { useState } from "preact/hooks";
-import { postActivity, type Reply } from "../../api/activity";
+import { inContainer, postActivity, type Reply } from "../../api/activity";
 import { can, missingPermission } from "../../api/session";
 import type { ActivitySearch, CleanupItem, Indicator } from "../../api/types";
 import { JournalResults } from "../../components/activity/journal-results";
@@ -111,14 +111,15 @@ export function Cleanup({
         Cleanup <span class="dim">based on recorded activity</span>
       </h2>
       <dl>
-        {shown.map(({ kind, path, hostname, command }) => (
-          <div key={`${kind} ${hostname} ${path}`}>
+        {shown.map(({ kind, path, hostname, container, command }) => (
+          <div key={`${kind} ${hostname} ${inContainer(container)} ${path}`}>
             <dt>{FILE_LABELS[kind]}</dt>
             <dd>
               <code>{sanitize(path)}</code>{" "}
               <span class="dim" title={sanitize(command)}>
                 {kind === "secret" ? "read" : "written"} by {sanitize(command.split(" ")[0] ?? "")}
-                {hasMultipleHosts && ` on ${sanitize(hostname)}`}
+                {container && ` ${sanitize(inContainer(container))}`}
+                {hasMultipleHosts && !container?.pod && ` on ${sanitize(hostname)}`}
               </span>
             </dd>
           </div>

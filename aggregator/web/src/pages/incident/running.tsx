@@ -1,6 +1,7 @@
 /** The running processes and open ends of an incident's lineage, queried live from the agents. */
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { inContainer } from "../../api/activity";
 import { refreshCount } from "../../api/client";
 import type { Data } from "../../api/data";
 import { caveats, isOnlyEntryPoint } from "../../api/incidents";
@@ -186,6 +187,7 @@ function ProcessRow({ process, showHost, children }: ProcessRowProps) {
     `PID ${process.pid}`,
     showHost && `on ${process.hostname}`,
     process.user,
+    inContainer(process.container),
     `since ${shortTime(process.started_at)}`,
     process.relation === "server" && "entry point",
     process.handoff,

@@ -1,9 +1,16 @@
 /** The summary under an incident's title: what happened, its origin and its triage status. */
 import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
 import type { Data } from "../../api/data";
 import { EXPIRED_EXPLANATION, isBelowTriageThreshold, statusText } from "../../api/incidents";
 import { can, session } from "../../api/session";
-import type { Incident, IncidentDetails, LogEntry, RunningProcesses } from "../../api/types";
+import type {
+  Container,
+  Incident,
+  IncidentDetails,
+  LogEntry,
+  RunningProcesses,
+} from "../../api/types";
 import { openDialog } from "../../components/decisions";
 import { decide, type Subject } from "../../components/decisions/subject";
 import { equals } from "../../condition";
@@ -21,6 +28,7 @@ const STATUS_CHANGES: LogEntry["kind"][] = [
 ];
 
 const CLIENTS_MAX = 5;
+const COLLAPSED_CONTAINERS_MAX = 3;
 
 const ORIGIN_LABELS: Record<Incident["origin"]["kind"], string> = {
   login: "Login",
@@ -86,6 +94,7 @@ export function Summary({ details, subject }: { details: IncidentDetails; subjec
             {clients.length > CLIENTS_MAX && ` and ${clients.length - CLIENTS_MAX} more`}
           </Fact>
         )}
+        <Containers containers={details.activity.containers} />
         <Fact name="Time">{formatTimeSpan(details)}</Fact>
       </dl>
       <dl>
@@ -116,6 +125,46 @@ function Fact({ name, children }: { name: string; children: ComponentChildren })
       <dt>{name}</dt>
       <dd>{children}</dd>
     </div>
+  );
+}
+
+/** The pods or containers that are involved, and their images. */
+function Containers({ containers }: { containers: Container[] }) {
+  const [isExpanded, setExpanded] = useState(false);
+  if (containers.length === 0) return null;
+
+  const shown = isExpanded ? containers : containers.slice(0, COLLAPSED_CONTAINERS_MAX);
+  const images = new Set(
+    shown.map(({ image, image_digest }) => [image, image_digest].filter(Boolean).join("@")),
+  );
+  images.delete("");
+
+  return (
+    <>
+      <Fact name="Container">
+        {shown.map(({ name, pod, image }, index) => (
+          <p key={index}>
+            {sanitize(name)}
+            <OriginPart preposition="in pod" field="k8s.pod.name" value={pod} />
+            {images.size > 1 && <span class="dim"> {sanitize(image)}</span>}
+          </p>
+        ))}
+        {shown.length < containers.length && (
+          <button type="button" class="link" onClick={() => setExpanded(true)}>
+            Show {containers.length - shown.length} more
+          </button>
+        )}
+      </Fact>
+      {images.size > 0 && (
+        <Fact name="Image">
+          {[...images].map((image) => (
+            <p key={image} class="quiet">
+              {sanitize(image)}
+            </p>
+          ))}
+        </Fact>
+      )}
+    </>
   );
 }
 
