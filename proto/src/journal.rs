@@ -198,6 +198,11 @@ impl JournalEntry {
         matches!(self.relation(), Relation::Descendant | Relation::Handoff)
     }
 
+    /// Returns whether the executable and the script are both part of a container's image.
+    pub fn is_from_image(&self) -> bool {
+        self.is_installed && self.container.is_some()
+    }
+
     /// Returns the path and hash of the executable and the script, skipping any that weren't
     /// hashed.
     pub fn hashed_files(&self) -> impl Iterator<Item = (&str, &str)> {

@@ -116,12 +116,14 @@ fn wrap_in_alert(
     })
 }
 
-/// Collects the lineage's URLs, outside addresses and program hashes, except for system programs.
+/// Collects the lineage's URLs, outside addresses and program hashes, except for programs in system
+/// directories or images.
 fn tags(entries: &[JournalEntry]) -> Arc<[Text]> {
     // An implant that runs as a unit is its own incident's server.
     let files = entries
         .iter()
         .filter(|entry| entry.is_involved() || entry.relation() == v1::Relation::Server)
+        .filter(|entry| !entry.is_from_image())
         .flat_map(JournalEntry::hashed_files);
     let entries = || entries.iter().filter(|entry| entry.is_involved());
     let hashes =

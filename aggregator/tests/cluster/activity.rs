@@ -19,6 +19,7 @@ use tiercel_proto::v1::activity_ack::Outcome;
 use tiercel_proto::v1::agent_response::Kind as Response;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{self, OriginFields, forward_request, forward_response};
+use tiercel_rest::IncidentDetails;
 use tiercel_tls::ClientRole;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::spawn_blocking;
@@ -432,6 +433,107 @@ fn cluster_scope_hides_the_same_node_and_workload_elsewhere() {
             assert!(visible.contains(expected), "{visible}");
         }
         assert!(!visible.contains("prod"), "{visible}");
+    });
+}
+
+/// Returns the activity of a pod that starts, is probed, and then runs a program with this hash.
+fn pod_activity(pod: &str, first_pid: u32, implant_hash: &str) -> Vec<v1::JournalEntry> {
+    use v1::Relation::{Descendant, Probe, Runtime};
+    let steps = [
+        (0, Runtime, Kind::Exec, "/pause"),
+        (1, Probe, Kind::Exec, "/app/health"),
+        (2, Runtime, Kind::Write, "/etc/resolv.conf"),
+        (2, Descendant, Kind::Exec, "/app/fetch"),
+        (2, Descendant, Kind::Write, "/tmp/kw"),
+        (3, Descendant, Kind::Exec, "/tmp/kw"),
+    ];
+
+    let mut entries = Vec::new();
+    for (number, (process, relation, kind, path)) in (first_pid..).zip(steps) {
+        let is_installed = path != "/tmp/kw";
+        let hash = if is_installed { "0" } else { implant_hash };
+        entries.push(v1::JournalEntry {
+            pid: first_pid + process,
+            kind: kind.into(),
+            relation: relation.into(),
+            exe_path: path.into(),
+            exe_sha256: hash.repeat(64),
+            is_installed,
+            target: path.into(),
+            container: Some(v1::Container {
+                pod_name: pod.into(),
+                ..Default::default()
+            }),
+            ..exec_entry(number, path.into())
+        });
+    }
+    entries
+}
+
+#[test]
+fn replicas_stay_apart_and_only_planted_programs_relate_workloads() {
+    run(async {
+        let fleet = Fleet::start(1).await;
+        let mut agents = fleet.connect(3).await;
+        for (agent, (namespace, hash)) in
+            agents
+                .iter_mut()
+                .zip([("shop", "a"), ("bank", "a"), ("wiki", "b")])
+        {
+            let entries = [
+                pod_activity("app-0", 10, hash),
+                pod_activity("app-1", 20, hash),
+            ];
+            send_warning(agent, &pod_origin(namespace)).await;
+            send_activity(agent, &pod_origin(namespace), entries.concat()).await;
+        }
+        let (_, list) = fleet
+            .request("", "/incidents?condition=k8s.ns.name=shop", None)
+            .await;
+        let path = format!(
+            "/incidents/{}",
+            list["incidents"][0]["id"].as_str().unwrap()
+        );
+        let (_, details) = fleet.request("", &path, None).await;
+        let IncidentDetails {
+            mut activity,
+            mut related,
+            ..
+        } = serde_json::from_value(details).unwrap();
+
+        activity
+            .commands
+            .retain(|command| !command.is_background() && command.findings.is_empty());
+        let commands = activity.commands.into_iter().map(|command| {
+            let pod = command.container.unwrap().pod;
+            format!("{pod} {} > {}", command.command, command.written.join(" "))
+        });
+        assert_eq!(
+            Vec::from_iter(commands),
+            [
+                "app-0 /app/fetch > /tmp/kw",
+                "app-0 /tmp/kw > ",
+                "app-1 /app/fetch > /tmp/kw",
+                "app-1 /tmp/kw > "
+            ]
+        );
+
+        let files = activity
+            .cleanup
+            .into_iter()
+            .map(|file| format!("{} {}", file.container.unwrap().pod, file.path));
+        assert_eq!(Vec::from_iter(files), ["app-0 /tmp/kw", "app-1 /tmp/kw"]);
+
+        activity.indicators.retain(|indicator| !indicator.routine);
+        assert_eq!(
+            Vec::from_iter(activity.indicators.iter().map(|file| &*file.source)),
+            ["/tmp/kw"]
+        );
+        related.retain(|other| other.relation.as_str() == "same_indicator");
+        assert_eq!(
+            Vec::from_iter(related.iter().map(|other| &*other.incident.name)),
+            ["bank/app"]
+        );
     });
 }
 

@@ -84,13 +84,16 @@ string_enum! {
     /// How a process relates to an incident's lineage. `descendant`: a root of the lineage, or one
     /// of its descendants. `handoff`: inferred to have been started at the lineage's request.
     /// `session_startup`: part of setting up a login. `server`: the server that was the entry
-    /// point. `unrelated`: not known to be involved.
+    /// point. `runtime`: the container runtime or a pod's sandbox. `probe`: a pod's probe or
+    /// lifecycle hook. `unrelated`: not known to be involved.
     pub enum LineageRelation {
         Unrelated = "unrelated",
         Server = "server",
         SessionStartup = "session_startup",
         Descendant = "descendant",
         Handoff = "handoff",
+        Runtime = "runtime",
+        Probe = "probe",
     }
 }
 
@@ -152,8 +155,12 @@ impl Command {
 
     /// Returns whether the command triggered no alert and is login startup or outside the lineage.
     pub fn is_background(&self) -> bool {
-        use LineageRelation::{Server, SessionStartup, Unrelated};
-        self.findings.is_empty() && matches!(self.relation, Unrelated | Server | SessionStartup)
+        use LineageRelation::{Probe, Runtime, Server, SessionStartup, Unrelated};
+        self.findings.is_empty()
+            && matches!(
+                self.relation,
+                Unrelated | Server | SessionStartup | Runtime | Probe
+            )
     }
 
     /// Returns whether the given file or address appears in the command line, or in the command's

@@ -52,7 +52,9 @@ pub(crate) fn format_time(unix_micros: u64) -> String {
 
 pub(crate) fn describe_relation(relation: Relation) -> LineageRelation {
     match relation {
-        Relation::Unrelated | Relation::Runtime | Relation::Probe => LineageRelation::Unrelated,
+        Relation::Unrelated => LineageRelation::Unrelated,
+        Relation::Runtime => LineageRelation::Runtime,
+        Relation::Probe => LineageRelation::Probe,
         Relation::Server => LineageRelation::Server,
         Relation::SessionStartup => LineageRelation::SessionStartup,
         Relation::Descendant => LineageRelation::Descendant,

@@ -98,7 +98,7 @@ fn involve_alerted_processes(entries: &mut [JournalRecord], alerts: &[IncidentAl
         };
         let is_folded = matches!(
             entry.relation(),
-            Relation::Server | Relation::SessionStartup
+            Relation::Server | Relation::SessionStartup | Relation::Runtime | Relation::Probe
         );
         if is_folded && alerts.iter().any(is_earlier_alert) {
             entry.set_relation(Relation::Descendant);
@@ -251,10 +251,7 @@ impl StoredActivity {
                 }
 
                 messages += 1;
-                let strings = entries
-                    .iter()
-                    .flat_map(|entry| entry.searchable_fields().into_iter().chain([&*entry.user]));
-                bytes += strings.map(str::len).sum::<usize>();
+                bytes += entries.iter().map(text_bytes).sum::<usize>();
                 let to_record = |entry| JournalRecord {
                     hostname: hostname.clone(),
                     entry,
@@ -268,6 +265,21 @@ impl StoredActivity {
             }
         }
     }
+}
+
+fn text_bytes(entry: &JournalEntry) -> usize {
+    let container = entry.container.iter().flat_map(|container| {
+        [
+            &container.id,
+            &container.name,
+            &container.pod_namespace,
+            &container.pod_name,
+            &container.image,
+            &container.image_digest,
+        ]
+    });
+    let others = container.chain([&entry.user]).map(String::as_str);
+    others.chain(entry.searchable_fields()).map(str::len).sum()
 }
 
 /// Parses a stored message into its hostname and entries.

@@ -131,8 +131,10 @@ pub(super) fn find(
         // secret off the cleanup list. The read still appears in the incident's command list.
         let is_authenticator = runs_one_of(&AUTHENTICATORS, &entry.command_line);
         let is_copying = copying_processes.contains(&(hostname, entry.pid));
-        let is_suspect =
-            entry.relation() != Relation::SessionStartup && entry.time_unix_micros >= suspect_since;
+        let is_suspect = !matches!(
+            entry.relation(),
+            Relation::SessionStartup | Relation::Runtime
+        ) && entry.time_unix_micros >= suspect_since;
 
         let kind = match entry.kind() {
             Kind::Write if entry.is_involved() => written_kind(&entry.target)

@@ -104,7 +104,10 @@ pub(super) fn build(
     rows.sort_by_key(|row| row.time_micros);
     for Row { command, .. } in &mut rows {
         let has_effects = !command.written.is_empty() || !command.connections.is_empty();
-        if STARTUP_HELPERS.contains(&&*command.program) && !has_effects {
+        if STARTUP_HELPERS.contains(&&*command.program)
+            && command.container.is_none()
+            && !has_effects
+        {
             command.relation = rest::LineageRelation::SessionStartup;
         }
     }
@@ -213,7 +216,8 @@ impl<'a> Rows<'a> {
                 .command
                 .split_once(" -c ")
                 .is_some_and(|(_, argument)| is_same_command(argument, entry));
-            !row.has_children && (shell.started_earlier || is_wrapper)
+            let is_runtime = shell.relation == rest::LineageRelation::Runtime;
+            !row.has_children && !is_runtime && (shell.started_earlier || is_wrapper)
         });
         let setup = setup_row.map(|row| {
             row.is_merged = true;

@@ -1,7 +1,7 @@
 //! Extracts an incident's indicators: hashes, URLs, domains and addresses to hunt for elsewhere.
 //!
 //! Indicators that are expected on any host, such as a loopback address or a system binary's hash,
-//! are marked as routine.
+//! are marked as routine. So are an image's programs.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
@@ -28,6 +28,8 @@ struct Collector<'a> {
     /// Files written during the incident. Their hashes are never routine, even at a system binary's
     /// path.
     written_paths: HashSet<&'a str>,
+    /// The executables that alerted. The image itself may be malicious, so it doesn't excuse them.
+    alerted_paths: HashSet<&'a str>,
 }
 
 /// Returns the indicators sorted by kind, with the routine ones last. Alerts are processed before
@@ -39,8 +41,12 @@ pub(super) fn find(
 ) -> Vec<rest::Indicator> {
     let entries = || entries.iter().map(|record| &record.entry);
     let writes = entries().filter(|entry| entry.kind() == Kind::Write);
+    let alerted = alerts
+        .iter()
+        .filter_map(|item| item.alert.processes.first());
     let mut collector = Collector {
         indicators: Vec::new(),
+        alerted_paths: alerted.map(|process| &*process.exe_path).collect(),
         written_paths: writes.map(|entry| &*entry.target).collect(),
     };
 
@@ -71,7 +77,12 @@ impl Collector<'_> {
         match entry.kind() {
             Kind::Exec => {
                 for (path, sha256) in entry.hashed_files() {
-                    self.add_hash(sha256, path);
+                    if entry.is_from_image() && !self.alerted_paths.contains(path) {
+                        let is_routine = true;
+                        self.add(IndicatorKind::Hash, sha256, path, is_routine);
+                    } else {
+                        self.add_hash(sha256, path);
+                    }
                 }
                 self.add_urls(&entry.command_line);
             }

@@ -200,7 +200,7 @@ function Origin({ origin }: Pick<Incident, "origin">) {
         {ORIGIN_LABELS[kind]} {user && `by Kubernetes user ${sanitize(user)} `}in pod{" "}
         {sanitize(name)}
         <OriginPart preposition="on" field="hostname" value={host} />
-      <OriginPart preposition="in cluster" field="k8s.cluster.name" value={cluster} />
+        <OriginPart preposition="in cluster" field="k8s.cluster.name" value={cluster} />
         {!user && ". The user is unknown, because no Kubernetes audit event has matched."}
       </>
     );

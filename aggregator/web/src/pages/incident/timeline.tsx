@@ -15,6 +15,14 @@ const LEAD_IN_MAX = 10;
 
 const PROGRAMS_MAX = 6;
 
+const BACKGROUND_LABELS: Partial<Record<Command["relation"], string>> = {
+  unrelated: "background",
+  server: "background",
+  session_startup: "background",
+  runtime: "container runtime",
+  probe: "probe or hook",
+};
+
 interface Props {
   details: IncidentDetails;
   /** The index of the highlighted process in the process tree. */
@@ -27,7 +35,7 @@ export function isBackground({
   findings,
   relation,
 }: Pick<Command, "findings" | "relation">): boolean {
-  return findings.length === 0 && ["unrelated", "server", "session_startup"].includes(relation);
+  return findings.length === 0 && relation in BACKGROUND_LABELS;
 }
 
 /** Returns the length of the hidden run that each command belongs to, or 0 if it's visible. */
@@ -130,7 +138,8 @@ function describeBackground(background: Command[], { timeline }: IncidentDetails
     ({ relation, started_earlier, last_time }) =>
       relation === "unrelated" && !started_earlier && Date.parse(last_time) >= firstAlert,
   );
-  if (later.length === 0) return "startup and other activity without alerts";
+  const probes = background.some(({ relation }) => relation === "probe") ? "probes, " : "";
+  if (later.length === 0) return `${probes}startup and other activity without alerts`;
 
   const programs = [...new Set(later.map(({ command }) => command.split(" ")[0]))];
   const more = programs.length > PROGRAMS_MAX ? ", …" : "";
@@ -154,7 +163,7 @@ function CommandRow({ command, details, highlighted, highlight }: Props & { comm
   );
 
   const annotations = [
-    isBackground(command) && "background",
+    findings.length === 0 && (BACKGROUND_LABELS[command.relation] ?? false),
     findings.length === 0 && command.user !== incident.origin.user && command.user,
     findings.length === 0 && incident.hostnames.length > 1 && `on ${command.hostname}`,
   ];
