@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tiercel_alert::Origin;
+use tiercel_alert::{Origin, OriginKind};
 use tiercel_detection::search::SearchCondition;
 use tiercel_proto::v1::{JournalEntry, OriginFields};
 use tiercel_rest as rest;
@@ -63,11 +63,16 @@ pub(crate) fn origin(agent: &str, fields: &OriginFields) -> Origin {
     fields.to_alert(agent).identity("agent", agent).origin
 }
 
-/// Returns whether an incident has alerts from an origin in an agent's journal. Origin keys can't
+/// Returns whether an incident has alerts from an origin in an agent's journal. Most keys can't
 /// be compared, because the journal omits a shared session's addresses, and alerts may use a
 /// hostname other than the agent's name.
 pub(crate) fn has_origin(incident: &Incident, agent: &str, origin: &Origin) -> bool {
     let other = &incident.origin;
+    // Only the key tells a pod's exec sessions apart.
+    if origin.kind == OriginKind::ExecSession {
+        return other.key == origin.key;
+    }
+
     let mut senders = incident.contributors.iter().map(|item| &item.sender);
     (other.kind, &other.user, &other.name) == (origin.kind, &origin.user, &origin.name)
         && (other.address == origin.address || !origin.name.is_empty())

@@ -259,12 +259,14 @@ string_enum! {
     /// node that this login came from. `login_target`: the other incident is a login from this
     /// incident's node. `same_address`: both are logins from the same address. `same_indicator`:
     /// both involve the same executed file, URL or outside address, and few other incidents do.
+    /// `exec_session`: both are exec sessions by one user or, if a user is unknown, in one pod.
     /// `same_group`: both are the same activity in different locations.
     pub enum Relation {
         LoginSource = "login_source",
         LoginTarget = "login_target",
         SameAddress = "same_address",
         SameIndicator = "same_indicator",
+        ExecSession = "exec_session",
         SameGroup = "same_group",
     }
 }

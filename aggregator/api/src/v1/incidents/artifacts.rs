@@ -10,7 +10,7 @@ use tiercel_alert::{Alert, with_cluster};
 use tiercel_detection::search::{SearchCondition, quote};
 use tiercel_history::{Filter, Occurrences, Query};
 use tiercel_rest as rest;
-use tiercel_state::{Incident, rfc3339};
+use tiercel_state::rfc3339;
 
 use super::report::Report;
 use crate::resources::search;
@@ -121,7 +121,7 @@ pub(super) async fn find(
     let mut results = Vec::new();
     for (index, artifact) in artifacts.into_iter().enumerate() {
         if let Some(found) = occurrences.remove(&index) {
-            results.extend(artifact.into_rest(found, &report.incident, complete));
+            results.extend(artifact.into_rest(found, report, complete));
         }
     }
     Ok(rest::Artifacts {
@@ -196,19 +196,25 @@ impl Artifact {
     fn into_rest(
         self,
         mut occurrences: Occurrences,
-        incident: &Incident,
+        report: &Report,
         is_search_complete: bool,
     ) -> Option<rest::Artifact> {
+        let incident = &report.incident;
         let [first_at, _] = occurrences.time_range?;
 
         // Only report hosts and workloads outside the incident.
         for location in &incident.locations {
             occurrences.hostnames.remove(&*location.hostname);
         }
-        occurrences.workloads.remove(&with_cluster(
-            &incident.origin.name,
-            &incident.origin.cluster,
-        ));
+        for workload in report
+            .entries
+            .iter()
+            .filter_map(|entry| entry.alert.workload())
+        {
+            occurrences
+                .workloads
+                .remove(&with_cluster(&workload, &incident.origin.cluster));
+        }
 
         let is_unique_to_incident =
             occurrences.hostnames.is_empty() && occurrences.workloads.is_empty();

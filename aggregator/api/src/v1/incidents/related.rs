@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use tiercel_alert::Text;
+use tiercel_alert::{Origin, OriginKind, Text};
 use tiercel_detection::search::{SearchCondition, quote};
 use tiercel_history::{Backend, HistoryError, Query};
 use tiercel_proto::AlertId;
@@ -21,8 +21,8 @@ use crate::{Api, ApiError};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Maximum time between incidents that are linked by a login from one node to the other, or by
-/// belonging to the same incident group.
+/// Maximum time between incidents that are linked by a login from one node to the other, as exec
+/// sessions, or by belonging to the same incident group.
 const LINK_WINDOW_MS: u64 = HOUR_MS;
 /// Maximum time between related logins from the same address. Without this limit, everything an
 /// administrator does would be related.
@@ -57,6 +57,8 @@ enum Link {
         address: IpAddr,
     },
     SameAddress(IpAddr),
+    SessionBySameUser,
+    SessionInSamePod,
     SameIndicator(rest::Indicator),
     /// This incident matched a watch for one of the other incident's indicators.
     Watched(String),
@@ -203,12 +205,26 @@ fn strongest_link(this: &Incident, other: &Incident, nodes: &NodesByAddress<'_>)
     if is_within_window && let Some((node, address)) = nodes.login_source(other, this) {
         return Some(Link::LoginTarget { node, address });
     }
+    if is_within_window && let Some(link) = session_link(&this.origin, &other.origin) {
+        return Some(link);
+    }
 
     let shared = login_addresses(this)
         .find(|candidate| login_addresses(other).any(|address| address == *candidate));
     let same_group = (is_within_window && this.incident_group == other.incident_group)
         .then_some(Link::SameGroup);
     shared.map(Link::SameAddress).or(same_group)
+}
+
+/// Links exec sessions, because an attack can use a new session for each command.
+fn session_link(this: &Origin, other: &Origin) -> Option<Link> {
+    if [this.kind, other.kind] != [OriginKind::ExecSession; 2] || this.cluster != other.cluster {
+        None
+    } else if this.user.is_empty() || other.user.is_empty() {
+        (this.name == other.name).then_some(Link::SessionInSamePod)
+    } else {
+        (this.user == other.user).then_some(Link::SessionBySameUser)
+    }
 }
 
 /// Returns the source addresses of an incident's login. Loopback addresses are skipped because they
@@ -278,6 +294,14 @@ impl Link {
                 rest::Relation::SameAddress,
                 format!("another login from {address}"),
             ),
+            Self::SessionBySameUser => (
+                rest::Relation::ExecSession,
+                format!("another session by {}", other.origin.user),
+            ),
+            Self::SessionInSamePod => (
+                rest::Relation::ExecSession,
+                "another session in this pod, possibly by someone else".to_owned(),
+            ),
             Self::SameIndicator(indicator) => (
                 rest::Relation::SameIndicator,
                 if indicator.kind == rest::IndicatorKind::Hash {
@@ -300,6 +324,33 @@ impl Link {
             incident: incidents::describe(other),
             relation,
             reason,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sessions_of_different_users_or_clusters_are_not_linked() {
+        let session = |[cluster, pod, user]: [&str; 3]| Origin {
+            kind: OriginKind::ExecSession,
+            cluster: cluster.into(),
+            name: pod.into(),
+            user: user.into(),
+            ..Origin::overflow("agent", "node-1")
+        };
+
+        for (other, expected) in [
+            (["prod", "b", "kim"], Some(Link::SessionBySameUser)),
+            (["prod", "a", ""], Some(Link::SessionInSamePod)),
+            (["prod", "a", "eve"], None),
+            (["prod", "b", ""], None),
+            (["test", "a", "kim"], None),
+        ] {
+            let link = session_link(&session(["prod", "a", "kim"]), &session(other));
+            assert_eq!(link, expected, "{other:?}");
         }
     }
 }

@@ -106,7 +106,12 @@ function Report({
       )}
       <div class={hasSecondColumn ? "report" : ""}>
         <div>
-          <Running id={incident.id} data={running} hasMultipleHosts={hasMultipleHosts} />
+          <Running
+            id={incident.id}
+            data={running}
+            hasMultipleHosts={hasMultipleHosts}
+            isExecSession={incident.origin.kind === "exec"}
+          />
           <WatchList incident={incident} />
           <Advice advice={advice} />
           <Related details={details} selected={selected} onSelect={select} />

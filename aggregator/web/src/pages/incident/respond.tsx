@@ -77,10 +77,16 @@ export function ResponseButtons({ process, ...props }: ButtonsProps & { process:
 }
 
 /** The buttons for a host's lineage, login and containers. */
-export function HostButtons({ host, showHost, onSelect }: ButtonsProps & { showHost: boolean }) {
+export function HostButtons({
+  host,
+  showHost,
+  isExecSession,
+  onSelect,
+}: ButtonsProps & { showHost: boolean; isExecSession: boolean }) {
   if (host.targets.length === 0 || host.actions.every((action) => action === "collect"))
     return null;
   const lineage = host.targets.find(({ kind }) => kind === "lineage");
+  const loginLabel = isExecSession ? "Session only" : "Login only";
 
   return (
     <p class="host-buttons">
@@ -100,7 +106,7 @@ export function HostButtons({ host, showHost, onSelect }: ButtonsProps & { showH
         .map((target) => (
           <span key={target.process ?? target.kind}>
             <span class="dim">
-              {target.kind === "login" ? "Login only" : sanitize(target.description)}:
+              {target.kind === "login" ? loginLabel : sanitize(target.description)}:
             </span>
             <TargetButtons target={target} host={host} onSelect={onSelect} />
           </span>
@@ -286,7 +292,7 @@ export function HostResponseStatus({
           {hostname}{" "}
           <span class="dim">
             by {sanitize(requester)}, until {clock(expires_at)}.{" "}
-            {target.kind === "login" ? "New logins aren't" : "A replacement isn't"} covered.
+            {target.kind === "login" ? "New sessions aren't" : "A replacement isn't"} covered.
           </span>{" "}
           {host.actions.includes(action) && (
             <button

@@ -29,9 +29,10 @@ interface Props {
   id: string;
   data: Data<RunningProcesses>;
   hasMultipleHosts: boolean;
+  isExecSession: boolean;
 }
 
-export function Running({ id, data, hasMultipleHosts }: Props) {
+export function Running({ id, data, hasMultipleHosts, isExecSession }: Props) {
   const [isExpanded, setExpanded] = useState(false);
   const [pending, setPending] = useState<PendingAction | null>(null);
   const [result, setResult] = useState<ResponseResult | null>(null);
@@ -85,6 +86,7 @@ export function Running({ id, data, hasMultipleHosts }: Props) {
                   key={host.hostname}
                   host={host}
                   showHost={hasMultipleHosts}
+                  isExecSession={isExecSession}
                   onSelect={setPending}
                 />
               ))}
