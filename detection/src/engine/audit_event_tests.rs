@@ -57,6 +57,22 @@ fn privileged_pod_event() -> AuditEvent {
 }
 
 #[test]
+fn alert_for_a_truncated_event_is_flagged() {
+    let mut engine = engine(Matching::First);
+    let mut event = privileged_pod_event();
+    let mut alerts = Vec::new();
+    engine.evaluate_audit_event(&event, event.time, &mut alerts);
+    event.value["annotations"] = json!({"audit.k8s.io/truncated": "true"});
+    engine.evaluate_audit_event(&event, event.time, &mut alerts);
+
+    let flags: Vec<_> = alerts
+        .iter()
+        .map(|alert| alert.field("ka.truncated"))
+        .collect();
+    assert_eq!(flags, [None, Some(&FieldValue::Bool(true))]);
+}
+
+#[test]
 fn audit_events_only_match_audit_rules() {
     let mut alerts = Vec::new();
     engine(Matching::First).evaluate_audit_event(

@@ -7,7 +7,7 @@ mod correlate;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
-use tiercel_alert::{Alert, Text, Timestamp};
+use tiercel_alert::{Alert, FieldValue, Text, Timestamp};
 
 use self::alert::build_alert;
 pub use self::alert::{RuleCounter, add_context};
@@ -204,7 +204,14 @@ impl Engine {
         self.correlator
             .advance(EventSource::KubernetesAudit, event.time.0.min(now.0));
         let context = Arc::clone(&self.context);
+        let first_new = alerts.len();
         self.evaluate_and_correlate(&AuditEventView::new(event, &context), alerts);
+
+        if event.is_truncated() {
+            for alert in &mut alerts[first_new..] {
+                alert.add_field("ka.truncated", FieldValue::Bool(true));
+            }
+        }
     }
 
     /// Evaluates the next event, given as a map of field values, and appends any alerts.

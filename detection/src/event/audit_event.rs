@@ -13,3 +13,13 @@ pub struct AuditEvent {
     /// The JSON object from the audit log.
     pub value: Json,
 }
+
+impl AuditEvent {
+    /// The annotation that the API server or the agent sets to `true` on an incomplete event.
+    pub const TRUNCATED_ANNOTATION: &str = "audit.k8s.io/truncated";
+
+    /// Returns whether part of the event is missing.
+    pub fn is_truncated(&self) -> bool {
+        self.value["annotations"][Self::TRUNCATED_ANNOTATION] == "true"
+    }
+}
