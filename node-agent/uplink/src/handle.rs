@@ -25,6 +25,10 @@ use super::request_handler::{RequestHandler, SharedHandler};
 use super::spool::{Spool, SpoolError};
 use super::worker::{BundleExchange, COMMANDS_MAX, SharedStatus, Worker};
 
+/// While the disk is failing, [`UplinkHandle::sync`] waits about two seconds for acks instead.
+const SYNC_ATTEMPTS_MAX: u32 = 20;
+const SYNC_RETRY_DELAY: Duration = Duration::from_millis(100);
+
 /// The running uplink. It stops when the last handle is dropped.
 #[derive(Debug, Clone)]
 pub struct UplinkHandle {
@@ -110,6 +114,25 @@ impl UplinkHandle {
     /// Returns whether the uplink accepts alerts.
     pub fn is_running(&self) -> bool {
         !self.commands.is_closed()
+    }
+
+    /// Blocks until all queued alerts are on disk or acked. Returns false if neither is possible.
+    pub fn sync(&self) -> bool {
+        for _ in 0..SYNC_ATTEMPTS_MAX {
+            let (done, is_durable) = oneshot::channel();
+            if self
+                .commands
+                .blocking_send(WorkerCommand::Sync(done))
+                .is_err()
+            {
+                return false;
+            }
+            if is_durable.blocking_recv() == Ok(true) {
+                return true;
+            }
+            std::thread::sleep(SYNC_RETRY_DELAY);
+        }
+        false
     }
 
     /// Writes all queued alerts to disk and waits up to `grace` for them to be acked. Returns the

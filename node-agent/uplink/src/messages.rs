@@ -21,6 +21,8 @@ pub(super) enum WorkerCommand {
         attempt: Attempt,
         event: ConnectionEvent,
     },
+    /// Write all alerts to disk. Reply with false if the disk is failing and alerts are unacked.
+    Sync(oneshot::Sender<bool>),
     /// Write all alerts to disk. Reply with the pending alert count once it reaches zero or the
     /// deadline passes.
     Flush {

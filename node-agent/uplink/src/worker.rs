@@ -266,6 +266,12 @@ impl Worker {
                 self.handle_event(event, now)
             }
             WorkerCommand::Connection { .. } => {}
+            WorkerCommand::Sync(done) => {
+                self.sync_all();
+                let counts = self.spool.counts();
+                done.send(!counts.is_disk_failing || counts.pending == 0)
+                    .unwrap_or_default();
+            }
             WorkerCommand::Flush { deadline, done } => {
                 self.sync_all();
                 self.flushes.push((deadline, done));
