@@ -109,11 +109,13 @@ outputs:
 #   webhook:
 #     listen: 127.0.0.1:9765
 #     path: /k8s-audit
+#     bearer_token_file: /etc/tiercel/audit-token    # beyond loopback, this or client_ca_file is required
 #     tls:
 #       cert_file: /etc/tiercel/certs/audit.pem
 #       key_file: /etc/tiercel/certs/audit-key.pem
 #       client_ca_file: /etc/kubernetes/pki/ca.crt    # require a client certificate signed by this CA
 #   file: /var/log/kubernetes/audit.log
+#   idle_timeout: 15m    # report an input that receives no events for this long
 
 # Detects tampering with the agent. `syscalls` catches debuggers and access to the agent's memory, file descriptors and BPF programs;
 # disabling it reduces overhead if no rule needs syscall events. `enforce: true` also blocks access, so stop the service before you

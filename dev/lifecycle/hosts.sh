@@ -120,6 +120,7 @@ start_agent() { # start_agent NUMBER [VARIABLE=VALUE...]
     TIERCEL_AGENT__CAPTURE__SOURCE=none \
     TIERCEL_AGENT__RULES__BUILTIN=false \
     "TIERCEL_AGENT__RULES__FILES=[$tmp_dir/rules.yaml]" \
+    TIERCEL_AGENT__KUBERNETES_AUDIT__IDLE_TIMEOUT=0s \
     TIERCEL_AGENT__KUBERNETES_AUDIT__WEBHOOK__LISTEN=127.0.0.1:9765 \
     "${@:2}" >"agent-$1.out" 2>>"agent-$1.log" &
   expect test -s "agent-$1.out"

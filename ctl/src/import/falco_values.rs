@@ -384,7 +384,7 @@ fn convert_plugins(values: &Section<'_>, converter: &mut Converter, target: &mut
 }
 
 /// Builds `kubernetes_audit` from the `k8saudit` plugin's settings or defaults. The plugin either
-/// reads a file or listens for webhooks.
+/// reads a file or listens for webhooks. It has no authentication, and may be idle on most nodes.
 fn audit_options(plugin: Option<&Section<'_>>) -> Value {
     let source = plugin.and_then(|plugin| plugin.get_text("open_params"));
     let source = source.as_deref().unwrap_or("http://:9765/k8s-audit").trim();
@@ -392,7 +392,7 @@ fn audit_options(plugin: Option<&Section<'_>>) -> Value {
         let file = source
             .trim_start_matches("tail://")
             .trim_start_matches("file://");
-        return json!({"file": file});
+        return json!({"file": file, "idle_timeout": "0s"});
     };
 
     let (host, path) = address.split_once('/').unwrap_or((address, ""));
@@ -401,14 +401,15 @@ fn audit_options(plugin: Option<&Section<'_>>) -> Value {
     } else {
         host.to_owned()
     };
-    let mut webhook = json!({"listen": listen, "path": format!("/{path}")});
+    let mut webhook =
+        json!({"listen": listen, "path": format!("/{path}"), "allow_unauthenticated": true});
 
     if scheme == "https" {
         let file = plugin.and_then(audit_certificate);
         let file = file.as_deref().unwrap_or("/etc/falco/falco.pem");
         webhook["tls"] = json!({"cert_file": file, "key_file": file});
     }
-    json!({"webhook": webhook})
+    json!({"webhook": webhook, "idle_timeout": "0s"})
 }
 
 /// Returns the path to the `k8saudit` plugin's combined certificate and key file.

@@ -46,16 +46,10 @@ pub enum RepairError {
     TooManyValues,
 }
 
-/// Repairs the object or array at the start of `text`. Returns `None` if `text` doesn't start with
-/// a complete object or array.
+/// Repairs the object or array at the start of `text`.
 ///
 /// Values that JSON doesn't support, such as `NaN`, and values that a parser would alter or reject,
 /// such as integers wider than 64 bits, are converted to strings. Duplicate keys get a suffix.
-pub fn repair(text: &str) -> Option<RepairedJson> {
-    repair_with_limit(text, usize::MAX).ok()
-}
-
-/// Like [`repair`], but also bounds the memory needed to parse the result.
 ///
 /// A nested object or array with more than `values_max` keys and values is converted to a string.
 /// The input is rejected if the top-level object or array still has more than `4 * values_max` keys
@@ -312,6 +306,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn repair(text: &str) -> Option<RepairedJson> {
+        repair_with_limit(text, usize::MAX).ok()
+    }
 
     proptest! {
         /// The regex is a reference implementation of the tokenizer. For an unterminated string, it

@@ -28,7 +28,7 @@ use super::supervision::Supervision;
 use crate::config::{Config, ConfigSource};
 use crate::detect::Statistics;
 use crate::detect::actor::{CaptureSubscription, DetectActor, Finish};
-use crate::kubernetes_audit::{self, Webhook};
+use crate::kubernetes_audit::AuditInputs;
 use crate::messages::InternalAlert;
 use crate::requests::{Flagger, Requests};
 use crate::rules::{Bundles, Reloader};
@@ -48,7 +48,7 @@ const RESERVE_AFTER_FLUSH: Duration = Duration::from_secs(1);
 
 /// Handles to the running stages, used to shut them down.
 pub(super) struct RunningAgent {
-    audit: Option<Webhook>,
+    audit: AuditInputs,
     self_protection: Option<Addr<SelfProtectionActor>>,
     capture: Addr<CaptureActor>,
     detect: Addr<DetectActor>,
@@ -112,7 +112,14 @@ impl RunningAgent {
         let capture = start_capture(source, engine_name, &detect, supervision).await?;
         let self_protection =
             monitor.and_then(|monitor| start_self_protection(monitor, &context, &detect, &capture));
-        let audit = kubernetes_audit::start(&config.kubernetes_audit, &detect.clone().recipient())?;
+        let audit = AuditInputs::start(
+            &config.kubernetes_audit,
+            &detect.clone().recipient(),
+            uplink.as_ref(),
+        )?;
+        if config.kubernetes_audit.is_enabled() {
+            supervision.add_health_probe(audit.health_probe());
+        }
         if let Some((snapshots, metrics)) = config.snapshots.clone().zip(metrics) {
             status::start_snapshots(
                 snapshots,
@@ -173,9 +180,7 @@ impl RunningAgent {
         {
             Bundles::clear_canary_marker(bundles);
         }
-        if let Some(audit) = self.audit {
-            audit.stop().await;
-        }
+        self.audit.stop().await;
         if let Some(actor) = self.self_protection {
             // This step runs before the grace period starts. `RESERVE_AFTER_DETECT` is simply
             // reused as its timeout.

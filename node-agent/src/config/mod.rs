@@ -188,6 +188,10 @@ pub struct KubernetesAuditConfig {
     pub file: Option<PathBuf>,
     /// Whether to also evaluate the events that are already in the file at startup.
     pub read_from_start: bool,
+    /// Where to save the file's read position, if anywhere.
+    pub state_directory: Option<PathBuf>,
+    /// How long an input may go without events before it's reported as degraded.
+    pub idle_timeout: Option<Duration>,
 }
 
 impl KubernetesAuditConfig {
@@ -206,6 +210,17 @@ pub struct WebhookConfig {
     pub path: String,
     /// `None` for plain HTTP.
     pub tls: Option<WebhookTls>,
+    /// If set, clients must send the token in this file.
+    pub bearer_token_file: Option<PathBuf>,
+}
+
+impl WebhookConfig {
+    /// Returns whether other hosts can post events without credentials.
+    pub fn is_open_to_network(&self) -> bool {
+        !self.listen.ip().is_loopback()
+            && self.bearer_token_file.is_none()
+            && self.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none())
+    }
 }
 
 /// TLS settings for the audit webhook.

@@ -278,16 +278,19 @@ pub(super) struct RawIndicators {
     pub(super) files: Option<Vec<PathBuf>>,
 }
 
-/// Audit events from a Kubernetes API server, for rules with `source: k8s_audit`.
+/// Audit events from a Kubernetes API server or a log shipper, for rules with `source: k8s_audit`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawKubernetesAudit {
     /// Path to the API server's audit log.
     pub(super) file: Option<PathBuf>,
+    /// Report the file or webhook as degraded after this long without an event. `0s` disables the
+    /// check. Default: 15m.
+    pub(super) idle_timeout: Option<TimeSpan>,
     pub(super) webhook: Option<RawAuditWebhook>,
 }
 
-/// Listener for the API server's audit webhook.
+/// Listener for the API server's audit webhook or a log shipper.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawAuditWebhook {
@@ -295,6 +298,11 @@ pub(super) struct RawAuditWebhook {
     pub(super) listen: Located<String>,
     /// URL path. Default: /k8s-audit, as in Falco.
     pub(super) path: Option<Located<String>>,
+    /// File with the bearer token that clients must send.
+    pub(super) bearer_token_file: Option<Located<PathBuf>>,
+    /// Allow a non-loopback address without a token or client certificates, as Falco does.
+    #[serde(default)]
+    pub(super) allow_unauthenticated: bool,
     /// TLS settings. Default: plain HTTP.
     pub(super) tls: Option<RawServerTls>,
 }

@@ -287,6 +287,14 @@ fn parses_and_validates_audit_webhook() {
             "missing key `kubernetes_audit.webhook.listen`",
         ),
         (
+            "kubernetes_audit: {webhook: {listen: '0.0.0.0:1'}}",
+            "could forge audit events",
+        ),
+        (
+            "kubernetes_audit: {webhook: {listen: '[::]:1', tls: {cert_file: /dev/null, key_file: /dev/null}}}",
+            "could forge audit events",
+        ),
+        (
             "kubernetes_audit: {webhook: {listen: here}}",
             "expected address:port, found `here`",
         ),

@@ -19,7 +19,7 @@ use tiercel_tls::check_cluster_name;
 use super::outputs::{outputs, take_fallback};
 use super::raw::{
     RawAuditWebhook, RawCapture, RawConfig, RawContainers, RawDns, RawEventDrops, RawJournal,
-    RawKubernetesApi, RawNode, RawScope, RawSource, RawTls, RawUplink,
+    RawKubernetesApi, RawKubernetesAudit, RawNode, RawScope, RawSource, RawTls, RawUplink,
 };
 use super::rules::rules;
 use super::values::{address, existing_file, network};
@@ -58,6 +58,8 @@ const WEBSERVER_LISTEN_DEFAULT: SocketAddr =
 /// Falco's URL path, so that an existing webhook configuration only has to change the host and
 /// port.
 const AUDIT_PATH_DEFAULT: &str = "/k8s-audit";
+/// Cloud platforms can delay their logs by several minutes.
+const AUDIT_IDLE_TIMEOUT_DEFAULT: TimeSpan = TimeSpan(Duration::from_mins(15));
 /// The in-cluster API server address.
 const KUBERNETES_API_URL_DEFAULT: &str = "https://kubernetes.default.svc";
 const SERVICE_ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -71,14 +73,7 @@ pub(super) fn validate(mut raw: RawConfig, hostname: &str, document: &mut Docume
         .clone()
         .map_or_else(|| hostname.to_owned(), |name| node_name(name, document));
     let node_name = with_cluster(&name, cluster_name(&raw.node, document));
-    let kubernetes_audit = KubernetesAuditConfig {
-        webhook: raw
-            .kubernetes_audit
-            .webhook
-            .and_then(|webhook| audit_webhook(webhook, document)),
-        file: raw.kubernetes_audit.file,
-        read_from_start: false,
-    };
+    let kubernetes_audit = kubernetes_audit(raw.kubernetes_audit, &raw.uplink, document);
 
     // The Kubernetes API provides both container metadata and the node labels that select rule
     // bundles.
@@ -337,6 +332,24 @@ fn scope(raw: RawScope, document: &mut Document) -> Scope {
     }
 }
 
+fn kubernetes_audit(
+    raw: RawKubernetesAudit,
+    uplink: &RawUplink,
+    document: &mut Document,
+) -> KubernetesAuditConfig {
+    let spool = uplink.spool.directory.clone();
+    let TimeSpan(idle_timeout) = raw.idle_timeout.unwrap_or(AUDIT_IDLE_TIMEOUT_DEFAULT);
+    KubernetesAuditConfig {
+        webhook: raw
+            .webhook
+            .and_then(|webhook| audit_webhook(webhook, document)),
+        file: raw.file,
+        read_from_start: false,
+        state_directory: Some(spool.unwrap_or_else(|| SPOOL_DIRECTORY_DEFAULT.into())),
+        idle_timeout: (!idle_timeout.is_zero()).then_some(idle_timeout),
+    }
+}
+
 fn audit_webhook(raw: RawAuditWebhook, document: &mut Document) -> Option<WebhookConfig> {
     if let Some(path) = &raw.path
         && (!path.value.starts_with('/') || path.value.contains(['{', '}', '?', '#']))
@@ -350,7 +363,7 @@ fn audit_webhook(raw: RawAuditWebhook, document: &mut Document) -> Option<Webhoo
         );
     }
 
-    Some(WebhookConfig {
+    let webhook = WebhookConfig {
         listen: address(&raw.listen, document)?,
         path: raw
             .path
@@ -360,7 +373,18 @@ fn audit_webhook(raw: RawAuditWebhook, document: &mut Document) -> Option<Webhoo
             key: existing_file(tls.key_file, document),
             client_ca: tls.client_ca_file.map(|path| existing_file(path, document)),
         }),
-    })
+        bearer_token_file: raw
+            .bearer_token_file
+            .map(|path| existing_file(path, document)),
+    };
+    if webhook.is_open_to_network() && !raw.allow_unauthenticated {
+        document.error(
+            &raw.listen,
+            "any host that can reach this address could forge audit events; set \
+             `bearer_token_file` or `tls.client_ca_file`",
+        );
+    }
+    Some(webhook)
 }
 
 /// Validates the `containers` section. `api` may be set just for node labels, so it's only used

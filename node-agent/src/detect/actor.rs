@@ -410,11 +410,13 @@ impl Handler<KernelEventBatch> for DetectActor {
 }
 
 impl Handler<AuditBatch> for DetectActor {
-    type Result = ();
+    type Result = bool;
 
-    fn handle(&mut self, AuditBatch(events): AuditBatch, ctx: &mut Self::Context) {
+    fn handle(&mut self, AuditBatch(events): AuditBatch, ctx: &mut Self::Context) -> bool {
         let alerts = self.detector.handle_audit_events(events, now());
+        let has_alerts = !alerts.is_empty();
         self.send(alerts, ctx);
+        has_alerts
     }
 }
 

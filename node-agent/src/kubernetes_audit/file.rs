@@ -5,9 +5,11 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
+use tiercel_agent_host::clock::now;
 use tiercel_detection::event::AuditEvent;
+use tracing::warn;
 
-use super::parse::parse_log_entry;
+use super::parse::{Record, parse};
 use super::split::Splitter;
 
 /// How many bytes to inspect to detect the file type, including leading whitespace.
@@ -16,8 +18,7 @@ const SNIFF_BYTES: usize = 4096;
 /// An audit log containing JSON lines, pretty-printed events or event arrays.
 #[derive(Debug)]
 pub struct AuditFile {
-    reader: BufReader<File>,
-    splitter: Splitter,
+    splitter: Splitter<BufReader<File>>,
     ready: VecDeque<AuditEvent>,
     last_event_number: u64,
     invalid_count: u64,
@@ -31,8 +32,7 @@ impl AuditFile {
     pub fn open(path: &Path) -> io::Result<Self> {
         let reader = BufReader::new(File::open(path)?);
         Ok(Self {
-            reader,
-            splitter: Splitter::default(),
+            splitter: Splitter::new(reader, usize::MAX),
             ready: VecDeque::new(),
             last_event_number: 0,
             invalid_count: 0,
@@ -45,19 +45,17 @@ impl AuditFile {
     /// # Errors
     /// Returns an error if the file can't be read.
     pub fn next_event(&mut self) -> io::Result<Option<AuditEvent>> {
-        while self.ready.is_empty() {
-            let mut line = Vec::new();
-            let is_eof = self.reader.read_until(b'\n', &mut line)? == 0;
-            let text = if is_eof {
-                self.splitter.finish()
-            } else {
-                self.splitter.push(&line)
-            };
-            match text {
-                Some(text) => self.invalid_count += parse_log_entry(&text, &mut self.ready),
-                None if is_eof => return Ok(None),
-                None => {}
-            }
+        while self.ready.is_empty()
+            && let Some(document) = self.splitter.next_document()?
+        {
+            parse(&document, now(), &mut |record| match record {
+                Record::Event { event, .. } => self.ready.push_back(event),
+                Record::Ignored => {}
+                Record::Invalid(reason) => {
+                    warn!(reason, "skipped invalid audit log entry");
+                    self.invalid_count += 1;
+                }
+            });
         }
 
         let Some(mut event) = self.ready.pop_front() else {

@@ -1,9 +1,16 @@
-//! Reads Kubernetes audit events from an API server's webhook backend or log file.
+//! Reads Kubernetes audit events from an API server or a log shipper, over HTTP or from a file.
+//!
+//! `split` cuts the input into JSON documents, `parse` finds the records in each document, and
+//! `intake` counts the records and passes their events to detection.
 
 mod file;
+mod gke;
+mod health;
 mod input;
+mod intake;
 mod metrics;
 mod parse;
+mod raw_json;
 mod split;
 mod tail;
 #[cfg(test)]
@@ -11,7 +18,4 @@ mod tests;
 mod webhook;
 
 pub use file::{AuditFile, is_audit_log};
-pub use input::{AuditBatch, start};
-pub use parse::{BODY_BYTES_MAX, ParseError, ParsedEvents, parse};
-pub use tail::tail;
-pub use webhook::{AuditSink, Overloaded, SinkFuture, Webhook, serve};
+pub use input::{AuditBatch, AuditInputs};

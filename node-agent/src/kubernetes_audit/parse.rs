@@ -1,110 +1,264 @@
-//! Parses audit events from JSON: an `Event`, an `EventList`, or an array of either.
+//! Finds the audit events in a JSON document. Each record is recognized by its fields, because
+//! platforms and log shippers wrap events in any combination of envelopes.
 
-use serde_json::Value as Json;
-use tiercel_alert::{Timestamp, lenient_json};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde_json::{Value as Json, json};
+use tiercel_alert::Timestamp;
 use tiercel_detection::event::AuditEvent;
-use tracing::warn;
 
-/// Maximum size of a request body or a single event. API servers send batches of up to 10 MiB by
-/// default; Falco accepts 12 MiB.
-pub const BODY_BYTES_MAX: usize = 12 << 20;
+use super::gke;
+use super::raw_json::{DEPTH_MAX, RawJson, Tree};
+use super::split::find_appended_object;
 
-/// An error parsing audit events.
-#[derive(Debug, thiserror::Error)]
-pub enum ParseError {
-    /// Not valid JSON.
-    #[error("failed to parse audit events: {0}")]
-    Json(#[from] serde_json::Error),
-    /// Valid JSON, but not an `Event` or `EventList`.
-    #[error(
-        "data not recognized as a k8s audit event: expected an audit.k8s.io Event or EventList"
-    )]
-    UnexpectedKind,
+/// How many arrays and objects may enclose an event. AKS records in OTLP need ten.
+const ENVELOPE_DEPTH_MAX: usize = 16;
+
+/// How often an event may have been encoded as text. Decoding copies it each time.
+const ENCODINGS_MAX: usize = 3;
+
+const AKS_AUDIT_CATEGORIES: [&str; 2] = ["kube-audit", "kube-audit-admin"];
+
+/// Name prefixes of the streams in an EKS log group.
+const EKS_STREAMS: [&str; 3] = ["kube-", "authenticator", "cloud-controller-manager"];
+const EKS_AUDIT_STREAM: &str = "kube-apiserver-audit";
+
+#[derive(Debug)]
+pub(super) enum Record {
+    /// An event, not yet numbered, and the size of its text.
+    Event { event: AuditEvent, bytes: usize },
+    /// An entry from one of the platform's other logs.
+    Ignored,
+    /// Anything else, with the reason.
+    Invalid(&'static str),
 }
 
-/// The events parsed from one JSON document.
-#[derive(Debug, Default)]
-pub struct ParsedEvents {
-    /// Events in input order, not yet numbered.
-    pub events: Vec<AuditEvent>,
-    /// Number of events that were skipped because they have no valid timestamp.
-    pub invalid_count: u64,
+const NOT_JSON: Record = Record::Invalid("not a JSON object");
+const TRUNCATED: Record = Record::Invalid("truncated JSON");
+const NOT_AUDIT: Record = Record::Invalid("data not recognized as a k8s audit event");
+const TOO_DEEP: Record = Record::Invalid("too many nested envelopes");
+
+type Emit<'a> = &'a mut dyn FnMut(Record);
+
+/// Calls `emit` for each record, in order. Events without any timestamp get `now`.
+pub(super) fn parse(document: &[u8], now: Timestamp, emit: Emit<'_>) {
+    let envelope = Envelope {
+        time: now,
+        depth: 0,
+        encodings: 0,
+        is_ignored: false,
+    };
+    let (head, appended) = document.split_at(find_appended_object(document).unwrap_or(0));
+    envelope.parse_text(head, emit);
+    envelope.parse_text(appended, emit);
 }
 
-/// Parses a JSON document into audit events.
-///
-/// # Errors
-/// Returns an error if the document isn't valid JSON, or if the document or one of its array
-/// elements is neither an event nor an event list.
-pub fn parse(text: &[u8]) -> Result<ParsedEvents, ParseError> {
-    let mut parsed = ParsedEvents::default();
-    let value = serde_json::from_slice(text).or_else(|error| {
-        // The document may have exceeded the parser's recursion limit, so repair it and try again.
-        // Otherwise, an attacker could hide the rest of the batch by creating a deeply nested
-        // Kubernetes object.
-        let repaired =
-            lenient_json::repair(String::from_utf8_lossy(text).trim_start()).ok_or(error)?;
-        serde_json::from_str(&repaired.text)
-    })?;
-    collect(value, &mut parsed)?;
-    Ok(parsed)
+/// What the enclosing values say about a record.
+#[derive(Clone, Copy)]
+struct Envelope {
+    /// The time for an event that has none. Truncation removes an event's timestamps first.
+    time: Timestamp,
+    depth: usize,
+    encodings: usize,
+    is_ignored: bool,
 }
 
-/// Collects the events from an `Event`, an `EventList`, or an array of either.
-fn collect(value: Json, parsed: &mut ParsedEvents) -> Result<(), ParseError> {
-    match value {
-        Json::Array(items) => items.into_iter().try_for_each(|item| collect(item, parsed)),
-        Json::Object(mut object) => match object.get("kind").and_then(Json::as_str) {
-            Some("EventList") => match object.remove("items") {
-                Some(Json::Array(items)) => {
-                    items.into_iter().for_each(|item| add_event(item, parsed));
-                    Ok(())
-                }
-                // Go encodes an empty list as null.
-                Some(Json::Null) => Ok(()),
-                Some(Json::Bool(_) | Json::Number(_) | Json::String(_) | Json::Object(_))
-                | None => Err(ParseError::UnexpectedKind),
-            },
-            Some("Event") => {
-                add_event(Json::Object(object), parsed);
-                Ok(())
+/// What an object holds.
+enum Content<'a> {
+    Event,
+    GkeEntry,
+    List(RawJson<'a>),
+    Message(RawJson<'a>),
+    OtlpBody(RawJson<'a>),
+}
+
+impl Envelope {
+    fn parse_text(self, text: &[u8], emit: Emit<'_>) {
+        for value in RawJson::sequence(text) {
+            if !value.is_object() && !value.is_array() {
+                return emit(NOT_JSON);
             }
-            Some(_) | None => Err(ParseError::UnexpectedKind),
-        },
-        Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) => {
-            Err(ParseError::UnexpectedKind)
+            self.parse_value(value, emit);
+        }
+    }
+
+    fn parse_value(mut self, value: RawJson<'_>, emit: Emit<'_>) {
+        self.depth += 1;
+        if self.depth > ENVELOPE_DEPTH_MAX {
+            return emit(TOO_DEEP);
+        }
+        if value.is_array() {
+            return value.items().for_each(|item| self.parse_value(item, emit));
+        }
+
+        match self.read_fields(value) {
+            // Go encodes an empty list as null.
+            Some(Content::List(list)) if list.text == b"null" => {}
+            Some(Content::List(list)) => self.parse_value(list, emit),
+            Some(Content::Event) => emit(self.event(value, value.to_tree())),
+            Some(Content::GkeEntry) => {
+                let tree = value.to_tree();
+                emit(match gke::to_event(tree.value) {
+                    Some(event) => self.event(
+                        value,
+                        Tree {
+                            value: event,
+                            ..tree
+                        },
+                    ),
+                    None if value.is_truncated => TRUNCATED,
+                    None => Record::Ignored,
+                });
+            }
+            _ if self.is_ignored => emit(Record::Ignored),
+            Some(Content::Message(message)) if message.is_object() => {
+                self.parse_value(message, emit)
+            }
+            Some(Content::Message(message)) => {
+                self.parse_decoded(message.string().map(String::into_bytes), emit)
+            }
+            Some(Content::OtlpBody(body)) => self.parse_decoded(decode_otlp_body(body), emit),
+            None => emit(NOT_AUDIT),
+        }
+    }
+
+    /// Applies an object's metadata to the envelope, and returns the object's content.
+    fn read_fields<'a>(&mut self, object: RawJson<'a>) -> Option<Content<'a>> {
+        let mut content = None;
+        for (key, value) in object.fields() {
+            let text = || value.string().unwrap_or_default();
+            match key.as_str() {
+                "kind" if text() == "Event" => return Some(Content::Event),
+                // The items in an `EventList` have no `kind`.
+                "auditID" | "stageTimestamp" => return Some(Content::Event),
+                "protoPayload" | "logName" => content = Some(Content::GkeEntry),
+                "items" | "records" | "logEvents" | "resourceLogs" | "scopeLogs" | "logRecords" => {
+                    content = Some(Content::List(value));
+                }
+                "message" => content = content.or(Some(Content::Message(value))),
+                "properties" => content = value.get("log").map(Content::Message).or(content),
+                "body" => content = content.or(Some(Content::OtlpBody(value))),
+
+                "category" => self.is_ignored |= !AKS_AUDIT_CATEGORIES.contains(&text().as_str()),
+                "messageType" => self.is_ignored |= text() == "CONTROL_MESSAGE",
+                "logStream" | "logStreamName" | "log_stream" => {
+                    self.is_ignored |= is_other_eks_stream(&text())
+                }
+
+                "time" | "timestamp" => {
+                    let time = parse_time(&text()).or_else(|| unix_time(value, 1_000_000));
+                    self.time = time.unwrap_or(self.time);
+                }
+                "timeUnixNano" => self.time = unix_time(value, 1).unwrap_or(self.time),
+                _ => {}
+            }
+        }
+        content
+    }
+
+    fn parse_decoded(mut self, text: Option<Vec<u8>>, emit: Emit<'_>) {
+        self.encodings += 1;
+        match text.as_deref().map(<[u8]>::trim_ascii) {
+            _ if self.encodings > ENCODINGS_MAX => emit(TOO_DEEP),
+            Some(text @ [b'{' | b'[', ..]) => self.parse_text(text, emit),
+            Some(_) | None => emit(NOT_JSON),
+        }
+    }
+
+    fn event(self, source: RawJson<'_>, tree: Tree) -> Record {
+        // Platforms truncate the text inside an intact envelope. Anything else is a partial write.
+        if source.is_truncated && self.encodings == 0 {
+            return TRUNCATED;
+        }
+
+        let Tree {
+            mut value,
+            is_truncated,
+        } = tree;
+        let time = value["stageTimestamp"].as_str().and_then(parse_time);
+        let has = |key: &str| value.get(key).is_some();
+        if !(time.is_some() || has("verb") || has("user") || (is_truncated && has("stage"))) {
+            return NOT_AUDIT;
+        }
+
+        // Without an ID, rules would see none of the `ka.*` fields.
+        if !has("auditID") {
+            value["auditID"] = "".into();
+        }
+        if is_truncated {
+            if !value["annotations"].is_object() {
+                value["annotations"] = json!({});
+            }
+            value["annotations"][AuditEvent::TRUNCATED_ANNOTATION] = Json::from("true");
+        }
+        Record::Event {
+            event: AuditEvent {
+                number: 0,
+                time: time.unwrap_or(self.time),
+                value,
+            },
+            bytes: source.text.len(),
         }
     }
 }
 
-/// Parses a log entry into `events` and returns the number of invalid events. An unparsable entry
-/// is logged and counts as one invalid event.
-pub(super) fn parse_log_entry(text: &[u8], events: &mut impl Extend<AuditEvent>) -> u64 {
-    match parse(text) {
-        Ok(parsed) => {
-            events.extend(parsed.events);
-            parsed.invalid_count
-        }
-        Err(error) => {
-            warn!(%error, "skipped invalid audit log entry");
-            1
-        }
-    }
+fn is_other_eks_stream(name: &str) -> bool {
+    EKS_STREAMS.iter().any(|prefix| name.starts_with(prefix)) && !name.starts_with(EKS_AUDIT_STREAM)
 }
 
-fn add_event(value: Json, parsed: &mut ParsedEvents) {
-    match stage_time(&value) {
-        Some(time) => parsed.events.push(AuditEvent {
-            number: 0,
-            time,
-            value,
-        }),
-        None => parsed.invalid_count += 1,
-    }
-}
-
-/// Returns the time when the request reached the audit stage that this event reports.
-fn stage_time(event: &Json) -> Option<Timestamp> {
-    let time: jiff::Timestamp = event.get("stageTimestamp")?.as_str()?.parse().ok()?;
+fn parse_time(text: &str) -> Option<Timestamp> {
+    let time: jiff::Timestamp = text.parse().ok()?;
     u64::try_from(time.as_nanosecond()).ok().map(Timestamp)
+}
+
+/// Parses an integer that may be quoted. Zero means that the time is unknown.
+fn unix_time(value: RawJson<'_>, unit_ns: u64) -> Option<Timestamp> {
+    let units: u64 = str::from_utf8(value.text)
+        .ok()?
+        .trim_matches('"')
+        .parse()
+        .ok()?;
+    (units > 0).then_some(Timestamp(units.checked_mul(unit_ns)?))
+}
+
+fn decode_otlp_body(body: RawJson<'_>) -> Option<Vec<u8>> {
+    let (kind, value) = body.fields().next().filter(|_| !body.is_truncated)?;
+    match kind.as_str() {
+        "stringValue" => value.string().map(String::into_bytes),
+        "bytesValue" => BASE64_STANDARD.decode(value.string()?).ok(),
+        _ => Some(otlp_to_json(Some(body), 0)),
+    }
+}
+
+/// Converts an OTLP `AnyValue` to plain JSON text.
+fn otlp_to_json(any: Option<RawJson<'_>>, depth: usize) -> Vec<u8> {
+    let any = any.filter(|_| depth < DEPTH_MAX);
+    let Some((kind, value)) = any.and_then(|any| any.fields().next()) else {
+        return b"null".into();
+    };
+    let [open, close] = match kind.as_str() {
+        "kvlistValue" => *b"{}",
+        "arrayValue" => *b"[]",
+        "intValue" => {
+            return value
+                .string()
+                .map_or_else(|| value.text.into(), String::into_bytes);
+        }
+        _ => return value.text.into(),
+    };
+
+    let mut json = vec![open];
+    for item in value.get("values").into_iter().flat_map(RawJson::items) {
+        if json.len() > 1 {
+            json.push(b',');
+        }
+        if open == b'{' {
+            json.extend(item.get("key").map_or(&b"\"\""[..], |key| key.text));
+            json.push(b':');
+            json.extend(otlp_to_json(item.get("value"), depth + 1));
+        } else {
+            json.extend(otlp_to_json(Some(item), depth + 1));
+        }
+    }
+    json.push(close);
+    json
 }

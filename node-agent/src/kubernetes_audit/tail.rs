@@ -1,144 +1,253 @@
-//! Tails an audit log across rotations.
+//! Tails an audit log across rotations and restarts.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
-use std::os::unix::fs::MetadataExt;
+use std::fs::{self, File};
+use std::io::{self, BufReader, Seek, SeekFrom};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tiercel_detection::event::AuditEvent;
+use serde::{Deserialize, Serialize};
+use tiercel_disk::{Durability, create_private_directory, write_atomically};
+use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::metrics::count_invalid;
-use super::parse::parse_log_entry;
-use super::split::Splitter;
-use super::webhook::AuditSink;
+use super::health::report_loss;
+use super::intake::Intake;
+use super::split::{DOCUMENT_BYTES_MAX, Splitter};
+use crate::config::KubernetesAuditConfig;
 
-/// Delay before the next read if the last one returned no events.
+/// Delay before the next read at the end of the file.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Maximum batch size. The file itself acts as the queue for any backlog.
-const BATCH_EVENTS_MAX: usize = 256;
+/// Limits how much is evaluated again after a crash. The file itself is the queue for any backlog.
+const DOCUMENTS_PER_COMMIT_MAX: usize = 1024;
 
-/// Streams events from a log file to `sink` until the runtime stops. The file doesn't have to exist
-/// yet.
-pub fn tail(path: PathBuf, read_from_start: bool, sink: AuditSink) {
-    actix_rt::spawn(async move {
-        let at_end = !read_from_start;
-        let mut tail = Tail::new(path, at_end);
-        loop {
-            // Reads block, so move the reader to the blocking pool and take it back afterward.
-            let read_task = tokio::task::spawn_blocking(move || {
-                let events = tail.read();
-                (tail, events)
-            });
-            // The task can only fail during runtime shutdown.
-            let Ok((returned_tail, result)) = read_task.await else {
-                return;
-            };
-            tail = returned_tail;
+const POSITION_FILE: &str = "audit-position.json";
 
-            match result {
-                Ok(events) if events.is_empty() => tokio::time::sleep(POLL_INTERVAL).await,
-                Ok(events) => {
-                    let count = events.len();
-                    if sink(events).await.is_err() {
-                        warn!(
-                            events = count,
-                            "dropped audit events: the detection stage has stopped"
-                        );
-                        return;
-                    }
-                }
-                Err(error) => {
-                    warn!(%error, path = %tail.path.display(), "failed to read audit log, retrying");
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                }
-            }
-        }
-    });
-}
+/// Enough to include an event's ID or timestamps.
+const CHECKSUM_BYTES: u64 = 1024;
 
 /// An incremental log file reader.
-#[derive(Debug)]
 pub(super) struct Tail {
     path: PathBuf,
-    file: Option<BufReader<File>>,
+    log: Option<OpenLog>,
+    intake: Intake,
+    state_directory: Option<PathBuf>,
+    saved: Option<Position>,
+    is_save_failing: bool,
+}
+
+/// The start of the first document that hasn't been evaluated. The default is the start of a file
+/// that doesn't exist yet.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Position {
     inode: u64,
-    position: u64,
-    /// The partial line read so far.
-    line: Vec<u8>,
-    splitter: Splitter,
+    offset: u64,
+    /// Covers the bytes before `offset`, because inodes are reused and files are truncated.
+    checksum: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SavedPosition {
+    path: PathBuf,
+    position: Position,
+}
+
+struct OpenLog {
+    splitter: Splitter<BufReader<File>>,
+    start_offset: u64,
+    position: Position,
 }
 
 impl Tail {
-    /// Opens the log file, if it exists. With `at_end`, reading starts at the end of the file, so
-    /// that a restarted agent does not evaluate old events again.
-    pub(super) fn new(path: PathBuf, at_end: bool) -> Self {
+    /// Opens the log at the saved position. The file doesn't have to exist yet.
+    pub(super) fn new(path: PathBuf, config: &KubernetesAuditConfig, intake: Intake) -> Self {
+        let state_directory = config.state_directory.clone();
+        let saved = state_directory
+            .as_ref()
+            .and_then(|directory| load_position(directory, &path));
+        let log = match saved {
+            Some(position) => OpenLog::resume(&path, position),
+            None if config.read_from_start => None,
+            None => OpenLog::open(&path, SeekFrom::End(0))
+                .inspect_err(|error| {
+                    info!(%error, path = %path.display(), "audit log is not readable yet, waiting for it");
+                })
+                .ok(),
+        };
+
         let mut tail = Self {
             path,
-            file: None,
-            inode: 0,
-            position: 0,
-            line: Vec::new(),
-            splitter: Splitter::default(),
+            log,
+            intake,
+            state_directory,
+            saved,
+            is_save_failing: false,
         };
-        if let Err(error) = tail.open(at_end) {
-            info!(%error, path = %tail.path.display(), "audit log is not readable yet, waiting for it");
+        if saved.is_none() {
+            tail.save_position(
+                tail.log
+                    .as_ref()
+                    .map(|log| log.position)
+                    .unwrap_or_default(),
+            );
         }
         tail
     }
 
-    /// Returns the events written since the last call, up to a full batch.
-    pub(super) fn read(&mut self) -> io::Result<Vec<AuditEvent>> {
-        let mut events = Vec::new();
-        if self.file.is_none() {
-            let at_end = false;
-            match self.open(at_end) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(events),
-                result => result?,
-            }
-        }
-
-        while events.len() < BATCH_EVENTS_MAX {
-            let Some(file) = &mut self.file else {
-                return Ok(events);
+    pub(super) async fn run(mut self, stop: CancellationToken) {
+        while !stop.is_cancelled() {
+            // Reads block, so move the reader to the blocking pool and take it back afterward. The
+            // task can only fail during runtime shutdown.
+            let task = tokio::task::spawn_blocking(move || (self.read(), self));
+            let Ok((result, tail)) = task.await else {
+                return;
             };
-            let count = file.read_until(b'\n', &mut self.line)?;
-            self.position += count as u64;
-            if !self.line.ends_with(b"\n") {
-                // We hit EOF, possibly mid-line. Close a rotated file only once it is fully read;
-                // the next call opens its replacement.
-                if count == 0 && self.is_rotated_or_truncated() {
-                    self.file = None;
-                }
-                return Ok(events);
-            }
+            self = tail;
 
-            let line = std::mem::take(&mut self.line);
-            if let Some(text) = self.splitter.push(&line) {
-                count_invalid(parse_log_entry(&text, &mut events));
+            let has_more = result.unwrap_or_else(|error| {
+                warn!(%error, path = %self.path.display(), "failed to read audit log, retrying");
+                false
+            });
+            if !has_more {
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
-        Ok(events)
     }
 
-    fn open(&mut self, at_end: bool) -> io::Result<()> {
-        let mut file = tiercel_disk::open(&self.path)?;
-        self.position = if at_end {
-            file.seek(SeekFrom::End(0))?
-        } else {
-            0
+    /// Evaluates new events, and saves the position once their alerts are stored. Returns whether
+    /// there may be more to read.
+    pub(super) fn read(&mut self) -> io::Result<bool> {
+        let log = match &mut self.log {
+            Some(log) => log,
+            None => match OpenLog::open(&self.path, SeekFrom::Start(0)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+                result => self.log.insert(result?),
+            },
         };
-        self.inode = file.metadata()?.ino();
-        self.file = Some(BufReader::new(file));
-        self.line.clear();
-        self.splitter = Splitter::default();
-        Ok(())
+        if log.is_truncated()? {
+            self.log = None;
+            return Ok(true);
+        }
+
+        // The writer may keep using a rotated file until it writes to the replacement.
+        let is_replaced = fs::metadata(&self.path)
+            .is_ok_and(|new| new.ino() != log.position.inode && new.len() > 0);
+        log.splitter.is_growing = !is_replaced;
+
+        let mut count = 0;
+        while count < DOCUMENTS_PER_COMMIT_MAX
+            && let Some(document) = log.splitter.next_document()?
+        {
+            self.intake.add_document(&document);
+            count += 1;
+        }
+
+        let position = log.update_position();
+        if self.intake.commit().is_ok() {
+            self.save_position(position?);
+        }
+
+        let has_more = count == DOCUMENTS_PER_COMMIT_MAX;
+        if is_replaced && !has_more {
+            self.log = None;
+        }
+        Ok(has_more || is_replaced)
     }
 
-    fn is_rotated_or_truncated(&self) -> bool {
-        std::fs::metadata(Path::new(&self.path))
-            .is_ok_and(|metadata| metadata.ino() != self.inode || metadata.len() < self.position)
+    fn save_position(&mut self, position: Position) {
+        let Some(directory) = &self.state_directory else {
+            return;
+        };
+        if self.saved.replace(position) == Some(position) {
+            return;
+        }
+
+        let saved = SavedPosition {
+            path: self.path.clone(),
+            position,
+        };
+        let result = create_private_directory(directory).and_then(|()| {
+            let json = serde_json::to_vec(&saved)?;
+            write_atomically(&directory.join(POSITION_FILE), &json, Durability::Cached)
+        });
+        if let Err(error) = &result
+            && !self.is_save_failing
+        {
+            warn!(%error, directory = %directory.display(), "failed to save the audit log position: a restart will skip or repeat events");
+        }
+        self.is_save_failing = result.is_err();
+    }
+}
+
+fn load_position(directory: &Path, log: &Path) -> Option<Position> {
+    let json = tiercel_disk::read(&directory.join(POSITION_FILE)).ok()?;
+    match serde_json::from_slice::<SavedPosition>(&json) {
+        Ok(saved) => (saved.path == log).then_some(saved.position),
+        Err(error) => {
+            warn!(%error, "the audit log position is corrupt, reading from the start");
+            Some(Position::default())
+        }
+    }
+}
+
+impl Position {
+    fn at(file: &File, offset: u64) -> io::Result<Self> {
+        let length = offset.min(CHECKSUM_BYTES);
+        let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
+        file.read_exact_at(&mut bytes, offset - length)?;
+        Ok(Self {
+            inode: file.metadata()?.ino(),
+            offset,
+            checksum: crc32fast::hash(&bytes),
+        })
+    }
+}
+
+impl OpenLog {
+    fn open(path: &Path, from: SeekFrom) -> io::Result<Self> {
+        let mut file = tiercel_disk::open(path)?;
+        let start_offset = file.seek(from)?;
+        Ok(Self {
+            start_offset,
+            position: Position::at(&file, start_offset)?,
+            splitter: Splitter::new(BufReader::new(file), DOCUMENT_BYTES_MAX),
+        })
+    }
+
+    /// Reopens the file that was being read, which may have been renamed within its directory.
+    fn resume(path: &Path, position: Position) -> Option<Self> {
+        let siblings = fs::read_dir(path.with_file_name("."))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let log = std::iter::once(path.to_owned())
+            .chain(siblings.map(|entry| entry.path()))
+            .filter(|path| fs::metadata(path).is_ok_and(|file| file.ino() == position.inode))
+            .filter_map(|path| Self::open(&path, SeekFrom::Start(position.offset)).ok())
+            .find(|log| log.position == position);
+
+        if log.is_none() && position != Position::default() {
+            report_loss(
+                "the audit log was removed or truncated while the agent was stopped, so events may \
+                 have been missed; check the rotated logs with `tiercel-agent replay`",
+            );
+        }
+        log
+    }
+
+    fn is_truncated(&self) -> io::Result<bool> {
+        match Position::at(self.splitter.reader.get_ref(), self.position.offset) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(true),
+            result => Ok(result? != self.position),
+        }
+    }
+
+    fn update_position(&mut self) -> io::Result<Position> {
+        let offset = self.start_offset + self.splitter.bytes_returned;
+        if offset != self.position.offset {
+            self.position = Position::at(self.splitter.reader.get_ref(), offset)?;
+        }
+        Ok(self.position)
     }
 }

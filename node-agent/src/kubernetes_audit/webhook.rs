@@ -1,13 +1,13 @@
-//! Receives audit events from the API server's webhook backend.
+//! Receives audit events from the API server's webhook backend or a log shipper.
 //!
 //! Overflow policy: each request carries one batch of events, and its response is sent only after
-//! the batch is evaluated. While [`BATCHES_MAX`] batches are pending, additional requests are
-//! counted and rejected with status 429. The API server retries those requests.
+//! their alerts are stored. While [`BATCHES_MAX`] batches are pending, additional requests are
+//! counted and rejected with status 429. The sender retries those requests.
 
 use std::fmt;
-use std::future::Future;
+use std::io::{self, Read as _};
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,20 +15,26 @@ use anyhow::Context as _;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
+use flate2::bufread::MultiGzDecoder;
+use parking_lot::Mutex;
+use ring::digest::{SHA256, digest};
 use rustls::ServerConfig;
-use tiercel_detection::event::AuditEvent;
 use tiercel_http_server::{
-    BodyError, Limits, Protocol, RunningServer, Server, read_body, remote_address,
+    BodyError, Limits, Protocol, RunningServer, Server, mark_authenticated, read_body,
 };
+use tiercel_tls::{HttpsFiles, check_validity};
 use tokio::sync::Semaphore;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
-use super::metrics::{count_invalid, count_rejected};
-use super::parse::{BODY_BYTES_MAX, parse};
+use super::health::report_loss;
+use super::intake::{Intake, NotStored};
+use super::metrics::{RecordCounts, count_rejected};
+use super::split::{DOCUMENT_BYTES_MAX, Splitter};
+use crate::config::{WebhookConfig, WebhookTls};
 use crate::exporter::REJECTIONS;
 
 /// One thread is enough: an API server sends one batch at a time, and evaluation runs on other
@@ -53,25 +59,17 @@ const LIMITS: Limits = Limits {
     body_timeout: Duration::from_secs(30),
     // Pending batches count against this limit. Leave room for one more body so that its request
     // can be read and rejected with status 429.
-    buffered_bytes_max: (BATCHES_MAX + 1) * BODY_BYTES_MAX,
+    buffered_bytes_max: (BATCHES_MAX + 1) * DOCUMENT_BYTES_MAX,
 };
 
 const RETRY_AFTER_SECONDS: &str = "1";
 
-/// Resolves once the batch has been evaluated.
-pub type SinkFuture = Pin<Box<dyn Future<Output = Result<(), Overloaded>> + Send>>;
-
-/// A consumer of audit event batches.
-pub type AuditSink = Arc<dyn Fn(Vec<AuditEvent>) -> SinkFuture + Send + Sync>;
-
-/// The detection stage is overloaded or has stopped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Overloaded;
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// A running webhook.
-pub struct Webhook {
+pub(super) struct Webhook {
     /// The bound address.
-    pub address: SocketAddr,
+    pub(super) address: SocketAddr,
     server: RunningServer,
 }
 
@@ -85,39 +83,42 @@ impl fmt::Debug for Webhook {
 
 impl Webhook {
     /// Stops the server after draining the pending batches.
-    pub async fn stop(&self) {
+    pub(super) async fn stop(&self) {
         self.server.stop().await;
     }
 }
 
 struct WebhookState {
     path: String,
-    sink: AuditSink,
+    bearer_token_file: Option<PathBuf>,
+    /// Only the request that holds this lock is decompressed and parsed, which bounds memory use.
+    intake: Mutex<Intake>,
     batch_permits: Semaphore,
 }
 
-/// Serves the webhook at `path`, over TLS if configured.
+/// Serves the webhook, over TLS if configured.
 ///
 /// # Errors
 /// Returns an error if the address can't be bound or the server fails to start.
-pub fn serve(
-    listen: SocketAddr,
-    path: &str,
-    tls: Option<ServerConfig>,
-    sink: AuditSink,
-) -> anyhow::Result<Webhook> {
+pub(super) fn serve(config: &WebhookConfig, intake: Intake) -> anyhow::Result<Webhook> {
+    let listen = config.listen;
+    let path = config.path.as_str();
+    let tls = config.tls.as_ref().map(tls_config);
     let listener = tiercel_http_server::bind(listen)
         .with_context(|| format!("failed to listen for audit events on {listen}"))?;
     let address = listener
         .local_addr()
         .context("failed to get the audit webhook's local address")?;
-    if tls.is_none() && !address.ip().is_loopback() {
-        warn!(%address, "audit webhook is listening without TLS: any host that can reach it can inject events");
+    if config.is_open_to_network() {
+        warn!(%address, "audit webhook has no authentication: any host that can reach it can inject events");
+    } else if tls.is_none() && !address.ip().is_loopback() {
+        warn!(%address, "audit webhook is listening without TLS: its token can be intercepted");
     }
 
     let state = Arc::new(WebhookState {
         path: path.to_owned(),
-        sink,
+        bearer_token_file: config.bearer_token_file.clone(),
+        intake: Mutex::new(intake),
         batch_permits: Semaphore::new(BATCHES_MAX),
     });
     // Match the path in the handler, because the router would treat `{` as the start of a pattern.
@@ -139,17 +140,45 @@ pub fn serve(
     Ok(Webhook { address, server })
 }
 
-/// Handles one request, responding once its batch has been evaluated.
+fn tls_config(tls: &WebhookTls) -> ServerConfig {
+    if let Err(error) = check_validity(&tls.certificate, &tls.key) {
+        error!(%error, "the API server cannot connect to the audit webhook");
+    }
+    let files = HttpsFiles::new(&tls.certificate, &tls.key, tls.client_ca.as_deref());
+    if let Some(error) = files.error() {
+        error!(
+            error,
+            "audit webhook will reject connections until its TLS files are valid"
+        );
+    }
+    files.into_config()
+}
+
 async fn receive(State(state): State<Arc<WebhookState>>, request: Parts, body: Body) -> Response {
     if request.uri.path() != state.path {
         return StatusCode::NOT_FOUND.into_response();
+    }
+    if let Some(file) = &state.bearer_token_file {
+        match has_token(&request, file) {
+            Ok(true) => mark_authenticated(&request),
+            Ok(false) => {
+                let headers = [(WWW_AUTHENTICATE, "Bearer")];
+                return reject("unauthorized", (StatusCode::UNAUTHORIZED, headers));
+            }
+            Err(error) => {
+                report_loss(&format!(
+                    "failed to read the audit webhook's token: {error}"
+                ));
+                return reject("token_file", StatusCode::SERVICE_UNAVAILABLE);
+            }
+        }
     }
     if !is_json(&request) {
         let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
         return reject("content_type", (status, "expected application/json"));
     }
 
-    let body = match read_body(body, BODY_BYTES_MAX).await {
+    let body = match read_body(body, DOCUMENT_BYTES_MAX).await {
         Ok(body) => body,
         Err(error) => return reject_body(&error),
     };
@@ -159,27 +188,74 @@ async fn receive(State(state): State<Arc<WebhookState>>, request: Parts, body: B
         return reject_as_busy();
     };
 
-    let parsed = match parse(&body) {
-        Ok(parsed) => parsed,
-        Err(error) => {
-            warn!(%error, peer = %remote_address(&request), "rejected audit events");
-            return reject("not_audit", (StatusCode::BAD_REQUEST, error.to_string()));
-        }
-    };
-    count_invalid(parsed.invalid_count);
+    let state = Arc::clone(&state);
+    tokio::task::spawn_blocking(move || evaluate(body, &mut state.intake.lock()))
+        .await
+        .unwrap_or_else(|_| reject_as_busy())
+}
 
-    // The parsed events own their strings, so free the body before waiting for evaluation.
-    drop(body);
-    match (state.sink)(parsed.events).await {
-        Ok(()) => StatusCode::OK.into_response(),
-        Err(Overloaded) => reject_as_busy(),
+fn evaluate(body: Vec<u8>, intake: &mut Intake) -> Response {
+    let body = match decompress(body) {
+        Ok(body) => body,
+        Err(error) => return reject_body(&error),
+    };
+
+    let mut splitter = Splitter::new(body.as_slice(), DOCUMENT_BYTES_MAX);
+    while let Some(document) = splitter.next_document().expect("reading memory can't fail") {
+        intake.add_document(&document);
     }
+
+    match intake.commit() {
+        // After a 400, syslog-ng would resend this batch forever and hold back all later ones.
+        Ok(RecordCounts {
+            events: 0,
+            ignored: 0,
+            invalid: 1..,
+        }) => {
+            let status = StatusCode::UNPROCESSABLE_ENTITY;
+            reject("not_audit", (status, "no valid audit records"))
+        }
+        Ok(_) => StatusCode::OK.into_response(),
+        Err(NotStored) => reject_as_busy(),
+    }
+}
+
+fn decompress(body: Vec<u8>) -> Result<Vec<u8>, BodyError> {
+    if !body.starts_with(&GZIP_MAGIC) {
+        return Ok(body);
+    }
+
+    let bytes_max = DOCUMENT_BYTES_MAX;
+    let mut text = Vec::new();
+    MultiGzDecoder::new(body.as_slice())
+        .take(bytes_max as u64 + 1)
+        .read_to_end(&mut text)
+        .map_err(|error| BodyError::Incomplete(error.to_string()))?;
+    if text.len() > bytes_max {
+        return Err(BodyError::TooLarge { bytes_max });
+    }
+    Ok(text)
+}
+
+/// Reads the file each time, so that the token can be rotated without a restart.
+fn has_token(request: &Parts, file: &Path) -> io::Result<bool> {
+    let header = request.headers.get(AUTHORIZATION);
+    let Some((scheme, token)) =
+        header.and_then(|value| value.to_str().ok()?.trim().split_once(' '))
+    else {
+        return Ok(false);
+    };
+
+    // Comparing hashes keeps the response time from revealing the token.
+    let hash = |token: &str| digest(&SHA256, token.trim().as_bytes());
+    let expected = hash(&tiercel_disk::read_to_string(file)?);
+    Ok(scheme.eq_ignore_ascii_case("bearer") && hash(token).as_ref() == expected.as_ref())
 }
 
 fn is_json(request: &Parts) -> bool {
     let content_type = request.headers.get(CONTENT_TYPE);
     let text = content_type.and_then(|value| value.to_str().ok());
-    text.is_some_and(|text| text.contains("application/json"))
+    text.is_some_and(|text| text.contains("json"))
 }
 
 fn reject_body(error: &BodyError) -> Response {
@@ -187,6 +263,9 @@ fn reject_body(error: &BodyError) -> Response {
         BodyError::Incomplete(_) => reject("body", (StatusCode::BAD_REQUEST, "incomplete body")),
         BodyError::TooLarge { bytes_max } => {
             let message = format!("body exceeds {bytes_max} bytes");
+            report_loss(&format!(
+                "rejected audit events: {message}; reduce the sender's batch size"
+            ));
             reject("too_large", (StatusCode::BAD_REQUEST, message))
         }
         BodyError::Timeout(_) => reject("timeout", StatusCode::REQUEST_TIMEOUT),

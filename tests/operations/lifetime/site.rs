@@ -210,7 +210,7 @@ impl Site {
             "node": {"name": name},
             "rules": {"builtin": false, "files": [file("rules.yaml")]},
             "capture": {"source": "none"},
-            "kubernetes_audit": {"webhook": {"listen": free_address().unwrap()}},
+            "kubernetes_audit": {"idle_timeout": "0s", "webhook": {"listen": free_address().unwrap()}},
             "webserver": {"listen": free_address().unwrap()},
             "uplink": {
                 "aggregators": [self.address(member, "ingest")],

@@ -325,9 +325,9 @@ fn base_agent_config(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
 fn audit_config(input: AuditInput) -> KubernetesAuditConfig {
     match input {
         AuditInput::File(path) => KubernetesAuditConfig {
-            webhook: None,
             file: Some(path),
             read_from_start: true,
+            ..Default::default()
         },
         AuditInput::Tail(path) => KubernetesAuditConfig {
             file: Some(path),
@@ -345,7 +345,12 @@ fn audit_config(input: AuditInput) -> KubernetesAuditConfig {
                 client_ca: None,
             });
             KubernetesAuditConfig {
-                webhook: Some(WebhookConfig { listen, path, tls }),
+                webhook: Some(WebhookConfig {
+                    listen,
+                    path,
+                    tls,
+                    bearer_token_file: None,
+                }),
                 ..Default::default()
             }
         }
