@@ -167,7 +167,9 @@ impl Fixture<'_> {
         // Alerts accumulate in the spool while the cluster is down.
         self.cluster.member_mut(0).kill().unwrap();
         let first_event = self.events_sent + 1;
-        self.send_events(ALERTS_BEFORE_FAULT);
+        let code = self.send_events(ALERTS_BEFORE_FAULT);
+        let may_avoid_disk = fault == Fault::None && self.disk.is_some();
+        assert!(code == 200 || (code == 429 && may_avoid_disk), "{code}");
 
         // One case kills the agent, to also cover corruption after an unclean shutdown.
         match fault {
@@ -180,9 +182,12 @@ impl Fixture<'_> {
         // The agent must keep spooling after the corruption.
         self.inject_fault(fault);
         self.agent.restart().unwrap();
-        self.send_events(ALERTS_AFTER_FAULT);
+        let code = self.send_events(ALERTS_AFTER_FAULT);
         if fault == Fault::FullDisk {
+            assert_eq!(code, 429, "the alerts are only in memory");
             self.disk.unwrap().free().unwrap();
+        } else {
+            assert_eq!(code, 200);
         }
         self.cluster.member_mut(0).restart().unwrap();
         let reported = self.wait_until_acked();
@@ -250,8 +255,8 @@ impl Fixture<'_> {
         );
     }
 
-    /// Sends events to the agent, and waits until their alerts are in the spool.
-    fn send_events(&mut self, count: u64) {
+    /// Sends events to the agent, waits until their alerts are spooled, and returns the status.
+    fn send_events(&mut self, count: u64) -> u16 {
         let spooled = || {
             metric_sum(
                 &self.agent.metrics().unwrap(),
@@ -262,18 +267,18 @@ impl Fixture<'_> {
         let events: Vec<Value> = (self.events_sent + 1..=self.events_sent + count)
             .map(event)
             .collect();
-        let (code, body) = post(
+        let (code, _) = post(
             self.audit_webhook,
             "/k8s-audit",
             &json!({ "kind": "EventList", "items": events }),
         )
         .unwrap();
-        assert_eq!(code, 200, "{body}");
         wait_for("alerts to be spooled", SETTLE_TIMEOUT, || {
             (spooled() == expected).then_some(())
         })
         .unwrap();
         self.events_sent += count;
+        code
     }
 
     /// Corrupts the spool's files or fills its disk. The agent must not be running.

@@ -583,7 +583,7 @@ async fn webhook_status_tells_the_sender_whether_to_retry() {
             .await
             .unwrap()
             .status(),
-        400
+        422
     );
     assert_eq!(
         send("application/json", " ".repeat(DOCUMENT_BYTES_MAX + 1))
