@@ -229,3 +229,7 @@
 - values: {agent: {config: {containers: {kubernetes_api: {enabled: false}}}}}
   release: tiercel
   ClusterRole/falco-tiercel-agent: [not pods]
+# Agent settings are validated, but may be partial.
+- {values: {agent: {config: {rules: {file: [/team]}}}}, error: [/agent/config/rules, "'file' not allowed"]}
+- {values: {audit: {config: {outputs: {stdout: {format: xml}}}}}, error: [/audit/config/outputs/stdout/format]}
+- {values: {agent: {config: {uplink: {tls: {ca_file: /ca.crt}}}}}, agent: ["ca_file: /ca.crt, cert_file:"]}
