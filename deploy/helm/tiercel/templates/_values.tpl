@@ -23,8 +23,10 @@ falco-values.yaml maps some of them to this chart's values. Otherwise, they are 
   {{- if eq (toString (($falco.falcosidekick).webui).enabled) "false" }}{{ $_ := unset $falco.falcosidekick "webui" }}{{ end }}
   {{- $_ := set .Values "sidekickValues" ($falco.falcosidekick | default dict) }}
   {{- $_ := set .Values "customRules" (.Values.customRules | default dict) }}
-  {{- include "tiercel.keepCustomRules" (list .Values.agent.config .Values.customRules) }}
-  {{- include "tiercel.keepCustomRules" (list .Values.audit.config .Values.customRules) }}
+  {{- range list .Values.agent .Values.audit }}
+    {{- $_ := set . "config" (.config | default dict) }}
+    {{- include "tiercel.keepCustomRules" (list .config $.Values.customRules) }}
+  {{- end }}
   {{- if $falco.resources }}{{ include "tiercel.fillResourceDefaults" $falco.resources }}{{ end }}
   {{- range $from, $to := .Files.Get "falco-values.yaml" | fromYaml }}
     {{- $value := $falco }}
