@@ -47,7 +47,9 @@ def render(values, *arguments, variables={}, chart=CHART, release="falco"):
         return {"error": result.stderr}
     objects = {f"{obj['kind']}/{obj['metadata']['name']}": obj for obj in yaml.load_all(result.stdout, yaml.CSafeLoader) if obj}
     for daemon in ["agent", "aggregator"]:
-        name = next(key for key in objects if key.startswith("ConfigMap/") and key.endswith(f"-{daemon}")).split("/")[1]
+        name = next((key.split("/")[1] for key in objects if key.startswith("ConfigMap/") and key.endswith(f"-{daemon}")), None)
+        if not name:
+            continue
         file_names = ["agent.yaml"] if daemon == "agent" else ["aggregator.yaml", "shared.yaml"]
         files = {file: objects[f"ConfigMap/{name}"]["data"][file] for file in file_names}
         if secret := objects.get(f"Secret/{name}-falco"):

@@ -2,7 +2,7 @@
 # prefix means that the substring must be absent.
 - {values: {aggregatr: {replicas: 1}}, error: ["unknown value aggregatr; did you mean aggregator?"]}
 - {values: {agent: {toleration: []}}, error: [toleration]}
-- {values: {aggregator: {replicas: 2}}, error: ["must be one of 1, 3, 5"]}
+- {values: {aggregator: {replicas: 2}}, error: ["must be one of 0, 1, 3, 5"]}
 - {values: {falco: {load_plugins: [json, cloudtrail]}}, error: [cloudtrail is not supported]}
 - {values: {driver: {kind: gvisor}}, error: [gVisor]}
 - {values: {responseActions: {enabled: true}}, error: [response.enabled, Talon as a receiver]}
@@ -233,3 +233,4 @@
 - {values: {agent: {config: {rules: {file: [/team]}}}}, error: [/agent/config/rules, "'file' not allowed"]}
 - {values: {audit: {config: {outputs: {stdout: {format: xml}}}}}, error: [/audit/config/outputs/stdout/format]}
 - {values: {agent: {config: {uplink: {tls: {ca_file: /ca.crt}}}}}, agent: ["ca_file: /ca.crt, cert_file:"]}
+- {values: {aggregator: {replicas: 0}}, error: [requires agent.config.uplink.aggregators]}

@@ -149,6 +149,10 @@ def check_effects(cases):
                     failures.append(f"{key}: expected `{text}` in {actual}")
 
     check_common_values(cases["native Tiercel values"] | cases["audit logs"] | {"certificates": {"create": True}})
+    agents_only = render(cases["agents only"])
+    assert agents_only["agent"]["uplink"]["join"] == {"server": "tiercel.example.org:2802", "token_file": "/etc/tiercel/join/token"}
+    assert all(key.endswith("agent") for key in agents_only), list(agents_only)
+
     agent_values = render(cases["alerts to Slack and Alertmanager"])["Secret/falco-agent-falco"]["data"]["values.yaml"]
     assert b"hooks.slack.com" not in base64.b64decode(agent_values), "receiver secrets leaked to agents"
     assert helm(cases["gRPC with certificates"]).stdout == helm(cases["gRPC with certificates"]).stdout, "rendering must be deterministic for Argo CD"

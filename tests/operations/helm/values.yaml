@@ -86,3 +86,7 @@ native Tiercel values:
 audit logs:
   agent: {env: [{name: HTTPS_PROXY, value: "http://proxy.example.org:3128"}]}
   audit: {enabled: true, secretName: audit-token, tlsSecretName: audit-tls, service: {type: LoadBalancer}}
+agents only:
+  agent: {config: {uplink: {aggregators: ["tiercel.example.org:5050"], join: {server: "tiercel.example.org:2802"}}}}
+  aggregator: {replicas: 0}
+  monitoring: {serviceMonitor: {enabled: true}}

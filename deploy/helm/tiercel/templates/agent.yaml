@@ -269,7 +269,9 @@ uplink:
     {{- range $number := untilStep 1 (int .Values.aggregator.replicas | add1 | int) 1 }}
     - {{ $name }}-aggregator-{{ $number }}.{{ $name }}-aggregator:5050
     {{- end }}
-  join: {server: "{{ $name }}.{{ include "tiercel.namespace" . }}.svc:2802", token_file: /etc/tiercel/identity/token}
+  join:
+    server: {{ $name }}.{{ include "tiercel.namespace" . }}.svc:2802
+    token_file: /etc/tiercel/{{ empty .Values.aggregator.replicas | ternary "join" "identity" }}/token
   tls: {ca_file: /etc/tiercel/join/ca.crt, cert_file: /var/lib/tiercel/agent.pem, key_file: /var/lib/tiercel/agent.pem}
 webserver: {listen: "[::]:8765"}
 {{- end }}

@@ -1,4 +1,5 @@
 {{- include "tiercel.values" . }}
+{{- if .Values.aggregator.replicas }}
 {{- $service := include "tiercel.name" . }}
 {{- $name := printf "%s-aggregator" $service }}
 {{- $aggregator := list "aggregator" . }}
@@ -246,6 +247,11 @@ spec:
   type: {{ .Values.aggregator.service.type }}
   selector: {{ $selector }}
   ports: [{name: api, port: 2802, appProtocol: https}, {name: http-input, port: 2801}, {name: ingest, port: 5050}, {name: metrics, port: 2804}]
+{{- else if not (and (.Values.agent.config.uplink).aggregators ((.Values.agent.config.uplink).join).server) }}
+  {{- fail "aggregator.replicas=0 requires agent.config.uplink.aggregators and agent.config.uplink.join.server; see docs/tasks/multiple-clusters.md" }}
+{{- else if or .Values.aggregator.config .Values.sidekickValues .Values.sidekickService.enabled (include "tiercel.hasProxy" .) }}
+  {{- fail "aggregator.config, falcosidekick, sidekickService, uiService, ingress and httpRoute have no effect with aggregator.replicas=0" }}
+{{- end }}
 
 {{- /* Lets the aggregators verify agent tokens and check that nodes still exist. Pass true to also allow writing policy reports. */}}
 {{- define "tiercel.aggregatorRules" -}}

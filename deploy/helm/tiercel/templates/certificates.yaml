@@ -1,5 +1,5 @@
 {{- include "tiercel.values" . }}
-{{- if .Values.certificates.create }}
+{{- if and .Values.certificates.create .Values.aggregator.replicas }}
 {{- $name := printf "%s-certificates" (include "tiercel.name" .) }}
 {{- $metadata := include "tiercel.metadata" (list $name "certificates" .) }}
 {{- $pod := include "tiercel.certificatesPod" . }}

@@ -2,7 +2,7 @@
 {{- $name := include "tiercel.name" . }}
 {{- with .Values.monitoring.serviceMonitor }}
 {{- if .enabled }}
-{{- range $component := list "agent" "aggregator" ($.Values.audit.enabled | ternary "audit" "") | compact }}
+{{- range $component := list "agent" (empty $.Values.aggregator.replicas | ternary "" "aggregator") ($.Values.audit.enabled | ternary "audit" "") | compact }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 {{ include "tiercel.metadata" (list (printf "%s-%s" $name $component) $component $.Values.monitoring.serviceMonitor.labels $) }}

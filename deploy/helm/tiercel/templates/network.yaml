@@ -7,6 +7,7 @@
   {{- fail "networkPolicy.scrapers has no effect without networkPolicy.enabled" }}
 {{- end }}
 {{- if .Values.networkPolicy.enabled }}
+{{- if .Values.aggregator.replicas }}
 # The aggregators require a certificate or token, except for /metrics and `sidekickService` senders on the HTTP input port. Only
 # members need access to the Raft port.
 apiVersion: networking.k8s.io/v1
@@ -21,6 +22,7 @@ spec:
     {{- if include "tiercel.hasProxy" . }}
     - {ports: [{port: api-http, protocol: TCP}]{{ with .Values.networkPolicy.proxies }}, from: {{ toJson . }}{{ end }}}
     {{- end }}
+{{- end }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -1,4 +1,5 @@
 {{- include "tiercel.values" . }}
+{{- if .Values.aggregator.replicas }}
 {{- $name := include "tiercel.name" . }}
 # `helm test` passes once all members are reachable and caught up, and at least one node's agent is connected.
 apiVersion: v1
@@ -39,3 +40,4 @@ spec:
         secretName: {{ $name }}-aggregator
         defaultMode: 0440
         items: [{key: ca.crt, path: ca.crt}, {key: client.crt, path: client.crt}, {key: client.key, path: client.key}]
+{{- end }}
