@@ -6,7 +6,7 @@
 # afterward. Otherwise, starts a local cluster with the images from `make packages`, and also runs
 # the tests that need node access and the suites sourced below.
 #
-# For the local cluster, TESTS selects any of `tutorial chart identity members response incidents
+# For the local cluster, TESTS selects any of `tutorial chart gitops identity members response incidents
 # falco`, or `release` to test the output of `make release`. IPV6=1 makes the cluster IPv6-only,
 # which the `incidents` and `falco` suites don't support.
 set -euo pipefail
@@ -14,6 +14,7 @@ root=$(realpath "$(dirname "$0")/../..")
 source "$root/dev/shell.sh"
 PATH=$PATH:$root/.tools/kubernetes/bin
 source "$root/dev/kubernetes/falco.sh"
+source "$root/dev/kubernetes/gitops.sh"
 source "$root/dev/kubernetes/identity.sh"
 source "$root/dev/kubernetes/incidents.sh"
 source "$root/dev/kubernetes/response.sh"
@@ -22,7 +23,7 @@ install_arguments=("$@")
 namespace=tiercel-test
 
 helm() {
-  if [ "$1" = install ] || [ "$1 $2" = "upgrade falco" ]; then
+  if [ "$1" = install ] || [ "$1" = template ] || [ "$1 $2" = "upgrade falco" ]; then
     command helm "$@" "${install_arguments[@]}"
   else
     command helm "$@"
@@ -384,7 +385,7 @@ in_new_cluster() {
     install_arguments+=(--set "agent.securityContext.capabilities.add={${capabilities// /}}")
   fi
   (cd "$root/target/packages" && run_docs air-gapped)
-  for test in ${TESTS:-tutorial chart identity members response incidents falco}; do "test_$test"; done
+  for test in ${TESTS:-tutorial chart gitops identity members response incidents falco}; do "test_$test"; done
 }
 
 test_chart() {
