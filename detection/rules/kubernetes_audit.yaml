@@ -235,3 +235,35 @@
       - {ka.stage: ResponseComplete, ka.response.code: 200, ka.user.name: 'system:anonymous', ka.verb: get, ka.uri: '/livez?verbose'}
       - {ka.stage: ResponseComplete, ka.response.code: 403, ka.user.name: 'system:anonymous', ka.verb: list, ka.uri: /api/v1/secrets}
       - {ka.stage: ResponseComplete, ka.response.code: 200, ka.user.name: 'system:anonymous', ka.verb: get, ka.target.resource: configmaps, ka.target.namespace: kube-public, ka.target.name: cluster-info}
+
+# An event lists the request, then the response's spec, then its status. A patch is evaluated by the resulting spec.
+- macro: audit_change_is_cut_off
+  condition: >
+    (not jevt.value[/responseObject] exists
+     or (ka.verb = patch and (jevt.value[/requestObject/spec] exists or jevt.value[/requestObject/0] exists) and not jevt.value[/responseObject/status] exists))
+
+- rule: Audit event truncated
+  desc: >
+    An audit event was cut off before its result, or within a change to a workload or permissions. An attacker can pad a
+    request to hide it from the other rules.
+    False positives: large workloads and roles on platforms that limit the size of audit events.
+    What to do: inspect the object. If the alert names none, look up the audit ID in the platform's log.
+  condition: >
+    jevt.value[/annotations/audit.k8s.io~1truncated] = true and ka.stage in (ResponseStarted, ResponseComplete)
+    and (not ka.response.code exists
+         or (audit_change_is_cut_off
+             and (audit_workload_written or (audit_pod_written and not ka.target.subresource = status)
+                  or (audit_succeeded and audit_writes and ka.target.resource in (clusterrolebindings, rolebindings))
+                  or (audit_succeeded and audit_writes and ka.target.resource in (clusterroles, roles) and not audit_system_user))))
+  output: Audit event truncated | user=%ka.user.name as=%ka.impuser.name verb=%ka.verb resource=%ka.target.resource name=%ka.target.name namespace=%ka.target.namespace id=%ka.auditid
+  priority: WARNING
+  source: k8s_audit
+  tags: [k8s, mitre_defense_evasion, T1562]
+  examples:
+    fires:
+      - {'jevt.value[/annotations/audit.k8s.io~1truncated]': 'true', ka.stage: ResponseStarted}
+      - {'jevt.value[/annotations/audit.k8s.io~1truncated]': 'true', ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: clusterrolebindings}
+      - {'jevt.value[/annotations/audit.k8s.io~1truncated]': 'true', ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: patch, ka.target.resource: daemonsets, 'jevt.value[/requestObject/spec]': '{}', 'jevt.value[/responseObject]': '{}'}
+    quiet:
+      - {'jevt.value[/annotations/audit.k8s.io~1truncated]': 'true', ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: update, ka.target.resource: nodes}
+      - {'jevt.value[/annotations/audit.k8s.io~1truncated]': 'true', ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: update, ka.target.resource: daemonsets, 'jevt.value[/responseObject]': '{}'}
