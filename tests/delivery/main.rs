@@ -1,6 +1,7 @@
 //! Tests alert delivery from agents to receivers under faults, overload and attacks, as well as
 //! TLS, certificate revocation, rule bundles and upgrades.
 
+mod audit_log;
 mod chaos;
 mod corrupt_spool;
 mod exactly_once;
