@@ -237,10 +237,9 @@ impl OpenLog {
     }
 
     fn is_truncated(&self) -> io::Result<bool> {
-        match Position::at(self.splitter.reader.get_ref(), self.position.offset) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(true),
-            result => Ok(result? != self.position),
-        }
+        let mut file = self.splitter.reader.get_ref();
+        Ok(file.metadata()?.len() < file.stream_position()?
+            || Position::at(file, self.position.offset)? != self.position)
     }
 
     fn update_position(&mut self) -> io::Result<Position> {
