@@ -55,7 +55,7 @@ make_network() {
 }
 
 configure() {
-  mkdir -p "$state_dir"/{audit,cni,pki,volumes} "$(dirname "$CONTAINERD_ADDRESS")"
+  mkdir -p "$state_dir"/{audit,cni,manifests,pki,volumes} "$(dirname "$CONTAINERD_ADDRESS")"
   cat >"$state_dir/kubeadm.yaml" <<EOF
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
@@ -108,6 +108,7 @@ failSwapOn: false
 localStorageCapacityIsolation: false
 podLogsDir: $state_dir/pod-logs
 resolvConf: ""
+staticPodPath: $state_dir/manifests
 volumePluginDir: $state_dir/plugins
 EOF
   cat >"$state_dir/Corefile" <<EOF
