@@ -150,7 +150,7 @@ async fn late_audit_event_is_reported_in_chat_but_does_not_page() {
         );
         let replies = scenario.notifications.iter().filter(|notification| {
             notification.thread.is_some()
-                && matches!(&notification.content, Content::Finding(finding) if finding.alert.output.ends_with("shop/cart-0 to kim"))
+                && matches!(&notification.content, Content::Finding(finding) if finding.alert.output.ends_with("by kim in shop/cart-0"))
         });
         assert_eq!(replies.count(), reply_count);
     }

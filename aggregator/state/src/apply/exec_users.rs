@@ -120,10 +120,7 @@ impl State {
         }
 
         let origin = &incident.origin;
-        let message = format!(
-            "Audit events attribute the exec session in pod {} to {}",
-            origin.name, origin.user
-        );
+        let message = format!("Audit events indicate an {}", origin.describe());
         let notice = StoredAlert::from_cluster(&Alert {
             hostname: incident.sender.name.clone(),
             ..internal_alert(EXEC_USER_RULE, Priority::Notice, &message, self.now)

@@ -752,7 +752,8 @@ impl Activity {
         }
         if origin.kind == OriginKind::ExecSession {
             warnings
-                .push("other exec sessions will still alert, even for the same user".to_owned());
+                .push("this user's other sessions will still alert; but if the agent can't read pod specs, \
+                 anyone who runs the same noninteractive command in this container is silenced too".to_owned());
         }
         if origin.kind == OriginKind::Host && self.selector.program_field.is_some() {
             warnings.push(
