@@ -56,6 +56,20 @@ impl Enricher {
             return;
         };
 
+        // The exec that made this process a private copy of runc wasn't seen.
+        if let Some(runc) = self
+            .parent_process(id)
+            .filter(|parent| is_runc_init(&process, parent))
+            .cloned()
+        {
+            self.processes.update(id, |process| {
+                process.is_installed = true;
+                process.real_name = runc.real_name.clone();
+                set_trusted_program(process, runc.trusted_program.clone());
+            });
+            return;
+        }
+
         // An upgrade may have replaced or removed the file since root or systemd started it, and
         // systemd can give a service its own user namespace.
         let is_service = process.container.is_none()
@@ -107,14 +121,10 @@ impl Enricher {
             return false;
         };
         // runc can move its child to the container's cgroup before the child has copied itself.
-        let has_runtime_mounts = self
-            .processes
-            .parent_of(id)
-            .and_then(|parent| self.processes.get(parent))
-            .is_some_and(|parent| {
-                parent.real_name == process.real_name
-                    && parent.mount_namespace == process.mount_namespace
-            });
+        let has_runtime_mounts = self.parent_process(id).is_some_and(|parent| {
+            parent.real_name == process.real_name
+                && parent.mount_namespace == process.mount_namespace
+        });
 
         (has_runtime_mounts || self.parent_in_same_container(id).is_some())
             && process.is_installed
@@ -232,11 +242,26 @@ impl Enricher {
         self.host.ownership(&pids, path)
     }
 
+    fn parent_process(&self, id: ProcessInstance) -> Option<&Arc<Process>> {
+        self.processes.get(self.processes.parent_of(id)?)
+    }
+
     /// Two host processes count as being in the same container.
     fn parent_in_same_container(&self, id: ProcessInstance) -> Option<&Arc<Process>> {
-        let parent = self.processes.get(self.processes.parent_of(id)?)?;
+        let parent = self.parent_process(id)?;
         (container_id(parent) == container_id(self.processes.get(id)?)).then_some(parent)
     }
+}
+
+/// A container chooses its command's arguments, so this requires a runc that exits instead of
+/// staying as that command's parent.
+fn is_runc_init(process: &Process, parent: &Process) -> bool {
+    let mut parent_arguments = parent.arguments.iter();
+    matches!(&*process.arguments, [argument] if &**argument == "init")
+        && &*parent.real_name == "runc"
+        && parent.is_installed
+        && is_host_root(parent)
+        && parent_arguments.any(|argument| matches!(&**argument, "create" | "--detach"))
 }
 
 fn set_trusted_program(process: &mut Process, program: Option<Text>) {

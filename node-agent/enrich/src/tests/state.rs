@@ -467,6 +467,34 @@ fn runtime_may_copy_itself_until_it_has_the_container_mounts() {
 }
 
 #[test]
+fn runc_init_is_recognized_without_its_exec() {
+    for (command, is_installed) in [
+        ("runc create a", true),
+        ("runc run a", false),
+        ("sh create", false),
+    ] {
+        let init = ScannedProcess {
+            pid: 201,
+            start_ticks: 201,
+            parent_pid: 200,
+            arguments: vec!["runc".into(), "init".into()],
+            ..ScannedProcess::default()
+        };
+        let host = TestHost::default();
+        host.edit(|data| data.processes.insert(201, init));
+        let mut enricher = enricher(&host);
+
+        let mut parent = exec(200, 100, command);
+        if let KernelEventData::Exec(exec) = &mut parent.data {
+            exec.exe_location = ExeLocation::RootOwned;
+        }
+        enricher.handle(&parent);
+        let event = enricher.handle(&open(201, "/x")).unwrap();
+        assert_eq!(event.process.is_installed, is_installed, "{command}");
+    }
+}
+
+#[test]
 fn container_is_recognized_after_its_cgroup_is_evicted() {
     let mut enricher = enricher(&TestHost::default());
     let path = format!("/docker/{CONTAINER_ID}");
