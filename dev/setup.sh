@@ -125,6 +125,9 @@ need_packages() {
     need_podman
     need ip iproute2
     need iptables iptables
+    need busybox busybox-static
+    need nginx nginx-light
+    need redis-server redis-server
     need docker-registry docker-registry
     need_chromium chromium
     need openssl openssl

@@ -9,6 +9,8 @@
 # For the local cluster, TESTS selects any of `tutorial chart gitops identity members response incidents
 # falco`, or `release` to test the output of `make release`. IPV6=1 makes the cluster IPv6-only,
 # which the `incidents` and `falco` suites don't support.
+#
+# TESTS=quiet runs ordinary workloads for MINUTES (30 by default) and fails on any warning.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 source "$root/dev/shell.sh"
@@ -17,6 +19,7 @@ source "$root/dev/kubernetes/falco.sh"
 source "$root/dev/kubernetes/gitops.sh"
 source "$root/dev/kubernetes/identity.sh"
 source "$root/dev/kubernetes/incidents.sh"
+source "$root/dev/kubernetes/quiet.sh"
 source "$root/dev/kubernetes/response.sh"
 source "$root/dev/kubernetes/tutorial.sh"
 install_arguments=("$@")
