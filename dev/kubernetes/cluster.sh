@@ -8,6 +8,7 @@
 set -euo pipefail
 
 readonly state_dir=/tmp/tiercel-kubernetes network=tiercel-kubernetes
+readonly audit_log=$state_dir/audit/audit.log
 if [ -n "${IPV6:-}" ]; then
   readonly outside=fd00:213::1 node=fd00:213::2 link=(126 nodad) pod_cidr=fd00:214::/64 \
   service_cidr=fd00:96::/112 any=::
@@ -15,7 +16,8 @@ else
   readonly outside=10.213.0.1 node=10.213.0.2 link=(30) pod_cidr=10.214.0.0/24 \
   service_cidr=10.96.0.0/16 any=0.0.0.0
 fi
-tools=$(realpath "$(dirname "$0")/../../.tools/cluster")
+root=$(realpath "$(dirname "$0")/../..")
+tools=$(realpath "$root/.tools/cluster")
 export PATH=$tools/bin:$PATH KUBECONFIG=$state_dir/admin.conf \
   CONTAINERD_ADDRESS=/run/k3s/containerd/containerd.sock
 
@@ -53,7 +55,7 @@ make_network() {
 }
 
 configure() {
-  mkdir -p "$state_dir"/{cni,pki,volumes} "$(dirname "$CONTAINERD_ADDRESS")"
+  mkdir -p "$state_dir"/{audit,cni,manifests,pki,volumes} "$(dirname "$CONTAINERD_ADDRESS")"
   cat >"$state_dir/kubeadm.yaml" <<EOF
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
@@ -106,6 +108,7 @@ failSwapOn: false
 localStorageCapacityIsolation: false
 podLogsDir: $state_dir/pod-logs
 resolvConf: ""
+staticPodPath: $state_dir/manifests
 volumePluginDir: $state_dir/plugins
 EOF
   cat >"$state_dir/Corefile" <<EOF
@@ -124,6 +127,8 @@ start_control_plane() {
   spawn etcd etcd --data-dir "$state_dir/etcd" --unsafe-no-fsync
   spawn apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$node" \
     --secure-port 6443 \
+    --audit-policy-file "$root/deploy/kubernetes/audit-policy.yaml" \
+    --audit-log-path "$audit_log" --audit-log-maxsize 10000 \
     --allow-privileged --authorization-mode Node,RBAC --service-cluster-ip-range "$service_cidr" \
     --client-ca-file "$pki/ca.crt" --tls-cert-file "$pki/apiserver.crt" \
     --tls-private-key-file "$pki/apiserver.key" \
@@ -244,6 +249,7 @@ case ${1:-} in
     make_storage
     printf 'export PATH=%q:$PATH KUBECONFIG=%q CONTAINERD_ADDRESS=%q CONTAINERD_PID=%q\n' \
       "$tools/bin" "$KUBECONFIG" "$CONTAINERD_ADDRESS" "$(cat "$state_dir/containerd.pid")" >"$state_dir/env"
+    printf 'export AUDIT_LOG=%q\n' "$audit_log" >>"$state_dir/env"
     echo "$state_dir/env"
     ;;
   stop) stop ;;

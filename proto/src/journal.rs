@@ -9,9 +9,9 @@ use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use prost::Message as _;
-use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
+use tiercel_alert::{Alert, CLUSTER_FIELD, FieldValue, Priority, Timestamp, split_cluster};
 
-use crate::v1::{Activity, JournalEntry, OriginFields, Relation};
+use crate::v1::{Activity, Container, JournalEntry, OriginFields, Relation};
 
 /// Maximum encoded size of the entries in one [`Activity`].
 pub const ACTIVITY_BYTES_MAX: usize = 32 << 10;
@@ -21,6 +21,9 @@ pub const ACTIVITY_ENTRIES_MAX: usize = 400;
 
 /// Maximum size of each string in an entry, so that any entry fits in an `Activity`.
 pub const TEXT_BYTES_MAX: usize = 4 << 10;
+
+/// Fits any valid pod name, or repository and tag.
+const CONTAINER_TEXT_BYTES_MAX: usize = 384;
 
 /// Maximum size of an encoded [`AgentResponse`](crate::v1::AgentResponse).
 pub const RESPONSE_BYTES_MAX: usize = 64 << 10;
@@ -99,10 +102,14 @@ impl OriginFields {
     }
 
     /// Returns a placeholder alert that contains only this origin. Used for incident lookup, scope
-    /// checks and the alert history, which all operate on alerts.
+    /// checks and the alert history, which all operate on alerts. The cluster comes from
+    /// `hostname`, never from the fields.
     pub fn to_alert(&self, hostname: &str) -> Alert {
-        let fields = self.fields.iter();
-        Alert {
+        let fields = self
+            .fields
+            .iter()
+            .filter(|(name, _)| *name != CLUSTER_FIELD);
+        let mut alert = Alert {
             time: Timestamp(0),
             rule: "activity".into(),
             priority: Priority::Debug,
@@ -120,6 +127,27 @@ impl OriginFields {
                 .collect(),
             tags: [].into(),
             processes: Vec::new(),
+        };
+
+        let (_, cluster) = split_cluster(hostname);
+        if !cluster.is_empty() {
+            alert.add_field(CLUSTER_FIELD, FieldValue::Text(cluster.into()));
+        }
+        alert
+    }
+}
+
+impl Container {
+    fn truncate(&mut self, bytes_max: usize) {
+        for text in [
+            &mut self.id,
+            &mut self.name,
+            &mut self.pod_namespace,
+            &mut self.pod_name,
+            &mut self.image,
+            &mut self.image_digest,
+        ] {
+            truncate_with_ellipsis(text, bytes_max);
         }
     }
 }
@@ -159,12 +187,20 @@ impl JournalEntry {
             truncate_with_ellipsis(&mut connection.client, bytes_max);
             truncate_with_ellipsis(&mut connection.server, bytes_max);
         }
+        if let Some(container) = &mut self.container {
+            container.truncate(bytes_max.min(CONTAINER_TEXT_BYTES_MAX));
+        }
     }
 
     /// Returns whether the process is in the incident's lineage, other than as its server or as
     /// part of login startup.
     pub fn is_involved(&self) -> bool {
         matches!(self.relation(), Relation::Descendant | Relation::Handoff)
+    }
+
+    /// Returns whether the executable and the script are both part of a container's image.
+    pub fn is_from_image(&self) -> bool {
+        self.is_installed && self.container.is_some()
     }
 
     /// Returns the path and hash of the executable and the script, skipping any that weren't
@@ -327,6 +363,14 @@ mod tests {
         ] {
             assert!(!is_secret_file(path), "{path}");
         }
+    }
+
+    #[test]
+    fn origin_fields_cannot_choose_a_cluster() {
+        let fields = [(CLUSTER_FIELD.to_owned(), "prod".to_owned())].into();
+        let forged = OriginFields { fields };
+        assert_eq!(forged.to_alert("node-1@staging").cluster(), "staging");
+        assert_eq!(forged.to_alert("node-1").cluster(), "");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Tests alert delivery from agents to receivers under faults, overload and attacks, as well as
 //! TLS, certificate revocation, rule bundles and upgrades.
 
+mod audit_log;
 mod chaos;
 mod corrupt_spool;
 mod exactly_once;
@@ -10,6 +11,7 @@ mod flood;
 mod harness;
 mod history;
 mod hostile_clients;
+mod multiple_clusters;
 mod revocation;
 mod rule_bundles;
 mod storm;

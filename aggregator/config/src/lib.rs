@@ -130,9 +130,25 @@ pub struct AgentCaSettings {
 /// The Kubernetes cluster whose nodes may join.
 #[derive(Debug, Clone)]
 pub struct KubernetesSettings {
-    /// The Kubernetes username of the agents' service account.
-    pub agent_user: String,
+    /// The cluster's name, or empty.
+    pub cluster: String,
+    pub agent_account: ServiceAccount,
+    pub audit_account: Option<ServiceAccount>,
     pub api_server: HttpOptions,
+}
+
+/// A Kubernetes service account.
+#[derive(Debug, Clone)]
+pub struct ServiceAccount {
+    pub namespace: String,
+    pub name: String,
+}
+
+impl ServiceAccount {
+    /// Returns the name that the account authenticates as.
+    pub fn username(&self) -> String {
+        format!("system:serviceaccount:{}:{}", self.namespace, self.name)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -203,8 +203,13 @@ pub(super) struct RawAgentCa {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawKubernetes {
+    /// Name of this Kubernetes cluster, which must match its agents' `node.cluster`. Default: none.
+    pub(super) cluster: Option<Located<String>>,
     /// The agents' service account, as NAMESPACE/NAME.
     pub(super) service_account: Located<String>,
+    /// The service account of an agent that only evaluates audit logs, as NAMESPACE/NAME. Its pod
+    /// enrolls as NAME on any node. Requires permission to get that account. Default: none.
+    pub(super) audit_service_account: Option<Located<String>>,
     /// API server URL. Default: https://kubernetes.default.svc.
     pub(super) url: Option<String>,
     /// PEM-encoded CA certificate for the API server. Default: this pod's service account CA.

@@ -19,6 +19,7 @@ use tiercel_proto::v1::activity_ack::Outcome;
 use tiercel_proto::v1::agent_response::Kind as Response;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{self, OriginFields, forward_request, forward_response};
+use tiercel_rest::IncidentDetails;
 use tiercel_tls::ClientRole;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::spawn_blocking;
@@ -83,7 +84,11 @@ impl Fleet {
             .buffered(16)
             .collect()
             .await;
+        self.wait_for_agents(count).await;
+        agents
+    }
 
+    async fn wait_for_agents(&self, count: usize) {
         let cluster = &self.harness.member(1).cluster;
         let are_registered = || {
             cluster
@@ -91,7 +96,6 @@ impl Fleet {
                 .then_some(())
         };
         wait_until("the agents to register", are_registered).await;
-        agents
     }
 
     /// Creates a scoped analyst and returns a session cookie.
@@ -392,6 +396,143 @@ fn scoped_user_sees_nothing_out_of_scope() {
             details["activity"]["gaps"]
                 .to_string()
                 .contains("your scope uses `user.name`")
+        );
+    });
+}
+
+#[test]
+fn cluster_scope_hides_the_same_node_and_workload_elsewhere() {
+    run(async {
+        let fleet = Fleet::start(1).await;
+        for name in ["node@staging", "node@prod"] {
+            let mut agent = Agent::connect(&fleet.harness, 1, name).await.unwrap();
+            agent.send_heartbeat().await;
+            send_warning(&mut agent, &pod_origin("shop")).await;
+            let entries = vec![exec_entry(0, format!("typed on {name}"))];
+            let outcome = send_activity(&mut agent, &pod_origin("shop"), entries).await;
+            assert_eq!(outcome, Outcome::Stored);
+            always_respond(agent, Some(matches_in(&["shop"])), 0);
+        }
+        fleet.wait_for_agents(2).await;
+
+        let user = fleet
+            .log_in_as_new_analyst("sam", "k8s.cluster.name = staging")
+            .await;
+        let (_, list) = fleet.request(&user, "/incidents?rule=Shell", None).await;
+        let id = list["incidents"][0]["id"].as_str().unwrap();
+        let (_, details) = fleet
+            .request(&user, &format!("/incidents/{id}"), None)
+            .await;
+        let (_, results) = fleet.search(&user).await;
+
+        let visible = format!("{list} {details} {results}");
+        for expected in [
+            "typed on node@staging",
+            "found on 1 host; searched 1 of 1 host",
+        ] {
+            assert!(visible.contains(expected), "{visible}");
+        }
+        assert!(!visible.contains("prod"), "{visible}");
+    });
+}
+
+/// Returns the activity of a pod that starts, is probed, and then runs a program with this hash.
+fn pod_activity(pod: &str, first_pid: u32, implant_hash: &str) -> Vec<v1::JournalEntry> {
+    use v1::Relation::{Descendant, Probe, Runtime};
+    let steps = [
+        (0, Runtime, Kind::Exec, "/pause"),
+        (1, Probe, Kind::Exec, "/app/health"),
+        (2, Runtime, Kind::Write, "/etc/resolv.conf"),
+        (2, Descendant, Kind::Exec, "/app/fetch"),
+        (2, Descendant, Kind::Write, "/tmp/kw"),
+        (3, Descendant, Kind::Exec, "/tmp/kw"),
+    ];
+
+    let mut entries = Vec::new();
+    for (number, (process, relation, kind, path)) in (first_pid..).zip(steps) {
+        let is_installed = path != "/tmp/kw";
+        let hash = if is_installed { "0" } else { implant_hash };
+        entries.push(v1::JournalEntry {
+            pid: first_pid + process,
+            kind: kind.into(),
+            relation: relation.into(),
+            exe_path: path.into(),
+            exe_sha256: hash.repeat(64),
+            is_installed,
+            target: path.into(),
+            container: Some(v1::Container {
+                pod_name: pod.into(),
+                ..Default::default()
+            }),
+            ..exec_entry(number, path.into())
+        });
+    }
+    entries
+}
+
+#[test]
+fn replicas_stay_apart_and_only_planted_programs_relate_workloads() {
+    run(async {
+        let fleet = Fleet::start(1).await;
+        let mut agents = fleet.connect(3).await;
+        for (agent, (namespace, hash)) in
+            agents
+                .iter_mut()
+                .zip([("shop", "a"), ("bank", "a"), ("wiki", "b")])
+        {
+            let entries = [
+                pod_activity("app-0", 10, hash),
+                pod_activity("app-1", 20, hash),
+            ];
+            send_warning(agent, &pod_origin(namespace)).await;
+            send_activity(agent, &pod_origin(namespace), entries.concat()).await;
+        }
+        let (_, list) = fleet
+            .request("", "/incidents?condition=k8s.ns.name=shop", None)
+            .await;
+        let path = format!(
+            "/incidents/{}",
+            list["incidents"][0]["id"].as_str().unwrap()
+        );
+        let (_, details) = fleet.request("", &path, None).await;
+        let IncidentDetails {
+            mut activity,
+            mut related,
+            ..
+        } = serde_json::from_value(details).unwrap();
+
+        activity
+            .commands
+            .retain(|command| !command.is_background() && command.findings.is_empty());
+        let commands = activity.commands.into_iter().map(|command| {
+            let pod = command.container.unwrap().pod;
+            format!("{pod} {} > {}", command.command, command.written.join(" "))
+        });
+        assert_eq!(
+            Vec::from_iter(commands),
+            [
+                "app-0 /app/fetch > /tmp/kw",
+                "app-0 /tmp/kw > ",
+                "app-1 /app/fetch > /tmp/kw",
+                "app-1 /tmp/kw > "
+            ]
+        );
+
+        let files = activity
+            .cleanup
+            .into_iter()
+            .map(|file| format!("{} {}", file.container.unwrap().pod, file.path));
+        assert_eq!(Vec::from_iter(files), ["app-0 /tmp/kw", "app-1 /tmp/kw"]);
+
+        activity.indicators.retain(|indicator| !indicator.routine);
+        assert_eq!(
+            Vec::from_iter(activity.indicators.iter().map(|file| &*file.source)),
+            ["/tmp/kw"]
+        );
+        related.retain(|other| other.relation.as_str() == "same_indicator");
+        assert_eq!(
+            Vec::from_iter(related.iter().map(|other| &*other.incident.name)),
+            ["bank/app"]
         );
     });
 }

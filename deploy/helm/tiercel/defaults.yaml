@@ -13,21 +13,31 @@ images:
   pullPolicy: IfNotPresent
 # Image pull secrets, as a list of {name: NAME}.
 imagePullSecrets: []
+# Values shared with a parent chart. `imageRegistry` replaces `images.registry`, including its path. Other keys are ignored.
+global: {imageRegistry: ""}
+
+# Labels for all objects and pods. They can't replace the chart's own labels.
+commonLabels: {}
+# Additional manifests, as objects or strings. They are rendered as Helm templates.
+extraObjects: []
+
+# Name of this Kubernetes cluster, which keeps its incidents and silences separate. See docs/tasks/multiple-clusters.md.
+clusterName: ""
 
 # Prefix for all object names. Defaults to the release name.
 fullnameOverride: ""
 # Namespace for all objects. Defaults to the release namespace.
 namespaceOverride: ""
 # Keeps log pipelines and policies that select Falco pods working. If set, agents use this value as their `app.kubernetes.io/name`
-# label, their container is named `falco`, and the aggregators don't print alerts. Defaults to `falco` if any Falco chart values are
-# set or the release name contains `falco`.
+# label, their container is named `falco`, and the aggregators don't print alerts. Setting it also makes the chart treat unknown
+# values as Falco's instead of rejecting them. Defaults to `falco` if a Falco-specific value is set or the release name contains `falco`.
 falcoName: ""
 
 # Rule set to load: `builtin`, `falco` or `both`. Agents pull the Falco project's rules from ghcr.io (see `rules.pull` in agent.yaml).
 # `auto` selects `both` if `customRules` or any other Falco chart values are set, and `builtin` otherwise.
 rules: auto
 
-# Custom rule files, keyed by filename and loaded after the selected rule set. For example:
+# Custom rule files, keyed by filename and loaded after the selected rule set and `agent.config.rules.files`. For example:
 #   customRules:
 #     shop.yaml: |-
 #       - rule: ...
@@ -86,10 +96,29 @@ agent:
   # Additional Services. Each entry takes a `name` plus any Service `spec` fields.
   services: []
 
+# An unprivileged agent that receives Kubernetes audit logs on port 9765 of the NAME-audit Service. See docs/tasks/chart.md.
+audit:
+  # Whether to create the Deployment. It is scheduled on the same set of nodes as the aggregators.
+  enabled: false
+  # Secret whose `token` key holds the bearer token that senders must present. Required.
+  secretName: ""
+  # Secret with `tls.crt` and `tls.key`, for HTTPS. Required unless the Service type is ClusterIP.
+  tlsSecretName: ""
+  # Settings for agent.yaml. They override `node`, `redaction`, `rules` and `uplink`, which are inherited from `agent.config`.
+  config: {}
+  # Storage class and size of the spool volume. With `enabled: false`, deleting the pod loses any alerts that it hasn't sent yet.
+  persistence: {enabled: true, storageClassName: "", size: 1Gi}
+  # Resource requests and limits.
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
+    limits: {memory: 512Mi}
+  # Service for the webhook.
+  service: {type: ClusterIP, annotations: {}}
+
 # The aggregator cluster, which stores alerts and sends notifications.
 aggregator:
   # Number of members: 1, 3 or 5. A three-member cluster survives the loss of one member. Remove members from the cluster before
-  # scaling down.
+  # scaling down. Use 0 to install only agents, which join external aggregators with `ca.crt` and `token` from the NAME-agent Secret.
   replicas: 3
   # Settings for aggregator.yaml and the shared configuration, such as `route` and `receivers`. The chart puts each key in the
   # right file. By default, the leader prints notifications to stdout unless `falcoName` is set.
@@ -164,7 +193,8 @@ httpRoute: {enabled: false, parentRefs: [], host: ""}
 
 # Runs a Job that issues and renews the CA and all certificates, and stores them in Secrets. With `create: false`, you must provide
 # the Secrets yourself.
-certificates: {create: true, trustDomain: tiercel}
+# `dnsNames` lists additional names for the aggregators, for agents outside this cluster.
+certificates: {create: true, trustDomain: tiercel, dnsNames: []}
 
 # Certificates for the Falco gRPC API on agent port 5060, either as inline PEM or as an existing Secret with ca.crt, server.crt and
 # server.key. They are mounted at /etc/falco/certs. Client certificates for `falco.http_output.mtls` go in the `client` subdirectory.

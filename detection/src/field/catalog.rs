@@ -325,6 +325,7 @@ fields! {
     JsonObj "json.obj": Json Text "CHARBUF" None [] "the whole event as indented JSON";
     JsonRawtime "json.rawtime": Json Text "CHARBUF" None [] "time in nanoseconds since the epoch";
     JsonValue "json.value": Json Text "CHARBUF" Required [] "value at a JSON pointer ([/requestObject/spec]); strings without quotes, other values as JSON";
+    K8sClusterName "k8s.cluster.name": Event Text "CHARBUF" None [] "Kubernetes cluster name, from node.cluster in agent.yaml";
     K8sDeploymentId "k8s.deployment.id": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
     K8sDeploymentLabel "k8s.deployment.label": Container Text "CHARBUF" Required [NEVER_SET] "replaced by the k8smeta fields";
     K8sDeploymentLabels "k8s.deployment.labels": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
@@ -391,7 +392,7 @@ fields! {
     KaAuthOpenshiftDecision "ka.auth.openshift.decision": KubernetesAudit Text "CHARBUF" None [] "OpenShift authentication decision";
     KaAuthOpenshiftUsername "ka.auth.openshift.username": KubernetesAudit Text "CHARBUF" None [] "username in the OpenShift authentication decision";
     KaAuthReason "ka.auth.reason": KubernetesAudit Text "CHARBUF" None [] "reason for ka.auth.decision";
-    KaClusterName "ka.cluster.name": KubernetesAudit Text "CHARBUF" None [NOT_LIVE] "cluster name; not included in audit events";
+    KaClusterName "ka.cluster.name": KubernetesAudit Text "CHARBUF" None [] "same as k8s.cluster.name";
     KaImpuserName "ka.impuser.name": KubernetesAudit Text "CHARBUF" None [] "impersonated user";
     KaReqBindingRole "ka.req.binding.role": KubernetesAudit Text "CHARBUF" None [] "role that the binding grants";
     KaReqBindingSubjectHasName "ka.req.binding.subject.has_name": KubernetesAudit Text "CHARBUF" Required [] "always true; kept for legacy rules";
@@ -406,6 +407,7 @@ fields! {
     KaReqContainerImage "ka.req.container.image": KubernetesAudit Text "CHARBUF" None [] "first container's image";
     KaReqContainerImageRepository "ka.req.container.image.repository": KubernetesAudit Text "CHARBUF" None [] "first container's image, without the tag or digest";
     KaReqContainerPrivileged "ka.req.container.privileged": KubernetesAudit Text "CHARBUF" None [] "whether any container is privileged";
+    KaReqExecCommand "ka.req.exec.command": KubernetesAudit Text "CHARBUF" None [] "command and arguments of an exec request";
     KaReqPodContainersAddCapabilities "ka.req.pod.containers.add_capabilities": KubernetesAudit Text "CHARBUF" Optional [LIST] "capabilities added to each container; an index selects one container";
     KaReqPodContainersAllowPrivilegeEscalation "ka.req.pod.containers.allow_privilege_escalation": KubernetesAudit Text "CHARBUF" Optional [LIST] "each container's allowPrivilegeEscalation setting; an index selects one container";
     KaReqPodContainersArgs "ka.req.pod.containers.args": KubernetesAudit Text "CHARBUF" Optional [LIST] "each container's arguments; an index selects one container";
@@ -471,6 +473,9 @@ fields! {
     KaReqServicePorts "ka.req.service.ports": KubernetesAudit Text "CHARBUF" Optional [LIST] "service ports as JSON objects; an index selects one port";
     KaReqServiceType "ka.req.service.type": KubernetesAudit Text "CHARBUF" None [] "service type";
     KaReqVolumeHostpath "ka.req.volume.hostpath": KubernetesAudit Text "CHARBUF" Required [] "whether a volume mounts the given host path; a trailing * matches by prefix";
+    KaReqWorkloadHostPaths "ka.req.workload.host_paths": KubernetesAudit Text "CHARBUF" None [LIST] "normalized host paths in the pod spec or template that the request creates or changes";
+    KaReqWorkloadImages "ka.req.workload.images": KubernetesAudit Text "CHARBUF" None [] "images in the pod spec or template, without tags or digests, sorted and separated by commas";
+    KaReqWorkloadPrivileges "ka.req.workload.privileges": KubernetesAudit Text "CHARBUF" None [LIST] "which of hostIPC, hostNetwork, hostPID and privileged the pod spec or template enables";
     KaRespName "ka.resp.name": KubernetesAudit Text "CHARBUF" None [] "object name in the response";
     KaResponseCode "ka.response.code": KubernetesAudit Text "CHARBUF" None [] "HTTP response status code";
     KaResponseReason "ka.response.reason": KubernetesAudit Text "CHARBUF" None [] "reason the request failed";
@@ -492,12 +497,15 @@ fields! {
     OriginAddress "origin.address": Origin Text "CHARBUF" None [] "SSH client address; under tmux, screen or systemd --user, the addresses of all the \
          user's active SSH logins, sorted and separated by a comma and a space";
     OriginEntry "origin.entry": Origin Text "CHARBUF" None [] "entry point through which a service launched the process: `CGI program NAME`, `program \
-         NAME` or `command COMMAND`";
+         NAME` or `command COMMAND`; for an exec session, its command, if that was captured in full";
+    OriginHasTty "origin.has_tty": Origin Bool "BOOL" None [] "whether the exec session started with a terminal";
+    OriginIsDebug "origin.is_debug": Origin Bool "BOOL" None [] "whether the exec session is an ephemeral container, as created by `kubectl debug`";
     OriginKey "origin.key": Origin Text "CHARBUF" None [] "opaque ID of the login, job, service or container, for use in a correlation's `by`";
-    OriginKind "origin.kind": Origin Text "CHARBUF" None [] "origin type: login, job or service";
+    OriginKind "origin.kind": Origin Text "CHARBUF" None [] "origin type: login, job, service or exec";
     OriginName "origin.name": Origin Text "CHARBUF" None [] "unit name for a service; command or timer unit for a job; `tmux`, `screen` or `systemd \
          --user` for processes running under those programs; console or session name for a login \
-         with no address";
+         with no address; opaque ID for an exec session";
+    OriginStartTs "origin.start_ts": Origin RelativeTime "RELTIME" None [] "exec session start time, in nanoseconds since the epoch";
     OriginUser "origin.user": Origin Text "CHARBUF" None [] "user who owns the login or job, unaffected by sudo; the UID if the user has no name";
     ProcAargs "proc.aargs": Process Text "CHARBUF" Optional [] "ancestor's arguments ([1] is the parent)";
     ProcAcmdline "proc.acmdline": Process Text "CHARBUF" Optional [NO_FIELD_COMPARISON NO_TRANSFORM] "ancestor's name and arguments ([1] is the parent); matches any ancestor if the index is \

@@ -4,7 +4,7 @@ pub(crate) mod time;
 
 use std::sync::Arc;
 
-use tiercel_alert::{Text, Timestamp};
+use tiercel_alert::{Text, Timestamp, split_cluster};
 
 /// The settings used to render every rule output.
 #[derive(Debug, Clone)]
@@ -17,7 +17,7 @@ pub struct OutputContext {
     pub time_format: TimeFormat,
     /// The `static.*` field names and values. The engine copies them from its rule set.
     pub static_fields: Arc<[(Text, Text)]>,
-    /// Whether to add the `origin.*` fields, which the cluster uses to group alerts into incidents.
+    /// Whether to add the origin, container and pod fields, which the cluster needs for incidents.
     /// Without them, alerts have the same fields as in Falco.
     pub include_origin: bool,
 }
@@ -31,6 +31,11 @@ impl OutputContext {
             static_fields: Arc::default(),
             include_origin: false,
         }
+    }
+
+    pub(crate) fn cluster(&self) -> Option<&str> {
+        let (_, cluster) = split_cluster(&self.hostname);
+        (!cluster.is_empty()).then_some(cluster)
     }
 
     pub(crate) fn static_field(&self, key: &str) -> Option<&str> {

@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::field_name::{Classification, FieldClass};
 use super::hash_input::HashInput;
 use super::normalize::{mask_hostname, mask_timestamps, normalize, words};
+use super::origin::truncate;
 use super::resource::without_random_suffix;
 use super::{Alert, FieldValue, LIST_DEPTH_MAX, Origin, OriginKind, Text};
 
@@ -49,7 +50,7 @@ impl std::str::FromStr for Fingerprint {
 }
 
 /// A fingerprint that ignores where the alert happened. The same activity has the same key on every
-/// host and workload, which shows how far it has spread.
+/// host and workload in a Kubernetes cluster, which shows how far it has spread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SpreadKey(pub u128);
@@ -57,6 +58,9 @@ pub struct SpreadKey(pub u128);
 /// Identifies an incident group. Incidents from Kubernetes workloads are grouped if they started
 /// with the same activity. Other incidents are grouped if their origins differ only by host and
 /// they started with the same rule and program.
+///
+/// A script can start any number of exec sessions, so a workload's sessions are grouped if they
+/// started with the same activity. Interactive sessions all start alike, and are never grouped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct IncidentGroupKey(pub u128);
@@ -84,8 +88,14 @@ impl Alert {
         let resource = self.resource(sender);
         let host = self.host(sender);
         let workload = self.workload();
-        let origin_parts = self.origin_parts(sender_kind, &host, workload.as_deref());
-        let origin = origin_parts.to_origin(sender_kind);
+        let origin_parts = self
+            .origin_parts(sender_kind, &host, workload.as_deref())
+            .in_cluster(self.cluster());
+        let mut origin = origin_parts.to_origin(sender_kind);
+        let is_exec_session = origin.kind == OriginKind::ExecSession;
+        if is_exec_session && let Some((namespace, pod)) = self.pod() {
+            origin.name = truncate(&format!("{namespace}/{pod}"));
+        }
 
         let mut builder = FingerprintBuilder {
             alert: self,
@@ -103,7 +113,15 @@ impl Alert {
         for text in [sender_kind, &self.source, &self.rule] {
             builder.activity.push(text);
         }
+        // Fields are normalized, which could make two cluster names equal.
+        if !origin.cluster.is_empty() {
+            builder.activity.push(&origin.cluster);
+        }
         for (name, value) in &self.fields {
+            // A session's ID is part of the location, through the origin's key.
+            if is_exec_session && &**name == "origin.name" {
+                continue;
+            }
             let depth = 0;
             builder.add_field(name, value, depth);
         }
@@ -126,6 +144,15 @@ impl Alert {
 
         let incident_group = if origin.kind == OriginKind::Workload {
             spread_key
+        } else if is_exec_session {
+            if self.is_true("origin.has_tty") || self.is_true("origin.is_debug") {
+                origin.key.0
+            } else {
+                let mut group_input = HashInput::default();
+                group_input.push(&resource);
+                group_input.bytes.extend(spread_key.to_le_bytes());
+                group_input.hash()
+            }
         } else {
             let program = self.first_text(&["proc.exepath", "proc.name"]);
             let mut group_input = origin_parts.host_independent_hash_input(sender_kind);
@@ -666,17 +693,17 @@ mod tests {
         assert_eq!(first, second);
         assert_eq!(&*first.resource, "shop/web");
 
-        // If the alert names the workload, the workload becomes the resource. The origin is still
-        // derived from the pod name, so the two alerts start separate incidents in the same group.
+        // The workload that Kubernetes reports takes precedence over the pod name.
         let pod_with_workload =
             |name| pod(name).replace('}', r#","k8smeta.workload.name":"report-2"}"#);
         let [first, second] = identities(
             ("node-1", &pod_with_workload("one")),
             ("node-2", &pod_with_workload("other")),
         );
+        assert_eq!(first, second);
         assert_eq!(
-            (&*first.resource, first.spread_key, first.incident_group),
-            ("shop/report-2", second.spread_key, second.incident_group)
+            [&*first.resource, &*first.origin.name],
+            ["shop/report-2"; 2]
         );
 
         // The same activity on two hosts produces two findings with the same spread key.

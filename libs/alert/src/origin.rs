@@ -10,20 +10,35 @@ use serde::{Deserialize, Serialize};
 use super::hash_input::HashInput;
 use super::normalize::mask_hostname;
 use super::resource::infer_workload;
-use super::{Alert, Text};
+use super::{Alert, Text, split_cluster};
 
 /// The maximum length of each origin field. The alert's sender controls these strings, and they're
 /// stored in the replicated state. The origin key is computed before truncation.
 const TEXT_BYTES_MAX: usize = 200;
+
+/// The fields in which Falco's cloud plugins name the acting user. The first nonempty field wins.
+pub const CLOUD_USER_FIELDS: [&str; 5] = [
+    "ct.user.arn",
+    "ct.user",
+    "gcp.user",
+    "okta.actor.name",
+    "github.user",
+];
+
+/// The fields that distinguish cloud users with the same name. The first nonempty field wins.
+pub const CLOUD_ID_FIELDS: [&str; 2] = ["ct.user.accountid", "okta.actor.id"];
 
 /// Who or what is behind an alert. Fields that don't apply to the origin's kind are empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     pub key: OriginKey,
     pub kind: OriginKind,
-    /// The host. Empty for workloads and Kubernetes users.
+    /// The Kubernetes cluster, if it has a name.
+    pub cluster: Text,
+    /// The host. Empty for workloads, Kubernetes users and cloud users.
     pub host: Text,
-    /// The login user, job owner or Kubernetes user.
+    /// The login user, job owner, Kubernetes user or cloud user. An exec session's users are added to its
+    /// incident's origin when their audit events arrive, and don't affect the key.
     pub user: Text,
     /// The login's client address. Under tmux or screen, this lists the addresses of all the user's
     /// active logins, separated by `, `.
@@ -64,10 +79,16 @@ pub enum OriginKind {
     /// All pods of a Kubernetes workload, and the audit events about them. The name is
     /// `NAMESPACE/WORKLOAD`.
     Workload,
+    /// A command that the runtime started in a running pod, or an ephemeral container. The name is
+    /// `NAMESPACE/POD`, but the key is computed from the session's ID.
+    #[strum(serialize = "exec")]
+    ExecSession,
     /// A non-Kubernetes container. The name is the container name, falling back to the image.
     Container,
     /// The user behind an audit event that doesn't target a pod.
     KubernetesUser,
+    /// The user behind an event from a cloud service. The name is the event source.
+    CloudUser,
     /// Anything on a host with no more specific origin, such as Falco alerts from outside
     /// containers. The name is the event source, or empty for syscalls.
     Host,
@@ -89,8 +110,11 @@ impl OriginKind {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OriginParts<'a> {
     kind: OriginKind,
+    cluster: &'a str,
     host: &'a str,
     user: &'a str,
+    /// Distinguishes users with the same name.
+    user_id: &'a str,
     address: &'a str,
     name: &'a str,
 }
@@ -99,11 +123,17 @@ impl<'a> OriginParts<'a> {
     fn named(kind: OriginKind, host: &'a str, name: &'a str) -> Self {
         Self {
             kind,
+            cluster: "",
             host,
             user: "",
+            user_id: "",
             address: "",
             name,
         }
+    }
+
+    pub(super) fn in_cluster(self, cluster: &'a str) -> Self {
+        Self { cluster, ..self }
     }
 
     /// Returns hash input that is the same for this origin on every host. The hostname is masked in
@@ -124,6 +154,10 @@ impl<'a> OriginParts<'a> {
         ] {
             input.push(text);
         }
+        if !self.cluster.is_empty() || !self.user_id.is_empty() {
+            input.push(self.cluster);
+            input.push(self.user_id);
+        }
         input
     }
 
@@ -134,6 +168,7 @@ impl<'a> OriginParts<'a> {
         Origin {
             key: OriginKey(input.secure_hash()),
             kind: self.kind,
+            cluster: truncate(self.cluster),
             host: truncate(self.host),
             user: truncate(self.user),
             address: truncate(self.address),
@@ -142,7 +177,7 @@ impl<'a> OriginParts<'a> {
     }
 }
 
-fn truncate(text: &str) -> Text {
+pub(super) fn truncate(text: &str) -> Text {
     match text {
         // Avoid allocating for an empty string.
         "" => Text::default(),
@@ -153,7 +188,10 @@ fn truncate(text: &str) -> Text {
 impl Origin {
     /// Returns the [`OriginKind::Overflow`] origin for a sender.
     pub fn overflow(sender_kind: &str, sender: &str) -> Self {
-        OriginParts::named(OriginKind::Overflow, sender, "").to_origin(sender_kind)
+        let (_, cluster) = split_cluster(sender);
+        OriginParts::named(OriginKind::Overflow, sender, "")
+            .in_cluster(cluster)
+            .to_origin(sender_kind)
     }
 
     /// Returns the login's client addresses.
@@ -188,8 +226,11 @@ impl Origin {
             OriginKind::Job if user.is_empty() => format!("scheduled job {name}"),
             OriginKind::Job => format!("scheduled job for {user}: {name}"),
             OriginKind::Service => format!("service {}", name.trim_end_matches(".service")),
+            OriginKind::ExecSession if user.is_empty() => format!("exec session in {name}"),
+            OriginKind::ExecSession => format!("exec session by {user} in {name}"),
             OriginKind::Container => format!("container {name}"),
             OriginKind::KubernetesUser => format!("Kubernetes user {user}"),
+            OriginKind::CloudUser => format!("{name} user {user}"),
             OriginKind::Workload | OriginKind::Host | OriginKind::Component => name.to_string(),
             OriginKind::Overflow => "too many findings".to_owned(),
         }
@@ -197,8 +238,13 @@ impl Origin {
 }
 
 impl fmt::Display for Origin {
-    /// Writes the display name, such as `shop/checkout` or `web-3, service nginx`.
+    /// Writes the display name, such as `prod, shop/checkout` or `web-3, service nginx`.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (_, host_cluster) = split_cluster(&self.host);
+        if !self.cluster.is_empty() && *self.cluster != *host_cluster {
+            write!(formatter, "{}, ", self.cluster)?;
+        }
+
         let description = self.describe();
         let has_both = !self.host.is_empty() && !description.is_empty();
         let separator = if has_both { ", " } else { "" };
@@ -210,11 +256,18 @@ impl Alert {
     /// Returns `NAMESPACE/WORKLOAD` for the pod where the event happened, or for an audit event's
     /// target pod.
     ///
-    /// The workload is always inferred from the pod name, because audit events don't name the
-    /// workload. This gives a pod's audit events and syscalls the same origin.
+    /// The workload is inferred from the pod name unless the alert names it. Audit events never do.
     pub fn workload(&self) -> Option<String> {
         let (namespace, pod) = self.own_or_target_pod()?;
-        Some(format!("{namespace}/{}", infer_workload(pod)))
+        let name = self.corrected_workload().unwrap_or(infer_workload(pod));
+        Some(format!("{namespace}/{name}"))
+    }
+
+    /// Returns the workload name that Kubernetes reports, if the pod name implies a different one.
+    pub fn corrected_workload(&self) -> Option<&str> {
+        let (_, pod) = self.pod()?;
+        self.text("k8smeta.workload.name")
+            .filter(|name| *name != infer_workload(pod))
     }
 
     /// Returns the namespace and name of the pod where the event happened, or of an audit event's
@@ -224,6 +277,15 @@ impl Alert {
             self.target_pod()
         } else if self.is_syscall() {
             self.pod()
+        } else {
+            None
+        }
+    }
+
+    /// Returns the ID of the exec session in which the event happened.
+    pub fn exec_session(&self) -> Option<&str> {
+        if self.is_syscall() && self.text("origin.kind")? == OriginKind::ExecSession.name() {
+            self.text("origin.name")
         } else {
             None
         }
@@ -256,14 +318,15 @@ impl Alert {
         };
         if let Some(kind) = reported_kind.filter(|_| &*self.source != "k8s_audit") {
             return OriginParts {
-                kind,
-                host,
                 user: field("origin.user"),
                 address: field("origin.address"),
-                name: field("origin.name"),
+                ..OriginParts::named(kind, host, field("origin.name"))
             };
         }
 
+        if let Some(session) = self.exec_session() {
+            return OriginParts::named(OriginKind::ExecSession, host, session);
+        }
         if let Some(workload) = workload {
             return OriginParts::named(OriginKind::Workload, "", workload);
         }
@@ -271,6 +334,15 @@ impl Alert {
             return OriginParts {
                 user,
                 ..OriginParts::named(OriginKind::KubernetesUser, "", "")
+            };
+        }
+        if self.may_have_cloud_user()
+            && let Some(user) = self.first_text(&CLOUD_USER_FIELDS)
+        {
+            return OriginParts {
+                user,
+                user_id: self.first_text(&CLOUD_ID_FIELDS).unwrap_or_default(),
+                ..OriginParts::named(OriginKind::CloudUser, "", &self.source)
             };
         }
         if let Some(container) = self.container().filter(|_| self.is_syscall()) {
@@ -286,6 +358,10 @@ impl Alert {
     pub fn origin_fields(&self) -> Vec<(&'static str, &str)> {
         let named_field = |name| Some((name, self.text(name)?));
 
+        if self.exec_session().is_some() {
+            let names = ["k8s.ns.name", "k8s.pod.name", "origin.kind", "origin.name"];
+            return names.into_iter().filter_map(named_field).collect();
+        }
         if matches!(self.text("origin.kind"), Some("login" | "job" | "service")) {
             let names = [
                 "origin.address",
@@ -296,7 +372,11 @@ impl Alert {
             return names.into_iter().filter_map(named_field).collect();
         }
         if let Some((namespace, pod)) = self.pod() {
-            return vec![("k8s.ns.name", namespace), ("k8s.pod.name", pod)];
+            // Omitting a redundant name keeps the fields stable while the API server is down.
+            let workload = self.corrected_workload();
+            let mut fields = vec![("k8s.ns.name", namespace), ("k8s.pod.name", pod)];
+            fields.extend(workload.map(|name| ("k8smeta.workload.name", name)));
+            return fields;
         }
 
         let names = [
@@ -306,6 +386,11 @@ impl Alert {
         ];
         let mut fields = names.into_iter().filter_map(named_field);
         Vec::from_iter(fields.find(|(_, value)| Some(*value) == self.container()))
+    }
+
+    /// Returns whether the alert comes from an event source that Tiercel doesn't implement.
+    pub fn may_have_cloud_user(&self) -> bool {
+        !self.is_syscall() && !matches!(&*self.source, "k8s_audit" | "internal")
     }
 
     fn is_syscall(&self) -> bool {
@@ -419,6 +504,52 @@ mod tests {
     }
 
     #[test]
+    fn cluster_affects_every_key() {
+        for (source, fields, name) in [
+            ("syscall", POD, "prod, shop/cart"),
+            ("syscall", r#""proc.name": "sh""#, "prod, web-3"),
+            (
+                "k8s_audit",
+                r#""ka.user.name": "kim""#,
+                "prod, Kubernetes user kim",
+            ),
+        ] {
+            let [prod, others @ ..] = ["prod", "staging", ""].map(|cluster| {
+                let fields = format!(r#"{fields}, "k8s.cluster.name": "{cluster}""#);
+                identity("http_input", "web-3", source, &fields)
+            });
+
+            assert_eq!(prod.origin.to_string(), name);
+            for other in others {
+                assert_ne!(prod.origin.key, other.origin.key);
+                assert_ne!(prod.fingerprint, other.fingerprint);
+                assert_ne!(prod.spread_key, other.spread_key);
+                assert_ne!(prod.incident_group, other.incident_group);
+            }
+        }
+    }
+
+    #[test]
+    fn cloud_alerts_are_grouped_by_user() {
+        let post = |host, fields: &str| identity("http_input", host, "cloud", fields);
+        for field in CLOUD_USER_FIELDS {
+            let [kim, eve] = ["kim", "eve"].map(|user| format!(r#""{field}": "{user}""#));
+            let first = post("falco-0", &kim);
+
+            assert_eq!(first.origin.to_string(), "cloud user kim");
+            assert_eq!(first.origin, post("falco-1", &kim).origin);
+            assert_ne!(first.origin.key, post("falco-0", &eve).origin.key);
+            assert_ne!(first.incident_group, post("falco-0", &eve).incident_group);
+        }
+
+        let [first, second] = [1, 2].map(|account| {
+            let fields = format!(r#""ct.user": "kim", "ct.user.accountid": "{account}""#);
+            post("falco-0", &fields).origin.key
+        });
+        assert_ne!(first, second);
+    }
+
+    #[test]
     fn groups_same_program_across_hosts() {
         let read = |host, program, file| {
             let fields = format!(r#""proc.exepath": "{program}", "fd.name": "{file}""#);
@@ -443,6 +574,7 @@ mod tests {
         };
 
         assert_eq!(group("web-1", "web-1"), group("web-2", "web-2"));
+        assert_eq!(group("web-1@a", "web-1"), group("web-2@a", "web-2"));
         assert_ne!(group("web-1", "web-1"), group("web-2", "web-1"));
         assert_eq!(group("web-1", "web-10"), group("web-2", "web-10"));
         assert_eq!(group("back", "all"), group("web-2", "all"));

@@ -2,7 +2,7 @@
 # prefix means that the substring must be absent.
 - {values: {aggregatr: {replicas: 1}}, error: ["unknown value aggregatr; did you mean aggregator?"]}
 - {values: {agent: {toleration: []}}, error: [toleration]}
-- {values: {aggregator: {replicas: 2}}, error: ["must be one of 1, 3, 5"]}
+- {values: {aggregator: {replicas: 2}}, error: ["must be one of 0, 1, 3, 5"]}
 - {values: {falco: {load_plugins: [json, cloudtrail]}}, error: [cloudtrail is not supported]}
 - {values: {driver: {kind: gvisor}}, error: [gVisor]}
 - {values: {responseActions: {enabled: true}}, error: [response.enabled, Talon as a receiver]}
@@ -48,7 +48,7 @@
     driver: {enabled: false}
     services: [{name: k8saudit-webhook, type: NodePort, ports: [{port: 9000, nodePort: 30007}]}]
     falco: {load_plugins: [k8saudit, json], plugins: [{name: k8saudit, open_params: "http://:9000/audit"}]}
-  agent: ["webhook: {listen: '[::]:9000', path: /audit}", "source: none"]
+  agent: ["webhook: {listen: '[::]:9000', path: /audit, allow_unauthenticated: true}", "source: none"]
   Service/falco-k8saudit-webhook: ["nodePort: 30007", "app.kubernetes.io/component: agent"]
   NetworkPolicy/falco-agent: ["port: 9000"]
 - values:
@@ -145,7 +145,7 @@
 # Agents prove their node identity with a service account token instead of a shared secret.
 - values: {}
   agent: ["token_file: /etc/tiercel/identity/token"]
-  aggregator: ["key_file: /etc/tiercel/certs/agent-ca.key, kubernetes: {service_account: falco/falco-agent}}"]
+  aggregator: ["key_file: /etc/tiercel/certs/agent-ca.key, kubernetes: {audit_service_account: falco/falco-audit, service_account: falco/falco-agent}}"]
   DaemonSet/falco-agent: ["audience: tiercel", "mountPath: /etc/tiercel/identity", "serviceAccountName: falco-agent", "automountServiceAccountToken: false"]
   StatefulSet/falco-aggregator: ["automountServiceAccountToken: true"]
   ClusterRole/falco-falco-aggregator:
@@ -190,3 +190,47 @@
 # Allowing another directory doesn't disallow the imported secrets or the HTTP input token.
 - values: {tty: true, aggregator: {config: {directories: {secrets: [/vault/secrets]}}}}
   aggregator: ["secrets: [/etc/tiercel/certs/http-input-token, /etc/tiercel/falco/outputs, /run/tiercel, /vault/secrets]"]
+- {values: {extraObjects: ["kind: ["]}, error: ["extraObjects[0]"]}
+# Only a release that replaces Falco accepts values that this chart doesn't have.
+- {values: {commonAnnotations: {a: b}}, release: tiercel, error: [unknown value commonAnnotations., falcoName=falco]}
+- {values: {tolerations: [{key: a}]}, release: tiercel, error: ["did you mean agent.tolerations?"]}
+- {values: {tolerations: [{key: a}], falcoName: falco}, release: security, DaemonSet/security-agent: ["tolerations: [{key: a}]"], agent: [falco-rules]}
+- {values: {image: {repository: falcosecurity/falco}}, release: security, agent: [falco-rules]}
+- {values: {enabled: true, removed: null, global: {a: b}}, release: tiercel, agent: [not pull], aggregator: [stdout]}
+# `rules.files` neither drops `customRules` nor loads them twice.
+- {values: {customRules: {a.yaml: "[]"}, agent: {config: {rules: {files: [/team]}}}}, agent: ["files: [/team, /etc/tiercel/rules.d]"]}
+- {values: {tty: true, customRules: {a.yaml: "[]"}, agent: {config: {rules: {files: []}}}}, agent: ["files: [/etc/tiercel/rules.d]"]}
+- values: {customRules: {a.yaml: "[]"}, agent: {config: {rules: {files: [/etc/tiercel/rules.d/, /team]}}}}
+  agent: ["files: [/etc/tiercel/rules.d/, /team]"]
+- values: {customRules: {a.yaml: "[]", b.yaml: "[]"}, agent: {config: {rules: {files: [/etc/tiercel/rules.d/b.yaml]}}}}
+  agent: ["files: [/etc/tiercel/rules.d/b.yaml, /etc/tiercel/rules.d/a.yaml]"]
+# The audit agent shares the agents' rules, but none of their access to the node.
+- values:
+    audit: {enabled: true, secretName: shipper, config: {rules: {minimum_priority: error}}}
+    customRules: {a.yaml: "[]"}
+    response: {enabled: true}
+    ruleBundles: {publicKeys: [AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=]}
+    agent:
+      config: {rules: {files: [/team]}, redaction: {patterns: [pin]}}
+      volumes: [{name: team, configMap: {name: team}}, {name: logs, hostPath: {path: /var/log}}]
+      volumeMounts: [{name: team, mountPath: /team}, {name: logs, mountPath: /logs}]
+  audit: ["source: none", "files: [/team, /etc/tiercel/rules.d]", "patterns: [pin]", "kubernetes_labels: false", minimum_priority, bearer_token_file, not response]
+  agent: [not minimum_priority, not audit]
+  Deployment/falco-audit: ["runAsNonRoot: true", "capabilities: {drop: [ALL]}", "claimName: falco-audit", "mountPath: /team", not hostP, not /logs]
+  Service/falco-audit: [not 8765]
+- {values: {audit: {enabled: true}}, error: [audit.secretName is required]}
+- {values: {audit: {enabled: true, secretName: a, service: {type: NodePort}}}, error: [requires audit.tlsSecretName]}
+- values: {clusterName: staging, tty: true, audit: {enabled: true, secretName: a}}
+  agent: ["cluster: staging"]
+  audit: ["cluster: staging"]
+  aggregator: ["cluster: staging"]
+# Agents read pods by default.
+- {values: {}, release: tiercel, agent: ["kubernetes_api: {enabled: true}"], ClusterRole/falco-tiercel-agent: [pods]}
+- values: {agent: {config: {containers: {kubernetes_api: {enabled: false}}}}}
+  release: tiercel
+  ClusterRole/falco-tiercel-agent: [not pods]
+# Agent settings are validated, but may be partial.
+- {values: {agent: {config: {rules: {file: [/team]}}}}, error: [/agent/config/rules, "'file' not allowed"]}
+- {values: {audit: {config: {outputs: {stdout: {format: xml}}}}}, error: [/audit/config/outputs/stdout/format]}
+- {values: {agent: {config: {uplink: {tls: {ca_file: /ca.crt}}}}}, agent: ["ca_file: /ca.crt, cert_file:"]}
+- {values: {aggregator: {replicas: 0}}, error: [requires agent.config.uplink.aggregators]}

@@ -41,6 +41,7 @@ def load_validator(daemon):
 
 
 validators = {daemon: load_validator(daemon) for daemon in ["agent", "aggregator"]}
+validators["audit"] = validators["agent"]
 checked = set()
 failures = []
 
@@ -103,6 +104,28 @@ def check_preview(values, objects):
         failures.append(f"{values}: the preview is wrong about the pods or the token: {text}")
 
 
+def check_common_values(values):
+    """Checks that the conventional Helm values reach every object, and change nothing else."""
+    extra = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "{{ .Release.Name }}-a"}}
+    common = {
+        "commonLabels": {"team": "x", "app.kubernetes.io/component": "ignored"},
+        "global": {"imageRegistry": "mirror.example.org"},
+        "extraObjects": [extra, "\n---\n".join(json.dumps(extra).replace("-a", suffix) for suffix in ["-b", "-c"])],
+    }
+    before, after = (render(values | added, release="tiercel") for added in [{}, common])
+    for suffix in "abc":
+        assert after.pop(f"ConfigMap/tiercel-{suffix}")["metadata"]["labels"]["team"] == "x"
+
+    for obj in (obj for key, obj in after.items() if "/" in key):
+        while obj:
+            assert obj["metadata"]["labels"].pop("team") == "x"
+            spec = obj.get("spec", {})
+            obj = spec.get("template") or spec.get("jobTemplate")
+    del after["CronJob/tiercel-certificates"]["spec"]["jobTemplate"]["metadata"]
+    before, after = (re.sub("certificates-[0-9a-f]{8}", "", str(objects)) for objects in [before, after])
+    assert before.replace("localhost/tiercel-", "mirror.example.org/tiercel-") == after
+
+
 def check_installations(cases):
     for name, values in cases.items():
         validate(name, values, KUBERNETES_VERSIONS)
@@ -124,6 +147,11 @@ def check_effects(cases):
             for text in expected:
                 if (text.removeprefix("not ") in actual) == text.startswith("not ") or ("error" in objects) != (key == "error"):
                     failures.append(f"{key}: expected `{text}` in {actual}")
+
+    check_common_values(cases["native Tiercel values"] | cases["audit logs"] | {"certificates": {"create": True}})
+    agents_only = render(cases["agents only"])
+    assert agents_only["agent"]["uplink"]["join"] == {"server": "tiercel.example.org:2802", "token_file": "/etc/tiercel/join/token"}
+    assert all(key.endswith("agent") for key in agents_only), list(agents_only)
 
     agent_values = render(cases["alerts to Slack and Alertmanager"])["Secret/falco-agent-falco"]["data"]["values.yaml"]
     assert b"hooks.slack.com" not in base64.b64decode(agent_values), "receiver secrets leaked to agents"

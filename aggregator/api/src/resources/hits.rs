@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use tiercel_alert::Origin;
+use tiercel_alert::{Origin, OriginKind};
 use tiercel_detection::search::SearchCondition;
 use tiercel_proto::v1::{JournalEntry, OriginFields};
 use tiercel_rest as rest;
 use tiercel_state::{Incident, IncidentStatus, SenderKind};
 
-use super::activity::{format_time, scope_error};
+use super::activity::{describe_container, format_time, scope_error};
 use super::incidents;
 use crate::auth::Principal;
 use crate::{Api, ApiError};
@@ -51,8 +51,8 @@ pub(crate) fn scope(principal: &Principal) -> Result<Option<SearchCondition>, Ap
     if let Some(reason) = scope_error(scope.as_ref()) {
         return Err(ApiError::Forbidden {
             message: format!("you cannot search activity: {reason}"),
-            hint: "ask an admin for a scope that uses only hostname, k8s.ns.name, k8s.pod.name, \
-                 origin.kind, origin.name or origin.user"
+            hint: "ask an admin for a scope that uses only hostname, k8s.cluster.name, \
+                 k8s.ns.name, k8s.pod.name, origin.kind, origin.name or origin.user"
                 .to_owned(),
         });
     }
@@ -63,11 +63,16 @@ pub(crate) fn origin(agent: &str, fields: &OriginFields) -> Origin {
     fields.to_alert(agent).identity("agent", agent).origin
 }
 
-/// Returns whether an incident has alerts from an origin in an agent's journal. Origin keys can't
+/// Returns whether an incident has alerts from an origin in an agent's journal. Most keys can't
 /// be compared, because the journal omits a shared session's addresses, and alerts may use a
 /// hostname other than the agent's name.
 pub(crate) fn has_origin(incident: &Incident, agent: &str, origin: &Origin) -> bool {
     let other = &incident.origin;
+    // Only the key tells a pod's exec sessions apart.
+    if origin.kind == OriginKind::ExecSession {
+        return other.key == origin.key;
+    }
+
     let mut senders = incident.contributors.iter().map(|item| &item.sender);
     (other.kind, &other.user, &other.name) == (origin.kind, &origin.user, &origin.name)
         && (other.address == origin.address || !origin.name.is_empty())
@@ -89,6 +94,7 @@ pub(crate) fn describe(
 
     rest::ActivityMatch {
         hostname: agent.to_owned(),
+        container: entry.container.as_ref().map(describe_container),
         // The journal doesn't know who is attached to a shared session.
         origin: origin.describe().replace(", no active remote login", ""),
         entries: 1,

@@ -30,7 +30,7 @@ async fn assert_rejected(scenario: &Scenario, options: Value, reason: &str) {
 }
 
 /// Sends the same requests as the "This is expected" dialog, for all open incidents.
-async fn mark_expected(scenario: &Scenario, options: Value) -> Value {
+pub(super) async fn mark_expected(scenario: &Scenario, options: Value) -> Value {
     let incidents = scenario.incidents(&[("status", "open")]).await;
     let proposal = propose(scenario, &incidents, options).await;
     scenario.resolve(&incidents, "benign").await;
@@ -47,7 +47,7 @@ fn proposal_matches(proposal: &Value, alert: &Alert) -> bool {
     matchers.all(|matcher| Matcher::parse(text(matcher)).unwrap().matches(alert))
 }
 
-fn with_changes(fields: &Value, changes: &Value) -> Value {
+pub(super) fn with_changes(fields: &Value, changes: &Value) -> Value {
     let mut fields = fields.as_object().unwrap().clone();
     fields.extend(changes.as_object().unwrap().clone());
     fields.into()
@@ -80,7 +80,8 @@ async fn check_proposal(source: &str, fields: &Value, matching: &[Value], non_ma
             "{changes}: {proposal:#}"
         );
     }
-    for changes in non_matching {
+    let other_cluster = json!({"k8s.cluster.name": "other"});
+    for changes in non_matching.iter().chain([&other_cluster]) {
         assert!(
             !proposal_matches(&proposal, &alert_with(changes)),
             "{changes}: {proposal:#}"
@@ -120,6 +121,7 @@ async fn silenced_backup_command_still_pages_from_login() {
             r#"origin.user = "root""#,
             r#"origin.address = """#,
             r#"origin.name = "tar czf /backup/etc.tgz /etc""#,
+            r#"k8s.cluster.name = """#,
             r#"source = "syscall""#,
             r#"hostname =~ "db-1|db-2|web\\.1""#,
         ])
@@ -295,6 +297,33 @@ async fn workload_silence_covers_new_pods_but_not_other_workloads() {
 }
 
 #[tokio::test]
+async fn cloud_silence_matches_user_and_account() {
+    for field in tiercel_alert::CLOUD_USER_FIELDS {
+        let non_matching = [json!({field: "eve"}), json!({"ct.user.accountid": "2"})];
+        let matching = [json!({"ct.region": "eu-west-1"})];
+        check_proposal("cloud", &json!({field: "kim"}), &matching, &non_matching).await;
+    }
+}
+
+#[tokio::test]
+async fn silence_without_cloud_user_warns_that_it_covers_everybody() {
+    let mut scenario = Scenario::new();
+    scenario.post_from_falco(&[Alert {
+        source: "vault".into(),
+        ..alert(
+            1,
+            "falco-0",
+            "Warning",
+            READ_RULE,
+            &json!({"vault.who": "kim"}),
+        )
+    }]);
+
+    let proposal = propose(&scenario, &scenario.incidents(&[]).await, json!({})).await;
+    assert!(text(&proposal["warnings"][0]).ends_with("covers everybody"));
+}
+
+#[tokio::test]
 async fn audit_silence_matches_kubernetes_user() {
     let secret = json!({
         "ka.user.name": "kim", "ka.target.resource": "secrets", "ka.target.namespace": "shop", "ka.target.name": "cart-0",
@@ -320,6 +349,28 @@ async fn audit_silence_matches_kubernetes_user() {
         &[other_user, other_name],
     )
     .await;
+}
+
+#[tokio::test]
+async fn audit_silence_is_limited_to_namespace_and_images() {
+    for (field, images, other_images) in [
+        ("ka.req.workload.images", json!("csi"), json!("csi,miner")),
+        (
+            "ka.req.pod.containers.image",
+            json!(["csi:1", "registrar:2"]),
+            json!(["miner"]),
+        ),
+    ] {
+        let fields = json!({
+            "ka.user.name": "kim", "ka.target.resource": "daemonsets", "ka.target.namespace": "storage", field: images,
+        });
+        let non_matching = [
+            json!({"ka.target.namespace": "shop"}),
+            json!({"ka.impuser.name": "eve"}),
+            json!({field: other_images}),
+        ];
+        check_proposal("k8s_audit", &fields, &[], &non_matching).await;
+    }
 }
 
 #[tokio::test]

@@ -340,6 +340,8 @@ impl<'a> Group<'a> {
     /// Names the group after its origin, with a host or workload count if it spans more than one.
     fn name(&self) -> String {
         let origin = &self.first().origin;
+        let has_several_sessions =
+            origin.kind == OriginKind::ExecSession && self.incidents.len() > 1;
         let locations: BTreeSet<&str> = self
             .incidents
             .iter()
@@ -348,15 +350,44 @@ impl<'a> Group<'a> {
         let count = locations.len();
         let description = origin.describe();
 
-        if count == 1 {
-            origin.to_string()
+        if count == 1 && !has_several_sessions {
+            return origin.to_string();
+        }
+
+        let name = if has_several_sessions {
+            self.name_exec_sessions()
         } else if origin.kind == OriginKind::Workload {
             format!("{count} workloads")
         } else if description.is_empty() {
             format!("{count} hosts")
         } else {
             format!("{count} hosts, {description}")
+        };
+        match &*origin.cluster {
+            "" => name,
+            cluster => format!("{cluster}, {name}"),
         }
+    }
+
+    fn name_exec_sessions(&self) -> String {
+        let origins = || self.incidents.iter().map(|incident| &incident.origin);
+        let users = BTreeSet::from_iter(origins().map(|origin| match &*origin.user {
+            "" => "an unknown user",
+            user => user,
+        }));
+        let users = match Vec::from_iter(users).as_slice() {
+            users @ ([_] | [_, _]) => users.join(" and "),
+            _ => "several users".to_owned(),
+        };
+
+        let pod = &self.first().origin.name;
+        let others = if origins().all(|origin| origin.name == *pod) {
+            ""
+        } else {
+            " and other replicas"
+        };
+        let count = self.incidents.len();
+        format!("{count} exec sessions by {users} in {pod}{others}")
     }
 
     /// Returns the first incident's rules in order, followed by any additional rules from the other

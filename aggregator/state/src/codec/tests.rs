@@ -173,6 +173,7 @@ fn commands() -> Vec<Command> {
 
     let token = AgentToken {
         hash: [1; 32],
+        cluster: "prod".into(),
         expires_at: Some(UnixMillis(u64::MAX)),
         remaining_uses: Some(2),
     };
@@ -434,6 +435,7 @@ fn type_layouts() -> String {
         SenderKind,
         BucketKind,
         Lane,
+        crate::exec::ExecKind,
         Numbering,
         Item,
         FailureReason,

@@ -231,8 +231,16 @@ spec: {{ set (omit . "name") "selector" (include "tiercel.selector" $agent | fro
 {{- $name := include "tiercel.name" . }}
 {{- $falco := (.Values.falcoValues.falco).grpc | default dict }}
 {{- $pullsRules := or (has .Values.rules (list "both" "falco")) (and (eq .Values.rules "auto") (or .Values.falcoValues .Values.customRules)) -}}
-{{- if .Values.ruleBundles.publicKeys }}
-node: {kubernetes_labels: true}
+{{- if or .Values.clusterName .Values.ruleBundles.publicKeys }}
+node:
+  kubernetes_labels: {{ not (empty .Values.ruleBundles.publicKeys) }}
+  {{- with .Values.clusterName }}
+  cluster: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- if not .Values.falcoName }}
+# Only the pod spec tells probes from exec sessions. Replacing Falco doesn't grant access to it unless the values ask for that.
+containers: {kubernetes_api: {enabled: true}}
 {{- end }}
 rules:
   public_keys: {{ toJson .Values.ruleBundles.publicKeys }}
@@ -241,6 +249,10 @@ rules:
   {{- if $pullsRules }}
   pull: {artifacts: ["falco-rules:5"], interval: 168h}
   {{- end }}
+{{- if .Values.agent.config.kubernetes_audit }}
+# Most nodes never receive an audit event.
+kubernetes_audit: {idle_timeout: 0s}
+{{- end }}
 outputs:
   stdout: {enabled: true}
   {{- $hasNoSocket := and (eq (toString $falco.unixSocketPath) "") (or .Values.certs.existingSecret (.Values.certs.server).crt) }}
@@ -257,7 +269,9 @@ uplink:
     {{- range $number := untilStep 1 (int .Values.aggregator.replicas | add1 | int) 1 }}
     - {{ $name }}-aggregator-{{ $number }}.{{ $name }}-aggregator:5050
     {{- end }}
-  join: {server: "{{ $name }}.{{ include "tiercel.namespace" . }}.svc:2802", token_file: /etc/tiercel/identity/token}
+  join:
+    server: {{ $name }}.{{ include "tiercel.namespace" . }}.svc:2802
+    token_file: /etc/tiercel/{{ empty .Values.aggregator.replicas | ternary "join" "identity" }}/token
   tls: {ca_file: /etc/tiercel/join/ca.crt, cert_file: /var/lib/tiercel/agent.pem, key_file: /var/lib/tiercel/agent.pem}
 webserver: {listen: "[::]:8765"}
 {{- end }}

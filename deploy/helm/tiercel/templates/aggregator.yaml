@@ -1,4 +1,5 @@
 {{- include "tiercel.values" . }}
+{{- if .Values.aggregator.replicas }}
 {{- $service := include "tiercel.name" . }}
 {{- $name := printf "%s-aggregator" $service }}
 {{- $aggregator := list "aggregator" . }}
@@ -58,6 +59,18 @@ kind: ServiceAccount
   {{- end }}
 ---
 {{ include "tiercel.clusterRole" (list $name (include "tiercel.aggregatorRules" $writesReports) "aggregator" .) }}
+---
+# Also needed after `audit.enabled` is turned off, to tell a removed audit agent from one that is offline.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+{{ $metadata }}
+rules: [{apiGroups: [""], resources: [serviceaccounts], resourceNames: [{{ $service }}-audit], verbs: [get]}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+{{ $metadata }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+subjects: [{kind: ServiceAccount, name: {{ $name }}, namespace: {{ include "tiercel.namespace" . }}}]
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -160,6 +173,8 @@ spec:
             - {name: tiercel-certs, mountPath: /etc/tiercel/certs, readOnly: true}
             - {name: tiercel-pause, mountPath: /etc/tiercel/pause, readOnly: true}
             - {name: data, mountPath: /var/lib/tiercel/aggregator}
+            # For manual backups. The agents report files that a shell creates in the data directory.
+            - {name: tiercel-tmp, mountPath: /var/tmp/tiercel}
             {{- if $secretName }}
             - {name: tiercel-secrets, mountPath: /etc/tiercel/secrets, readOnly: true}
             {{- end }}
@@ -174,6 +189,7 @@ spec:
         - {name: tiercel-config, configMap: {name: {{ $name }}}}
         - {name: tiercel-certs, secret: {secretName: {{ $name }}, defaultMode: 0440}}
         - {name: tiercel-pause, configMap: {name: {{ $name }}-pause, optional: true}}
+        - {name: tiercel-tmp, emptyDir: {}}
         {{- with $secretName }}
         # Optional so that a missing Secret can't block startup and cost the cluster its quorum.
         - {name: tiercel-secrets, secret: {secretName: {{ . }}, optional: true, defaultMode: 0440}}
@@ -231,6 +247,11 @@ spec:
   type: {{ .Values.aggregator.service.type }}
   selector: {{ $selector }}
   ports: [{name: api, port: 2802, appProtocol: https}, {name: http-input, port: 2801}, {name: ingest, port: 5050}, {name: metrics, port: 2804}]
+{{- else if not (and (.Values.agent.config.uplink).aggregators ((.Values.agent.config.uplink).join).server) }}
+  {{- fail "aggregator.replicas=0 requires agent.config.uplink.aggregators and agent.config.uplink.join.server; see docs/tasks/multiple-clusters.md" }}
+{{- else if or .Values.aggregator.config .Values.sidekickValues .Values.sidekickService.enabled (include "tiercel.hasProxy" .) }}
+  {{- fail "aggregator.config, falcosidekick, sidekickService, uiService, ingress and httpRoute have no effect with aggregator.replicas=0" }}
+{{- end }}
 
 {{- /* Lets the aggregators verify agent tokens and check that nodes still exist. Pass true to also allow writing policy reports. */}}
 {{- define "tiercel.aggregatorRules" -}}
@@ -268,7 +289,12 @@ tls: {ca_file: /etc/tiercel/certs/ca.crt, cert_file: /etc/tiercel/certs/tls.crt,
 agent_ca:
   cert_file: /etc/tiercel/certs/agent-ca.crt
   key_file: /etc/tiercel/certs/agent-ca.key
-  kubernetes: {service_account: {{ include "tiercel.namespace" . }}/{{ $name }}-agent}
+  kubernetes:
+    service_account: {{ include "tiercel.namespace" . }}/{{ $name }}-agent
+    audit_service_account: {{ include "tiercel.namespace" . }}/{{ $name }}-audit
+    {{- with .Values.clusterName }}
+    cluster: {{ quote . }}
+    {{- end }}
 cluster:
   bootstrap: true
   config_file: /etc/tiercel/config/shared.yaml

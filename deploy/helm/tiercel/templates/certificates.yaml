@@ -1,5 +1,5 @@
 {{- include "tiercel.values" . }}
-{{- if .Values.certificates.create }}
+{{- if and .Values.certificates.create .Values.aggregator.replicas }}
 {{- $name := printf "%s-certificates" (include "tiercel.name" .) }}
 {{- $metadata := include "tiercel.metadata" (list $name "certificates" .) }}
 {{- $pod := include "tiercel.certificatesPod" . }}
@@ -39,13 +39,16 @@ spec:
   concurrencyPolicy: Forbid
   successfulJobsHistoryLimit: 1
   jobTemplate:
+    {{- with .Values.commonLabels }}
+    metadata: {labels: {{ toJson . }}}
+    {{- end }}
     spec:
       template: {{- $pod | nindent 8 }}
 {{- end }}
 
 {{- define "tiercel.certificatesPod" -}}
 {{- $name := include "tiercel.name" . -}}
-metadata: {labels: {{ include "tiercel.selector" (list "certificates" .) }}}
+metadata: {labels: {{ merge (include "tiercel.selector" (list "certificates" .) | fromJson) .Values.commonLabels | toJson }}}
 spec:
   serviceAccountName: {{ $name }}-certificates
   restartPolicy: OnFailure
@@ -64,7 +67,7 @@ spec:
         {{- range list "" (printf ".%s" (include "tiercel.namespace" .)) (printf ".%s.svc" (include "tiercel.namespace" .)) }}
         - --dns={{ $name }}{{ . }}
         {{- end }}
-        {{- range compact (list .Values.ingress.host .Values.httpRoute.host) }}
+        {{- range compact (concat (list .Values.ingress.host .Values.httpRoute.host) .Values.certificates.dnsNames) }}
         - --dns={{ trimPrefix "*." . }}
         {{- end }}
       {{- include "tiercel.unprivileged" . | nindent 6 }}

@@ -7,6 +7,7 @@
   {{- fail "networkPolicy.scrapers has no effect without networkPolicy.enabled" }}
 {{- end }}
 {{- if .Values.networkPolicy.enabled }}
+{{- if .Values.aggregator.replicas }}
 # The aggregators require a certificate or token, except for /metrics and `sidekickService` senders on the HTTP input port. Only
 # members need access to the Raft port.
 apiVersion: networking.k8s.io/v1
@@ -21,6 +22,7 @@ spec:
     {{- if include "tiercel.hasProxy" . }}
     - {ports: [{port: api-http, protocol: TCP}]{{ with .Values.networkPolicy.proxies }}, from: {{ toJson . }}{{ end }}}
     {{- end }}
+{{- end }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -33,6 +35,17 @@ spec:
     - {ports: [{port: 8765, protocol: TCP}]{{ with $scrapers }}, from: {{ toJson . }}{{ end }}}
     {{- /* An extra Service that targets the metrics port must not bypass `networkPolicy.scrapers`. */}}
     - ports: [{{ range without (toStrings $ports | uniq) "8765" "metrics" }}{port: {{ . }}, protocol: TCP}, {{ end }}]
+{{- if .Values.audit.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+{{ include "tiercel.metadata" (list (printf "%s-audit" $name) "audit" .) }}
+spec:
+  podSelector: {matchLabels: {{ include "tiercel.selector" (list "audit" .) }}}
+  ingress:
+    - {ports: [{port: metrics, protocol: TCP}]{{ with $scrapers }}, from: {{ toJson . }}{{ end }}}
+    - ports: [{port: audit, protocol: TCP}]
+{{- end }}
 {{- end }}
 {{- with .Values.sidekickService }}
 {{- if .enabled }}

@@ -6,6 +6,7 @@ use serde_json::Value as Json;
 
 use super::super::{Argument, FieldId, FieldRef, Value};
 use super::json::text;
+use super::workload::Workload;
 
 /// Where a field's value comes from.
 enum FieldSource {
@@ -166,9 +167,11 @@ fn field_source(id: FieldId) -> FieldSource {
 fn computed_value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
     let argument = &field.argument;
     match field.id {
-        FieldId::KaUriParam => {
-            query_parameter(event.get("requestURI")?.as_str()?, key(argument)?).map(Value::owned)
-        }
+        FieldId::KaUriParam => query_values(event, key(argument)?)?
+            .into_iter()
+            .next()
+            .map(Value::owned),
+        FieldId::KaReqExecCommand => Some(Value::owned(query_values(event, "command")?.join(" "))),
         FieldId::KaTargetPodName => pod_name(event).map(|name| Value::Text(text(name))),
         // Always true. Kept for compatibility with legacy rules.
         FieldId::KaReqBindingSubjectHasName => Some(Value::text("true")),
@@ -196,6 +199,15 @@ fn computed_value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
             )
         }
         FieldId::KaReqVolumeHostpath => has_host_path(event, key(argument)?).map(bool_text),
+        FieldId::KaReqWorkloadHostPaths => {
+            list(Workload::from_event(event)?.host_paths().map(Cow::Owned))
+        }
+        FieldId::KaReqWorkloadImages => Workload::from_event(event)?.images().map(Value::owned),
+        FieldId::KaReqWorkloadPrivileges => list(
+            Workload::from_event(event)?
+                .privileges()
+                .map(|name| name.into()),
+        ),
         _ => None,
     }
 }
@@ -245,37 +257,33 @@ fn key(argument: &Argument) -> Option<&str> {
     }
 }
 
-/// Returns the first value of a query parameter. A `+` is decoded as a space.
-fn query_parameter(uri: &str, parameter: &str) -> Option<String> {
-    let query = uri.split_once('?')?.1;
-    let query = query.split_once('#').map_or(query, |(query, _)| query);
-    let parameters = query
+/// Returns a query parameter's values. Like the API server, skips malformed pairs and gives `#` no
+/// special meaning. Otherwise, a client could show rules a different command than it runs.
+fn query_values(event: &Json, parameter: &str) -> Option<Vec<String>> {
+    let (_, query) = event.get("requestURI")?.as_str()?.split_once('?')?;
+    let values: Vec<String> = query
         .split('&')
-        .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    parameters
-        .into_iter()
-        .find(|(name, _)| url_decode(name) == parameter)
-        .map(|(_, value)| url_decode(value))
+        .filter(|pair| !pair.contains(';'))
+        .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+        .filter(|(name, _)| url_decode(name).as_deref() == Some(parameter))
+        .filter_map(|(_, value)| url_decode(value))
+        .collect();
+    (!values.is_empty()).then_some(values)
 }
 
 /// Decodes `%XX` and `+` in a query string component.
-fn url_decode(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, tail)) = rest.split_first() {
-        let escaped = tail
-            .get(..2)
-            .filter(|_| *first == b'%')
-            .and_then(|digits| std::str::from_utf8(digits).ok());
-        if let Some(byte) = escaped.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            bytes.push(byte);
-            rest = &tail[2..];
-        } else {
-            bytes.push(if *first == b'+' { b' ' } else { *first });
-            rest = tail;
-        }
+fn url_decode(text: &str) -> Option<String> {
+    let mut decoded = Vec::with_capacity(text.len());
+    let mut bytes = text.bytes();
+    while let Some(byte) = bytes.next() {
+        let mut digit = || char::from(bytes.next()?).to_digit(16);
+        decoded.push(match byte {
+            b'%' => u8::try_from(digit()? * 16 + digit()?).ok()?,
+            b'+' => b' ',
+            _ => byte,
+        });
     }
-    String::from_utf8_lossy(&bytes).into_owned()
+    Some(String::from_utf8_lossy(&decoded).into_owned())
 }
 
 /// Returns the pod name from the request, or from the response if the API server generated the
@@ -316,7 +324,7 @@ fn first_image(event: &Json) -> Option<Cow<'_, str>> {
 
 /// Strips the tag and digest from an image reference. A colon before a slash introduces the
 /// registry port, not a tag.
-fn repository(image: Cow<'_, str>) -> Cow<'_, str> {
+pub(super) fn repository(image: Cow<'_, str>) -> Cow<'_, str> {
     let end = image.find('@').unwrap_or(image.len());
     let name_start = image[..end].rfind('/').map_or(0, |slash| slash + 1);
     let end = image[name_start..end]

@@ -96,14 +96,18 @@ string_enum! {
 pub struct Origin {
     /// The origin type.
     pub kind: OriginKind,
-    /// The hostname. Empty for workloads and Kubernetes users.
+    /// The Kubernetes cluster, if it has a name.
+    pub cluster: String,
+    /// The hostname. Empty for workloads, Kubernetes users and cloud users.
     pub host: String,
-    /// The user behind a login or scheduled job, or the Kubernetes user.
+    /// The user behind a login or scheduled job, or the Kubernetes or cloud user.
+    /// For an exec session, every user who could have started it, separated by ` or `.
     pub user: String,
     /// The login's source address. Inside tmux or screen, the addresses of all of the user's open
     /// logins, separated by `, `.
     pub address: String,
     /// The job's command, the service's unit, or the name of the workload, container or component.
+    /// For an exec session, `NAMESPACE/POD`.
     pub name: String,
     /// A description of the origin without its host, such as `login by carol from 192.0.2.7`. Empty
     /// if the origin is the host itself.
@@ -118,8 +122,10 @@ string_enum! {
         Job = "job",
         Service = "service",
         Workload = "workload",
+        ExecSession = "exec",
         Container = "container",
         KubernetesUser = "kubernetes_user",
+        CloudUser = "cloud_user",
         Host = "host",
         Component = "component",
         Overflow = "overflow",
@@ -219,7 +225,8 @@ pub struct LogEntry {
 string_enum! {
     /// The type of an incident log entry. `notified` records the first notification delivered to a
     /// receiver. `new_findings` means that new findings reopened an acknowledged incident.
-    /// `recovered` means that a component is healthy again.
+    /// `recovered` means that a component is healthy again. `attributed` means that a Kubernetes
+    /// API request matches the exec session.
     pub enum LogEntryKind {
         Notified = "notified",
         Acknowledged = "acknowledged",
@@ -230,6 +237,7 @@ string_enum! {
         NewFindings = "new_findings",
         Recovered = "recovered",
         Response = "response",
+        Attributed = "attributed",
         Expired = "expired",
     }
 }
@@ -251,12 +259,14 @@ string_enum! {
     /// node that this login came from. `login_target`: the other incident is a login from this
     /// incident's node. `same_address`: both are logins from the same address. `same_indicator`:
     /// both involve the same executed file, URL or outside address, and few other incidents do.
+    /// `exec_session`: both are exec sessions by one user or, if a user is unknown, in one pod.
     /// `same_group`: both are the same activity in different locations.
     pub enum Relation {
         LoginSource = "login_source",
         LoginTarget = "login_target",
         SameAddress = "same_address",
         SameIndicator = "same_indicator",
+        ExecSession = "exec_session",
         SameGroup = "same_group",
     }
 }

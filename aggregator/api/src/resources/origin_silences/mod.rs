@@ -14,7 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use tiercel_alert::{Alert, FieldValue, Origin, OriginKey, OriginKind, Priority};
+use tiercel_alert::{
+    Alert, CLOUD_ID_FIELDS, CLOUD_USER_FIELDS, CLUSTER_FIELD, FieldValue, Origin, OriginKey,
+    OriginKind, Priority,
+};
 use tiercel_detection::search::SearchCondition;
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_history::{Filter, Variant};
@@ -34,6 +37,8 @@ const SILENCES_MAX: usize = 100;
 /// The default silence duration. Expiration forces someone to check that the silence is still
 /// needed.
 const DEFAULT_DAYS: u32 = 30;
+/// Few exec sessions last longer than this, and their silences are useless afterward.
+const EXEC_SESSION_DAYS: u32 = 1;
 
 const METACHARACTERS: &str = r"\.+*?()|[]{}^$";
 
@@ -60,13 +65,19 @@ const CONTAINER: [&str; 3] = [
     "container.id",
 ];
 
-/// The audit event fields that identify the requesting user and the resource type.
-const AUDIT_REQUEST: [&str; 3] = [
+/// The audit event fields that say who made a request, where, and for what.
+const AUDIT_REQUEST: [&str; 6] = [
     "ka.user.name",
+    "ka.impuser.name",
+    "ka.target.namespace",
     "ka.target.resource",
     "ka.target.subresource",
+    "ka.req.workload.images",
 ];
-const AUDIT_NAMESPACE: &str = "ka.target.namespace";
+/// The list in which Falco's audit rules report a pod's images.
+const AUDIT_IMAGE_LIST: &str = "ka.req.pod.containers.image";
+
+const WORKLOAD: &str = "k8smeta.workload.name";
 
 /// The five random characters at the end of a pod name.
 const RANDOM_SUFFIX: &str = "-[bcdfghjklmnpqrstvwxz2456789]{5}";
@@ -150,7 +161,7 @@ pub(crate) async fn propose(
 }
 
 /// Returns one matcher list for each silence needed to cover the incident's alerts that match
-/// `filter`, on any host.
+/// `filter`, on any host in its Kubernetes cluster.
 pub(crate) async fn covering_matchers(
     api: &Api,
     incident: &Arc<Incident>,
@@ -205,6 +216,12 @@ fn derive_proposal(
     let activity = Activity::from_incidents(incidents, variants)?;
     let origin = &incidents[0].origin;
     let is_login = origin.kind == OriginKind::Login;
+    let is_exec_session = origin.kind == OriginKind::ExecSession;
+    let days = if is_exec_session {
+        EXEC_SESSION_DAYS
+    } else {
+        DEFAULT_DAYS
+    };
 
     let administration_rules = BTreeSet::from(administration::RULES.map(str::to_owned));
     let looks_like_administration =
@@ -245,12 +262,12 @@ fn derive_proposal(
         // The generated rule file appends to each rule's condition, but correlation rules have no
         // top-level condition.
         rule_file: rule_file::generate(&rules, &predicates)
-            .filter(|_| rules.is_disjoint(correlations)),
+            .filter(|_| rules.is_disjoint(correlations) && !is_exec_session),
         rules: rules.into_iter().collect(),
         administration: is_login.then_some(is_administration),
         hosts: has_host(origin).then(|| activity.selection.hostnames.into_iter().collect()),
         address: is_remote_login(origin).then(|| origin.address.to_string()),
-        days: (origin.kind != OriginKind::Job).then_some(DEFAULT_DAYS),
+        days: (origin.kind != OriginKind::Job).then_some(days),
         incidents: seen_incidents.collect(),
     })
 }
@@ -306,16 +323,26 @@ async fn read_variants(
     incidents: &[Arc<Incident>],
     filter: Filter,
 ) -> Result<BTreeMap<String, Vec<Variant>>, ApiError> {
-    let common = ["incident", "rule", "hostname", "source", AUDIT_NAMESPACE];
+    let common = [
+        "incident",
+        "rule",
+        "hostname",
+        "source",
+        CLUSTER_FIELD,
+        AUDIT_IMAGE_LIST,
+    ];
     let fields = [
         &common[..],
         &ORIGIN,
         &NAMESPACE,
         &POD,
+        &[WORKLOAD],
         &CONTAINER,
         &PROGRAM,
         &AUDIT_POD,
         &AUDIT_REQUEST,
+        &CLOUD_USER_FIELDS,
+        &CLOUD_ID_FIELDS,
     ];
 
     let mut by_incident: BTreeMap<String, Vec<Variant>> = BTreeMap::new();
@@ -376,7 +403,7 @@ fn group_by_selector(
 fn has_host(origin: &Origin) -> bool {
     !matches!(
         origin.kind,
-        OriginKind::Workload | OriginKind::KubernetesUser
+        OriginKind::Workload | OriginKind::KubernetesUser | OriginKind::CloudUser
     )
 }
 
@@ -413,11 +440,14 @@ impl Selector {
             OriginKind::Login | OriginKind::Job | OriginKind::Service => {
                 exact_fields.extend(ORIGIN)
             }
+            // A session's user is inferred, often after its alerts, so it can't select them.
+            OriginKind::ExecSession => {
+                exact_fields.extend(["origin.kind", "origin.name", "k8s.ns.name"]);
+            }
             OriginKind::Component => exact_fields.push("origin.name"),
             OriginKind::Workload => {
                 let (pod_field, preceding_fields) = if is_audit {
                     exact_fields.extend(AUDIT_REQUEST);
-                    exact_fields.push(AUDIT_NAMESPACE);
                     through_first_present(&alert, &AUDIT_POD).split_last()?
                 } else {
                     exact_fields.push("origin.kind");
@@ -428,6 +458,11 @@ impl Selector {
                 predicates.extend(pod_predicates(pod_field, &alert)?);
             }
             OriginKind::KubernetesUser => exact_fields.extend(audit_fields(&alert)),
+            OriginKind::CloudUser => {
+                exact_fields.extend(through_first_present(&alert, &CLOUD_USER_FIELDS));
+                exact_fields.extend(through_first_present(&alert, &CLOUD_ID_FIELDS));
+                exact_fields.push("origin.kind");
+            }
             OriginKind::Container => {
                 // A container with a generated name is identified by its image. Even then, match on
                 // the name as well, because a named container from the same image is a different
@@ -448,16 +483,23 @@ impl Selector {
                 if is_audit {
                     exact_fields.extend(audit_fields(&alert));
                 }
+                if alert.may_have_cloud_user() {
+                    exact_fields.extend(CLOUD_USER_FIELDS);
+                }
                 program_field = PROGRAM
                     .into_iter()
                     .find(|field| alert.text(field).is_some());
             }
             OriginKind::Overflow => return None,
         }
+        if let Some(images) = alert.text(AUDIT_IMAGE_LIST) {
+            let images = images.split(", ").map(str::to_owned).collect();
+            predicates.push(any_of(AUDIT_IMAGE_LIST, &images));
+        }
 
         let equalities = exact_fields
             .into_iter()
-            .chain(["source"])
+            .chain([CLUSTER_FIELD, "source"])
             .map(|field| Predicate {
                 field,
                 operator: "=",
@@ -481,8 +523,8 @@ fn through_first_present(
     first.map_or(fields, |first| &fields[..=first])
 }
 
-/// Returns the fields to match for an audit event that doesn't target a pod: the user, the resource
-/// type and the pod name fields. The pod name fields are empty here, so matching on them excludes
+/// Returns the fields to match for an audit event that doesn't target a pod: [`AUDIT_REQUEST`]
+/// and the pod name fields. The pod name fields are empty here, so matching on them excludes
 /// events that do target a pod. The origin of those events is the pod's workload.
 fn audit_fields(alert: &Alert) -> Vec<&'static str> {
     let may_name_pod = matches!(alert.text("ka.target.resource"), None | Some("pods"));
@@ -494,13 +536,28 @@ fn audit_fields(alert: &Alert) -> Vec<&'static str> {
     [&AUDIT_REQUEST, names].concat()
 }
 
-/// Returns predicates that match exactly the pod names in the alert's workload. This is the inverse
+/// Returns predicates that match exactly the pods in the alert's workload. This is the inverse
 /// of [`Alert::workload`].
 fn pod_predicates(field: &'static str, alert: &Alert) -> Option<Vec<Predicate>> {
     let workload = alert.workload()?;
     let (namespace, _) = alert.own_or_target_pod()?;
     let name = workload.strip_prefix(namespace)?.strip_prefix('/')?;
-    Some(workload_predicates(field, name))
+    if alert.corrected_workload().is_some() {
+        return Some(vec![any_of(WORKLOAD, &[name.to_owned()].into())]);
+    }
+
+    let mut predicates = workload_predicates(field, name);
+    predicates.extend(alert.text(WORKLOAD).map(no_other_workload));
+    Some(predicates)
+}
+
+/// Also matches alerts that are raised before the agent knows the pod's owner.
+fn no_other_workload(name: &str) -> Predicate {
+    Predicate {
+        field: WORKLOAD,
+        operator: "=~",
+        value: format!("({})?", escape(name)),
+    }
 }
 
 fn workload_predicates(field: &'static str, name: &str) -> Vec<Predicate> {
@@ -559,15 +616,18 @@ impl Activity {
             );
         }
 
-        // A job's name is its command, which often includes the hostname. Collect the names
-        // separately so that different names don't prevent merging the incidents.
-        let mut job_names = BTreeSet::new();
+        // A job's name is its command, which often includes the hostname, and each exec session
+        // has its own name. Collect the names separately so that the incidents can be merged.
+        let mut names = BTreeSet::new();
         let mut combined: Option<Self> = None;
         for (incident, variants) in by_origin.into_values() {
             let mut activity = Self::for_origin(incident, &variants)?;
-            if incident.origin.kind == OriginKind::Job {
+            if matches!(
+                incident.origin.kind,
+                OriginKind::Job | OriginKind::ExecSession
+            ) {
                 let name = activity.selector.predicate_mut("origin.name");
-                job_names.extend(name.map(|predicate| std::mem::take(&mut predicate.value)));
+                names.extend(name.map(|predicate| std::mem::take(&mut predicate.value)));
             }
             match &mut combined {
                 Some(combined) => combined.merge(activity)?,
@@ -576,10 +636,10 @@ impl Activity {
         }
 
         let mut combined = combined.ok_or_else(|| rejected("no incidents specified".to_owned()))?;
-        if !job_names.is_empty()
+        if !names.is_empty()
             && let Some(predicate) = combined.selector.predicate_mut("origin.name")
         {
-            *predicate = any_of("origin.name", &job_names);
+            *predicate = any_of("origin.name", &names);
         }
         Ok(combined)
     }
@@ -690,10 +750,20 @@ impl Activity {
                 origin.user
             ));
         }
+        if origin.kind == OriginKind::ExecSession {
+            warnings
+                .push("this user's other sessions will still alert; but if the agent can't read pod specs, \
+                 anyone who runs the same noninteractive command in this container is silenced too".to_owned());
+        }
         if origin.kind == OriginKind::Host && self.selector.program_field.is_some() {
             warnings.push(
                 "these alerts have no login, job or service, so anyone who runs the same program is silenced too"
                     .to_owned(),
+            );
+        }
+        if origin.kind == OriginKind::Host && !matches!(&*origin.name, "" | "internal") {
+            warnings.push(
+                "these alerts have no known user field, so the silence covers everybody".to_owned(),
             );
         }
         warnings
@@ -833,6 +903,37 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn reported_workload_overrides_the_pod_name() {
+        let pods = [
+            ("db-0", "db"),
+            ("db-1", ""),
+            ("db-2", "db-2"),
+            ("x", "db-2"),
+        ]
+        .map(|(pod, workload)| {
+            Variant::from_fields([
+                ("k8s.ns.name", "shop"),
+                ("k8s.pod.name", pod),
+                (WORKLOAD, workload),
+            ])
+        });
+        let covered = |example: &Variant| {
+            let predicates = pod_predicates("k8s.pod.name", &example.to_alert()).unwrap();
+            pods.each_ref().map(|pod| {
+                predicates.iter().all(|predicate| {
+                    predicate
+                        .compile()
+                        .unwrap()
+                        .accepts(pod.value(predicate.field))
+                })
+            })
+        };
+
+        assert_eq!(covered(&pods[0]), [true, true, false, false]);
+        assert_eq!(covered(&pods[2]), [false, false, true, true]);
     }
 
     #[test]

@@ -1,10 +1,13 @@
 //! Summarizes a silence in one sentence. The sentence is derived from the matchers instead of being
 //! stored, so it stays accurate when the silence is edited.
 
-use tiercel_alert::{Origin, OriginKey, OriginKind};
+use tiercel_alert::{CLUSTER_FIELD, Origin, OriginKey, OriginKind};
 use tiercel_detection::search::matcher::Matcher;
 
-use super::{AUDIT_POD, METACHARACTERS, POD, Predicate, administration, workload_predicates};
+use super::{
+    AUDIT_POD, METACHARACTERS, POD, Predicate, WORKLOAD, administration, no_other_workload,
+    workload_predicates,
+};
 
 /// Lists are truncated after this many values.
 const LISTED_MAX: usize = 3;
@@ -16,16 +19,19 @@ pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> S
     let rules = remaining.take_rules();
     let origin = remaining
         .take_origin()
+        .or_else(|| remaining.take_exec_sessions())
         .or_else(|| remaining.take_workload());
     let hosts = match remaining.take_values("hostname") {
         Some(hosts) => format!(", on {}", format_list(&hosts, "and")),
         None if remaining.has_field("hostname") => String::new(),
         None => ", on all hosts".to_owned(),
     };
+    let cluster = remaining.take_cluster();
 
     // If the silence targets an origin, omit the matchers on `source` and on empty fields. They
     // only rule out other kinds of origin.
     if origin.is_some()
+        || remaining.has_field("ka.user.name")
         || remaining
             .0
             .iter()
@@ -40,7 +46,7 @@ pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> S
     let conditions = Vec::from_iter(remaining.0.iter().map(ToString::to_string)).join(" and ");
     let separator = if conditions.is_empty() { "" } else { " where " };
     format!(
-        "Silences {rules}{}{separator}{conditions}{hosts}.",
+        "Silences {rules}{}{separator}{conditions}{hosts}{cluster}.",
         origin.unwrap_or_default()
     )
 }
@@ -66,6 +72,15 @@ impl RemainingMatchers<'_> {
         };
         self.0.remove(index);
         Some(values)
+    }
+
+    fn take_cluster(&mut self) -> String {
+        let is_cluster = |matcher: &&Matcher| matches!(matcher.parts(), (CLUSTER_FIELD, "=", _));
+        let index = self.0.iter().position(is_cluster);
+        match index.map(|index| self.0.remove(index).parts().2) {
+            None | Some("") => String::new(),
+            Some(cluster) => format!(" in cluster {cluster}"),
+        }
     }
 
     fn take_rules(&mut self) -> String {
@@ -97,6 +112,7 @@ impl RemainingMatchers<'_> {
         let origin = Origin {
             key: OriginKey(0),
             kind,
+            cluster: "".into(),
             host: "".into(),
             user: take("origin.user")?,
             address: take("origin.address")?,
@@ -113,7 +129,22 @@ impl RemainingMatchers<'_> {
         Some(format!("{preposition} {}", origin.describe()))
     }
 
+    fn take_exec_sessions(&mut self) -> Option<String> {
+        let mut remaining = Self(self.0.clone());
+        if remaining.take_values("origin.kind")? != [OriginKind::ExecSession.name()] {
+            return None;
+        }
+        let sessions = format_list(&remaining.take_values("origin.name")?, "or");
+
+        *self = remaining;
+        Some(format!("during exec session {sessions}"))
+    }
+
     fn take_workload(&mut self) -> Option<String> {
+        if let Some(names) = self.take_values(WORKLOAD) {
+            return Some(format!("from the workload {}", format_list(&names, "or")));
+        }
+
         let is_same = |matcher: &Matcher, predicate: &Predicate| {
             matcher.parts() == (predicate.field, predicate.operator, &*predicate.value)
         };
@@ -122,7 +153,8 @@ impl RemainingMatchers<'_> {
             let matcher = self.0.iter().find(|matcher| matcher.parts().0 == field)?;
             let (prefix, _) = matcher.parts().2.split_once('(')?;
             let name = split_alternatives(prefix)?.pop()?;
-            let predicates = workload_predicates(field, &name);
+            let mut predicates = workload_predicates(field, &name);
+            predicates.push(no_other_workload(&name));
             is_same(matcher, predicates.first()?).then_some((name, predicates))
         })?;
 
@@ -178,6 +210,10 @@ mod tests {
     fn description_never_understates_matchers() {
         for (matchers, expected) in [
             ("hostname = db-1", "all alerts, on db-1"),
+            (
+                "k8s.cluster.name = prod",
+                "all alerts, on all hosts in cluster prod",
+            ),
             ("hostname != db-1", "all alerts where hostname != db-1"),
             (r"hostname =~ db-\d", r"all alerts where hostname =~ db-\d"),
             ("hostname =~ a|b|c|d|e", "all alerts, on a, b, c and 2 more"),

@@ -27,10 +27,15 @@ pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
     match origin.kind {
         OriginKind::Service => parts.push(origin.name.trim_end_matches(".service").to_owned()),
         OriginKind::Login | OriginKind::Job => parts.push(origin.describe()),
+        OriginKind::ExecSession if origin.user.is_empty() => parts.push("exec session".to_owned()),
+        OriginKind::ExecSession => parts.push(format!("exec session by {}", origin.user)),
         OriginKind::Workload | OriginKind::Container | OriginKind::Host => {
             parts.extend(launcher(alert).map(str::to_owned));
         }
-        OriginKind::KubernetesUser | OriginKind::Component | OriginKind::Overflow => {
+        OriginKind::KubernetesUser
+        | OriginKind::CloudUser
+        | OriginKind::Component
+        | OriginKind::Overflow => {
             return String::new();
         }
     }
@@ -45,9 +50,6 @@ pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
 
     if let Some((_, pod)) = alert.pod() {
         parts.push(format!("in pod {pod} on {}", alert.hostname));
-    }
-    if let Some(image) = alert.text("container.image.repository") {
-        parts.push(format!("image {image}"));
     }
     parts.join(", ")
 }

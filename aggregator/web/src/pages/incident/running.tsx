@@ -1,6 +1,7 @@
 /** The running processes and open ends of an incident's lineage, queried live from the agents. */
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { inContainer } from "../../api/activity";
 import { refreshCount } from "../../api/client";
 import type { Data } from "../../api/data";
 import { caveats, isOnlyEntryPoint } from "../../api/incidents";
@@ -28,9 +29,10 @@ interface Props {
   id: string;
   data: Data<RunningProcesses>;
   hasMultipleHosts: boolean;
+  isExecSession: boolean;
 }
 
-export function Running({ id, data, hasMultipleHosts }: Props) {
+export function Running({ id, data, hasMultipleHosts, isExecSession }: Props) {
   const [isExpanded, setExpanded] = useState(false);
   const [pending, setPending] = useState<PendingAction | null>(null);
   const [result, setResult] = useState<ResponseResult | null>(null);
@@ -84,6 +86,7 @@ export function Running({ id, data, hasMultipleHosts }: Props) {
                   key={host.hostname}
                   host={host}
                   showHost={hasMultipleHosts}
+                  isExecSession={isExecSession}
                   onSelect={setPending}
                 />
               ))}
@@ -186,6 +189,7 @@ function ProcessRow({ process, showHost, children }: ProcessRowProps) {
     `PID ${process.pid}`,
     showHost && `on ${process.hostname}`,
     process.user,
+    inContainer(process.container),
     `since ${shortTime(process.started_at)}`,
     process.relation === "server" && "entry point",
     process.handoff,

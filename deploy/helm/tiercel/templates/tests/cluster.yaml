@@ -1,6 +1,7 @@
 {{- include "tiercel.values" . }}
+{{- if .Values.aggregator.replicas }}
 {{- $name := include "tiercel.name" . }}
-# `helm test` passes once all members are reachable and caught up, and at least one agent is connected.
+# `helm test` passes once all members are reachable and caught up, and at least one node's agent is connected.
 apiVersion: v1
 kind: Pod
 {{ include "tiercel.metadata" (list (printf "%s-test" $name) "test" .) }}
@@ -21,7 +22,7 @@ spec:
         - |
           tiercelctl cluster wait --timeout 2m
           for attempt in $(seq 60); do
-            tiercelctl agents list | grep -w connected && exit
+            tiercelctl agents list | grep -vw {{ $name }}-audit | grep -w connected && exit
             sleep 2
           done
           echo "no agents are connected; check the {{ $name }}-agent DaemonSet logs"
@@ -39,3 +40,4 @@ spec:
         secretName: {{ $name }}-aggregator
         defaultMode: 0440
         items: [{key: ca.crt, path: ca.crt}, {key: client.crt, path: client.crt}, {key: client.key, path: client.key}]
+{{- end }}
