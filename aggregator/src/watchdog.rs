@@ -57,7 +57,10 @@ async fn send_watchdog(cluster: &Cluster, parser: &Parser, receiver: &Text) -> a
     let alert = watchdog_alert(parser, receiver, at)
         .inspect_err(|error| error!(%error, "failed to create watchdog alert"))?;
     cluster
-        .propose(Command::SendWatchdog { at, alert })
+        .propose(Command::SendWatchdog {
+            at,
+            alert: alert.into(),
+        })
         .await
         .context("failed to commit watchdog")
         .map(drop)

@@ -80,7 +80,7 @@ pub enum Command {
     SendWatchdog {
         at: UnixMillis,
         /// The notification's content and receivers.
-        alert: StoredAlert,
+        alert: Box<StoredAlert>,
     },
     /// Advances an archive's cursor.
     AdvanceArchive {

@@ -317,7 +317,7 @@ pub(crate) fn command(at: UnixMillis, verb: &str, args: &[&str]) -> Command {
         }
         "watchdog" => Command::SendWatchdog {
             at,
-            alert: alert("watchdog", args[0]),
+            alert: alert("watchdog", args[0]).into(),
         },
         "remove-agent" => Command::UserAction {
             at,
