@@ -73,7 +73,7 @@ copied from older chart versions:
   falcotalon: {enabled: false}
   falco: {syscall_buf_size_preset: 4, metadata_download: {max_mb: 100}, container_engines: {docker: {enabled: false}}}
 native Tiercel values:
-  agent: {config: {kubernetes_audit: {webhook: {listen: "0.0.0.0:9765"}}}}
+  agent: {config: {kubernetes_audit: {webhook: {listen: "0.0.0.0:9765", allow_unauthenticated: true}}}}
   aggregator:
     replicas: 1
     persistence: {enabled: false}
