@@ -1,9 +1,6 @@
 # Rules for Kubernetes audit events: permission changes and node access. They're loaded only if `kubernetes_audit` is
 # configured. They need the details that deploy/kubernetes/audit-policy.yaml logs.
 
-- macro: audit_never_true
-  condition: (jevt.rawtime = 0)
-
 # Each request is evaluated once, after a successful response.
 - macro: audit_succeeded
   condition: (ka.stage = ResponseComplete and ka.response.code startswith 2)
