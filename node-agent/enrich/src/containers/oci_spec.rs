@@ -78,7 +78,11 @@ impl OciSpec {
             .mounts
             .iter()
             .map(|mount| mount.to_container_mount(propagation));
+
+        // CRI doesn't list a sandbox until it has started, so only the spec identifies a new one.
+        let sandbox_id = self.annotations.get("io.kubernetes.cri.sandbox-id");
         ContainerDetails {
+            sandbox_id: sandbox_id.map_or("", String::as_str).into(),
             privileged: self.is_privileged(),
             host_network: self.uses_host_namespace("network"),
             host_pid: self.uses_host_namespace("pid"),
@@ -119,4 +123,16 @@ pub(super) fn is_privileged(
 ) -> bool {
     let count = |list: Option<&Vec<String>>| list.map_or(0, Vec::len);
     count(bounding) >= ALL_CAPABILITIES_MIN && count(masked) == 0 && count(read_only) == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_the_sandbox_id() {
+        let json = r#"{"annotations": {"io.kubernetes.cri.sandbox-id": "5e"}}"#;
+        let spec: OciSpec = serde_json::from_str(json).unwrap();
+        assert_eq!(&*spec.into_details().sandbox_id, "5e");
+    }
 }
