@@ -118,7 +118,7 @@ audit:
 # The aggregator cluster, which stores alerts and sends notifications.
 aggregator:
   # Number of members: 1, 3 or 5. A three-member cluster survives the loss of one member. Remove members from the cluster before
-  # scaling down. Use 0 to install only agents, which join external aggregators with `ca.crt` and `token` from the NAME-agent Secret.
+  # scaling down. Use 0 to install only agents, which join external aggregators with the `token` in the NAME-agent Secret.
   replicas: 3
   # Settings for aggregator.yaml and the shared configuration, such as `route` and `receivers`. The chart puts each key in the
   # right file. By default, the leader prints notifications to stdout unless `falcoName` is set.

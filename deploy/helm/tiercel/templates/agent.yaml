@@ -272,6 +272,10 @@ uplink:
   join:
     server: {{ $name }}.{{ include "tiercel.namespace" . }}.svc:2802
     token_file: /etc/tiercel/{{ empty .Values.aggregator.replicas | ternary "join" "identity" }}/token
-  tls: {ca_file: /etc/tiercel/join/ca.crt, cert_file: /var/lib/tiercel/agent.pem, key_file: /var/lib/tiercel/agent.pem}
+  tls:
+    # A join token identifies its CA, so the agent can create this file.
+    ca_file: {{ empty .Values.aggregator.replicas | ternary "/var/lib/tiercel/ca.pem" "/etc/tiercel/join/ca.crt" }}
+    cert_file: /var/lib/tiercel/agent.pem
+    key_file: /var/lib/tiercel/agent.pem
 webserver: {listen: "[::]:8765"}
 {{- end }}
