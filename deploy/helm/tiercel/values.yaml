@@ -34,7 +34,7 @@ namespaceOverride: ""
 falcoName: ""
 
 # Rule set to load: `builtin`, `falco` or `both`. Agents pull the Falco project's rules from ghcr.io (see `rules.pull` in agent.yaml).
-# `auto` selects `both` if `customRules` or any other Falco chart values are set, and `builtin` otherwise.
+# `auto` selects `both` if the release replaces Falco and sets `customRules` or any Falco chart values, and `builtin` otherwise.
 rules: auto
 
 # Custom rule files, keyed by filename and loaded after the selected rule set and `agent.config.rules.files`. For example:

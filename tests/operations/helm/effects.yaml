@@ -234,3 +234,4 @@
 - {values: {audit: {config: {outputs: {stdout: {format: xml}}}}}, error: [/audit/config/outputs/stdout/format]}
 - {values: {agent: {config: {uplink: {tls: {ca_file: /ca.crt}}}}}, agent: ["ca_file: /ca.crt, cert_file:"]}
 - {values: {aggregator: {replicas: 0}}, error: [requires agent.config.uplink.aggregators]}
+- {values: {customRules: {a.yaml: "[]"}}, release: tiercel, agent: ["files: [/etc/tiercel/rules.d]", not pull]}

@@ -230,7 +230,7 @@ spec: {{ set (omit . "name") "selector" (include "tiercel.selector" $agent | fro
 {{- define "tiercel.agentConfig" -}}
 {{- $name := include "tiercel.name" . }}
 {{- $falco := (.Values.falcoValues.falco).grpc | default dict }}
-{{- $pullsRules := or (has .Values.rules (list "both" "falco")) (and (eq .Values.rules "auto") (or .Values.falcoValues .Values.customRules)) -}}
+{{- $pullsRules := or (has .Values.rules (list "both" "falco")) (and (eq .Values.rules "auto") (or .Values.falcoValues (and .Values.customRules (include "tiercel.replacesFalco" .)))) -}}
 {{- if or .Values.clusterName .Values.ruleBundles.publicKeys }}
 node:
   kubernetes_labels: {{ not (empty .Values.ruleBundles.publicKeys) }}
