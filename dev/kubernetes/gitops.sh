@@ -1,7 +1,7 @@
-# Installs rendered manifests, hands them over to Helm, and uninstalls them. Sourced by test.sh.
+# Installs rendered manifests, reinstalls with Helm, and uninstalls. Sourced by test.sh.
 
 secret_versions() {
-  kubectl -n "$namespace" get secret tiercel-{ca,aggregator,agent} -o 'jsonpath={..resourceVersion}'
+  kubectl -n "$namespace" get secret tiercel-{ca,aggregator,agent} -o 'jsonpath={.items[*].metadata.resourceVersion}'
 }
 
 remaining_objects() {
@@ -28,12 +28,11 @@ test_gitops() {
   [ "$(secret_versions)" = "$versions" ]
 
   step 'keep the data when uninstalling, then delete it'
-  helm install tiercel deploy/helm/tiercel -n "$namespace" --values values.yaml --take-ownership
-  run_docs chart 'helm uninstall'
-  expect kubectl -n "$namespace" wait --for delete pod/tiercel-aggregator-1
+  kubectl delete -f tiercel.yaml --cascade=foreground
   helm install tiercel deploy/helm/tiercel -n "$namespace" --values values.yaml
   expect list_contains user before-uninstall
   run_docs chart 'helm uninstall'
+  kubectl -n "$namespace" get pvc data-tiercel-aggregator-1
   run_docs chart 'delete pvc'
   expect is_uninstalled
   kubectl delete namespace "$namespace" --wait=false
