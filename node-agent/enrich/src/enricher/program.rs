@@ -104,8 +104,8 @@ impl Enricher {
     /// Withdraws a program's trust once it loads a library that isn't installed.
     pub(super) fn check_library(&mut self, id: ProcessInstance, library: &CodeFile) {
         let loses_trust = self.processes.get(id).is_some_and(|process| {
-            process.is_installed
-                && !is_file_installed(library, process, process.container_started_at)
+            let owner = self.runtime_with_same_mounts(id).unwrap_or(process);
+            process.is_installed && !is_file_installed(library, owner, owner.container_started_at)
         });
         if loses_trust {
             self.processes.update(id, |process| {
@@ -120,15 +120,19 @@ impl Enricher {
         let Some(process) = self.processes.get(id) else {
             return false;
         };
-        // runc can move its child to the container's cgroup before the child has copied itself.
-        let has_runtime_mounts = self.parent_process(id).is_some_and(|parent| {
-            parent.real_name == process.real_name
-                && parent.mount_namespace == process.mount_namespace
-        });
-
-        (has_runtime_mounts || self.parent_in_same_container(id).is_some())
+        (self.runtime_with_same_mounts(id).is_some() || self.parent_in_same_container(id).is_some())
             && process.is_installed
             && SELF_COPYING_PROGRAMS.contains(&&*process.real_name)
+    }
+
+    /// runc can move its child to the container's cgroup at any point in the child's startup. Until
+    /// the child has the container's mounts, it still runs the runtime's files.
+    fn runtime_with_same_mounts(&self, id: ProcessInstance) -> Option<&Arc<Process>> {
+        let process = self.processes.get(id)?;
+        self.parent_process(id).filter(|parent| {
+            parent.mount_namespace == process.mount_namespace
+                && SELF_COPYING_PROGRAMS.contains(&&*parent.real_name)
+        })
     }
 
     fn identify_program(&mut self, id: ProcessInstance, executable: &Executable<'_>) {
@@ -147,7 +151,10 @@ impl Enricher {
             lower_layer: process.exe_lower_layer,
             changed_ns: process.exe_changed_at.0,
         };
-        let is_exe_installed = is_file_installed(&exe_file, &process, container_started_at);
+        let is_exe_installed = match self.runtime_with_same_mounts(id) {
+            Some(runtime) => is_file_installed(&exe_file, runtime, runtime.container_started_at),
+            None => is_file_installed(&exe_file, &process, container_started_at),
+        };
         let may_be_copy = !is_exe_installed || !is_system_binary(&process.exe_path);
         let copied = may_be_copy.then(|| self.copied_program(&process)).flatten();
         // An installed hard link's own name is the right one, as in a BusyBox image.

@@ -2,7 +2,7 @@
 
 use expect_test::{Expect, expect};
 use tiercel_agent_capture::kernel_event::{
-    CgroupChange, ExeLocation, KernelEvent, KernelEventData, PathCall, Scalar, UserPath,
+    CgroupChange, CodeFile, ExeLocation, KernelEvent, KernelEventData, PathCall, Scalar, UserPath,
 };
 use tiercel_agent_host::host_files::{INITIAL_PID_NAMESPACE, MOUNT_NAMESPACE, PID_NAMESPACE};
 use tiercel_detection::event::{KindSet, kinds};
@@ -456,11 +456,22 @@ fn runtime_may_copy_itself_until_it_has_the_container_mounts() {
     for (namespaces, is_installed) in [(runtime_namespaces, true), (CONTAINER_NAMESPACES, false)] {
         let mut enricher = enricher(&TestHost::default());
         enricher.handle(&runc(200, 100, ExeLocation::RootOwned, runtime_namespaces));
-        enricher.handle(&runc(201, 200, ExeLocation::RootOwned, runtime_namespaces));
+        for mut event in [
+            runc(201, 200, ExeLocation::RootOwned, runtime_namespaces),
+            runc(201, 200, ExeLocation::Detached, namespaces),
+        ] {
+            task_mut(&mut event).cgroup = format!("/docker/{CONTAINER_ID}").into();
+            enricher.handle(&event);
+        }
+        let upgraded_libc = CodeFile {
+            location: ExeLocation::RootOwned,
+            upper_layer: false,
+            lower_layer: false,
+            changed_ns: u64::MAX,
+        };
+        enricher.handle(&kernel_event(201, KernelEventData::Library(upgraded_libc)));
 
-        let mut copy = runc(201, 200, ExeLocation::Detached, namespaces);
-        task_mut(&mut copy).cgroup = format!("/docker/{CONTAINER_ID}").into();
-        let event = enricher.handle(&copy).unwrap();
+        let event = enricher.handle(&open(201, "/etc/hosts")).unwrap();
         assert!(event.process.container.is_some());
         assert_eq!(event.process.is_installed, is_installed);
     }
