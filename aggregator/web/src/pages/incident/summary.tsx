@@ -200,7 +200,6 @@ function Origin({ origin }: Pick<Incident, "origin">) {
         {ORIGIN_LABELS[kind]} {user && `by Kubernetes user ${sanitize(user)} `}in pod{" "}
         {sanitize(name)}
         <OriginPart preposition="on" field="hostname" value={host} />
-        <OriginPart preposition="in cluster" field="k8s.cluster.name" value={cluster} />
         {!user && ". The user is unknown, because no Kubernetes audit event has matched."}
       </>
     );
@@ -224,6 +223,7 @@ function Origin({ origin }: Pick<Incident, "origin">) {
       )}
       <OriginPart preposition="from" field="origin.address" value={address} />
       <OriginPart preposition="on" field="hostname" value={host} />
+      <OriginPart preposition="in cluster" field="k8s.cluster.name" value={cluster} />
     </>
   );
 }
