@@ -15,6 +15,7 @@ use crate::host::{Ownership, ScannedProcess};
 use crate::origin::is_system_binary;
 use crate::parameters::pids_sharing_mounts;
 use crate::process::ProcessInstance;
+use crate::process::process_attributes::timestamp_or_zero;
 
 /// Programs that execute a private copy of themselves, so that a container can't overwrite them.
 const SELF_COPYING_PROGRAMS: [&str; 7] = [
@@ -49,6 +50,22 @@ impl Enricher {
             original_name: Some(&*exec.exe_original_name).filter(|name| !name.is_empty()),
         };
         self.identify_program(id, &executable);
+    }
+
+    /// On a busy node, the runtime can start a container's entrypoint long after it created the
+    /// container. Call this while the process still has the runtime's identity.
+    pub(super) fn record_entrypoint_start(&mut self, id: ProcessInstance, now_ns: u64) {
+        let is_entrypoint = self.processes.get(id).is_some_and(|process| {
+            process.virtual_pid == 1
+                && process.exec_count == 1
+                && process.is_installed
+                && SELF_COPYING_PROGRAMS.contains(&&*process.real_name)
+        });
+        if is_entrypoint {
+            let now = timestamp_or_zero(now_ns, self.boot_offset_ns);
+            self.processes
+                .update(id, |process| process.container_started_at = now);
+        }
     }
 
     pub(super) fn identify_scanned_program(&mut self, id: ProcessInstance, scan: &ScannedProcess) {
@@ -139,11 +156,13 @@ impl Enricher {
         let Some(process) = self.processes.get(id).cloned() else {
             return;
         };
+        let own_start = process
+            .pid_namespace_started_at
+            .0
+            .max(process.container_started_at.0);
         let container_started_at = self
             .parent_in_same_container(id)
-            .map_or(process.pid_namespace_started_at, |parent| {
-                parent.container_started_at
-            });
+            .map_or(Timestamp(own_start), |parent| parent.container_started_at);
 
         let exe_file = CodeFile {
             location: executable.location,

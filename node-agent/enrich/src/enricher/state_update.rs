@@ -148,6 +148,7 @@ impl Enricher {
         self.update_container_entry(id, Sighting::Exec(exec));
 
         self.resolve_script(id);
+        self.record_entrypoint_start(id, now_ns);
         self.identify_executed_program(id, exec);
         if let Some(previous) = possible_server {
             self.processes

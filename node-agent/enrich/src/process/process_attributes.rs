@@ -210,7 +210,7 @@ fn timestamp(boot_ns: u64, boot_offset_ns: u64) -> Timestamp {
     Timestamp(boot_offset_ns.saturating_add(boot_ns))
 }
 
-fn timestamp_or_zero(boot_ns: u64, boot_offset_ns: u64) -> Timestamp {
+pub(crate) fn timestamp_or_zero(boot_ns: u64, boot_offset_ns: u64) -> Timestamp {
     if boot_ns == 0 {
         Timestamp::default()
     } else {

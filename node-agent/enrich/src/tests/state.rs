@@ -506,6 +506,24 @@ fn runc_init_is_recognized_without_its_exec() {
 }
 
 #[test]
+fn container_uptime_starts_at_the_first_program() {
+    let mut enricher = enricher(&TestHost::default());
+    let cgroup = format!("/docker/{CONTAINER_ID}");
+    let mut runc = exec(200, 100, "runc");
+    if let KernelEventData::Exec(exec) = &mut runc.data {
+        exec.exe_location = ExeLocation::RootOwned;
+    }
+    enricher.handle(&runc);
+    enricher.handle(&in_container(fork(200, 201, "runc"), &cgroup));
+
+    let mut entrypoint = in_container(exec(201, 200, "sh"), &cgroup);
+    let started_at = enricher.handle(&entrypoint).unwrap().time;
+    entrypoint.boot_ns *= 2;
+    let second = enricher.handle(&entrypoint).unwrap();
+    assert_eq!(second.process.container_started_at, started_at);
+}
+
+#[test]
 fn container_is_recognized_after_its_cgroup_is_evicted() {
     let mut enricher = enricher(&TestHost::default());
     let path = format!("/docker/{CONTAINER_ID}");
