@@ -257,13 +257,22 @@ impl<'a> Rows<'a> {
         let command = self.push(&alert.hostname, process, alert.time.0 / 1_000);
         command.container = alert_container(alert);
         command.user = alert.actor().unwrap_or_default();
-        command.command = alert
-            .command()
-            .map_or_else(|| alert.activity(), str::to_owned);
+        command.command = describe_alert(alert);
         command.started_earlier = latest_row.is_some();
         command.relation = rest::LineageRelation::Descendant;
         command.findings.push(item.finding_index);
     }
+}
+
+fn describe_alert(alert: &Alert) -> String {
+    if let Some((_, pod)) = alert.target_pod()
+        && let Some(command) = alert.text("ka.req.exec.command")
+    {
+        return format!("exec request for pod {pod}: {command}");
+    }
+    alert
+        .command()
+        .map_or_else(|| alert.activity(), str::to_owned)
 }
 
 fn set_process(command: &mut rest::Command, entry: &JournalEntry) {
