@@ -24,7 +24,11 @@ build_checkout_image() {
   tar -C image -c . | podman import -q --change 'ENV PATH=/bin' - $checkout_image
   podman save -q $checkout_image | ctr -n k8s.io images import -
   podman rmi $checkout_image
+  # Kubernetes reports a digest only for an image that has this second name, which a pull creates.
+  ctr -n k8s.io images tag --force $checkout_image "${checkout_image%:*}@$(checkout_digest)"
 }
+
+checkout_digest() { ctr -n k8s.io images list "name==$checkout_image" | grep -o 'sha256:\w*'; }
 
 deploy_checkout() { # deploy_checkout NAMESPACE REPLICAS
   kubectl create namespace "$1"
@@ -168,7 +172,8 @@ test_incident_details() {
   attack=$(incident_of intruder "$attacked" web)
   incidents_satisfy 'length == 6'
   incidents_satisfy 'all(.[].activity.commands[]; .container.namespace == "store")'
-  incidents_satisfy '[.[].activity.containers[].image] | unique == [$image]' --arg image $checkout_image
+  incidents_satisfy '[.[].activity.containers[] | "\(.image)@\(.image_digest)"] | unique == [$image]' \
+    --arg image "$checkout_image@$(checkout_digest)"
   incidents_satisfy 'all(.[].related[]; .relation != "same_indicator")'
   incidents_satisfy '[.[].activity.indicators[] | select(.kind == "hash" and (.routine | not)).source]
     == ["/tmp/kw"]'
