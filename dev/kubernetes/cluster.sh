@@ -203,7 +203,7 @@ make_storage() {
 {apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: kubernetes.io/no-provisioner, volumeBindingMode: WaitForFirstConsumer,
   metadata: {name: directory, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}}
 EOF
-  for number in {1..24}; do
+  for number in {1..32}; do
     mkdir -p "$state_dir/volumes/$number"
     kubectl create -f - >/dev/null <<EOF
 {apiVersion: v1, kind: PersistentVolume, metadata: {name: directory-$number}, spec: {storageClassName: directory, capacity: {storage: 10Gi},
