@@ -185,9 +185,7 @@ impl Tracer {
 
         let is_session = self.sessions.contains(&entry.origin);
         let is_service = !facts.servers.is_empty() || !facts.container_id.is_empty();
-        let is_exec_session =
-            is_session && decode_origin(entry).fields.contains_key("k8s.pod.name");
-        if (is_service && !is_session || is_exec_session)
+        if (is_service && !is_session || is_in_exec_session(entry))
             && self.attacked_cgroups.len() < CGROUPS_MAX
         {
             self.attacked_cgroups.insert(facts.cgroup.clone());
@@ -330,8 +328,11 @@ impl Tracer {
         if (link.is_none() || is_new_login) && self.sessions.contains(&entry.origin) {
             return Some(Link::Descendant);
         }
+        // Probes and exec sessions share a container's cgroup, but don't descend from its init.
         if link.is_none()
             && let Some(owner) = self.cgroups.get(&facts.cgroup)
+            && facts.default_relation() == Relation::Unrelated
+            && !is_in_exec_session(entry)
         {
             return Some(owner.clone());
         }
@@ -496,6 +497,14 @@ fn is_session(origin: &OriginFields) -> bool {
         "login" => !SHARED_SESSIONS.contains(&field("origin.name")),
         kind => matches!(kind, "exec" | "job"),
     }
+}
+
+fn is_in_exec_session(entry: &JournalEntry) -> bool {
+    let origin = decode_origin(entry);
+    origin
+        .fields
+        .get("origin.kind")
+        .is_some_and(|kind| kind == "exec")
 }
 
 /// Returns the origin and user of a process that has too many ancestors to list.

@@ -121,6 +121,12 @@ impl Tracer {
     /// Returns whether a service's process was detached or started during the attack. An intruder
     /// can send a server many commands, and not all of them alert.
     fn is_stray(&self, process: &Process, entry: &JournalEntry, servers: &[&Process]) -> bool {
+        // runc exits once it has started a probe, which makes the probe look detached.
+        let command = process.runtime_command();
+        if process.is_probe() && command.is_some_and(|command| command.process == process.key) {
+            return false;
+        }
+
         let is_new_command = entry.kind() == Kind::Exec
             && facts(entry).default_relation() == Relation::Unrelated
             && entry.time_unix_micros >= self.began_micros;

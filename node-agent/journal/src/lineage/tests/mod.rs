@@ -470,13 +470,16 @@ fn daemon_from_another_exec_session_is_an_open_end() {
 /// Starts a program in a pod whose init is `app` and whose probe is `check`.
 fn run_in_pod(host: &mut Host, program: &str) -> u32 {
     host.wait(MINUTE_MILLIS);
-    let pid = host.fork(INIT);
+    let shim = host.service("containerd.service", "containerd-shim");
+    let pid = host.fork(shim);
     let spec = ContainerSpec {
         probes: vec![vec!["check".into()]],
         is_ephemeral: false,
     };
     let process = host.edit(pid);
-    process.parent_pid = 0;
+    if program == "app" {
+        process.virtual_pid = 1;
+    }
     process.cgroup = "/kubepods/web".into();
     process.container = Some(Arc::new(Container {
         id: "web".into(),
@@ -513,6 +516,19 @@ fn exec_session_is_a_root_and_excludes_the_rest_of_its_pod() {
 
     assert_eq!(host.roots.origins[0].fields["origin.kind"], "exec");
     host.check_with_restart(&["sleep 1", "cat"], &[]);
+}
+
+#[test]
+fn suspicious_init_does_not_implicate_probes_or_exec_sessions() {
+    let mut host = Host::new(1 << 20);
+    let app = run_in_pod(&mut host, "app");
+    host.edit(app).is_installed = false;
+    host.alert(app);
+    run_in_pod(&mut host, "sh");
+    let probe = run_in_pod(&mut host, "check");
+    host.edit(probe).parent_pid = INIT.into();
+
+    host.check(&["app"], &[]);
 }
 
 #[test]
