@@ -64,7 +64,7 @@ impl Tracer {
                 }
             } else if link.is_none() && self.is_stray(process, &entry, &servers) {
                 strays.push(format!(
-                    "PID {pid} raised no alert, but may be part of this incident: {command_line}"
+                    "PID {pid} raised no alert in this incident, but may be part of it: {command_line}"
                 ));
             }
 
