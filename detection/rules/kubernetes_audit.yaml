@@ -111,24 +111,15 @@
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: daemonsets, 'ka.uri.param[dryRun]': All, ka.req.workload.privileges: [privileged]}
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: deployments, ka.req.workload.host_paths: [/data]}
 
-# The request precedes the response. A patch to a pod template is judged by the response, whose status comes last.
-- macro: audit_pod_spec_truncated
-  condition: >
-    (jevt.value[/annotations/audit.k8s.io~1truncated] = true
-     and (not jevt.value[/responseObject] exists
-          or (ka.verb = patch and not jevt.value[/responseObject/status] exists
-              and (jevt.value[/requestObject/spec/template/spec] exists or jevt.value[/requestObject/spec/jobTemplate] exists or jevt.value[/requestObject/0] exists))))
-
 - rule: Workload created without audit details
   desc: >
-    The audit event for a pod or workload lacks all or part of the pod spec, which may hide its privileges. Either
+    The audit event for a new pod or workload has no pod spec, so the rules can't tell whether it's privileged. Either
     the audit policy doesn't log the request, or the event was truncated, which an attacker can cause with padding.
     False positives: large workloads on platforms that limit the size of audit events.
     What to do: inspect the workload, and compare your audit policy with the one in the manual.
   condition: >
-    (audit_workload_written or (audit_pod_written and not ka.target.subresource exists))
-    and ((ka.response.code = 201 and not ka.req.workload.images exists) or audit_pod_spec_truncated)
-    and not jevt.value[/objectRef/apiGroup] contains .
+    (audit_workload_written or (audit_pod_written and not ka.target.subresource exists)) and ka.response.code = 201
+    and not ka.req.workload.images exists and not jevt.value[/objectRef/apiGroup] contains .
   output: Workload created without audit details | user=%ka.user.name as=%ka.impuser.name verb=%ka.verb resource=%ka.target.resource name=%ka.target.name namespace=%ka.target.namespace sources=%ka.sourceips
   priority: WARNING
   source: k8s_audit
@@ -136,13 +127,10 @@
   examples:
     fires:
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: daemonsets}
-      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: patch, ka.target.resource: jobs, ka.req.workload.images: a, 'jevt.value[/annotations/audit.k8s.io~1truncated]': 'true'}
-      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: patch, ka.target.resource: jobs, ka.req.workload.images: a, 'jevt.value[/annotations/audit.k8s.io~1truncated]': 'true', 'jevt.value[/responseObject]': '{}', 'jevt.value[/requestObject/spec/template/spec]': '{}'}
     quiet:
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: daemonsets, ka.req.workload.images: nginx}
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.target.subresource: eviction}
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: jobs, 'jevt.value[/objectRef/apiGroup]': batch.example.org}
-      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: patch, ka.target.resource: jobs, ka.req.workload.images: a, 'jevt.value[/annotations/audit.k8s.io~1truncated]': 'true', 'jevt.value[/responseObject]': '{}'}
 
 - rule: Command run in a pod
   desc: >
