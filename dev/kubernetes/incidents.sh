@@ -61,7 +61,9 @@ add_kubernetes_user() {
 as_user() { kubectl --kubeconfig "$1.conf" -n store "${@:2}"; }
 pod_url() { echo "http://$(kubectl -n store get pod "$1" -o 'jsonpath={.status.podIP}')"; }
 is_serving() { fetch --max-time 5 "$(pod_url "$1")" | grep -x open; }
-exploit() { fetch --max-time 60 "$(pod_url "$1")/cgi-bin/order" --data-binary "$2"$'\n'; } # exploit POD SCRIPT
+
+# exploit POD SCRIPT
+exploit() { fetch --max-time 60 "$(pod_url "$1")/cgi-bin/order" --data-binary "$2"$'\n'; }
 
 # install_with_audit [OPTION...]: installs the chart with its audit Deployment
 install_with_audit() {
@@ -92,7 +94,8 @@ ship_audit_log() {
 # Prints a script that says who ran it where, and raises a warning.
 marked_script() { echo "/bin/echo ran-by $*; cat /etc/shadow"; } # marked_script WHO POD CONTAINER
 
-exec_as() { as_user "$1" exec "$2" -c web -- sh -c "$(marked_script "$1" "$2" web)"; } # exec_as USER POD
+# exec_as USER POD
+exec_as() { as_user "$1" exec "$2" -c web -- sh -c "$(marked_script "$1" "$2" web)"; }
 
 # Saves the details of the open incidents in the `store` namespace to incidents.json.
 load_incidents() {
@@ -155,15 +158,6 @@ test_attribution() {
   kubectl -n billing exec deployment/checkout -- cat /etc/shadow
   expect attributions_are "intruder $attacked web: workload" "mallory $healthy debugger: exec" \
     {alice,mallory}" "{"$attacked","$healthy"}" web: exec"
-
-  step 'name the users when the audit events arrive late'
-  ship_audit_log
-  expect attributions_are "intruder $attacked web: workload" \
-    "alice "{"$attacked","$healthy"}" web: exec alice" \
-    "mallory "{"$attacked web","$healthy web","$healthy debugger"}": exec mallory"
-  is_in_queue 'Interactive shell in a pod' mallory
-  expect is_in_chat 'exec session by mallory'
-  expect is_in_chat 'exec session by alice'
 }
 
 test_incident_details() {
@@ -186,6 +180,40 @@ test_incident_details() {
   ctl incidents show "$attack" | tee attack.txt
   grep "kw 3000 (PID .*$attacked" attack.txt
   ! grep -E "runc|pause|$healthy" attack.txt || exit 1
+}
+
+test_late_audit_events() {
+  step 'name the users when the audit events arrive late'
+  ship_audit_log
+  expect attributions_are "intruder $attacked web: workload" \
+    "alice "{"$attacked","$healthy"}" web: exec alice" \
+    "mallory "{"$attacked web","$healthy web","$healthy debugger"}": exec mallory"
+  is_in_queue 'Interactive shell in a pod' mallory
+  expect is_in_chat 'exec session by mallory'
+  expect is_in_chat 'exec session by alice'
+}
+
+test_pod_response() {
+  step 'isolate the attacked pod from a browser, while the other keeps serving'
+  local attack link
+  attack=$(incident_of intruder "$attacked" web)
+  link=$(ctl user reset-password admin --output json | jq --raw-output .link)
+  is_serving "$attacked"
+  LINK=$link on_node node "$root/dev/kubernetes/isolate-pod.mjs" \
+    "https://$(service_address tiercel):2802" "$attack" "store/$attacked"
+  ! is_serving "$attacked" || exit 1
+  is_serving "$healthy"
+
+  step "kill the intruder's processes, but not the server or a user's session"
+  pod_runs "$attacked" '/tmp/kw 3000'
+  ctl incidents respond "$attack" kill --target lineage --reason 'a test'
+  ! pod_runs "$attacked" '/tmp/kw 3000' || exit 1
+  pod_runs "$attacked" 'sleep 3000'
+
+  step 'kill what a session left behind'
+  ctl incidents respond "$(incident_of alice "$attacked" web)" kill --target login --reason 'a test'
+  ! pod_runs "$attacked" 'sleep 3000' || exit 1
+  pod_runs "$attacked" 'httpd -f -h /www'
 }
 
 test_expected_session() {
@@ -220,29 +248,6 @@ are_shadow_readers() {
     | "\(.origin.kind) \(.origin.user)" | rtrimstr(" ")] | sort | join(",") == $origins' --arg origins "$1"
 }
 
-test_pod_response() {
-  step 'isolate the attacked pod from a browser, while the other keeps serving'
-  local attack link
-  attack=$(incident_of intruder "$attacked" web)
-  link=$(ctl user reset-password admin --output json | jq --raw-output .link)
-  is_serving "$attacked"
-  LINK=$link on_node node "$root/dev/kubernetes/isolate-pod.mjs" \
-    "https://$(service_address tiercel):2802" "$attack" "store/$attacked"
-  ! is_serving "$attacked" || exit 1
-  is_serving "$healthy"
-
-  step "kill the intruder's processes, but not the server or a user's session"
-  pod_runs "$attacked" '/tmp/kw 3000'
-  ctl incidents respond "$attack" kill --target lineage --reason 'a test'
-  ! pod_runs "$attacked" '/tmp/kw 3000' || exit 1
-  pod_runs "$attacked" 'sleep 3000'
-
-  step 'kill what a session left behind'
-  ctl incidents respond "$(incident_of alice "$attacked" web)" kill --target login --reason 'a test'
-  ! pod_runs "$attacked" 'sleep 3000' || exit 1
-  pod_runs "$attacked" 'httpd -f -h /www'
-}
-
 set_up_store() {
   step 'install the chart with audit logs, and deploy a web application'
   local actions='{isolate,kill}'
@@ -268,6 +273,7 @@ test_incidents() {
 
   test_attribution
   test_incident_details
+  test_late_audit_events
   test_pod_response
   test_expected_session
 
