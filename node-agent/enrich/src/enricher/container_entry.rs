@@ -11,6 +11,7 @@ use tiercel_alert::Text;
 use tiercel_detection::event::{ContainerEntry, FdKind, Process, RuntimeCommand, file_name};
 
 use super::Enricher;
+use crate::origin::is_system_binary;
 use crate::process::ProcessInstance;
 
 const HASH_BYTES: usize = 12;
@@ -88,7 +89,10 @@ fn describe_command(process: &Process, is_init: bool, sighting: Sighting<'_>) ->
     let has_input = command.has_tty || matches!(stdin, Some((FdKind::Pipe | FdKind::Unix, _)));
     RuntimeCommand {
         arguments: (!process.has_truncated_arguments()).then(|| arguments.into()),
-        is_script: script.is_some(),
+        // An exec request can name any path, but can't change `PATH`.
+        is_script: script.is_some()
+            && is_system_binary(&exec.filename)
+            && !exec.filename.contains("/.."),
         unattended_hash: (!has_input).then(|| hash(arguments)),
         ..command
     }

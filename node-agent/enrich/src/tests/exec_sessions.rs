@@ -149,6 +149,12 @@ fn only_the_declared_command_is_a_probe() {
     );
     assert_eq!(pod.run(302, 301, "curl localhost"), "probe");
 
+    for (pid, path) in [(310, "/tmp/check.sh"), (311, "/bin/../tmp/check.sh")] {
+        let as_script = |exec: &mut Exec| exec.filename = exec.arguments[1].clone();
+        let origin = pod.run_with(pid, SHIM, &format!("sh {path} -q"), as_script);
+        assert_eq!(origin, format!("session:{pid}:{pid}"));
+    }
+
     let lookalikes = [
         "cat /ready /etc/shadow",
         "/tmp/cat /ready",
