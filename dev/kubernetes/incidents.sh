@@ -206,7 +206,9 @@ test_pod_response() {
 
   step "kill the intruder's processes, but not the server or a user's session"
   pod_runs "$attacked" '/tmp/kw 3000'
-  ctl incidents respond "$attack" kill --target lineage --reason 'a test'
+  # The session could be the intruder's too, so the kill is reported as incomplete.
+  expect_failure 'may be part of it: sleep 3000' \
+    ctl incidents respond "$attack" kill --target lineage --reason 'a test'
   ! pod_runs "$attacked" '/tmp/kw 3000' || exit 1
   pod_runs "$attacked" 'sleep 3000'
 
