@@ -132,6 +132,7 @@ attributions_are() {
   ' incidents.json | sort | diff <(printf '%s\n' "$@" | sort) -
 }
 
+has_recorded() { load_incidents && grep -F "\"command\": \"$1\"" incidents.json; }
 is_in_queue() { ctl incidents queue --output json | grep -F "$1" | grep -F "$2"; }
 pod_runs() { pgrep --ns "$(pod_pid "$1")" --nslist pid --full --exact "$2"; } # pod_runs POD COMMAND
 
@@ -156,6 +157,7 @@ test_attribution() {
   exploit "$attacked" "$(marked_script intruder "$attacked" web); id; $checkout_probe; \
     wget -qO /tmp/kw http://$node/kw; chmod +x /tmp/kw; setsid /tmp/kw 3000 >/dev/null 2>&1 &"
   kubectl -n billing exec deployment/checkout -- cat /etc/shadow
+  expect has_recorded 'kw 3000'
   expect attributions_are "intruder $attacked web: workload" "mallory $healthy debugger: exec" \
     {alice,mallory}" "{"$attacked","$healthy"}" web: exec"
 }

@@ -15,7 +15,7 @@ const page = await (await browser.newContext({ ignoreHTTPSErrors: true })).newPa
 
 async function waitForText(text, screenshot) {
   await page.getByText(text).first().waitFor();
-  if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${screenshot}.png`, fullPage: true });
+  if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${screenshot}.png` });
 }
 
 await page.goto(`${url}/${LINK}`);
