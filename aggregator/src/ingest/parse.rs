@@ -174,9 +174,6 @@ impl Parser {
             }
         }
         assign_cluster(&mut message, &sender);
-        if sender.kind == SenderKind::Agent && message.source == "k8s_audit" {
-            assign_exec_namespace(&mut message.fields);
-        }
 
         let custom_data = &config.http_input.custom_data;
         if !custom_data.is_empty() {
@@ -238,19 +235,6 @@ fn assign_cluster(message: &mut v1::Alert, sender: &Sender) {
                 set_field(fields, CLUSTER_FIELD, &cluster);
             }
         }
-    }
-}
-
-/// Puts an exec request in its namespace's scope. The request joins the workload's incident, which
-/// the namespace's analysts can triage only if they see all of its alerts.
-fn assign_exec_namespace(fields: &mut Vec<v1::Field>) {
-    let is_exec = matches!(
-        field_text(fields, "ka.target.subresource"),
-        Some("exec" | "attach" | "ephemeralcontainers")
-    );
-    if is_exec && let Some(namespace) = field_text(fields, "ka.target.namespace").map(str::to_owned)
-    {
-        set_field(fields, "k8s.ns.name", &namespace);
     }
 }
 
@@ -359,24 +343,6 @@ mod tests {
 
         // Adding the fields must preserve the alert's processes.
         assert!(!plain.processes.is_empty() && stored.processes == plain.processes);
-    }
-
-    #[test]
-    fn only_exec_requests_get_their_pods_namespace() {
-        let parser = Parser::new(Route::root("hook".into(), Vec::new()));
-        for (subresource, expected) in [("exec", Some("shop")), ("", None)] {
-            let mut alert = Alert::from_falco_json(&testing::falco_json(1, "web-1")).unwrap();
-            alert.source = "k8s_audit".into();
-            alert.fields.clear();
-            alert.add_field("ka.target.namespace", FieldValue::Text("shop".into()));
-            alert.add_field(
-                "ka.target.subresource",
-                FieldValue::Text(subresource.into()),
-            );
-
-            let stored = parser.parse_alert(&alert, testing::agent("web-1")).unwrap();
-            assert_eq!(stored.decode().unwrap().text("k8s.ns.name"), expected);
-        }
     }
 
     #[test]

@@ -85,7 +85,8 @@ pub enum OriginKind {
     ExecSession,
     /// A non-Kubernetes container. The name is the container name, falling back to the image.
     Container,
-    /// The user behind an audit event that doesn't target a pod.
+    /// The user behind an audit event that doesn't target a pod, or that asks to run a command in
+    /// one. In the second case, the name is `NAMESPACE/WORKLOAD`.
     KubernetesUser,
     /// The user behind an event from a cloud service. The name is the event source.
     CloudUser,
@@ -229,7 +230,8 @@ impl Origin {
             OriginKind::ExecSession if user.is_empty() => format!("exec session in {name}"),
             OriginKind::ExecSession => format!("exec session by {user} in {name}"),
             OriginKind::Container => format!("container {name}"),
-            OriginKind::KubernetesUser => format!("Kubernetes user {user}"),
+            OriginKind::KubernetesUser if name.is_empty() => format!("Kubernetes user {user}"),
+            OriginKind::KubernetesUser => format!("Kubernetes user {user} in {name}"),
             OriginKind::CloudUser => format!("{name} user {user}"),
             OriginKind::Workload | OriginKind::Host | OriginKind::Component => name.to_string(),
             OriginKind::Overflow => "too many findings".to_owned(),
@@ -328,6 +330,13 @@ impl Alert {
             return OriginParts::named(OriginKind::ExecSession, host, session);
         }
         if let Some(workload) = workload {
+            // Falco doesn't report sessions, so its requests stay with the commands that they ran.
+            if sender_kind == "agent" && self.is_exec_request() {
+                return OriginParts {
+                    user: field("ka.user.name"),
+                    ..OriginParts::named(OriginKind::KubernetesUser, "", workload)
+                };
+            }
             return OriginParts::named(OriginKind::Workload, "", workload);
         }
         if let ("k8s_audit", Some(user)) = (&*self.source, self.text("ka.user.name")) {
@@ -391,6 +400,15 @@ impl Alert {
     /// Returns whether the alert comes from an event source that Tiercel doesn't implement.
     pub fn may_have_cloud_user(&self) -> bool {
         !self.is_syscall() && !matches!(&*self.source, "k8s_audit" | "internal")
+    }
+
+    fn is_exec_request(&self) -> bool {
+        &*self.source == "k8s_audit"
+            && self.text("ka.user.name").is_some()
+            && matches!(
+                self.text("ka.target.subresource"),
+                Some("exec" | "attach" | "ephemeralcontainers")
+            )
     }
 
     fn is_syscall(&self) -> bool {
@@ -598,7 +616,7 @@ mod tests {
     fn pod_audit_event_has_workload_origin() {
         // An audit event can identify a pod in three ways.
         for target in [
-            r#""ka.target.name": "cart-7d9f6c5b8d-x2kqz", "ka.target.subresource": "exec""#,
+            r#""ka.target.name": "cart-7d9f6c5b8d-x2kqz", "ka.target.subresource": "portforward""#,
             r#""ka.resp.name": "cart-7d9f6c5b8d-x2kqz", "ka.target.resource": "pods""#,
             r#""ka.target.pod.name": "cart-7d9f6c5b8d-x2kqz""#,
         ] {
@@ -610,6 +628,17 @@ mod tests {
                 "{target}"
             );
         }
+    }
+
+    #[test]
+    fn exec_request_belongs_to_its_user_unless_falco_reports_it() {
+        let fields = r#""ka.user.name": "kim", "ka.target.namespace": "shop", "ka.target.name": "cart-0", "ka.target.subresource": "exec""#;
+        let names = ["agent", "http_input"].map(|sender| {
+            identity(sender, "web-3", "k8s_audit", fields)
+                .origin
+                .to_string()
+        });
+        assert_eq!(names, ["Kubernetes user kim in shop/cart", "shop/cart"]);
     }
 
     #[test]

@@ -445,7 +445,10 @@ impl Selector {
                 exact_fields.extend(["origin.kind", "origin.name", "k8s.ns.name"]);
             }
             OriginKind::Component => exact_fields.push("origin.name"),
-            OriginKind::Workload => {
+            OriginKind::KubernetesUser if alert.target_pod().is_none() => {
+                exact_fields.extend(audit_fields(&alert))
+            }
+            OriginKind::Workload | OriginKind::KubernetesUser => {
                 let (pod_field, preceding_fields) = if is_audit {
                     exact_fields.extend(AUDIT_REQUEST);
                     through_first_present(&alert, &AUDIT_POD).split_last()?
@@ -457,7 +460,6 @@ impl Selector {
                 exact_fields.extend(preceding_fields);
                 predicates.extend(pod_predicates(pod_field, &alert)?);
             }
-            OriginKind::KubernetesUser => exact_fields.extend(audit_fields(&alert)),
             OriginKind::CloudUser => {
                 exact_fields.extend(through_first_present(&alert, &CLOUD_USER_FIELDS));
                 exact_fields.extend(through_first_present(&alert, &CLOUD_ID_FIELDS));
@@ -525,7 +527,7 @@ fn through_first_present(
 
 /// Returns the fields to match for an audit event that doesn't target a pod: [`AUDIT_REQUEST`]
 /// and the pod name fields. The pod name fields are empty here, so matching on them excludes
-/// events that do target a pod. The origin of those events is the pod's workload.
+/// events that do target a pod. Those have other origins.
 fn audit_fields(alert: &Alert) -> Vec<&'static str> {
     let may_name_pod = matches!(alert.text("ka.target.resource"), None | Some("pods"));
     let names = if may_name_pod {

@@ -211,7 +211,7 @@ function Origin({ origin }: Pick<Incident, "origin">) {
   return (
     <>
       {ORIGIN_LABELS[kind]}
-      {name && ` ${kind === "login" ? "in " : ""}${sanitize(name)}`}
+      {name && !isKubernetesUser && ` ${kind === "login" ? "in " : ""}${sanitize(name)}`}
       {isKubernetesUser ? (
         <OriginPart field="ka.user.name" value={user} />
       ) : (
@@ -221,6 +221,7 @@ function Origin({ origin }: Pick<Incident, "origin">) {
           value={user}
         />
       )}
+      {name && isKubernetesUser && ` in ${sanitize(name)}`}
       <OriginPart preposition="from" field="origin.address" value={address} />
       <OriginPart preposition="on" field="hostname" value={host} />
       <OriginPart preposition="in cluster" field="k8s.cluster.name" value={cluster} />
