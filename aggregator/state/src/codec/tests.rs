@@ -255,7 +255,15 @@ fn commands() -> Vec<Command> {
         }));
     }
 
+    let mut exec = command(at, "direct", &["shell"]);
+    if let Command::Admit(admission) = &mut exec
+        && let Item::Alert(alert) = &mut admission.batches[0].items[0]
+    {
+        alert.exec = variants().pop();
+    }
+
     let others = [
+        exec,
         pause,
         acknowledge,
         flood,
