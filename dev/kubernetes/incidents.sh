@@ -276,8 +276,8 @@ test_incidents() {
   read -r attacked healthy <<<"$(kubectl -n store get pods -o 'jsonpath={.items[*].metadata.name}')"
 
   test_attribution
-  test_incident_details
   test_late_audit_events
+  test_incident_details
   test_pod_response
   test_expected_session
 

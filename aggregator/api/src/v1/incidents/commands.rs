@@ -266,9 +266,12 @@ impl<'a> Rows<'a> {
 
 fn describe_alert(alert: &Alert) -> String {
     if let Some((_, pod)) = alert.target_pod()
-        && let Some(command) = alert.text("ka.req.exec.command")
+        && let Some(action) = alert.text("ka.target.subresource")
     {
-        return format!("exec request for pod {pod}: {command}");
+        return match alert.first_text(&["ka.req.exec.command", "ka.uri.param[command]"]) {
+            Some(command) => format!("{action} request for pod {pod}: {command}"),
+            None => format!("{action} request for pod {pod}"),
+        };
     }
     alert
         .command()
