@@ -48,7 +48,7 @@
     driver: {enabled: false}
     services: [{name: k8saudit-webhook, type: NodePort, ports: [{port: 9000, nodePort: 30007}]}]
     falco: {load_plugins: [k8saudit, json], plugins: [{name: k8saudit, open_params: "http://:9000/audit"}]}
-  agent: ["webhook: {listen: '[::]:9000', path: /audit, allow_unauthenticated: true}", "source: none"]
+  agent: ["webhook: {allow_unauthenticated: true, listen: '[::]:9000', path: /audit}", "source: none"]
   Service/falco-k8saudit-webhook: ["nodePort: 30007", "app.kubernetes.io/component: agent"]
   NetworkPolicy/falco-agent: ["port: 9000"]
 - values:
