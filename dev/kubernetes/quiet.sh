@@ -85,7 +85,7 @@ warnings_are() {
 }
 
 open_incident_of_user() {
-  ctl incidents list --status open --priority warning --output json |
+  ctl incidents list --status open --output json |
     jq --exit-status --raw-output --arg user "$1" 'select(.origin.name == "" and .origin.user == $user) | .id'
 }
 
