@@ -86,12 +86,12 @@ warnings_are() {
 
 open_incident_of_user() {
   ctl incidents list --status open --output json |
-    jq --exit-status --raw-output --arg user "$1" 'select(.origin.name == "" and .origin.user == $user) | .id'
+    jq --exit-status --raw-output --arg user "$1" 'select(.origin.user == $user) | .id'
 }
 
 # Runs a declared image in a namespace where it isn't declared
 deploy_impostor() {
-  kubectl -n quiet create -f - <<'END'
+  kubectl --kubeconfig deployer.conf -n quiet create -f - <<'END'
 {apiVersion: apps/v1, kind: DaemonSet, metadata: {name: impostor}, spec: {selector: {matchLabels: {app: impostor}},
   template: {metadata: {labels: {app: impostor}}, spec: {terminationGracePeriodSeconds: 1, containers: [
     {name: driver, image: "localhost/tools:quiet", securityContext: {privileged: true},
@@ -100,16 +100,19 @@ END
 }
 
 test_quiet() {
-  local namespace=tiercel-quiet admin=kubernetes-super-admin round=0 deadline expected
+  local namespace=tiercel-quiet round=0 deadline expected
   step 'report only the installation of the two privileged DaemonSets'
   build_quiet_images
   run_docs automation infrastructure_images 's,registry.example.org/storage/driver,localhost/tools,'
   install_with_audit --values infrastructure.yaml
   kubectl create namespace quiet
-  kubectl create -f "$root/dev/kubernetes/quiet.yaml"
+  # The admin's own incident fills up with the execs that run tiercelctl.
+  kubeadm kubeconfig user --client-name deployer --org system:masters \
+    --config "$(dirname "$KUBECONFIG")/kubeadm.yaml" >deployer.conf
+  kubectl --kubeconfig deployer.conf create -f "$root/dev/kubernetes/quiet.yaml"
   run_static_pod $round
   wait_for_rollouts
-  expected=("Privileged workload deployed: $admin kube-system"{,})
+  expected=("Privileged workload deployed: deployer kube-system"{,})
   expect warnings_are "${expected[@]}"
 
   deadline=$((SECONDS + ${MINUTES:-30} * 60))
@@ -120,12 +123,12 @@ test_quiet() {
   done
 
   step 'report an exec into infrastructure, and its image in another namespace despite a silence'
-  ctl incidents resolve "$(open_incident_of_user $admin)" --classification benign --silence 30days
+  ctl incidents resolve "$(open_incident_of_user deployer)" --classification benign --silence 30days
   kubectl -n kube-system exec daemonset/node-driver -c driver -- mount --bind /tmp /tmp
   deploy_impostor
-  expect warnings_are "${expected[@]}" "Privileged workload deployed: $admin quiet" \
+  expect warnings_are "${expected[@]}" "Privileged workload deployed: deployer quiet" \
     'File system mounted in a container: '{'exec kube-system','workload quiet'}
-  expect open_incident_of_user $admin
+  expect open_incident_of_user deployer
 
   rm "$(dirname "$KUBECONFIG")/manifests/etcd.yaml"
   kubectl delete --wait=false -f "$root/dev/kubernetes/quiet.yaml"
