@@ -70,7 +70,7 @@
     another host, and set up persistence. Together, these are the stages of an intrusion.
     False positives: an administrator who runs a downloaded installer and reads a secret within the same hour.
     What to do: review the three alerts that this one names. Unless you can explain them, stop the processes and rotate
-    its secrets.
+    the secrets that they could read.
   within: 1h
   by: [origin.key]
   ordered: false

@@ -106,7 +106,6 @@ test_quiet() {
   run_docs automation infrastructure_images 's,registry.example.org/storage/driver,localhost/tools,'
   install_with_audit --values infrastructure.yaml
   kubectl create namespace quiet
-  # The admin's own incident fills up with the execs that run tiercelctl.
   kubeadm kubeconfig user --client-name deployer --org system:masters \
     --config "$(dirname "$KUBECONFIG")/kubeadm.yaml" >deployer.conf
   kubectl --kubeconfig deployer.conf create -f "$root/dev/kubernetes/quiet.yaml"
