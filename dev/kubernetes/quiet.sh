@@ -79,7 +79,8 @@ run_ordinary_round() { # run_ordinary_round NUMBER
 warnings_are() {
   ship_audit_log || return
   ctl alerts list --priority warning --limit 1000 --output json >warnings.json || return
-  jq --raw-output '.rule as $rule | .output_fields
+  jq --raw-output --arg unavailable "$unavailable_component" '.rule as $rule | .output_fields
+    | select(."component.name" != $unavailable)
     | "\($rule): \(."ka.user.name" // ."origin.kind" // "workload") \(."ka.target.namespace" // ."k8s.ns.name")"
   ' warnings.json | sort | diff <(printf '%s\n' "$@" | sort) - || ! jq --raw-output .output warnings.json
 }
@@ -100,7 +101,12 @@ END
 }
 
 test_quiet() {
-  local namespace=tiercel-quiet round=0 deadline expected
+  local namespace=tiercel-quiet round=0 deadline expected unavailable_component=
+  if [ ! -e /proc/1/root/ ]; then
+    skip "this machine hides init's root directory even from root, so name_service may be degraded"
+    unavailable_component=name_service
+  fi
+
   step 'report only the installation of the two privileged DaemonSets'
   build_quiet_images
   run_docs automation infrastructure_images 's,registry.example.org/storage/driver,localhost/tools,'
