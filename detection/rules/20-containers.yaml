@@ -286,7 +286,8 @@
   condition: >
     (proc.trusted_program in (package_manager_programs, apt_programs)
      or (proc.trusted_program = /usr/bin/dpkg and not proc.trusted_lineage in (apt_programs))
-     or ((proc.real_name in (package_managers) and proc.trusted_program exists) and not proc.trusted_lineage in (package_manager_programs, debian_package_managers)))
+     or (proc.real_name in (package_managers) and proc.trusted_program exists
+         and not proc.trusted_lineage in (package_manager_programs, debian_package_managers)))
 
 - rule: Package manager or image builder started in a running container
   desc: >
