@@ -160,7 +160,7 @@ pub(super) fn into_reply(
     let location = |pod| serde_json::json!({"hostname": "node-3", "pod": format!("cart-{pod}"), "sender": finding.sender});
     let incident = serde_json::json!({
         "id": finding.incident, "incident_group": 0, "sender": finding.sender, "priority": finding.alert.priority,
-        "origin": {"key": 0, "kind": kind, "host": "web-1", "user": user, "address": address, "name": ""},
+        "origin": {"key": 0, "kind": kind, "cluster": "", "host": "web-1", "user": user, "address": address, "name": ""},
         "tactics": 0, "first_at": 0, "last_at": 0, "ends_at": 0, "alerts": 2, "rules": [], "revision": 1,
         "locations": Vec::from_iter((0..pods).map(location)), "status": "Open", "log": [], "findings": {},
         "recipients": [],

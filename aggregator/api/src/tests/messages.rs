@@ -180,7 +180,8 @@ async fn link_silences_one_rule_for_incident_origin() {
         silences(&scenario),
         [concat!(
             r#"rule = "Sensitive file read", origin.kind = "login", origin.user = "alice", "#,
-            r#"origin.address = "192.0.2.1", origin.name = "", source = "syscall", hostname = "db-1""#
+            r#"origin.address = "192.0.2.1", origin.name = "", k8s.cluster.name = "", "#,
+            r#"source = "syscall", hostname = "db-1""#
         )]
     );
 

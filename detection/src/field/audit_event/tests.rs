@@ -310,7 +310,7 @@ fn query_is_parsed_as_the_api_server_does() {
     let uri =
         "/exec?container=a;b&container=web&command=%zz&command=sh&x=#&command=-c&command=id%3B+ls";
     check(
-        json!({"requestURI": uri}),
+        json!({"auditID": "1", "requestURI": uri}),
         "ka.uri.param[container] ka.uri.param[command] ka.req.exec.command",
         expect![[r#"
             ka.uri.param[container] web
