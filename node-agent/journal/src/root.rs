@@ -1,7 +1,7 @@
 //! Finds where an alerting process's lineage begins, and the server above it.
 //!
 //! A process is a server because of when it started: together with its service or container, or
-//! from its supervisor. An attacker who arrives later can't arrange that, whatever the implant is
+//! from its supervisor. An implant that the server starts later doesn't qualify, whatever it is
 //! called or listens on.
 
 use std::sync::Arc;
@@ -97,7 +97,7 @@ pub(super) fn find<'a>(
 
     let oldest = service(process).and_then(oldest);
     let server = oldest.and_then(|oldest| {
-        find_application(&chain, process, oldest).or_else(|| find_server(&chain, process, oldest))
+        find_application(&chain, oldest).or_else(|| find_server(&chain, process, oldest))
     });
     let Some(first) = server else {
         // In a container, this is a probe or a command such as `docker exec`.
@@ -144,12 +144,14 @@ fn find_server(chain: &[&Process], alerted: &Process, oldest: ProcessKey) -> Opt
     Some(wrapped.unwrap_or(main))
 }
 
-/// Like [`find_server`], for a server that a supervisor or startup script ran at any time.
-fn find_application(chain: &[&Process], alerted: &Process, oldest: ProcessKey) -> Option<usize> {
+/// Like [`find_server`], for an installed listener that a supervisor or startup script ran at any
+/// time. Other late programs can't be told from an implant.
+fn find_application(chain: &[&Process], oldest: ProcessKey) -> Option<usize> {
     let is_launcher = |process: &Process| {
         let is_original = started_within(process, oldest, STARTUP_NS)
             || (process.is_installed && !runs_passed_code(process));
-        is_original && (process.is_shell() || is_supervisor(process))
+        let is_script = process.is_shell() && process.code_source() != Some(CodeSource::Stdin);
+        is_original && (is_script || is_supervisor(process))
     };
     let main = chain.iter().position(|process| process.key == oldest)?;
     let launchers = chain[main..]
@@ -159,40 +161,23 @@ fn find_application(chain: &[&Process], alerted: &Process, oldest: ProcessKey) -
 
     let index = main + launchers;
     let application = chain[index];
-    let is_supervised = chain[main..index].iter().copied().any(is_supervisor);
     if launchers == 0 || (runs_passed_code(application) && !is_supervisor(chain[index - 1])) {
         return None;
     }
-
-    let is_eligible = |process: &Process| {
-        let is_own_code = process.key == application.key && process.key != alerted.key;
-        (process.is_installed || is_own_code) && !process.is_shell() && !runs_passed_code(process)
-    };
-    let listener = chain[index..].iter().position(|process| {
+    (index..chain.len()).find(|&candidate| {
+        let process = chain[candidate];
         listens(process)
-            && is_eligible(process)
+            && is_installed_software(process)
             && started_within(process, application.key, LISTENER_STARTUP_NS)
-    });
-    let worker = chain[index..].iter().rposition(|process| {
-        is_supervised
-            && process.key != alerted.key
-            && is_eligible(process)
-            && started_within(process, application.key, STARTUP_NS)
-    });
-    listener.or(worker).map(|offset| index + offset)
+    })
 }
 
 fn is_supervisor(process: &Process) -> bool {
-    SUPERVISORS.contains(&&*process.real_name) || process.program().contains("/node_modules/pm2/")
+    SUPERVISORS.contains(&&*process.real_name)
 }
 
-/// An orphan that was read from `/proc` appears to be a child of its container's first process.
 fn is_child(process: &Process, parent: &Process) -> bool {
-    let may_be_orphan = process.exec_count == 0
-        && parent.virtual_pid == 1
-        && !listens(process)
-        && !started_within(process, parent.key, STARTUP_NS);
-    process.parent_pid == parent.pid && process.exited_ancestors.is_empty() && !may_be_orphan
+    process.parent_pid == parent.pid && process.exited_ancestors.is_empty()
 }
 
 fn started_within(process: &Process, first: ProcessKey, limit_ns: u64) -> bool {
@@ -226,8 +211,7 @@ fn runs_passed_code(process: &Process) -> bool {
 }
 
 fn is_worker(process: &Process, server: &Process) -> bool {
-    process.parent_pid == server.pid
-        && process.exited_ancestors.is_empty()
+    is_child(process, server)
         && !process.is_shell()
         && runs_same_program(process, server)
         && (process.exec_count == 0 || process.arguments == server.arguments)

@@ -566,11 +566,10 @@ fn leftover_process_does_not_make_a_restarted_server_a_member() {
 
 #[test]
 fn application_that_started_late_is_the_server() {
-    for (launchers, listens) in [
-        (&["supervisord"][..], true),
-        (&["supervisord"], false),
-        (&["sh"], true),
-        (&["tini", "sh"], true),
+    for launchers in [
+        &["supervisord"][..],
+        &["sh start.sh"],
+        &["tini", "sh start.sh"],
     ] {
         let mut host = Host::new(1 << 20);
         let first = host.service("shop.service", launchers[0]);
@@ -580,9 +579,7 @@ fn application_that_started_late_is_the_server() {
         host.wait(MINUTE_MILLIS);
         let wrapper = host.run(launcher, "npm start");
         let shop = host.run(wrapper, "shop");
-        if listens {
-            host.listen(shop);
-        }
+        host.listen(shop);
         host.wait(MINUTE_MILLIS);
 
         let impostor = host.run(shop, "tini");
@@ -590,6 +587,21 @@ fn application_that_started_late_is_the_server() {
         host.listen(implant);
         run_alerting_command(&mut host, implant);
         host.check_with_restart(&["server: shop", "tini", "socat"], &[]);
+    }
+}
+
+#[test]
+fn supervisor_does_not_make_an_implant_a_server() {
+    for (program, listens) in [("/tmp/implant", true), ("implant", false)] {
+        let mut host = Host::new(1 << 20);
+        let supervisor = host.service("shop.service", "tini");
+        host.wait(MINUTE_MILLIS);
+        let implant = host.run(supervisor, program);
+        if listens {
+            host.listen(implant);
+        }
+        run_alerting_command(&mut host, implant);
+        host.check(&["server: tini", "implant"], &[]);
     }
 }
 
