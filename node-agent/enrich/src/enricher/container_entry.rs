@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ring::digest::{SHA256, digest};
 use tiercel_agent_capture::kernel_event::Exec;
 use tiercel_alert::Text;
+use tiercel_detection::event::cgroup::is_managed_by_user;
 use tiercel_detection::event::{ContainerEntry, FdKind, Process, RuntimeCommand, file_name};
 
 use super::Enricher;
@@ -29,7 +30,9 @@ impl Enricher {
         let Some(process) = self.processes.get(id) else {
             return;
         };
-        let Some(container) = &process.container else {
+        // A user can imitate a container and its runtime in a delegated cgroup.
+        let container = process.container.as_ref();
+        let Some(container) = container.filter(|_| !is_managed_by_user(&process.cgroup)) else {
             if process.container_entry.is_some() {
                 self.processes
                     .update(id, |process| process.container_entry = None);

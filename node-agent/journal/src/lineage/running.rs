@@ -123,12 +123,16 @@ impl Tracer {
     fn is_stray(&self, process: &Process, entry: &JournalEntry, servers: &[&Process]) -> bool {
         // runc exits once it has started a probe, which makes the probe look detached.
         let command = process.runtime_command();
-        if process.is_probe() && command.is_some_and(|command| command.process == process.key) {
+        if process.is_probe()
+            && process.is_installed
+            && command.is_some_and(|command| command.process == process.key)
+        {
             return false;
         }
 
         let is_new_command = entry.kind() == Kind::Exec
-            && facts(entry).default_relation() == Relation::Unrelated
+            && (facts(entry).default_relation() == Relation::Unrelated
+                || (process.is_probe() && !process.is_installed))
             && entry.time_unix_micros >= self.began_micros;
         let has_running_server = service(process).is_some()
             && servers

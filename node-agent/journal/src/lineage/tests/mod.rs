@@ -519,6 +519,18 @@ fn exec_session_is_a_root_and_excludes_the_rest_of_its_pod() {
 }
 
 #[test]
+fn modified_probe_is_an_open_end() {
+    let mut host = Host::new(1 << 20);
+    let app = run_in_pod(&mut host, "app");
+    run_alerting_command(&mut host, app);
+    let probe = run_in_pod(&mut host, "check");
+    host.check(&["server: app"], &[]);
+
+    host.edit(probe).is_installed = false;
+    host.check(&["server: app"], &["check"]);
+}
+
+#[test]
 fn suspicious_init_does_not_implicate_probes_or_exec_sessions() {
     let mut host = Host::new(1 << 20);
     let app = run_in_pod(&mut host, "app");
