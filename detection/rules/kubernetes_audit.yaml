@@ -5,9 +5,9 @@
 - macro: audit_succeeded
   condition: (ka.stage = ResponseComplete and ka.response.code startswith 2)
 
-# GitOps tools send dry runs whenever they check for drift.
+# GitOps tools send dry runs whenever they check for drift. The API server may ignore a padded query.
 - macro: audit_writes
-  condition: (ka.verb in (create, update, patch) and not ka.uri.param[dryRun] = All)
+  condition: (ka.verb in (create, update, patch) and (not ka.uri.param[dryRun] = All or len(ka.uri) > 2000))
 
 # Kubernetes controllers and kubelets use these accounts. Their requests result from earlier requests by other users.
 - macro: audit_system_user
