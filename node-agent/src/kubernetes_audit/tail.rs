@@ -57,6 +57,9 @@ struct OpenLog {
     splitter: Splitter<BufReader<File>>,
     start_offset: u64,
     position: Position,
+    has_backlog: bool,
+    /// The inode of the file that has taken this one's name.
+    replacement: Option<u64>,
 }
 
 impl Tail {
@@ -126,13 +129,15 @@ impl Tail {
             },
         };
         if log.is_truncated()? {
+            if log.has_backlog {
+                report_loss("the audit log was truncated before all of its events were read");
+            }
             self.log = None;
             return Ok(true);
         }
 
         // The writer may keep using a rotated file until it writes to the replacement.
-        let is_replaced = fs::metadata(&self.path)
-            .is_ok_and(|new| new.ino() != log.position.inode && new.len() > 0);
+        let is_replaced = log.check_replacement(&self.path);
         log.splitter.is_growing = !is_replaced;
 
         let mut count = 0;
@@ -149,6 +154,7 @@ impl Tail {
         }
 
         let has_more = count == DOCUMENTS_PER_COMMIT_MAX;
+        log.has_backlog = has_more;
         if is_replaced && !has_more {
             self.log = None;
         }
@@ -210,6 +216,8 @@ impl OpenLog {
         let start_offset = file.seek(from)?;
         Ok(Self {
             start_offset,
+            has_backlog: false,
+            replacement: None,
             position: Position::at(&file, start_offset)?,
             splitter: Splitter::new(BufReader::new(file), DOCUMENT_BYTES_MAX),
         })
@@ -234,6 +242,25 @@ impl OpenLog {
             );
         }
         log
+    }
+
+    /// Returns whether the writer has moved on to a new file at `path`.
+    fn check_replacement(&mut self, path: &Path) -> bool {
+        let file = fs::metadata(path).ok();
+        let Some(new) = file.filter(|file| file.ino() != self.position.inode) else {
+            return false;
+        };
+        if self
+            .replacement
+            .replace(new.ino())
+            .is_some_and(|skipped| skipped != new.ino())
+        {
+            report_loss(
+                "the audit log rotated faster than it was read; check the rotated logs with \
+                 `tiercel-agent replay`",
+            );
+        }
+        new.len() > 0
     }
 
     fn is_truncated(&self) -> io::Result<bool> {
