@@ -150,7 +150,11 @@ fn find_application(chain: &[&Process], oldest: ProcessKey) -> Option<usize> {
     let is_launcher = |process: &Process| {
         let is_original = started_within(process, oldest, STARTUP_NS)
             || (process.is_installed && !runs_passed_code(process));
-        let is_script = process.is_shell() && process.code_source() != Some(CodeSource::Stdin);
+        let is_script = process.is_shell()
+            && matches!(
+                process.code_source(),
+                Some(CodeSource::File(_) | CodeSource::Inline)
+            );
         is_original && (is_script || is_supervisor(process))
     };
     let main = chain.iter().position(|process| process.key == oldest)?;
