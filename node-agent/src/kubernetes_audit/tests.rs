@@ -529,7 +529,7 @@ async fn webhook_checks_the_token_and_the_decompressed_size() {
         ("old\n", "Bearer old", &lines, 200),
         ("new", "Bearer old", &lines, 401),
         ("", "Bearer ", &lines, 401),
-        ("new", "Bearer new", &bomb, 400),
+        ("new", "Bearer new", &bomb, 422),
     ] {
         fs::write(&token_file, token).unwrap();
         let request = client
@@ -590,7 +590,7 @@ async fn webhook_status_tells_the_sender_whether_to_retry() {
             .await
             .unwrap()
             .status(),
-        400
+        422
     );
     assert_eq!(client.get(&url).send().await.unwrap().status(), 405);
 

@@ -266,7 +266,7 @@ fn reject_body(error: &BodyError) -> Response {
             report_loss(&format!(
                 "rejected audit events: {message}; reduce the sender's batch size"
             ));
-            reject("too_large", (StatusCode::BAD_REQUEST, message))
+            reject("too_large", (StatusCode::UNPROCESSABLE_ENTITY, message))
         }
         BodyError::Timeout(_) => reject("timeout", StatusCode::REQUEST_TIMEOUT),
     }
