@@ -473,6 +473,21 @@ fn tail_continues_after_rotation() {
 }
 
 #[test]
+fn skipped_log_file_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let mut tail = Recorder::default().tail(&path);
+    for rotation in 0..3 {
+        fs::write(&path, "\n".repeat(5_000)).unwrap();
+        assert!(tail.read().unwrap());
+        fs::rename(&path, path.with_extension(rotation.to_string())).unwrap();
+    }
+
+    let health = format!("{:?}", tiercel_agent_host::health::components().all());
+    assert!(health.contains("rotated faster"), "{health}");
+}
+
+#[test]
 fn tail_resumes_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
