@@ -201,6 +201,9 @@ pub(crate) fn same_origin_matchers(origin: &Origin, example: &Alert) -> Option<V
     let variant = Variant::from_fields(fields.chain([("source", &*example.source)]));
 
     let mut predicates = Selector::new(origin.kind, &variant)?.predicates;
+    if origin.kind == OriginKind::KubernetesUser {
+        predicates.retain(|predicate| matches!(predicate.field, "ka.user.name" | CLUSTER_FIELD));
+    }
     if has_host(origin) {
         predicates.push(any_of("hostname", &[example.hostname.to_string()].into()));
     }
@@ -549,7 +552,7 @@ fn pod_predicates(field: &'static str, alert: &Alert) -> Option<Vec<Predicate>> 
     }
 
     let mut predicates = workload_predicates(field, name);
-    predicates.extend(alert.text(WORKLOAD).map(no_other_workload));
+    predicates.extend(POD.contains(&field).then(|| no_other_workload(name)));
     Some(predicates)
 }
 
@@ -753,9 +756,23 @@ impl Activity {
             ));
         }
         if origin.kind == OriginKind::ExecSession {
-            warnings
-                .push("this user's other sessions will still alert; but if the agent can't read pod specs, \
-                 anyone who runs the same noninteractive command in this container is silenced too".to_owned());
+            warnings.extend(
+                [
+                    "this user's other sessions will still alert",
+                    "anyone who attaches to a debug container shares its session",
+                    "if the agent can't read pod specs, anyone who runs the same noninteractive \
+                 command in this container is silenced too",
+                ]
+                .map(str::to_owned),
+            );
+        }
+        if matchers
+            .iter()
+            .any(|matcher| matcher.parts().0 == AUDIT_IMAGE_LIST)
+        {
+            warnings.push(
+                "a pod with any of these images is silenced, even if it has others".to_owned(),
+            );
         }
         if origin.kind == OriginKind::Host && self.selector.program_field.is_some() {
             warnings.push(
@@ -935,6 +952,7 @@ mod tests {
         };
 
         assert_eq!(covered(&pods[0]), [true, true, false, false]);
+        assert_eq!(covered(&pods[1]), [true, true, false, false]);
         assert_eq!(covered(&pods[2]), [false, false, true, true]);
     }
 

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 
 use uuid::Uuid;
 
-use super::{AUDIT_IMAGE_LIST, Predicate};
+use super::{AUDIT_IMAGE_LIST, Predicate, WORKLOAD};
 
 /// Returns a rule file that changes `rules` to exclude the events that match all `predicates`.
 /// Returns `None` unless the predicates select an event source that rule files apply to.
@@ -60,6 +60,7 @@ fn comparison(predicate: &Predicate) -> String {
     let value = quote(&predicate.value);
 
     match predicate.operator {
+        "=~" if field == WORKLOAD => format!("(not {field} exists or {field} regex {value})"),
         "=~" => format!("{field} regex {value}"),
         "!~" => format!("not {field} regex {value}"),
         _ if predicate.value.is_empty() => format!("(not {field} exists or {field} = {value})"),
