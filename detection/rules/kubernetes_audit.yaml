@@ -165,7 +165,7 @@
     audit_succeeded and audit_writes and ka.target.resource in (clusterrolebindings, rolebindings)
     and ka.req.binding.role = cluster-admin
     and not ka.user.name = "system:apiserver"
-  output: Cluster-admin role granted | user=%ka.user.name binding=%ka.target.name namespace=%ka.target.namespace subjects=%ka.req.binding.subjects verb=%ka.verb sources=%ka.sourceips
+  output: Cluster-admin role granted | user=%ka.user.name as=%ka.impuser.name binding=%ka.target.name namespace=%ka.target.namespace subjects=%ka.req.binding.subjects verb=%ka.verb sources=%ka.sourceips
   priority: CRITICAL
   source: k8s_audit
   tags: [k8s, mitre_persistence, mitre_privilege_escalation, T1098]
@@ -185,7 +185,7 @@
     and (ka.req.role.rules.verbs intersects ("*") or ka.req.role.rules.resources intersects ("*"))
     and not audit_system_user
     and not ka.user.name = "system:apiserver"
-  output: Role with wildcard permissions created | user=%ka.user.name role=%ka.target.name namespace=%ka.target.namespace rules=%ka.req.role.rules
+  output: Role with wildcard permissions created | user=%ka.user.name as=%ka.impuser.name role=%ka.target.name namespace=%ka.target.namespace rules=%ka.req.role.rules
   priority: WARNING
   source: k8s_audit
   tags: [k8s, mitre_privilege_escalation, T1098]
@@ -201,7 +201,7 @@
     False positives: password-related settings, such as a minimum length.
     What to do: move the value to a Secret and rotate it.
   condition: audit_succeeded and audit_writes and ka.target.resource = configmaps and audit_configmap_has_credentials
-  output: Secret stored in a ConfigMap | user=%ka.user.name configmap=%ka.target.name namespace=%ka.target.namespace verb=%ka.verb
+  output: Secret stored in a ConfigMap | user=%ka.user.name as=%ka.impuser.name configmap=%ka.target.name namespace=%ka.target.namespace verb=%ka.verb
   priority: NOTICE
   source: k8s_audit
   tags: [k8s, mitre_credential_access, T1552]

@@ -137,7 +137,9 @@ impl Exec {
     fn could_run(&self, session: &Self) -> bool {
         // A script's interpreter can precede the requested command.
         match self.command.as_deref().zip(session.command.as_deref()) {
-            Some((requested, actual)) if self.is_full_command => actual.ends_with(requested),
+            Some((requested, actual)) if self.is_full_command => actual
+                .strip_suffix(requested)
+                .is_some_and(|interpreter| !interpreter.contains(" -c")),
             Some((program, actual)) => actual.contains(program),
             None => true,
         }

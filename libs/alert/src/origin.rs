@@ -76,7 +76,7 @@ pub enum OriginKind {
     Job,
     /// A service. The name is its unit.
     Service,
-    /// All pods of a Kubernetes workload, and the audit events about them. The name is
+    /// All pods of a Kubernetes workload, and most audit events about them. The name is
     /// `NAMESPACE/WORKLOAD`.
     Workload,
     /// A command that the runtime started in a running pod, or an ephemeral container. The name is
@@ -334,6 +334,7 @@ impl Alert {
             if sender_kind == "agent" && self.is_exec_request() {
                 return OriginParts {
                     user: field("ka.user.name"),
+                    user_id: field("ka.impuser.name"),
                     ..OriginParts::named(OriginKind::KubernetesUser, "", workload)
                 };
             }
@@ -342,6 +343,7 @@ impl Alert {
         if let ("k8s_audit", Some(user)) = (&*self.source, self.text("ka.user.name")) {
             return OriginParts {
                 user,
+                user_id: field("ka.impuser.name"),
                 ..OriginParts::named(OriginKind::KubernetesUser, "", "")
             };
         }
@@ -639,6 +641,15 @@ mod tests {
                 .to_string()
         });
         assert_eq!(names, ["Kubernetes user kim in shop/cart", "shop/cart"]);
+    }
+
+    #[test]
+    fn users_behind_an_impersonating_proxy_have_separate_origins() {
+        let [kim, eve] = ["kim", "eve"].map(|user| {
+            let fields = format!(r#""ka.user.name": "proxy", "ka.impuser.name": "{user}""#);
+            origin("k8s_audit", &fields).key
+        });
+        assert_ne!(kim, eve);
     }
 
     #[test]

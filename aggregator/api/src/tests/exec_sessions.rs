@@ -86,6 +86,7 @@ async fn names_only_users_who_could_have_started_the_session() {
         ),
         (same(), START, asks("sh -c ls"), ""),
         (same(), START, asks("sh"), ""),
+        (same(), START, asks("id"), ""),
         (same(), START, asks(""), "kim"),
         (same(), START, first_word("sh"), "kim"),
         (same(), START, first_word("bash"), ""),

@@ -119,7 +119,7 @@ fn steps_as_alerts(correlation: &Alert) -> Vec<Alert> {
 
 fn describe_subject(origin: &Origin, most_severe: &Alert, alerts: &[&Alert]) -> String {
     if let Some(user) = most_severe.text("ka.user.name") {
-        return format!("Kubernetes user {}", quote(user));
+        return format!("Kubernetes user {}", quote_up_to(user, USER_CHARS_MAX));
     }
 
     let name = quote(&origin.name);
@@ -163,7 +163,9 @@ fn describe_subject(origin: &Origin, most_severe: &Alert, alerts: &[&Alert]) -> 
         }
         OriginKind::Container => format!("Container {name}{on_host}"),
         OriginKind::KubernetesUser => format!("Kubernetes user {user}"),
-        OriginKind::CloudUser => format!("Cloud user {user}"),
+        OriginKind::CloudUser => {
+            format!("Cloud user {}", quote_up_to(&origin.user, USER_CHARS_MAX))
+        }
         OriginKind::Component => format!("Tiercel{on_host}"),
         OriginKind::Host if !origin.name.is_empty() => format!("The {name} event source{on_host}"),
         OriginKind::Host if alerts.len() == 1 => format!("A process{on_host}"),

@@ -216,9 +216,13 @@ fn strongest_link(this: &Incident, other: &Incident, nodes: &NodesByAddress<'_>)
     shared.map(Link::SameAddress).or(same_group)
 }
 
-/// Links exec sessions, because an attack can use a new session for each command.
+/// Links exec sessions and requests, because an attack can use a new session for each command.
 fn session_link(this: &Origin, other: &Origin) -> Option<Link> {
-    if [this.kind, other.kind] != [OriginKind::ExecSession; 2] || this.cluster != other.cluster {
+    let is_exec = |origin: &Origin| {
+        origin.kind == OriginKind::ExecSession
+            || (origin.kind == OriginKind::KubernetesUser && !origin.name.is_empty())
+    };
+    if !is_exec(this) || !is_exec(other) || this.cluster != other.cluster {
         None
     } else if this.user.is_empty() || other.user.is_empty() {
         (this.name == other.name).then_some(Link::SessionInSamePod)
@@ -296,7 +300,7 @@ impl Link {
             ),
             Self::SessionBySameUser => (
                 rest::Relation::ExecSession,
-                format!("another session by {}", other.origin.user),
+                format!("also an exec by {}", other.origin.user),
             ),
             Self::SessionInSamePod => (
                 rest::Relation::ExecSession,
