@@ -9,21 +9,18 @@ readonly checkout_image=localhost/checkout:1.4 checkout_probe='cat /www/index.ht
 # Builds a web server whose CGI program runs the request body. The image uses this machine's shell
 # and utilities, because the BusyBox shell runs many commands without an exec.
 build_checkout_image() {
-  local programs=(/bin/{sh,cat,chmod,echo,id,ls,setsid,sleep}) applet
-  mkdir -p image/{etc,tmp,www/cgi-bin}
-  cp --parents --dereference "${programs[@]}" \
-    $(ldd "${programs[@]}" | grep -o '/\S* ' | sort -u) image
+  local applet
+  copy_programs image chmod echo id ls setsid
+  ln -s usr/bin image/bin
+  mkdir -p image/www/cgi-bin
   for applet in httpd wget; do
     cp "$(find "$root/.tools/system/$(dpkg --print-architecture)" -type f -path '*/bin/busybox')" \
       "image/bin/$applet"
   done
-  echo root:x:0:0::/:/bin/sh >image/etc/passwd
   touch image/etc/shadow
   echo open >image/www/index.html
   printf '#!/bin/sh\necho\nread -r body\nsh -c "$body"\n' | install /dev/stdin image/www/cgi-bin/order
-  tar -C image -c . | podman import -q --change 'ENV PATH=/bin' - $checkout_image
-  podman save -q $checkout_image | ctr -n k8s.io images import -
-  podman rmi $checkout_image
+  import_image image $checkout_image
   # Kubernetes reports a digest only for an image that has this second name, which a pull creates.
   ctr -n k8s.io images tag --force $checkout_image "${checkout_image%:*}@$(checkout_digest)"
 }

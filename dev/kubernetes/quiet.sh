@@ -1,24 +1,6 @@
 # Checks that ordinary cluster life raises no warning for MINUTES (30 by default), with audit logs on.
 # Sourced by test.sh.
 
-# copy_programs DIRECTORY PROGRAM...: creates a root filesystem with a shell and these programs
-copy_programs() {
-  local programs
-  programs=$(which sh cat cp grep hostname mkdir sleep test "${@:2}")
-  mkdir -p "$1"/{etc,run,usr/bin}
-  mkdir -m 1777 "$1/tmp"
-  cp $programs "$1/usr/bin"
-  cp --parents $(ldd $programs 2>/dev/null | grep -o '/\S* ' | sort -u) "$1"
-  printf '%s\n' root:x:0:0::/: nobody:x:65534:65534::/: >"$1/etc/passwd"
-  printf '%s\n' root:x:0: nogroup:x:65534: >"$1/etc/group"
-}
-
-import_image() { # import_image DIRECTORY NAME
-  tar -C "$1" -c . | podman import -q --change 'ENV PATH=/usr/bin' - "$2"
-  podman save -q "$2" | ctr -n k8s.io images import -
-  podman rmi "$2"
-}
-
 build_quiet_images() {
   copy_programs proxy kube-proxy ip{,6}tables{,-save,-restore}
   cp --parents --recursive --dereference /usr/lib/*/xtables /lib/*/libm.so.6 proxy

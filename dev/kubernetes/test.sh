@@ -73,6 +73,24 @@ agent_image() {
     -o 'jsonpath={.items[0].spec.template.spec.containers[0].image}'
 }
 
+# copy_programs DIRECTORY PROGRAM...: creates a root filesystem with a shell and these programs
+copy_programs() {
+  local programs
+  programs=$(which sh cat cp grep hostname mkdir sleep test "${@:2}")
+  mkdir -p "$1"/{etc,run,usr/bin}
+  mkdir -m 1777 "$1/tmp"
+  cp $programs "$1/usr/bin"
+  cp --parents $(ldd $programs 2>/dev/null | grep -o '/\S* ' | sort -u) "$1"
+  printf '%s\n' root:x:0:0::/: nobody:x:65534:65534::/: >"$1/etc/passwd"
+  printf '%s\n' root:x:0: nogroup:x:65534: >"$1/etc/group"
+}
+
+import_image() { # import_image DIRECTORY NAME
+  tar -C "$1" -c . | podman import -q --change 'ENV PATH=/usr/bin' - "$2"
+  podman save -q "$2" | ctr -n k8s.io images import -
+  podman rmi "$2"
+}
+
 # start_shell_pod NAMESPACE POD [OPTION...]: starts a pod to run test commands in
 start_shell_pod() {
   expect kubectl -n "$1" get serviceaccount default
