@@ -148,13 +148,13 @@ impl Tail {
             count += 1;
         }
 
+        let has_more = count == DOCUMENTS_PER_COMMIT_MAX;
+        log.has_backlog = has_more;
         let position = log.update_position();
         if self.intake.commit().is_ok() {
             self.save_position(position?);
         }
 
-        let has_more = count == DOCUMENTS_PER_COMMIT_MAX;
-        log.has_backlog = has_more;
         if is_replaced && !has_more {
             self.log = None;
         }
