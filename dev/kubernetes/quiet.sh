@@ -69,7 +69,7 @@ warnings_are() {
 
 open_incident_of_user() {
   ctl incidents list --status open --output json |
-    jq --exit-status --raw-output --arg user "$1" 'select(.origin.user == $user) | .id'
+    jq --slurp --exit-status --raw-output --arg user "$1" '.[] | select(.origin.user == $user) | .id'
 }
 
 # Runs a declared image in a namespace where it isn't declared
