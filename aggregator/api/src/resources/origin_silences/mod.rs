@@ -913,8 +913,10 @@ mod tests {
                 .map(|predicate| predicate.compile().unwrap())
                 .collect();
 
-            for (name, other) in names.iter().zip(&workloads) {
-                let is_accepted = matchers.iter().all(|matcher| matcher.accepts(name));
+            for ((name, alert), other) in names.iter().zip(&alerts).zip(&workloads) {
+                let is_accepted = matchers.iter().all(|matcher| {
+                    matcher.accepts(alert.text(matcher.parts().0).unwrap_or_default())
+                });
                 assert_eq!(
                     is_accepted,
                     other.as_ref() == Some(workload),
