@@ -130,12 +130,14 @@ fn process_names_fit_in_15_bytes() {
 }
 
 /// Syscall rules that no attack suite triggers.
-const RULES_WITHOUT_A_STEP: [&str; 6] = [
+const RULES_WITHOUT_A_STEP: [&str; 7] = [
     // These rules have their own tests in this file.
     PRIVILEGED_CONTAINER,
     PATH_CHANGED,
     // This rule needs an SSH login, so its test is in lab.rs.
     "Agent restarted from another session after an alert",
+    // This rule needs Kubernetes, so its test is in dev/kubernetes/incidents.sh.
+    "Interactive shell in a pod",
     // This rule needs Docker, so its test is in tests/capture/containers.
     "Container started with a sensitive host mount",
     // This rule needs a module for the running kernel: see dev/kernels/guest/scenarios/smoke.sh.
