@@ -29,8 +29,8 @@ pub struct RuntimeCommand {
     pub has_tty: bool,
     /// Includes `argv[0]`. `None` unless the exec was captured in full.
     pub arguments: Option<Box<[Text]>>,
-    /// Whether `argv[0]` is the path of a `#!` script, which the runtime may have found in `PATH`.
-    pub is_script: bool,
+    /// Whether `argv[0]` is a `#!` script in one of the default `PATH` directories.
+    pub is_script_in_path: bool,
     /// A hash of the arguments. Set only if the command was seen to start the way that a probe
     /// does, without a terminal or any input.
     pub unattended_hash: Option<Text>,
@@ -45,7 +45,7 @@ impl RuntimeCommand {
         };
         arguments == declared_arguments
             && (program == declared_program
-                || self.is_script && file_name(program) == &**declared_program)
+                || self.is_script_in_path && file_name(program) == &**declared_program)
     }
 
     fn is_probe_of(&self, container: &Container) -> bool {

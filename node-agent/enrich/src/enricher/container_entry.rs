@@ -12,10 +12,19 @@ use tiercel_detection::event::cgroup::is_managed_by_user;
 use tiercel_detection::event::{ContainerEntry, FdKind, Process, RuntimeCommand, file_name};
 
 use super::Enricher;
-use crate::origin::is_system_binary;
 use crate::process::ProcessInstance;
 
 const HASH_BYTES: usize = 12;
+
+/// The `PATH` that container runtimes use unless the image sets one.
+const DEFAULT_PATH: [&str; 6] = [
+    "/usr/local/sbin",
+    "/usr/local/bin",
+    "/usr/sbin",
+    "/usr/bin",
+    "/sbin",
+    "/bin",
+];
 
 /// How the agent learned about a process's current program.
 #[derive(Debug, Clone, Copy)]
@@ -93,9 +102,7 @@ fn describe_command(process: &Process, is_init: bool, sighting: Sighting<'_>) ->
     RuntimeCommand {
         arguments: (!process.has_truncated_arguments()).then(|| arguments.into()),
         // An exec request can name any path, but can't change `PATH`.
-        is_script: script.is_some()
-            && is_system_binary(&exec.filename)
-            && !exec.filename.contains("/.."),
+        is_script_in_path: script.is_some() && is_in_default_path(&exec.filename),
         unattended_hash: (!has_input).then(|| hash(arguments)),
         ..command
     }
@@ -105,6 +112,11 @@ fn describe_command(process: &Process, is_init: bool, sighting: Sighting<'_>) ->
 fn script_position(exec: &Exec) -> Option<usize> {
     let is_named_directly = file_name(exec.arguments.first()?) == file_name(&exec.filename);
     (1..=2).find(|index| !is_named_directly && exec.arguments.get(*index) == Some(&exec.filename))
+}
+
+fn is_in_default_path(path: &str) -> bool {
+    path.rsplit_once('/')
+        .is_some_and(|(directory, _)| DEFAULT_PATH.contains(&directory))
 }
 
 fn hash(arguments: &[Text]) -> Text {

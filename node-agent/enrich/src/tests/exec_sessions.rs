@@ -21,6 +21,13 @@ fn cgroup() -> Text {
     format!("/kubepods/pod1/{ID}").into()
 }
 
+fn process_key(pid: u32) -> ProcessKey {
+    ProcessKey {
+        pid,
+        started_boot_ns: start_time_ns(pid),
+    }
+}
+
 fn words(command: &str) -> Vec<Text> {
     command.split(' ').map(Text::from).collect()
 }
@@ -89,11 +96,7 @@ impl Pod {
         self.host.edit(|data| data.updates.push(update));
         self.enricher.refresh_containers();
 
-        let key = ProcessKey {
-            pid,
-            started_boot_ns: start_time_ns(pid),
-        };
-        let process = self.enricher.process(key).unwrap();
+        let process = self.enricher.process(process_key(pid)).unwrap();
         match origin_value(process, None, FieldId::OriginName) {
             Some(Value::Text(name)) => name.replace(&ID[..12], "session"),
             _ if process.is_probe() => "probe".to_owned(),
@@ -139,6 +142,22 @@ fn nothing_in_the_container_can_create_or_leave_a_session() {
 }
 
 #[test]
+fn user_cannot_imitate_a_runtime_in_a_delegated_cgroup() {
+    let mut pod = Pod::new(Some(with_probes()));
+    let delegated = format!("/user.slice/user-1000.slice/user@1000.service/docker-{ID}.scope");
+    for mut event in [fork(SHIM, 300, "runc"), exec(300, SHIM, "cat /ready")] {
+        let task = task_mut(&mut event);
+        task.cgroup = delegated.as_str().into();
+        task.namespaces = CONTAINER_NAMESPACES;
+        pod.enricher.handle(&event);
+
+        let process = pod.enricher.process(process_key(300)).unwrap();
+        assert!(process.container.is_some());
+        assert_eq!(process.container_entry, None);
+    }
+}
+
+#[test]
 fn only_the_declared_command_is_a_probe() {
     let mut pod = Pod::new(Some(with_probes()));
     let as_script = |exec: &mut Exec| exec.filename = "/bin/check.sh".into();
@@ -149,7 +168,12 @@ fn only_the_declared_command_is_a_probe() {
     );
     assert_eq!(pod.run(302, 301, "curl localhost"), "probe");
 
-    for (pid, path) in [(310, "/tmp/check.sh"), (311, "/bin/../tmp/check.sh")] {
+    let copies = [
+        "/tmp/check.sh",
+        "/bin/../tmp/check.sh",
+        "/usr/src/app/check.sh",
+    ];
+    for (pid, path) in (310..).zip(copies) {
         let as_script = |exec: &mut Exec| exec.filename = exec.arguments[1].clone();
         let origin = pod.run_with(pid, SHIM, &format!("sh {path} -q"), as_script);
         assert_eq!(origin, format!("session:{pid}:{pid}"));
