@@ -24,6 +24,8 @@ pub enum ContainerEntry {
 pub struct RuntimeCommand {
     pub process: ProcessKey,
     pub started_at: Timestamp,
+    /// The process's exec count while it runs this command.
+    pub exec_count: u32,
     /// Whether this is the container's first command.
     pub is_init: bool,
     pub has_tty: bool,

@@ -83,6 +83,7 @@ fn describe_command(process: &Process, is_init: bool, sighting: Sighting<'_>) ->
     let command = RuntimeCommand {
         process: process.key,
         started_at: process.started_at,
+        exec_count: process.exec_count,
         is_init,
         has_tty: process.tty != 0,
         ..RuntimeCommand::default()

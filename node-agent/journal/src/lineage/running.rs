@@ -121,18 +121,19 @@ impl Tracer {
     /// Returns whether a service's process was detached or started during the attack. An intruder
     /// can send a server many commands, and not all of them alert.
     fn is_stray(&self, process: &Process, entry: &JournalEntry, servers: &[&Process]) -> bool {
+        let command = process
+            .runtime_command()
+            .filter(|command| command.process == process.key);
+        let is_replaced = command.is_some_and(|command| command.exec_count != process.exec_count);
+        let may_be_hijacked_probe = process.is_probe() && (is_replaced || !process.is_installed);
+
         // runc exits once it has started a probe, which makes the probe look detached.
-        let command = process.runtime_command();
-        if process.is_probe()
-            && process.is_installed
-            && command.is_some_and(|command| command.process == process.key)
-        {
+        if process.is_probe() && command.is_some() && !may_be_hijacked_probe {
             return false;
         }
 
         let is_new_command = entry.kind() == Kind::Exec
-            && (facts(entry).default_relation() == Relation::Unrelated
-                || (process.is_probe() && !process.is_installed))
+            && (facts(entry).default_relation() == Relation::Unrelated || may_be_hijacked_probe)
             && entry.time_unix_micros >= self.began_micros;
         let has_running_server = service(process).is_some()
             && servers

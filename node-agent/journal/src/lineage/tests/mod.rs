@@ -495,6 +495,7 @@ fn run_in_pod(host: &mut Host, program: &str) -> u32 {
     let process = host.edit(pid);
     let command = RuntimeCommand {
         process: process.key,
+        exec_count: process.exec_count + 1,
         is_init: program == "app",
         arguments: Some([program.into()].into()),
         unattended_hash: Some(program.into()),
@@ -528,6 +529,9 @@ fn modified_probe_is_an_open_end() {
 
     host.edit(probe).is_installed = false;
     host.check(&["server: app"], &["check"]);
+
+    host.exec(probe, "socat");
+    host.check(&["server: app"], &["socat"]);
 }
 
 #[test]
