@@ -1,8 +1,8 @@
 //! Finds where an alerting process's lineage begins, and the server above it.
 //!
 //! A process is a server because of when it started: together with its service or container, or
-//! from its supervisor. An implant that the server starts later doesn't qualify, whatever it is
-//! called or listens on.
+//! with a supervised application. Once that startup period is over, an implant doesn't qualify,
+//! whatever it is called or listens on.
 
 use std::sync::Arc;
 
