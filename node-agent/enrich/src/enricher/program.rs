@@ -148,6 +148,7 @@ impl Enricher {
         let process = self.processes.get(id)?;
         self.parent_process(id).filter(|parent| {
             parent.mount_namespace == process.mount_namespace
+                && parent.is_installed
                 && SELF_COPYING_PROGRAMS.contains(&&*parent.real_name)
         })
     }

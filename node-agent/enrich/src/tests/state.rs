@@ -453,9 +453,13 @@ fn runtime_may_copy_itself_until_it_has_the_container_mounts() {
         event
     };
 
-    for (namespaces, is_installed) in [(runtime_namespaces, true), (CONTAINER_NAMESPACES, false)] {
+    for (parent_location, namespaces, is_installed) in [
+        (ExeLocation::RootOwned, runtime_namespaces, true),
+        (ExeLocation::RootOwned, CONTAINER_NAMESPACES, false),
+        (ExeLocation::Other, runtime_namespaces, false),
+    ] {
         let mut enricher = enricher(&TestHost::default());
-        enricher.handle(&runc(200, 100, ExeLocation::RootOwned, runtime_namespaces));
+        enricher.handle(&runc(200, 100, parent_location, runtime_namespaces));
         for mut event in [
             runc(201, 200, ExeLocation::RootOwned, runtime_namespaces),
             runc(201, 200, ExeLocation::Detached, namespaces),
