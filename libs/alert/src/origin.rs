@@ -166,12 +166,17 @@ impl<'a> OriginParts<'a> {
         let mut input = self.hash_input_without_host(sender_kind);
         input.push(self.host);
 
+        let user = if self.kind == OriginKind::KubernetesUser && !self.user_id.is_empty() {
+            truncate(&format!("{} as {}", self.user, self.user_id))
+        } else {
+            truncate(self.user)
+        };
         Origin {
             key: OriginKey(input.secure_hash()),
             kind: self.kind,
             cluster: truncate(self.cluster),
             host: truncate(self.host),
-            user: truncate(self.user),
+            user,
             address: truncate(self.address),
             name: truncate(self.name),
         }
@@ -647,9 +652,10 @@ mod tests {
     fn users_behind_an_impersonating_proxy_have_separate_origins() {
         let [kim, eve] = ["kim", "eve"].map(|user| {
             let fields = format!(r#""ka.user.name": "proxy", "ka.impuser.name": "{user}""#);
-            origin("k8s_audit", &fields).key
+            origin("k8s_audit", &fields)
         });
-        assert_ne!(kim, eve);
+        assert_ne!(kim.key, eve.key);
+        assert_eq!(&*kim.user, "proxy as kim");
     }
 
     #[test]
