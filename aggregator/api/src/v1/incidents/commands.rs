@@ -268,9 +268,14 @@ fn describe_alert(alert: &Alert) -> String {
     if let Some((_, pod)) = alert.target_pod()
         && let Some(action) = alert.text("ka.target.subresource")
     {
-        return match alert.first_text(&["ka.req.exec.command", "ka.uri.param[command]"]) {
-            Some(command) => format!("{action} request for pod {pod}: {command}"),
-            None => format!("{action} request for pod {pod}"),
+        let request = format!("{action} request for pod {pod}");
+        let command = alert.text("ka.req.exec.command");
+        let first_word = alert.text("ka.uri.param[command]");
+        return match (action, command, first_word) {
+            ("exec", Some(command), _) => format!("{request}: {command}"),
+            ("exec", None, Some(program)) => format!("{request}: {program} (arguments unknown)"),
+            // The API server ignores any `command` that a client adds to other requests.
+            _ => request,
         };
     }
     alert
@@ -495,6 +500,34 @@ mod tests {
             sender: Sender::cluster(),
             finding_index,
             is_first_in_finding,
+        }
+    }
+
+    #[test]
+    fn request_shows_only_the_command_that_it_ran() {
+        for (action, command_field, suffix) in [
+            ("exec", "ka.req.exec.command", ": ls"),
+            ("exec", "ka.uri.param[command]", ": ls (arguments unknown)"),
+            ("attach", "ka.req.exec.command", ""),
+        ] {
+            let fields = [
+                ("ka.target.resource", "pods"),
+                ("ka.target.subresource", action),
+                ("ka.target.namespace", "shop"),
+                ("ka.target.name", "web"),
+                (command_field, "ls"),
+            ];
+            let fields = fields
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into();
+            let alert = Alert {
+                source: "k8s_audit".into(),
+                ..OriginFields { fields }.to_alert("audit")
+            };
+            assert_eq!(
+                describe_alert(&alert),
+                format!("{action} request for pod web{suffix}")
+            );
         }
     }
 
