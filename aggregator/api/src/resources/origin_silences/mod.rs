@@ -742,7 +742,9 @@ impl Activity {
             warnings.push(format!("host {host} is not covered and will still alert"));
         }
         if self.has_other_selectors {
-            warnings.push("alerts from other users or event sources are not covered".to_owned());
+            warnings.push(
+                "alerts from other users, images or event sources are not covered".to_owned(),
+            );
         }
 
         let is_loopback = origin
