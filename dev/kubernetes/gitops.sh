@@ -29,10 +29,12 @@ test_gitops() {
 
   step 'keep the data when uninstalling, then delete it'
   kubectl delete -f tiercel.yaml --cascade=foreground
-  helm install tiercel deploy/helm/tiercel -n "$namespace" --values values.yaml
-  expect list_contains user before-uninstall
-  run_docs chart 'helm uninstall'
-  kubectl -n "$namespace" get pvc data-tiercel-aggregator-1
+  for _ in after-kubectl-delete after-helm-uninstall; do
+    expect kubectl -n "$namespace" wait --for delete pod/tiercel-aggregator-1
+    helm install tiercel deploy/helm/tiercel -n "$namespace" --values values.yaml
+    expect list_contains user before-uninstall
+    run_docs chart 'helm uninstall'
+  done
   run_docs chart 'delete pvc'
   expect is_uninstalled
   kubectl delete namespace "$namespace" --wait=false

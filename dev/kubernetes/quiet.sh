@@ -69,7 +69,8 @@ warnings_are() {
 
 open_incident_of_user() {
   ctl incidents list --status open --output json |
-    jq --slurp --exit-status --raw-output --arg user "$1" '.[] | select(.origin.user == $user) | .id'
+    jq --slurp --exit-status --raw-output --arg user "$1" '.[]
+      | select(.origin.user == $user and (.priority | IN("Warning", "Error", "Critical"))) | .id'
 }
 
 # Runs a declared image in a namespace where it isn't declared
