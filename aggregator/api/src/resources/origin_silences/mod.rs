@@ -202,7 +202,12 @@ pub(crate) fn same_origin_matchers(origin: &Origin, example: &Alert) -> Option<V
 
     let mut predicates = Selector::new(origin.kind, &variant)?.predicates;
     if origin.kind == OriginKind::KubernetesUser {
-        predicates.retain(|predicate| matches!(predicate.field, "ka.user.name" | CLUSTER_FIELD));
+        predicates.retain(|predicate| {
+            matches!(
+                predicate.field,
+                "ka.user.name" | "ka.impuser.name" | CLUSTER_FIELD
+            )
+        });
     }
     if has_host(origin) {
         predicates.push(any_of("hostname", &[example.hostname.to_string()].into()));
