@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use tiercel_agent_host::health::components;
 use tiercel_agent_host::ticker;
 use tiercel_certs::is_service_account_token;
-use tiercel_health::State;
+use tiercel_health::{Component, State};
 use tiercel_http_client::read_secret;
 use tiercel_proto::error::{Chain, WireError};
 use tiercel_proto::v1::ingest_client::IngestClient;
@@ -23,6 +23,7 @@ use super::join::{CERTIFICATE_REJECTED, has_valid_certificate, is_expired_but_re
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
 use super::metrics::UPLINK_COMPONENT;
 use super::probe::probe;
+use super::renewal::NOT_JOINED;
 use super::request_handler::SharedHandler;
 
 /// The command queue's capacity. It fits a full send window for each of the three priority lanes,
@@ -268,17 +269,20 @@ impl Connection {
     }
 }
 
+fn is_current_problem(component: &Component) -> bool {
+    match component.state {
+        State::Ok => false,
+        // An agent that can send a heartbeat has joined and is connected.
+        State::Degraded => component.name != UPLINK_COMPONENT && component.reason != NOT_JOINED,
+        State::Failed => true,
+    }
+}
+
 fn unhealthy_components() -> Vec<v1::Component> {
-    let unhealthy = components()
+    components()
         .all()
         .into_iter()
-        .filter(|component| match component.state {
-            State::Ok => false,
-            // The outage is over by the time a heartbeat can report it.
-            State::Degraded => component.name != UPLINK_COMPONENT,
-            State::Failed => true,
-        });
-    unhealthy
+        .filter(is_current_problem)
         .map(|component| v1::Component {
             name: component.name,
             has_failed: component.state == State::Failed,
@@ -324,5 +328,27 @@ async fn send_goodbye(
     };
     if tokio::time::timeout(GOODBYE_TIMEOUT, closed).await.is_err() {
         tracing::debug!("aggregator did not close the stream after the goodbye");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeat_omits_problems_that_connecting_has_solved() {
+        for (name, reason, is_reported) in [
+            ("certificate", "expires in 2 days", true),
+            ("certificate", NOT_JOINED, false),
+            (UPLINK_COMPONENT, "no contact", false),
+        ] {
+            let component = Component {
+                name: name.to_owned(),
+                state: State::Degraded,
+                reason: reason.to_owned(),
+                since_ms: 0,
+            };
+            assert_eq!(is_current_problem(&component), is_reported, "{reason}");
+        }
     }
 }

@@ -46,6 +46,8 @@ const EXPIRED_BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// How long an aggregator may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
+pub(super) const NOT_JOINED: &str = "the agent has not joined yet; alerts are queued in the spool";
+
 const JOIN_HINT: &str = "run `tiercel-agent join` with a new token to get a new certificate";
 
 /// The agent's certificate and the result of its last renewal. Clones share the same state.
@@ -115,10 +117,7 @@ impl Certificate {
         let files = self.required_files.clone();
         match files.map(|files| Credentials::load(files, Role::Agent)) {
             Some(Err(error)) => (State::Failed, error.to_string()),
-            Some(Ok(_)) | None => {
-                let reason = "the agent has not joined yet; alerts are queued in the spool";
-                (State::Degraded, reason.to_owned())
-            }
+            Some(Ok(_)) | None => (State::Degraded, NOT_JOINED.to_owned()),
         }
     }
 
