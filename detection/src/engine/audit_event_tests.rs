@@ -29,9 +29,13 @@ const RULES: &str = "
 ";
 
 fn engine(matching: Matching) -> Engine {
+    engine_with_rules(RULES, matching)
+}
+
+fn engine_with_rules(text: &str, matching: Matching) -> Engine {
     let files = [RuleFile {
         name: "rules.yaml".into(),
-        text: RULES.into(),
+        text: text.into(),
     }];
     let (rules, report) = RuleSet::load(
         &files,
@@ -53,6 +57,28 @@ fn privileged_pod_event() -> AuditEvent {
         number: 1,
         time: Timestamp(1_000_000_000),
         value,
+    }
+}
+
+#[test]
+fn padded_dry_run_counts_as_a_write() {
+    let rules = [
+        include_str!("../../rules/00-lists-macros.yaml"),
+        include_str!("../../rules/kubernetes_audit.yaml"),
+    ];
+    let mut engine = engine_with_rules(&rules.concat(), Matching::First);
+    let mut event = privileged_pod_event();
+    event.value["stage"] = json!("ResponseComplete");
+    event.value["responseStatus"] = json!({"code": 201});
+    event.value["objectRef"] = json!({"resource": "pods"});
+    event.value["responseObject"] = event.value["requestObject"].clone();
+
+    for (padding, expected) in [(0, None), (10_000, Some("Privileged pod created"))] {
+        let uri = format!("/api/v1/pods?dryRun=All{}", "&a".repeat(padding));
+        event.value["requestURI"] = json!(uri);
+        let mut alerts = Vec::new();
+        engine.evaluate_audit_event(&event, event.time, &mut alerts);
+        assert_eq!(alerts.first().map(|alert| &*alert.rule), expected);
     }
 }
 
