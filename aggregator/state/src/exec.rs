@@ -22,7 +22,6 @@ const DEBUG_DELAY_MS_MAX: u64 = 600_000;
 const COMMAND_BYTES_MAX: usize = 256;
 /// Kubernetes enforces this limit.
 const CONTAINER_BYTES_MAX: usize = 63;
-pub(crate) const USER_BYTES_MAX: usize = 160;
 
 /// An exec session, or an API request that could start one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,12 +95,6 @@ impl Exec {
         let full_command = alert.text("ka.req.exec.command");
         let command = full_command.or(alert.text("ka.uri.param[command]"));
 
-        let mut user = alert.text("ka.user.name")?.to_owned();
-        if let Some(impersonated) = alert.text("ka.impuser.name") {
-            user = format!("{user} as {impersonated}");
-        }
-        user.truncate(user.floor_char_boundary(USER_BYTES_MAX));
-
         Some(Self {
             kind,
             pod: pod_key(alert)?,
@@ -109,7 +102,7 @@ impl Exec {
             container: single_value(alert, container).and_then(|name| container_name(&name)),
             command: command.and_then(normalize_command),
             is_full_command: full_command.is_some(),
-            user: Some(user.into()),
+            user: Some(alert.kubernetes_user()?.into()),
         })
     }
 

@@ -46,12 +46,12 @@ impl Alert {
 
     /// The user, plus the login user if different, as in `root (login carol)`.
     pub fn actor(&self) -> Option<String> {
-        match (
-            self.first_text(&["user.name", "ka.user.name"]),
-            self.text("user.loginname"),
-        ) {
+        match (self.text("user.name"), self.text("user.loginname")) {
             (Some(user), Some(login)) if user != login => Some(format!("{user} (login {login})")),
-            (user, login) => user.or(login).map(str::to_owned),
+            (user, login) => user
+                .or(login)
+                .map(str::to_owned)
+                .or_else(|| self.kubernetes_user()),
         }
     }
 }

@@ -32,7 +32,9 @@ use serde::{Deserialize, Serialize};
 pub use cluster::{CLUSTER_FIELD, split_cluster, with_cluster};
 pub use fingerprint::{Fingerprint, Identity, IncidentGroupKey, SpreadKey};
 pub use json::{AlertParseError, JsonKeys, LIST_DEPTH_MAX};
-pub use origin::{CLOUD_ID_FIELDS, CLOUD_USER_FIELDS, Origin, OriginKey, OriginKind};
+pub use origin::{
+    CLOUD_ID_FIELDS, CLOUD_USER_FIELDS, KUBERNETES_USER_BYTES_MAX, Origin, OriginKey, OriginKind,
+};
 pub use redaction::{MASK, Redactor, SecretPattern};
 pub use tactics::Tactics;
 pub use token_bucket::TokenBucket;

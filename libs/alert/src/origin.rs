@@ -28,6 +28,9 @@ pub const CLOUD_USER_FIELDS: [&str; 5] = [
 /// The fields that distinguish cloud users with the same name. The first nonempty field wins.
 pub const CLOUD_ID_FIELDS: [&str; 2] = ["ct.user.accountid", "okta.actor.id"];
 
+/// Maximum length of [`Alert::kubernetes_user`].
+pub const KUBERNETES_USER_BYTES_MAX: usize = 160;
+
 /// Who or what is behind an alert. Fields that don't apply to the origin's kind are empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
@@ -114,7 +117,7 @@ pub(super) struct OriginParts<'a> {
     cluster: &'a str,
     host: &'a str,
     user: &'a str,
-    /// Distinguishes users with the same name.
+    /// A cloud user's account, or the user that a Kubernetes user impersonated.
     user_id: &'a str,
     address: &'a str,
     name: &'a str,
@@ -166,8 +169,8 @@ impl<'a> OriginParts<'a> {
         let mut input = self.hash_input_without_host(sender_kind);
         input.push(self.host);
 
-        let user = if self.kind == OriginKind::KubernetesUser && !self.user_id.is_empty() {
-            truncate(&format!("{} as {}", self.user, self.user_id))
+        let user = if self.kind == OriginKind::KubernetesUser {
+            describe_kubernetes_user(self.user, self.user_id).into()
         } else {
             truncate(self.user)
         };
@@ -181,6 +184,15 @@ impl<'a> OriginParts<'a> {
             name: truncate(self.name),
         }
     }
+}
+
+fn describe_kubernetes_user(user: &str, impersonated: &str) -> String {
+    let mut description = match impersonated {
+        "" => user.to_owned(),
+        _ => format!("{user} as {impersonated}"),
+    };
+    description.truncate(description.floor_char_boundary(KUBERNETES_USER_BYTES_MAX));
+    description
 }
 
 pub(super) fn truncate(text: &str) -> Text {
@@ -407,6 +419,13 @@ impl Alert {
     /// Returns whether the alert comes from an event source that Tiercel doesn't implement.
     pub fn may_have_cloud_user(&self) -> bool {
         !self.is_syscall() && !matches!(&*self.source, "k8s_audit" | "internal")
+    }
+
+    /// Returns who made an audited request: `kim`, or `proxy as kim` for an impersonated user.
+    pub fn kubernetes_user(&self) -> Option<String> {
+        let user = self.text("ka.user.name")?;
+        let impersonated = self.text("ka.impuser.name").unwrap_or_default();
+        Some(describe_kubernetes_user(user, impersonated))
     }
 
     fn is_exec_request(&self) -> bool {

@@ -58,7 +58,8 @@ pub fn summarize(origin: &Origin, alerts: &[&Alert]) -> String {
     };
 
     // A workload's incident mixes its pods' activity with API requests by any number of users.
-    alerts.retain(|alert| alert.text("ka.user.name") == most_severe.text("ka.user.name"));
+    let user = most_severe.kubernetes_user();
+    alerts.retain(|alert| alert.kubernetes_user() == user);
     let subject = describe_subject(origin, most_severe, &alerts);
 
     // An escalation only repeats other alerts. If it comes alone, its steps stand in for them.
@@ -118,8 +119,8 @@ fn steps_as_alerts(correlation: &Alert) -> Vec<Alert> {
 }
 
 fn describe_subject(origin: &Origin, most_severe: &Alert, alerts: &[&Alert]) -> String {
-    if let Some(user) = most_severe.text("ka.user.name") {
-        return format!("Kubernetes user {}", quote_up_to(user, USER_CHARS_MAX));
+    if let Some(user) = most_severe.kubernetes_user() {
+        return format!("Kubernetes user {}", quote_up_to(&user, USER_CHARS_MAX));
     }
 
     let name = quote(&origin.name);
@@ -480,6 +481,16 @@ mod tests {
             "ka.user.name": "kim", "ka.target.subresource": "exec",
             "ka.target.namespace": "shop", "ka.target.name": "cart-0",
         });
+        let mut proxied = exec.clone();
+        proxied["ka.impuser.name"] = json!("eve");
+        check(
+            "k8s_audit",
+            &[
+                proxied,
+                json!({"ka.user.name": "kim", "ka.impuser.name": "ada"}),
+            ],
+            "Kubernetes user \"kim as eve\" asked to run a command in pod cart-0 in namespace shop.",
+        );
         check(
             "k8s_audit",
             &[exec, json!({"ka.user.name": "ada"})],

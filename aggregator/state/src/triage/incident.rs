@@ -5,14 +5,16 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Fingerprint, IncidentGroupKey, Origin, OriginKind, Priority, Tactics, Text};
+use tiercel_alert::{
+    Fingerprint, IncidentGroupKey, KUBERNETES_USER_BYTES_MAX, Origin, OriginKind, Priority,
+    Tactics, Text,
+};
 use tiercel_proto::AlertId;
 use tiercel_proto::response::Record;
 
 use super::finding::{FINDING_BYTES, Finding, Occurrence};
 use crate::collections::persistent_map::PersistentMap;
 use crate::collections::quotas::Quotas;
-use crate::exec::USER_BYTES_MAX;
 use crate::{
     Attribution, Audience, Author, AuthorKind, Classification, Decision, IncidentEvent,
     IncidentStatus, LogEntry, MessageKey, SeenIncident, Sender, StoredAlert, UnixMillis,
@@ -58,7 +60,7 @@ const USERS_PER_SENDER_KIND_MAX: usize = 2 * USERS_PER_SENDER_MAX;
 const INCIDENT_BYTES: usize = 800;
 const PART_BYTES: usize = 160;
 /// Charged in advance for an exec session's users, who appear in both the log and the origin.
-const EXEC_USERS_BYTES: usize = 2 * USERS_PER_SENDER_KIND_MAX * 2 * USER_BYTES_MAX;
+const EXEC_USERS_BYTES: usize = 2 * USERS_PER_SENDER_KIND_MAX * 2 * KUBERNETES_USER_BYTES_MAX;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {

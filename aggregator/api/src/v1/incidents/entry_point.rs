@@ -17,7 +17,7 @@ const ANCESTOR_FIELDS: [&str; 4] = [
 /// `apache2, CGI program lookup, as www-data`.
 pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
     if &*alert.source == "k8s_audit" {
-        let user = alert.text("ka.user.name");
+        let user = alert.kubernetes_user();
         return user.map_or_else(String::new, |user| {
             format!("Kubernetes API request by {user}")
         });

@@ -213,7 +213,7 @@ function Origin({ origin }: Pick<Incident, "origin">) {
       {ORIGIN_LABELS[kind]}
       {name && !isKubernetesUser && ` ${kind === "login" ? "in " : ""}${sanitize(name)}`}
       {isKubernetesUser ? (
-        <OriginPart field="ka.user.name" value={user} />
+        <KubernetesUser user={user} />
       ) : (
         <OriginPart
           preposition={kind === "login" ? "by" : "run by"}
@@ -225,6 +225,16 @@ function Origin({ origin }: Pick<Incident, "origin">) {
       <OriginPart preposition="from" field="origin.address" value={address} />
       <OriginPart preposition="on" field="hostname" value={host} />
       <OriginPart preposition="in cluster" field="k8s.cluster.name" value={cluster} />
+    </>
+  );
+}
+
+function KubernetesUser({ user }: { user: string }) {
+  const [authenticated = "", ...impersonated] = user.split(" as ");
+  return (
+    <>
+      <OriginPart field="ka.user.name" value={authenticated} />
+      <OriginPart preposition="as" field="ka.impuser.name" value={impersonated.join(" as ")} />
     </>
   );
 }
