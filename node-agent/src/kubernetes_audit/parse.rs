@@ -8,7 +8,7 @@ use tiercel_detection::event::AuditEvent;
 
 use super::gke;
 use super::raw_json::{DEPTH_MAX, RawJson, Tree};
-use super::split::find_appended_object;
+use super::split::{DOCUMENT_BYTES_MAX, find_appended_object};
 
 /// How many arrays and objects may enclose an event. AKS records in OTLP need ten.
 const ENVELOPE_DEPTH_MAX: usize = 16;
@@ -46,6 +46,7 @@ pub(super) fn parse(document: &[u8], now: Timestamp, emit: Emit<'_>) {
         depth: 0,
         encodings: 0,
         is_ignored: false,
+        is_oversized: document.len() > DOCUMENT_BYTES_MAX,
     };
     let (head, appended) = document.split_at(find_appended_object(document).unwrap_or(0));
     envelope.parse_text(head, emit);
@@ -60,6 +61,7 @@ struct Envelope {
     depth: usize,
     encodings: usize,
     is_ignored: bool,
+    is_oversized: bool,
 }
 
 /// What an object holds.
@@ -165,8 +167,9 @@ impl Envelope {
     }
 
     fn event(self, source: RawJson<'_>, tree: Tree) -> Record {
-        // Platforms truncate the text inside an intact envelope. Anything else is a partial write.
-        if source.is_truncated && self.encodings == 0 {
+        // Platforms truncate the text inside an intact envelope, and the agent truncates oversized
+        // documents. Anything else is a partial write.
+        if source.is_truncated && self.encodings == 0 && !self.is_oversized {
             return TRUNCATED;
         }
 

@@ -232,6 +232,19 @@ fn request_body_cannot_pose_as_an_event() {
 }
 
 #[test]
+fn padding_cannot_hide_an_event() {
+    let padding = "x".repeat(DOCUMENT_BYTES_MAX);
+    let padded = format!(r#"{{"auditID":"a","verb":"create","requestObject":"{padding}"}}"#);
+    let events = parse(format!("{padded}\n{}\n", event_json("b"))).events;
+
+    assert_eq!(ids(&events), ["a", "b"]);
+    assert_eq!(
+        events[0].value["annotations"][AuditEvent::TRUNCATED_ANNOTATION],
+        "true"
+    );
+}
+
+#[test]
 fn oversized_line_is_not_buffered() {
     let text = format!("{}\n{{}}\n", "x".repeat(100));
     let reader = std::io::BufReader::with_capacity(7, text.as_bytes());
