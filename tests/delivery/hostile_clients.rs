@@ -105,19 +105,33 @@ impl Target {
         Some(Box::new(stream.ok()?))
     }
 
+    /// Returns the start of the response, such as `HTTP/1.1 200`.
+    async fn send(&self, request: &[u8]) -> String {
+        let mut stream = self.connect().await.expect("the client failed to connect");
+        stream.write_all(request).await.unwrap();
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).await.unwrap();
+        String::from_utf8_lossy(&status).into_owned()
+    }
+
     /// Sends a legitimate request and asserts that the response status is 200.
     async fn check_request(&self, request: &[u8]) {
-        let exchange = async {
-            let mut stream = self.connect().await.expect("the client failed to connect");
-            stream.write_all(request).await.unwrap();
-            let mut status = [0; 12];
-            stream.read_exact(&mut status).await.unwrap();
-            status
-        };
+        check_served(self.send(request)).await;
+    }
 
-        let status = timeout(SERVICE_TIMEOUT, exchange).await;
-        let status = status.expect("the client was not served in time");
-        assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200");
+    /// Posts an audit batch as a log shipper does, resending it while the webhook's queue is full.
+    async fn check_audit_batch(&self) {
+        let request = request_with_body("/audit", "", br#"{"kind": "EventList", "items": []}"#);
+        let deliver = async {
+            loop {
+                let status = self.send(&request).await;
+                if status != "HTTP/1.1 429" {
+                    return status;
+                }
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        };
+        check_served(deliver).await;
     }
 
     /// Posts a legitimate JSON document and asserts that it's accepted.
@@ -403,6 +417,12 @@ impl<'a> Victim<'a> {
         let requests = Http2Requests::with_incomplete_message(20, path, message_bytes);
         self.withstand("slow messages", target.open_streams(20, &requests));
     }
+}
+
+async fn check_served(exchange: impl Future<Output = String>) {
+    let status = timeout(SERVICE_TIMEOUT, exchange).await;
+    let status = status.expect("the client was not served in time");
+    assert_eq!(status, "HTTP/1.1 200");
 }
 
 /// Checks that a legitimate gRPC client is served within [`SERVICE_TIMEOUT`]. Timed-out attempts
@@ -758,8 +778,7 @@ fn agent_withstands_hostile_clients() {
         let health = b"GET /healthz HTTP/1.1\r\nhost: a\r\n\r\n";
         runtime.block_on(Target::plain(agent.status_address()).check_request(health));
 
-        let batch = json!({"kind": "EventList", "items": []});
-        runtime.block_on(Target::plain(webhook).check_post("/audit", &batch));
+        runtime.block_on(Target::plain(webhook).check_audit_batch());
 
         let address = grpc.to_string();
         runtime.block_on(check_grpc_connection(&exporter, &address));
