@@ -71,12 +71,19 @@ test("a responder can isolate a container, undo the isolation and kill the conta
 
   await page.getByText("Isolated:").waitFor();
   await checkAccessibility(page, "response-active");
+
+  // Extending replaces the action. With a slow host, the page lists the old one for a while.
+  await page.route("**/processes", async (route) => {
+    await page.waitForTimeout(2_000);
+    await route.continue();
+  });
   await page.getByRole("button", { name: "Extend…" }).click();
   await dialog.getByLabel("Reason").fill("still investigating");
   await dialog.getByRole("button", { name: "Extend" }).click();
   await page.getByText("still investigating").waitFor();
   await page.getByRole("button", { name: "Undo" }).click();
   await page.getByText("Isolated:").waitFor({ state: "detached" });
+  await page.unrouteAll({ behavior: "wait" });
 
   await page.getByRole("button", { name: "Kill all…" }).click();
   await dialog.getByText(/would kill the incident's lineage/).waitFor();

@@ -143,7 +143,7 @@ pub(crate) async fn undo(
 fn no_longer_active() -> Json<rest::ResponseResult> {
     Json(rest::ResponseResult {
         result: rest::ResponseOutcome::Gone,
-        text: "the action is no longer active".to_owned(),
+        text: "the action has ended or was replaced by an extension".to_owned(),
         ..rest::ResponseResult::default()
     })
 }

@@ -265,14 +265,21 @@ export function ResponseOutcomeNote({ result }: { result: ResponseResult }) {
   );
 }
 
+interface StatusProps extends ButtonsProps, Pick<DialogProps, "incident" | "onDone"> {
+  processes: RunningProcess[];
+  /** Whether `host` predates the last action, which may have replaced an active one. */
+  isOutdated: boolean;
+}
+
 /** Shows a host's active pauses and isolations, and any restrictions on responding there. */
 export function HostResponseStatus({
   incident,
   host,
   processes,
+  isOutdated,
   onDone,
   onSelect,
-}: Pick<DialogProps, "incident" | "onDone"> & ButtonsProps & { processes: RunningProcess[] }) {
+}: StatusProps) {
   const hostname = sanitize(host.hostname);
   const undo = async (id: string) => {
     const path = `/v1/incidents/${incident}/responses/undo`;
@@ -283,6 +290,7 @@ export function HostResponseStatus({
     if (result) onDone(result);
   };
   const restriction = describeRestriction(host, processes);
+  const buttonState = isOutdated ? { disabled: true } : permission();
 
   return (
     <>
@@ -297,13 +305,13 @@ export function HostResponseStatus({
           {host.actions.includes(action) && (
             <button
               type="button"
-              {...permission()}
+              {...buttonState}
               onClick={() => onSelect({ action, label: "Extend", target, host, extends: id })}
             >
               Extend…
             </button>
           )}{" "}
-          <button type="button" {...permission()} onClick={() => undo(id)}>
+          <button type="button" {...buttonState} onClick={() => undo(id)}>
             Undo
           </button>
         </p>

@@ -1,6 +1,6 @@
 /** The running processes and open ends of an incident's lineage, queried live from the agents. */
 import type { ComponentChildren } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useMemo, useState } from "preact/hooks";
 import { inContainer } from "../../api/activity";
 import { refreshCount } from "../../api/client";
 import type { Data } from "../../api/data";
@@ -36,6 +36,7 @@ export function Running({ id, data, hasMultipleHosts, isExecSession }: Props) {
   const [isExpanded, setExpanded] = useState(false);
   const [pending, setPending] = useState<PendingAction | null>(null);
   const [result, setResult] = useState<ResponseResult | null>(null);
+  const listAtResult = useMemo(() => result && data.value, [result]);
 
   useEffect(() => {
     if (!result) return;
@@ -127,6 +128,7 @@ export function Running({ id, data, hasMultipleHosts, isExecSession }: Props) {
                   incident={id}
                   host={host}
                   processes={processes}
+                  isOutdated={running === listAtResult}
                   onSelect={setPending}
                   onDone={setResult}
                 />
