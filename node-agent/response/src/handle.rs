@@ -86,7 +86,7 @@ pub enum ResponseError {
     UnknownAction,
     #[error("the agent's version does not support this target")]
     UnknownTarget,
-    #[error("the action is no longer active")]
+    #[error("the action has ended or was replaced by an extension")]
     NotActive,
     #[error("the responder exited and its actions were undone; restart the agent")]
     Exited,
