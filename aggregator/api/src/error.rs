@@ -133,8 +133,7 @@ impl ApiError {
                 "log in to the web UI, or add `new_password` to POST /api/v1/session"
             }
             Self::TooManyLogins { .. } => {
-                "the limit applies only to this user and address; logins from other addresses are \
-                 unaffected"
+                "the limit applies only to your address; logins from other addresses are unaffected"
             }
             Self::NotFound { hint, .. } | Self::DatabaseUnavailable { hint, .. } => hint,
             Self::MethodNotAllowed { .. } => "see GET /api/v1/openapi.json",

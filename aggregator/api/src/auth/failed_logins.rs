@@ -10,9 +10,12 @@ use parking_lot::Mutex;
 const ATTEMPTS_BEFORE_BACKOFF: u32 = 5;
 const DELAY_MAX: Duration = Duration::from_secs(900);
 
-/// Table capacity. A full table evicts the entry with the fewest failures, so an attacker can't
-/// reset a real user's backoff by trying made-up usernames.
+/// Table capacity. A full table evicts the entry with the fewest failures.
 const ENTRIES_MAX: usize = 10_000;
+
+/// Beyond this many usernames, a network's attempts share one entry. Otherwise, an attacker could
+/// fill the table with made-up usernames and evict a real user's entry after each guess.
+const USERS_PER_NETWORK_MAX: usize = 100;
 
 /// Recent failures by address and username. Including the address in the key prevents an attacker
 /// from locking a user out everywhere.
@@ -47,8 +50,16 @@ impl FailedLogins {
         user: &str,
         now: Instant,
     ) -> Result<(), Duration> {
-        let key = (network(address), user.to_owned());
+        let mut key = (network(address), user.to_owned());
         let mut failures = self.0.lock();
+
+        if !failures.contains_key(&key) {
+            failures.retain(|_, entry| entry.is_recent(now));
+            let users = failures.keys().filter(|(other, _)| *other == key.0).count();
+            if users >= USERS_PER_NETWORK_MAX {
+                key.1.clear();
+            }
+        }
 
         let recent = failures
             .get(&key)
@@ -63,11 +74,10 @@ impl FailedLogins {
             }
         }
 
-        // Evict an expired entry if possible, otherwise the entry with the fewest failures.
         if failures.len() >= ENTRIES_MAX && !failures.contains_key(&key) {
             let victim = failures
                 .iter()
-                .min_by_key(|(_, entry)| (entry.is_recent(now), entry.count, entry.last_at))
+                .min_by_key(|(_, entry)| (entry.count, entry.last_at))
                 .map(|(key, _)| key.clone());
             if let Some(evicted) = victim {
                 failures.remove(&evicted);
@@ -150,13 +160,39 @@ mod tests {
         for _ in 0..ATTEMPTS_BEFORE_BACKOFF {
             logins.attempt(address, "ada", now).unwrap();
         }
-        for user in 0..=ENTRIES_MAX {
-            logins.attempt(address, &user.to_string(), now).unwrap();
-        }
+
+        let once = Failures {
+            count: 1,
+            last_at: now,
+        };
+        let others =
+            (1..ENTRIES_MAX).map(|user| ((IpAddr::from([10, 0, 0, 2]), user.to_string()), once));
+        logins.0.lock().extend(others);
+
+        logins.attempt(address, "bob", now).unwrap();
         assert_eq!(logins.0.lock().len(), ENTRIES_MAX);
         assert!(
             logins.attempt(address, "ada", now).is_err(),
             "backoff should survive eviction"
         );
+    }
+
+    #[test]
+    fn made_up_usernames_do_not_reset_the_backoff() {
+        let (logins, now) = (FailedLogins::default(), Instant::now());
+        let is_allowed = |user: &str| logins.attempt([10, 0, 0, 1].into(), user, now).is_ok();
+
+        // Try to fill the table with entries that outrank a single failure.
+        for number in 0..2 * ENTRIES_MAX {
+            is_allowed(&(number / 2).to_string());
+        }
+
+        let mut guesses = 0;
+        for number in 0..100 {
+            guesses += u32::from(is_allowed("ada"));
+            is_allowed(&format!("decoy-{number}"));
+        }
+        assert!(guesses <= ATTEMPTS_BEFORE_BACKOFF, "{guesses} guesses");
+        logins.attempt([10, 0, 0, 2].into(), "ada", now).unwrap();
     }
 }
