@@ -135,8 +135,9 @@ pub struct AuditEntry {
 }
 
 impl AuditEntry {
+    /// Attributes a token's entries to its user, who can create any number of token names.
     fn author_and_action(&self) -> (&str, &str) {
-        (&self.author.name, &self.change.action)
+        (self.author.username(), &self.change.action)
     }
 }
 
@@ -218,5 +219,23 @@ mod tests {
                 .any(|entry| entry.author_and_action() == ("eve", "create silence")),
             "a flood should not evict other entries"
         );
+    }
+
+    #[test]
+    fn many_tokens_cannot_evict_another_users_entries() {
+        let entry = |kind, name: &str| AuditEntry {
+            at: UnixMillis(0),
+            author: Author::new(kind, name),
+            change: Change::new("create silence", "", "", ""),
+        };
+        let mut log = AuditLog::default();
+        log.record(entry(AuthorKind::User, "ada"));
+        log.record(entry(AuthorKind::User, "ada"));
+
+        for number in 0..ENTRIES_MAX {
+            log.record(entry(AuthorKind::Token, &format!("eve/{number}")));
+        }
+        let kept = log.iter().filter(|entry| &*entry.author.name == "ada");
+        assert_eq!(kept.count(), 2);
     }
 }
