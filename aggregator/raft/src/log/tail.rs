@@ -10,6 +10,10 @@ use crate::protocol::types::{Entry, LogId};
 /// size instead.
 pub(super) const CACHED_BYTES_MAX: usize = 16 << 20;
 
+/// Sizes count only encoded bytes, but the small entries of a quiet cluster take several times as
+/// much memory. This is enough for 32 full append requests.
+const CACHED_ENTRIES_MAX: usize = 2_048;
+
 /// Limits for one purge step. Purging blocks openraft and delays acks, and purging everything in
 /// one step takes about 250ms.
 const PURGE_STEP_ENTRIES: usize = 128;
@@ -82,10 +86,10 @@ impl Tail {
     }
 
     /// Marks entries up to `through` as durable, then evicts durable entries until the cache is
-    /// within its limit.
+    /// within its limits.
     pub(super) fn set_durable(&mut self, through: u64) {
         self.durable_through = self.durable_through.max(through);
-        while self.cached_bytes > CACHED_BYTES_MAX {
+        while self.cached_bytes > CACHED_BYTES_MAX || self.cached.len() > CACHED_ENTRIES_MAX {
             match self.cached.first_key_value() {
                 Some((index, _)) if *index <= self.durable_through => self.evict_first_cached(),
                 Some(_) | None => break,
@@ -197,6 +201,21 @@ fn next_index(after: Option<LogId>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn small_entries_are_evicted_once_durable() {
+        let mut tail = Tail::default();
+        for index in 0..10_000 {
+            let mut entry = Entry::default();
+            entry.log_id.index = index;
+            tail.append(entry, 30);
+        }
+
+        tail.set_durable(99);
+        assert_eq!(tail.first_cached(), Some(100));
+        tail.set_durable(9_999);
+        assert_eq!(tail.cached.len(), CACHED_ENTRIES_MAX);
+    }
 
     #[test]
     fn purge_steps_are_limited_by_entries_and_bytes() {
