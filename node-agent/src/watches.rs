@@ -115,7 +115,7 @@ impl Watches {
 }
 
 impl Watch {
-    fn parse(message: &v1::Watch) -> anyhow::Result<Self> {
+    pub(crate) fn parse(message: &v1::Watch) -> anyhow::Result<Self> {
         ensure!(
             message.encoded_len() <= WATCH_BYTES_MAX,
             "watch is too large"

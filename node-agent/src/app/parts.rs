@@ -157,7 +157,8 @@ impl Parts {
             detector.set_journal(journal.recorder());
         }
         if let Some(uplink) = &config.uplink {
-            detector.set_watches(Watches::load(&uplink.spool.directory));
+            let watches = Watches::load(&uplink.spool.directory);
+            detector.set_watches(watches, config.redactor.clone());
         }
         let responder = connect_responder(config, privileged.as_mut())?;
         if let Some(responder) = responder.clone() {

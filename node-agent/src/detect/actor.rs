@@ -481,7 +481,7 @@ impl Handler<SetWatches> for DetectActor {
     type Result = ();
 
     fn handle(&mut self, SetWatches(watches): SetWatches, _: &mut Self::Context) {
-        self.detector.set_watches(watches);
+        self.detector.set_watches(watches, self.redactor.clone());
         self.refresh_capture();
         self.update_node_report();
     }

@@ -12,7 +12,7 @@ use tiercel_agent_enrich::Enricher;
 use tiercel_agent_journal::Recorder;
 use tiercel_agent_response::{Enforcement, Policies};
 use tiercel_agent_uplink::OutgoingAlert;
-use tiercel_alert::{Alert, Timestamp};
+use tiercel_alert::{Alert, Redactor, Timestamp};
 use tiercel_detection::event::{AuditEvent, Event, KindSet, Process};
 use tiercel_detection::field::{FieldFlags, FieldId};
 use tiercel_detection::{OutputContext, RuleSet};
@@ -147,8 +147,8 @@ impl Detector {
     }
 
     /// Replaces the watches. Call [`Self::refresh_watches`] to activate them.
-    pub fn set_watches(&mut self, watches: Watches) {
-        self.watcher.set_watches(watches);
+    pub fn set_watches(&mut self, watches: Watches, redactor: Option<Redactor>) {
+        self.watcher.set_watches(watches, redactor);
     }
 
     /// Starts or stops passing events to the watches, depending on whether any is active. Returns

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tiercel_agent_enrich::OnDemandState;
 use tiercel_agent_host::health::components;
-use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
+use tiercel_alert::{Alert, FieldValue, Priority, Redactor, Timestamp};
 use tiercel_detection::OutputContext;
 use tiercel_detection::engine::add_context;
 use tiercel_detection::event::{
@@ -45,6 +45,7 @@ static OUTPUT: LazyLock<Format> = LazyLock::new(|| {
 #[derive(Debug, Default)]
 pub(super) struct Watcher {
     watches: Watches,
+    redactor: Option<Redactor>,
     /// The event kinds to capture. Empty unless a watch is active.
     kinds: KindSet,
     /// Not shared with the rules, so that watches can't use up their hashing budget.
@@ -66,8 +67,9 @@ impl Watcher {
         }
     }
 
-    pub(super) fn set_watches(&mut self, watches: Watches) {
+    pub(super) fn set_watches(&mut self, watches: Watches, redactor: Option<Redactor>) {
         self.watches = watches;
+        self.redactor = redactor;
         self.reported.clear();
     }
 
@@ -129,11 +131,7 @@ impl Watcher {
             }
 
             let alert = build_alert(watch, event, context);
-            if watch
-                .scope
-                .as_ref()
-                .is_some_and(|scope| !scope.matches_alert(&alert))
-            {
+            if !is_in_scope(watch, &alert, self.redactor.as_ref()) {
                 continue;
             }
             if reported.len() < ALERTS_PER_WINDOW_MAX {
@@ -148,6 +146,17 @@ impl Watcher {
             }
         }
     }
+}
+
+/// The cluster chooses the scope, so it could guess a secret if the scope saw unredacted text.
+fn is_in_scope(watch: &Watch, alert: &Alert, redactor: Option<&Redactor>) -> bool {
+    watch.scope.as_ref().is_none_or(|scope| {
+        let mut redacted = alert.clone();
+        if let Some(redactor) = redactor {
+            redactor.redact(&mut redacted);
+        }
+        scope.matches_alert(&redacted)
+    })
 }
 
 fn is_watchable(event: &Event) -> bool {
@@ -202,4 +211,42 @@ fn build_alert(watch: &Watch, event: &Event, context: &OutputContext) -> Alert {
     }
     add_context(&mut alert, event, context);
     alert
+}
+
+#[cfg(test)]
+mod tests {
+    use tiercel_proto::v1;
+
+    use super::*;
+
+    #[test]
+    fn scope_cannot_match_a_redacted_secret() {
+        let alert = Alert {
+            time: Timestamp(0),
+            rule: WATCH_RULE.into(),
+            priority: Priority::Critical,
+            source: "syscall".into(),
+            hostname: "web-1".into(),
+            output: "".into(),
+            fields: vec![(
+                "proc.cmdline".into(),
+                FieldValue::Text("curl -u deploy:hunter2".into()),
+            )],
+            tags: [].into(),
+            processes: Vec::new(),
+        };
+        let matches = |guess: &str, redactor: Option<&Redactor>| {
+            let message = v1::Watch {
+                value: "192.0.2.1".to_owned(),
+                scope: format!("proc.cmdline contains {guess}"),
+                ..v1::Watch::default()
+            };
+            is_in_scope(&Watch::parse(&message).unwrap(), &alert, redactor)
+        };
+
+        let redactor = Redactor::default();
+        assert!(matches("hunter", None));
+        assert!(matches("deploy", Some(&redactor)));
+        assert!(!matches("hunter", Some(&redactor)));
+    }
 }
