@@ -216,6 +216,29 @@ fn accesses_to_the_agent_are_reported() {
     assert_eq!(last["priority"], "Critical");
 }
 
+/// Calls are checked when they return, so the call that removes `own_objects` from its own list of
+/// protected maps isn't reported.
+#[test]
+fn change_to_the_list_of_protected_objects_is_reported() {
+    let Some(setup) = Setup::new("change_to_the_list_of_protected_objects_is_reported") else {
+        return;
+    };
+
+    setup.run_python(
+        "
+DELETE, OPEN, DESCRIBE, OWN_MAP = 3, 14, 15, 3
+request = lambda header, data: (ctypes.c_uint64 * 16)(header, ctypes.addressof(data))
+for id in set(ids('map_id')):
+    fd, description, key = call(BPF, OPEN, words(id), 128), words(), words(OWN_MAP, id)
+    call(BPF, DESCRIBE, request(fd | 64 << 32, description), 128)
+    if b'own_objects' in bytes(description):
+        assert call(BPF, DELETE, request(fd, key), 128) == 0",
+    );
+
+    let alert = setup.wait_for_alert("Tiercel internal: agent BPF objects restored", "modified");
+    assert_eq!(alert["output_fields"]["entries"], 1);
+}
+
 #[test]
 fn benign_accesses_trigger_no_alert() {
     let Some(mut setup) = Setup::new("benign_accesses_trigger_no_alert") else {

@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
 use tiercel_agent_capture::{
-    BpfObjects, SelfProtection, SelfProtectionError, SelfProtectionPrograms, pinned_signal,
+    BpfObjects, Repair, SelfProtection, SelfProtectionError, SelfProtectionPrograms, pinned_signal,
 };
 use tiercel_agent_enrich::{Host as _, LinuxHost};
 use tiercel_agent_host::clock::boot_ns;
@@ -20,6 +20,7 @@ use tracing::{error, info, warn};
 use super::alert_limiter::AlertLimiter;
 use super::file_watch::{Change, FileWatch};
 use super::offending_process::OffendingProcess;
+use super::repair;
 use super::rule_writers::RuleWriterWatch;
 use super::run_marker::RunMarker;
 use super::tamper::{TamperAction, TamperAttempt};
@@ -262,7 +263,11 @@ impl Monitor {
         }
 
         let objects = BpfObjects::read()?;
-        self.programs.update_own_objects(&objects)?;
+        let restored = self.programs.update_own_objects(&objects)?;
+        if restored > 0 {
+            alerts.push(repair::alert(Repair::Maps(restored), now, context));
+        }
+
         let description = "BPF program runs that the kernel skipped because an interrupted run was still active \
              on the same CPU.";
         counter("tiercel_agent_bpf_runs_skipped_total", description).absolute(objects.skipped_runs);

@@ -1,5 +1,5 @@
-//! Alerts raised when the capture stage restores one of the agent's BPF objects. A separate alert
-//! names the process that tampered with the object.
+//! Alerts raised when the agent restores one of its BPF objects. A separate alert names the process
+//! that tampered with the object.
 
 use tiercel_agent_capture::Repair;
 use tiercel_agent_host::internal_alert::{self, number, text};

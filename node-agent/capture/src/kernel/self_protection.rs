@@ -123,6 +123,8 @@ pub struct SelfProtection {
     events: RingBuf<MapData>,
     unreported: Array<MapData, u64>,
     own_objects: HashMap<MapData, MapValue<OwnObject>, u8>,
+    /// The kinds and IDs that the agent last wrote to `own_objects`.
+    expected_objects: BTreeSet<(u32, u32)>,
     recent_execs: HashMap<MapData, u32, MapValue<Actor>>,
     last_signal: Map,
     /// Keeps the programs attached.
@@ -220,6 +222,7 @@ impl SelfProtection {
             events: RingBuf::try_from(take_map(&mut object, "tamper_events")?)?,
             unreported: Array::try_from(take_map(&mut object, "unreported_events")?)?,
             own_objects: HashMap::try_from(take_map(&mut object, OWN_OBJECTS_MAP)?)?,
+            expected_objects: BTreeSet::new(),
             recent_execs: HashMap::try_from(take_map(&mut object, "recent_execs")?)?,
             last_signal: take_map(&mut object, "last_signal")?,
             object,
@@ -262,7 +265,11 @@ impl SelfProtection {
     }
 
     /// Updates the threads and BPF objects that the BPF programs treat as the agent's own.
-    pub fn update_own_objects(&mut self, objects: &BpfObjects) -> Result<(), SelfProtectionError> {
+    /// Returns the number of entries that another process had added or removed.
+    pub fn update_own_objects(
+        &mut self,
+        objects: &BpfObjects,
+    ) -> Result<usize, SelfProtectionError> {
         let threads =
             std::fs::read_dir(tiercel_agent_host::host_files::host_proc().join("self/task"))?;
         let thread_ids = threads.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
@@ -288,7 +295,10 @@ impl SelfProtection {
             self.own_objects
                 .insert(MapValue(OwnObject { kind, id }), 1, 0)?;
         }
-        Ok(())
+
+        let restored = stored.symmetric_difference(&self.expected_objects).count();
+        self.expected_objects = current;
+        Ok(restored)
     }
 }
 
