@@ -123,7 +123,7 @@ impl Supervision {
             metrics: metrics?,
             engine_name,
             refresh_metrics,
-            rules: Box::new(move || rules.to_json()),
+            rules,
         })
     }
 }

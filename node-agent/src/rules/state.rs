@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use metrics_exporter_prometheus::PrometheusBuilder;
 use serde_json::{Value, json};
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::health::components;
@@ -163,8 +164,29 @@ impl SharedRulesStatus {
         status.publish();
         let previous = self.0.swap(Arc::new(status.clone()));
         if previous.files != status.files {
-            publish_file_metrics(&status.files, &previous.files);
+            gauge(
+                "falcosecurity_falco_reload_timestamp_nanoseconds",
+                "Timestamp of the last rule load.",
+            )
+            .set(now().0 as f64);
         }
+    }
+
+    /// Renders the active files' hashes for `/metrics`. The global recorder never drops a series,
+    /// so it would accumulate one for every version of every file.
+    pub fn render_file_metrics(&self) -> String {
+        let recorder = PrometheusBuilder::new().build_recorder();
+        metrics::with_local_recorder(&recorder, || {
+            for FileDigest { name, sha256 } in &self.0.load().files {
+                gauge_with(
+                    "falcosecurity_falco_sha256_rules_files_info",
+                    "1 for each loaded rule file.",
+                    &[("file_name", name.clone()), ("sha256", sha256.clone())],
+                )
+                .set(1.0);
+            }
+        });
+        recorder.handle().render()
     }
 
     /// Returns the body of `/rules`.
@@ -184,26 +206,5 @@ impl SharedRulesStatus {
             "active": status.inventory.active.iter().map(|(name, _)| name).collect::<Vec<_>>(),
             "inactive": status.inventory.inactive,
         })
-    }
-}
-
-/// Updates the rule file metrics, marking the previous files as no longer loaded.
-fn publish_file_metrics(loaded: &[FileDigest], previous: &[FileDigest]) {
-    gauge(
-        "falcosecurity_falco_reload_timestamp_nanoseconds",
-        "Timestamp of the last rule load.",
-    )
-    .set(now().0 as f64);
-    for (files, value) in [(previous, 0.0), (loaded, 1.0)] {
-        for FileDigest { name, sha256 } in files {
-            let labels = [("file_name", name.clone()), ("sha256", sha256.clone())];
-            let description = "1 for each loaded rule file, 0 for earlier versions.";
-            gauge_with(
-                "falcosecurity_falco_sha256_rules_files_info",
-                description,
-                &labels,
-            )
-            .set(value);
-        }
     }
 }

@@ -28,6 +28,7 @@ use tracing::{error, info};
 use super::{process, versions};
 use crate::config::WebserverOptions;
 use crate::exporter::REJECTIONS;
+use crate::rules::SharedRulesStatus;
 
 /// The connection limit, which is far more than probes and scrapers need.
 const CONNECTIONS_MAX: usize = 64;
@@ -63,8 +64,7 @@ pub struct Status {
     pub engine_name: &'static str,
     /// Updates metrics before each scrape, so that related counters are consistent with each other.
     pub refresh_metrics: Box<dyn Fn() + Send + Sync>,
-    /// Returns the rule status.
-    pub rules: Box<dyn Fn() -> serde_json::Value + Send + Sync>,
+    pub rules: SharedRulesStatus,
 }
 
 impl std::fmt::Debug for Status {
@@ -245,7 +245,7 @@ fn describe_check(component: &Component) -> Value {
 /// would reveal gaps in detection.
 async fn rules(State(status): State<Arc<Status>>, request: Parts) -> Response {
     if remote_address(&request).ip().to_canonical().is_loopback() {
-        Json((status.rules)()).into_response()
+        Json(status.rules.to_json()).into_response()
     } else {
         (
             StatusCode::FORBIDDEN,
@@ -270,6 +270,6 @@ async fn render_metrics(status: Arc<Status>, scrape_lock: Arc<Mutex<()>>) -> imp
     (status.refresh_metrics)();
     (
         [(CONTENT_TYPE, "text/plain; version=0.0.4")],
-        status.metrics.render(),
+        status.metrics.render() + status.rules.render_file_metrics().as_str(),
     )
 }

@@ -536,6 +536,11 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
         "the process table should survive a reload: {alert}"
     );
 
+    // Earlier versions of a file don't accumulate in the metrics.
+    let metrics = agent.get("/metrics");
+    let versions = metrics.matches("shadow.yaml\",sha256=").count();
+    assert_eq!(versions, 1, "{metrics}");
+
     // An invalid change is reported, and the previous rules stay active.
     fs::write(
         agent.path("rules.d/shadow.yaml"),
