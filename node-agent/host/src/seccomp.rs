@@ -74,11 +74,15 @@ const RESPONDER_ONLY: &[i64] = &[
 
 /// Installs the responder's filter.
 pub fn restrict_responder() -> anyhow::Result<()> {
+    let filter = responder_filter()?;
+    seccompiler::apply_filter_all_threads(&filter).context("failed to install the seccomp filter")
+}
+
+fn responder_filter() -> anyhow::Result<BpfProgram> {
     let shared = ALLOWED
         .iter()
         .filter(|call| !RESPONDER_DENIED.contains(call));
-    let filter = build_filter(shared.chain(RESPONDER_ONLY))?;
-    seccompiler::apply_filter_all_threads(&filter).context("failed to install the seccomp filter")
+    build_filter(shared.chain(RESPONDER_ONLY))
 }
 
 /// Installs the filter on all threads. Failure is logged but isn't fatal.
@@ -127,7 +131,7 @@ fn build_filter(calls: impl Iterator<Item = &'static i64>) -> anyhow::Result<Bpf
 
 #[cfg(test)]
 mod tests {
-    use std::net::ToSocketAddrs as _;
+    use std::net::{ToSocketAddrs as _, UdpSocket};
 
     use nix::errno::Errno;
     use nix::sched::{CloneFlags, unshare};
@@ -146,6 +150,17 @@ mod tests {
                 .join()
                 .unwrap()
                 .unwrap();
+        });
+        sandboxed_thread.join().unwrap();
+    }
+
+    #[test]
+    fn responder_cannot_open_sockets_or_run_programs() {
+        let sandboxed_thread = std::thread::spawn(|| {
+            seccompiler::apply_filter(&responder_filter().unwrap()).unwrap();
+            assert_eq!(execv(c"/no/such/program", &[c"x"]), Err(Errno::ENOSYS));
+            let error = UdpSocket::bind("127.0.0.1:0").unwrap_err();
+            assert_eq!(error.raw_os_error(), Some(libc::ENOSYS));
         });
         sandboxed_thread.join().unwrap();
     }
