@@ -239,8 +239,19 @@ impl Client {
         self.token.as_deref()
     }
 
+    /// Returns the URL that users open in a browser, with a trailing slash.
+    pub(crate) async fn web_ui_url(&self) -> anyhow::Result<String> {
+        if self.is_local_member {
+            let status: Status = self.get("/api/v1/status", &[]).await?;
+            if let Some(url) = status.external_url {
+                return Ok(format!("{}/", url.trim_end_matches('/')));
+            }
+        }
+        Ok(self.public_url().await?.into())
+    }
+
     /// Returns the server URL for use on other hosts, with a trailing slash.
-    pub(crate) async fn public_url(&self) -> anyhow::Result<Url> {
+    async fn public_url(&self) -> anyhow::Result<Url> {
         let mut url = self.server.clone();
         if self.is_local_member {
             let status: Status = self.get("/api/v1/status", &[]).await?;

@@ -257,7 +257,7 @@ async fn show_link(
     message(&format!(
         "one-time link to set the password, valid until {expires_at}:"
     ));
-    Ok(output.line(&format!("{}{path}", client.public_url().await?))?)
+    Ok(output.line(&format!("{}{path}", client.web_ui_url().await?))?)
 }
 
 fn user_table(users: &[User]) -> Table {
