@@ -109,6 +109,12 @@
 - macro: signal_sent_on_host
   condition: (evt.type in (kill, tkill, tgkill) and succeeded and not (proc.vpid > 0 and proc.vpid != val(proc.pid)))
 
+# The Helm chart's entrypoint keeps a new member's join token in the data directory.
+- macro: join_token_saved_by_chart
+  condition: >
+    (file_opened_for_writing and fs.path.written = /var/lib/tiercel/aggregator/joined
+     and in_container and not origin.kind = exec)
+
 - rule: Agent process or files tampered with
   desc: >
     A process sent the agent a signal that kills or suspends it, or modified the agent's configuration, rules or spool.
@@ -120,6 +126,7 @@
      or (file_written_or_replaced and fs.path.written pmatch (/etc/tiercel, /var/lib/tiercel) and not feed_written_by_job)
      or ((file_removed or file_renamed) and fs.path.removed pmatch (/etc/tiercel, /var/lib/tiercel) and not feed_written_by_job))
     and not (proc.real_name in (tiercel-agent, tiercel-certs, tiercel-aggrega) and is_system_program)
+    and not join_token_saved_by_chart
     and not run_by_trusted_automation
   output: Agent process or files tampered with | signal=%evt.arg.sig file=%fs.path.written descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
@@ -128,6 +135,8 @@
     fires:
       - {evt.type: kill, evt.arg.pid: tiercel-agent, evt.arg.sig: SIGKILL, proc.name: bash}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/tiercel/rules.d/10-site.yaml, proc.name: vim}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/lib/tiercel/aggregator/log.redb, container.id: 0123456789ab}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/lib/tiercel/aggregator/joined, container.id: 0123456789ab, origin.kind: exec}
       - {evt.type: renameat2, fs.path.written: /var/lib/tiercel/x, proc.name: mv}
       - {evt.type: linkat, fs.path.written: /var/lib/tiercel/x, proc.name: ln}
       - {evt.type: symlinkat, fs.path.written: /var/lib/tiercel/x, proc.name: ln}
@@ -140,6 +149,7 @@
       - {evt.type: rename, fs.path.removed: /etc/tiercel/rules.d, fs.path.written: /tmp/rules, proc.name: mv}
     quiet:
       - {evt.type: renameat2, fs.path.removed: /etc/tiercel/indicators.d/.a, fs.path.written: /etc/tiercel/indicators.d/a.txt, origin.kind: job, origin.user: root}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/lib/tiercel/aggregator/joined, container.id: 0123456789ab}
       - {evt.type: kill, evt.arg.pid: tiercel-agent, evt.arg.sig: SIGHUP, proc.name: systemctl}
       - {evt.type: kill, evt.arg.pid: nginx, evt.arg.sig: SIGKILL, proc.name: bash}
 

@@ -288,6 +288,8 @@ test_members() {
     run_docs chart-members 'replicas:-5'
     expect has_voters $replicas
   done
+  ctl alerts list --priority warning --limit 1000 --output json >warnings.json
+  ! grep -F aggregator/joined warnings.json || exit 1
   expect_failure 'remove members' helm upgrade tiercel deploy/helm/tiercel -n "$namespace" --reuse-values \
     --set aggregator.replicas=3
   step 'scale down to three'
