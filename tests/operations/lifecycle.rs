@@ -87,6 +87,7 @@ mod cases {
         file_receiver_survives_a_hung_disk,
         followers_deliver_for_a_leader_without_egress,
         healthy_member_keeps_its_log_after_a_revert,
+        hung_receiver_delays_no_other,
         leader_reports_dropped_packets,
         member_with_hung_disk_is_not_ready,
         members_change_their_addresses,
