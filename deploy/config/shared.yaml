@@ -17,7 +17,7 @@ route:
     - {matchers: ["priority >= notice"], receiver: default, group_by: [rule, hostname], group_wait: 30s, group_interval: 5m, repeat_interval: 4h}
 
 inhibit_rules:                      # an active source alert mutes target alerts with the same `equal` labels
-  - {source_matchers: ["rule = Privileged container started"], target_matchers: ["priority >= warning"], equal: [container.id], resolve_timeout: 10m}
+  - {source_matchers: ["rule = Privileged container started"], target_matchers: ["priority >= warning"], equal: [hostname, container.id], resolve_timeout: 10m}
 
 # external_url: https://tiercel.example.org    # web UI URL, used for links in notifications
 

@@ -208,6 +208,13 @@ fn examples_are_valid() {
         (config.router.root.children.len(), config.warnings),
         (2, Vec::new())
     );
+
+    // A compromised node can forge a container ID, but not another node's hostname.
+    assert!(
+        config.router.inhibit_rules[0]
+            .equal
+            .contains(&"hostname".into())
+    );
 }
 
 #[test]
