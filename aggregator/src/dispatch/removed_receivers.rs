@@ -13,7 +13,7 @@ use tiercel_notify::InstrumentedNotifier;
 use tiercel_raft::Cluster;
 use tiercel_state::{
     Admission, Batch, Command, ConfigVersion, Content, Item, Notification, NotificationEvent,
-    Numbering, Sender, StoredAlert, Target, UnixMillis, internal_alert,
+    Numbering, RECEIVER_REMOVED_RULE, Sender, StoredAlert, Target, UnixMillis, internal_alert,
 };
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -22,8 +22,6 @@ use tracing::debug;
 use super::attempt::{self, Delivered, Failure, Outcome};
 use super::failover::Contact;
 use crate::ingest::Parser;
-
-const RULE: &str = "Tiercel internal: receiver removed";
 
 /// How often to look for removed receivers. This member can become the leader at any time.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -120,7 +118,7 @@ fn removal_alert(
             ("origin.name".into(), FieldValue::Text(origin.into())),
             ("receiver.name".into(), FieldValue::Text(receiver.clone())),
         ],
-        ..internal_alert(RULE, priority, &message, now)
+        ..internal_alert(RECEIVER_REMOVED_RULE, priority, &message, now)
     }
 }
 
@@ -128,7 +126,7 @@ fn removal_alert(
 /// receivers, it belongs to no incident.
 pub(super) fn is_last_message(notification: &Notification) -> bool {
     matches!(&notification.content, Content::Finding(finding)
-        if &*finding.alert.rule == RULE
+        if &*finding.alert.rule == RECEIVER_REMOVED_RULE
             && finding.sender == Sender::cluster()
             && finding.incident.is_none())
 }

@@ -287,6 +287,12 @@ pub const COMPONENT_STATE_FIELD: &str = "component.state";
 
 pub(crate) const KEY_HANDOVER_RULE: &str = "Tiercel internal: cluster keys handed over";
 
+/// The rule name in the alert about a request whose result would outlast the user's session.
+pub const SENSITIVE_REQUEST_RULE: &str = "Tiercel internal: sensitive request";
+
+/// The rule name in the warning about a removed receiver, and in that receiver's last message.
+pub const RECEIVER_REMOVED_RULE: &str = "Tiercel internal: receiver removed";
+
 /// The rule name in the notice that a pause or isolation ended although nobody asked for that.
 pub const CONTAINMENT_ENDED_RULE: &str = "Containment ended";
 
@@ -302,7 +308,10 @@ pub(crate) fn can_be_silenced(sender: &Sender, rule: &str) -> bool {
         (sender.kind, rule),
         (
             SenderKind::Cluster,
-            KEY_HANDOVER_RULE | CONTAINMENT_ENDED_RULE
+            KEY_HANDOVER_RULE
+                | SENSITIVE_REQUEST_RULE
+                | RECEIVER_REMOVED_RULE
+                | CONTAINMENT_ENDED_RULE
         ) | (SenderKind::Agent, FLAGGED_RULE)
     )
 }

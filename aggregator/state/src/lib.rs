@@ -71,7 +71,8 @@ pub use accounts::{
 };
 pub use alert::{
     Audience, COMPONENT_STATE_FIELD, CONTAINMENT_ENDED_RULE, DecodeAlertError, EXEC_USER_RULE,
-    Grouping, Inhibition, Sender, SenderKind, StoredAlert, Target, decode_alert, internal_alert,
+    Grouping, Inhibition, RECEIVER_REMOVED_RULE, SENSITIVE_REQUEST_RULE, Sender, SenderKind,
+    StoredAlert, Target, decode_alert, internal_alert,
 };
 pub use apply::{
     Attempt, Backlog, Deliveries, Explanation, LastError, LoggedNotification, NewCluster,

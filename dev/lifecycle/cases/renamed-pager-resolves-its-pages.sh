@@ -29,7 +29,8 @@ post_alert 1 Exfiltration other-host
 expect has_open_pages 2
 other_incident=$(on 1 tiercelctl incidents list --output json | jq -er .id | grep -vxF -e "$incident")
 
-step 'the removed receiver and the remaining ones are notified'
+step 'the removed receiver and the remaining ones are notified despite a silence'
+on 1 tiercelctl silence add 'rule = Tiercel internal: receiver removed' --comment hide
 on 1 tiercelctl config show | sed s/old-name/new-name/g >shared.yaml
 on 1 tiercelctl config apply --yes "$tmp_dir/shared.yaml"
 for receiver in pager chat; do expect has_received $receiver 'Receiver old-name gets no more alerts'; done

@@ -68,3 +68,18 @@ expect_failure 'tiercelctl cluster add' on 2 sh -c "$join_command"
 add_member 2 1
 expect has_received chat 'A client at 10.0.0.2 fetched the CA keys'
 api_as viewer status | jq -e '[.joining[].name] == ["x"]'
+
+step "a session's new token is reported despite the silence, and reaches the chat only with the manual's route"
+head -c 18 /dev/urandom | base64 >password
+on 1 tiercelctl user add eve --role admin --password-file "$tmp_dir/password"
+api session --cookie-jar cookies --data "$(jq --raw-input '{name: "eve", password: .}' password)"
+api tokens --cookie cookies --data '{"name": "unrouted"}' >/dev/null
+expect prints 'User eve at 10.0.0.254 asked to create API token eve/unrouted' api_as viewer alerts
+
+route=$(grep '^- .*sensitive request' "$root/docs/tasks/users.md")
+on 1 tiercelctl config show | sed "s/^\\( *\\)routes:$/&\\n\\1$route/" | on 1 tiercelctl config apply -
+expect prints 'sensitive request' api_as viewer routes
+{ on 1 tiercelctl config show && echo 'history: {retention_time: 365days}'; } >shared.yaml
+api config --cookie cookies --data "$(jq --raw-input --slurp '{file: "shared.yaml", text: .}' shared.yaml)"
+expect has_received chat 'User eve at 10.0.0.254 asked to change `history`'
+refute has_received chat unrouted

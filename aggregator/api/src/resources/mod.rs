@@ -13,4 +13,5 @@ pub(crate) mod position;
 pub(crate) mod process_tree;
 pub(crate) mod rule_sets;
 pub(crate) mod search;
+pub(crate) mod sensitive_requests;
 pub(crate) mod to_rest;

@@ -8,6 +8,7 @@ mod incidents;
 mod messages;
 mod origin_silences;
 mod scenario;
+mod sensitive_requests;
 
 use std::collections::HashSet;
 use std::path::Path;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
+use axum::http::request::Parts;
 use tiercel_alert::split_cluster;
 use tiercel_certs::is_service_account_token;
 use tiercel_rest as rest;
@@ -16,6 +17,7 @@ use tiercel_tls::{Role, check_cluster_name, is_same_host};
 
 use crate::auth::{Principal, ensure_preloaded, new_secret, sha256};
 use crate::resources::audit::apply_user_action;
+use crate::resources::sensitive_requests::report_sensitive_request;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
@@ -51,6 +53,7 @@ pub(crate) async fn list(
 pub(crate) async fn create(
     State(api): State<Arc<Api>>,
     principal: Principal,
+    request: Parts,
     Json(rest::NewAgentToken {
         cluster,
         uses,
@@ -75,6 +78,8 @@ pub(crate) async fn create(
         hint,
     )?;
     let expires_at = api.view.now().plus(lifetime);
+
+    report_sensitive_request(&api, &principal, &request, "create an agent join token").await?;
 
     // The cluster stores only the secret's hash. The returned token contains the secret and the CA
     // certificate.

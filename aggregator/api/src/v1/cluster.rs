@@ -19,6 +19,7 @@ use tiercel_tls::Identity;
 use crate::auth::Principal;
 use crate::resources::audit;
 use crate::resources::search::SHUTTING_DOWN;
+use crate::resources::sensitive_requests::report_sensitive_request;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError, BackupFile, ClusterKeys};
@@ -26,6 +27,7 @@ use crate::{Api, ApiError, BackupFile, ClusterKeys};
 pub(crate) async fn add(
     principal: Principal,
     State(api): State<Arc<Api>>,
+    request: Parts,
     Json(member): Json<NewMember>,
 ) -> Result<Json<ClusterChange>, ApiError> {
     let NewMember {
@@ -43,6 +45,9 @@ pub(crate) async fn add(
     }
     check_addresses(&raft, &ingest)?;
     let keys = needs_keys.then(|| cluster_keys(&api)).transpose()?;
+
+    let action = format!("create a join token for member {name}");
+    report_sensitive_request(&api, &principal, &request, &action).await?;
 
     let operation = Operation::Add {
         name,
@@ -178,11 +183,12 @@ pub(crate) async fn replace(
 pub(crate) async fn change_address(
     principal: Principal,
     State(api): State<Arc<Api>>,
+    request: Parts,
     Path(member_id): Path<MemberId>,
     Json(body): Json<MemberAddresses>,
 ) -> Result<Json<ClusterChange>, ApiError> {
     // Password links and join commands carry secrets to this address.
-    principal.reject_token("change a member's address")?;
+    report_sensitive_request(&api, &principal, &request, "change a member's address").await?;
     check_addresses(&body.raft, &body.ingest)?;
     let operation = Operation::ChangeAddresses {
         member_id,
@@ -293,17 +299,22 @@ pub(crate) async fn snapshot(
 pub(crate) async fn backup(
     principal: Principal,
     State(api): State<Arc<Api>>,
+    request: Parts,
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<(HeaderMap, Bytes), ApiError> {
     consistency.wait(&api).await?;
     let file = create_backup(api.clone()).await?;
 
-    // Password hashes and the key that signs action links would outlive the token.
-    if principal.author.kind == AuthorKind::Token && !Backup::is_encrypted(&file.bytes) {
-        return Err(ApiError::Forbidden {
-            message: "API tokens can download only encrypted backups".to_owned(),
-            hint: "set `backup.recipients`, log in, or use a client certificate".to_owned(),
-        });
+    // Password hashes and the key that signs action links would outlive a token or session.
+    if !Backup::is_encrypted(&file.bytes) {
+        if principal.author.kind == AuthorKind::Token {
+            return Err(ApiError::Forbidden {
+                message: "API tokens can download only encrypted backups".to_owned(),
+                hint: "set `backup.recipients`, log in, or use a client certificate".to_owned(),
+            });
+        }
+        report_sensitive_request(&api, &principal, &request, "download an unencrypted backup")
+            .await?;
     }
 
     let change = Change::new(

@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use crate::auth::Principal;
 use crate::resources::audit::{self, apply_user_action};
 use crate::resources::search::SHUTTING_DOWN;
+use crate::resources::sensitive_requests::report_sensitive_request;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
@@ -166,6 +167,11 @@ impl Edit {
 
         let mut version = self.current.number;
         if !self.is_dry_run {
+            if !changes.protected_sections.is_empty() {
+                let action = format!("change `{}`", changes.protected_sections.join("`, `"));
+                report_sensitive_request(api, principal, request, &action).await?;
+            }
+
             // The checks above hold only for this version, so the state machine rejects the
             // proposal if another version is committed first.
             let base_version = version;

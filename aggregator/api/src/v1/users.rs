@@ -15,6 +15,7 @@ use tiercel_tls::ClientRole;
 use crate::auth::login::new_link;
 use crate::auth::{Principal, is_valid_name, new_secret, parse_scope, read_user};
 use crate::resources::audit::apply_user_action;
+use crate::resources::sensitive_requests::report_sensitive_request;
 use crate::resources::to_rest;
 use crate::server::body::bounded_text;
 use crate::server::consistency::Consistency;
@@ -60,6 +61,9 @@ pub(crate) async fn add(
     };
 
     let (login, link) = initial_login_method(&api, &request, &name, password).await?;
+    let action = format!("create user {name} ({access})");
+    report_sensitive_request(&api, &principal, &request, &action).await?;
+
     let change = AccountChange::AddUser {
         user: name.into(),
         access,
@@ -73,6 +77,7 @@ pub(crate) async fn add(
 pub(crate) async fn update(
     State(api): State<Arc<Api>>,
     principal: Principal,
+    request: Parts,
     Path(name): Path<String>,
     Json(body): Json<rest::UserChange>,
 ) -> Result<Json<rest::Empty>, ApiError> {
@@ -93,6 +98,11 @@ pub(crate) async fn update(
         scope: scope.map_or(Ok(user.access.scope), check_scope)?,
     };
     let is_disabled = disabled.unwrap_or(user.is_disabled);
+
+    if !is_disabled {
+        let action = format!("give access to user {name} ({access})");
+        report_sensitive_request(&api, &principal, &request, &action).await?;
+    }
 
     let change = AccountChange::UpdateUser {
         user: name.into(),
@@ -124,6 +134,9 @@ pub(crate) async fn reset_password(
     Json(body): Json<rest::PasswordReset>,
 ) -> Result<Json<rest::PasswordLink>, ApiError> {
     let (login, link) = initial_login_method(&api, &request, &name, body.password).await?;
+    let action = format!("reset the password of user {name}");
+    report_sensitive_request(&api, &principal, &request, &action).await?;
+
     let change = AccountChange::SetLogin {
         user: name.into(),
         credential: None,
@@ -168,6 +181,7 @@ pub(crate) async fn tokens(
 pub(crate) async fn add_token(
     State(api): State<Arc<Api>>,
     principal: Principal,
+    request: Parts,
     Json(body): Json<rest::NewToken>,
 ) -> Result<Json<rest::TokenAdded>, ApiError> {
     let rest::NewToken {
@@ -200,6 +214,9 @@ pub(crate) async fn add_token(
         hint,
     )?;
     let expires_at = now.plus(lifetime);
+
+    let action = format!("create API token {user}/{name} ({access})");
+    report_sensitive_request(&api, &principal, &request, &action).await?;
 
     let (secret, hash) = new_secret(&user);
     let token = ApiToken {
