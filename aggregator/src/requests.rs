@@ -212,6 +212,10 @@ impl AgentQueryHandler for AgentRequests {
 
 impl Channel {
     async fn call(&self, mut request: v1::AgentRequest) -> Reply {
+        if request.kind.is_none() {
+            return error_reply("the agent is connected to a member that runs an older release");
+        }
+
         let timeout = Duration::from_millis(request.timeout_millis.into());
         let Some((id, receiver)) = self.pending.lock().add() else {
             return error_reply("the agent has too many pending requests");

@@ -11,7 +11,7 @@ use flate2::write::DeflateEncoder;
 use prost::Message as _;
 use tiercel_alert::{Alert, CLUSTER_FIELD, FieldValue, Priority, Timestamp, split_cluster};
 
-use crate::v1::{Activity, Container, JournalEntry, OriginFields, Relation};
+use crate::v1::{Activity, Container, JournalEntry, OriginFields, Relation, journal_entry};
 
 /// Maximum encoded size of the entries in one [`Activity`].
 pub const ACTIVITY_BYTES_MAX: usize = 32 << 10;
@@ -198,6 +198,14 @@ impl JournalEntry {
         matches!(self.relation(), Relation::Descendant | Relation::Handoff)
     }
 
+    /// Returns the reason for a gap. An entry of an unknown kind also reads as a gap.
+    pub fn gap_reason(&self) -> &str {
+        match journal_entry::Kind::try_from(self.kind) {
+            Ok(_) => &self.target,
+            Err(_) => "an entry was recorded by a newer release",
+        }
+    }
+
     /// Returns whether the executable and the script are both part of a container's image.
     pub fn is_from_image(&self) -> bool {
         self.is_installed && self.container.is_some()
@@ -327,6 +335,17 @@ pub fn is_secret_file(path: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn entry_of_an_unknown_kind_is_an_explained_gap() {
+        let entry = JournalEntry {
+            kind: 100,
+            target: "/etc/passwd".to_owned(),
+            ..JournalEntry::default()
+        };
+        assert_eq!(entry.kind(), journal_entry::Kind::Gap);
+        assert!(entry.gap_reason().contains("newer release"));
+    }
 
     #[test]
     fn urls_end_at_shell_delimiters() {

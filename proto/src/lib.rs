@@ -10,6 +10,7 @@
 //! [`error`] defines the wire error codes.
 
 pub mod bundle;
+pub mod capability;
 pub mod convert;
 pub mod envelope;
 pub mod error;

@@ -164,8 +164,8 @@ fn decode_text(bytes: &[u8]) -> Option<&str> {
 
 /// Calls `visitor` for every protobuf field in a message, passing the tag (at least 1), the varint
 /// value and the raw bytes. The bytes are empty for a varint field, and the varint value is 0 for
-/// any other field. Returns `None` if the message is invalid, if it contains a fixed 32-bit field
-/// or a group, or if `visitor` returns `None`.
+/// any other field. Returns `None` if the message is invalid, if it contains a group, or if
+/// `visitor` returns `None`.
 fn visit_message<'a>(
     mut message: &'a [u8],
     mut visitor: impl FnMut(u32, u64, &'a [u8]) -> Option<()>,
@@ -176,9 +176,32 @@ fn visit_message<'a>(
             WireType::Varint => (decode_varint(&mut message).ok()?, 0),
             WireType::LengthDelimited => (0, decode_varint(&mut message).ok()?.try_into().ok()?),
             WireType::SixtyFourBit => (0, 8),
-            WireType::ThirtyTwoBit | WireType::StartGroup | WireType::EndGroup => return None,
+            WireType::ThirtyTwoBit => (0, 4),
+            WireType::StartGroup | WireType::EndGroup => return None,
         };
         visitor(tag, varint, message.split_off(..length)?)?;
     }
     Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::encoding::{double, float, string, uint64};
+
+    use super::*;
+
+    #[test]
+    fn unknown_fields_of_every_wire_type_are_ignored() {
+        let alert = v1::Alert {
+            rule: "Shell".to_owned(),
+            ..v1::Alert::default()
+        };
+        let mut bytes = alert.encode_to_vec();
+        uint64::encode(100, &1, &mut bytes);
+        float::encode(101, &1.0, &mut bytes);
+        double::encode(102, &1.0, &mut bytes);
+        string::encode(103, &alert.rule, &mut bytes);
+
+        assert_eq!(AlertView::decode(&bytes).unwrap().rule, "Shell");
+    }
 }

@@ -12,6 +12,7 @@ mod harness;
 mod history;
 mod hostile_clients;
 mod multiple_clusters;
+mod newer_agent;
 mod revocation;
 mod rule_bundles;
 mod storm;

@@ -12,6 +12,7 @@ pub(super) struct IngestMetrics {
     pub(super) deferred_busy: Counter,
     pub(super) deferred_unknown_outcome: Counter,
     pub(super) deferred_other: Counter,
+    pub(super) unknown_messages: Counter,
     pub(super) pending_bytes: Gauge,
 }
 
@@ -50,10 +51,18 @@ impl IngestMetrics {
             deferred_busy: deferred("busy"),
             deferred_unknown_outcome: deferred("unknown_outcome"),
             deferred_other: deferred("other"),
+            unknown_messages: unknown_messages(),
             pending_bytes: gauge!(
                 description: "Size of the alerts waiting to be proposed by this member.",
                 "tiercel_aggregator_ingest_pending_bytes",
             ),
         }
     }
+}
+
+pub(super) fn unknown_messages() -> Counter {
+    counter!(
+        description: "Messages from agents that this member skipped because it does not know their type.",
+        "tiercel_aggregator_ingest_unknown_messages_total",
+    )
 }

@@ -14,6 +14,8 @@ use tiercel_raft::wall_clock;
 use tiercel_state::{Batch, Item, Numbering, Sender, SenderKind, StoredAlert, is_reserved};
 use tiercel_tls::is_same_host;
 
+use super::metrics::unknown_messages;
+
 /// The maximum length of the message that explains why a batch item is invalid. The message may
 /// quote data from the agent.
 const REASON_BYTES_MAX: usize = 256;
@@ -52,6 +54,7 @@ const AUDIT_CLUSTER_FIELD: &str = "ka.cluster.name";
 pub struct Parser {
     config: CurrentConfig,
     replaced_hostnames: Counter,
+    unknown_messages: Counter,
 }
 
 impl Parser {
@@ -64,6 +67,7 @@ impl Parser {
                      name.",
                 "tiercel_aggregator_ingest_replaced_hostnames_total",
             ),
+            unknown_messages: unknown_messages(),
         }
     }
 
@@ -132,7 +136,11 @@ impl Parser {
                 let response = message
                     .response
                     .take()
-                    .and_then(|record| Record::try_from(*record).ok())
+                    .and_then(|record| {
+                        Record::try_from(*record)
+                            .inspect_err(|_| self.unknown_messages.increment(1))
+                            .ok()
+                    })
                     .map(Box::new);
 
                 match self.to_stored(message, sender.clone(), config) {
@@ -155,7 +163,10 @@ impl Parser {
             Some(v1::item::Kind::SkippedRange(skip)) => {
                 invalid_item(&format!("invalid number of skipped alerts: {}", skip.count))
             }
-            None => invalid_item("item is neither an alert nor a skipped range"),
+            None => {
+                self.unknown_messages.increment(1);
+                invalid_item("item is neither an alert nor a skipped range")
+            }
         }
     }
 

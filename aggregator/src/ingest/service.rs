@@ -87,7 +87,7 @@ pub fn serve(
         .route(&format!("/{SERVICE_NAME}/Forward"), post(forward))
         .route(&format!("/{SERVICE_NAME}/RenewCertificate"), post(renew))
         .route(&format!("/{SERVICE_NAME}/Probe"), post(probe))
-        .fallback(async || Status::unimplemented("unknown method").into_http::<Body>())
+        .fallback(unknown_method)
         .with_state(service);
 
     // Let expired certificates through the handshake so that they can be renewed. The RPCs check
@@ -124,6 +124,11 @@ async fn renew(State(service): State<Arc<Service>>, request: HttpRequest) -> Htt
 
 async fn probe(State(service): State<Arc<Service>>, request: HttpRequest) -> HttpResponse {
     unary(request, |request| service.probe(request)).await
+}
+
+async fn unknown_method(State(service): State<Arc<Service>>) -> HttpResponse {
+    service.submitter.metrics.unknown_messages.increment(1);
+    Status::unimplemented("unknown method").into_http()
 }
 
 /// Serves an RPC with one request message and one response message.

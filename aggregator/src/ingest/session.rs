@@ -315,12 +315,18 @@ impl Session {
             }
             Some(v1::forward_request::Kind::Activity(activity)) => self.store_activity(activity),
             Some(v1::forward_request::Kind::Response(response)) => {
+                if response.kind.is_none() {
+                    self.submitter.metrics.unknown_messages.increment(1);
+                }
                 if let Some(registration) = &self.registration {
                     registration.receive(response);
                 }
                 Ok(())
             }
-            None => Err(Status::invalid_argument("unknown request type")),
+            None => {
+                self.submitter.metrics.unknown_messages.increment(1);
+                Ok(())
+            }
         }
     }
 
@@ -457,7 +463,8 @@ impl Session {
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let version = &hello.agent_version;
         let generation = Generation(hello.generation);
-        info!(agent = &*self.agent, version, %spool, %generation, "agent connected");
+        let capabilities = &hello.capabilities;
+        info!(agent = &*self.agent, version, ?capabilities, %spool, %generation, "agent connected");
         self.hello = hello;
         self.send_members();
         Ok(())

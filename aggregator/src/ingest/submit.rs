@@ -7,7 +7,7 @@ use actix::{Actor as _, Addr, Arbiter, ArbiterHandle};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tiercel_history::History;
-use tiercel_proto::v1;
+use tiercel_proto::{capability, v1};
 use tiercel_raft::{AdmitResult, Cluster, ProposalForwarding, ProposeError};
 use tiercel_state::{Batch, HeartbeatReport};
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -113,6 +113,7 @@ impl AlertSubmitter {
             .sort_by_key(|member| (!member.is_voter, member.member_id));
 
         v1::Members {
+            capabilities: capability::supported(),
             addresses: status
                 .members
                 .into_iter()

@@ -407,8 +407,7 @@ impl Storm {
             boot_id: "storm".to_owned(),
             spool_id: self.spool.0.to_vec().into(),
             generation: 1,
-            kernel_release: String::new(),
-            is_kubernetes_node: false,
+            ..v1::Hello::default()
         };
         EncodedRequest {
             hello: Some(hello),

@@ -232,9 +232,15 @@ impl Connection {
                 },
                 response = responses.message() => match response {
                     Ok(Some(v1::ForwardResponse { kind: Some(v1::forward_response::Kind::Request(request)) })) => {
+                        if request.kind.is_none() {
+                            self.report(attempt, ConnectionEvent::UnknownMessage).await;
+                        }
                         self.handler.start(request, &requests);
                     }
-                    Ok(Some(response)) => self.report(attempt, ConnectionEvent::Response(response)).await,
+                    Ok(Some(response)) => {
+                        let event = response.kind.map_or(ConnectionEvent::UnknownMessage, ConnectionEvent::Response);
+                        self.report(attempt, event).await;
+                    }
                     Ok(None) => return "aggregator closed the stream".to_owned(),
                     Err(status) => return WireError::from(&status).to_string(),
                 },

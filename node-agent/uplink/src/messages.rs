@@ -82,7 +82,9 @@ pub(super) struct Attempt(pub(super) u64);
 #[derive(Debug)]
 pub(super) enum ConnectionEvent {
     Connected,
-    Response(v1::ForwardResponse),
+    Response(v1::forward_response::Kind),
+    /// The aggregator sent a message or request of an unknown type.
+    UnknownMessage,
     /// Another member is ready for the agent.
     ProbeSucceeded {
         address: String,

@@ -51,6 +51,8 @@ pub struct UplinkStatus {
     pub reconnects: u64,
     /// Batches that an aggregator rejected or deferred.
     pub rejected_batches: u64,
+    /// Messages that were skipped because their type is unknown.
+    pub unknown_messages: u64,
     pub connection: ConnectionState,
     /// When the agent last had a working connection, or when it started if it never had one.
     pub last_contact_at: Instant,
@@ -118,6 +120,7 @@ pub struct UplinkMetrics {
     retransmitted: Counter,
     reconnects: Counter,
     rejected_batches: Counter,
+    unknown_messages: Counter,
     connected: Gauge,
 }
 
@@ -177,6 +180,10 @@ impl Default for UplinkMetrics {
                 "tiercel_agent_uplink_batches_rejected_total",
                 "Batches that an aggregator rejected or deferred.",
             ),
+            unknown_messages: counter(
+                "tiercel_agent_uplink_unknown_messages_total",
+                "Messages from aggregators that the agent skipped because it does not know their type.",
+            ),
             connected: gauge(
                 "tiercel_agent_uplink_connected",
                 "Whether the agent is connected to an aggregator (1) or not (0).",
@@ -204,6 +211,7 @@ impl UplinkMetrics {
         self.retransmitted.absolute(status.retransmitted);
         self.reconnects.absolute(status.reconnects);
         self.rejected_batches.absolute(status.rejected_batches);
+        self.unknown_messages.absolute(status.unknown_messages);
         let is_connected = matches!(status.connection, ConnectionState::Connected { .. });
         self.connected.set(if is_connected { 1.0 } else { 0.0 });
     }

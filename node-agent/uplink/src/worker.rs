@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use tiercel_alert::Timestamp;
 use tiercel_proto::v1::{self, forward_request, forward_response};
 use tiercel_proto::{
-    Generation, Lane, RULES_BYTES_MAX, SendWindow, Sequence, SpoolId, description_sha256,
+    Generation, Lane, RULES_BYTES_MAX, SendWindow, Sequence, SpoolId, capability,
+    description_sha256,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -75,6 +76,8 @@ pub(super) struct Worker {
     state_machine: StateMachine,
     send_windows: [SendWindow; 3],
     members: KnownMembers,
+    /// What the member on the current connection has announced.
+    member_capabilities: Vec<String>,
     inbox: mpsc::Receiver<WorkerCommand>,
     /// Non-critical alerts have their own queue so that a flood can't delay critical alerts or
     /// acks.
@@ -109,6 +112,7 @@ struct Stats {
     retransmitted: u64,
     connections: u64,
     rejected_batches: u64,
+    unknown_messages: u64,
     connection: ConnectionState,
 }
 
@@ -127,6 +131,7 @@ impl Worker {
             retransmitted: 0,
             connections: 0,
             rejected_batches: 0,
+            unknown_messages: 0,
             connection: ConnectionState::Disconnected { reason: None },
         };
         let bundles = BundleExchange::default();
@@ -142,6 +147,7 @@ impl Worker {
             state_machine,
             send_windows: [SendWindow::INITIAL; 3],
             members,
+            member_capabilities: Vec::new(),
             inbox,
             bulk,
             connection,
@@ -293,6 +299,7 @@ impl Worker {
             ConnectionEvent::Connected => {
                 self.stats.connections += 1;
                 self.is_cluster_replaced = false;
+                self.member_capabilities.clear();
                 if let ConnectionState::Connecting { address } = &self.stats.connection {
                     tracing::info!(%address, "connected to aggregator");
                     self.stats.connection = ConnectionState::Connected {
@@ -318,6 +325,7 @@ impl Worker {
             ConnectionEvent::ProbeSucceeded { address } => {
                 self.apply(Input::ProbeSucceeded { address }, now);
             }
+            ConnectionEvent::UnknownMessage => self.stats.unknown_messages += 1,
             ConnectionEvent::Response(response) => {
                 if let Some(input) = self.handle_response(response) {
                     self.apply(input, now);
@@ -328,14 +336,14 @@ impl Worker {
 
     /// Handles an aggregator response and returns the resulting state machine input, if any.
     /// Invalid responses are ignored.
-    fn handle_response(&mut self, response: v1::ForwardResponse) -> Option<Input> {
+    fn handle_response(&mut self, response: forward_response::Kind) -> Option<Input> {
         if self.is_cluster_replaced {
             // This aggregator's cluster was replaced by a recovered or restored one, so the
             // connection is already being closed.
             return None;
         }
 
-        match response.kind? {
+        match response {
             forward_response::Kind::Ack(ack) => {
                 let Some(stream) = stream_id(&ack.spool_id, ack.generation, ack.lane) else {
                     tracing::warn!(?ack, "ignoring ack for an invalid stream");
@@ -382,6 +390,7 @@ impl Worker {
                     Some(Input::ClusterReplaced)
                 } else {
                     self.members.write(&members.addresses);
+                    self.member_capabilities = members.capabilities;
                     Some(Input::Members {
                         addresses: members.addresses,
                     })
@@ -500,6 +509,12 @@ impl Worker {
         }
     }
 
+    fn member_supports(&self, capability: &str) -> bool {
+        self.member_capabilities
+            .iter()
+            .any(|name| name == capability)
+    }
+
     fn has_room(&self, lane: Lane) -> bool {
         self.state_machine.unacked_batches(lane) < self.send_windows[lane.index()].batches()
     }
@@ -518,6 +533,9 @@ impl Worker {
 
     /// Sends the queued activity once the alerts ahead of it are no longer pending.
     fn send_activity(&mut self) {
+        if !self.member_supports(capability::ACTIVITY) {
+            return;
+        }
         let Some(activity) = &mut self.activity else {
             return;
         };
@@ -652,6 +670,7 @@ impl Worker {
             kernel_release: self.kernel_release.clone(),
             // Filled in by the connection before it sends the hello.
             is_kubernetes_node: false,
+            capabilities: capability::supported(),
         }
     }
 
@@ -745,6 +764,7 @@ impl Stats {
             retransmitted: self.retransmitted,
             reconnects: self.connections.saturating_sub(1),
             rejected_batches: self.rejected_batches,
+            unknown_messages: self.unknown_messages,
             connection: self.connection.clone(),
             last_contact_at: state_machine.last_contact_at(),
             last_progress_at: now,

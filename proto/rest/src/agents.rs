@@ -142,7 +142,7 @@ pub struct MissingHost {
 
 /// Enrolls a host as an agent.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+// Unknown fields are allowed, because the agent may run a newer release.
 pub struct NewAgent {
     /// Name of the node, followed by `@CLUSTER` if the token is for a Kubernetes cluster.
     pub name: String,

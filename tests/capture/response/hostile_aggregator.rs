@@ -198,8 +198,8 @@ fn send(stream: &Mutex<h2::SendStream<Bytes>>, kind: forward_response::Kind) {
     );
 }
 
-/// Forwards the agent's responses to `response_sender`, and acks its alerts and activity so that it
-/// doesn't reconnect.
+/// Forwards the agent's responses to `response_sender`, and acks its alerts so that it doesn't
+/// reconnect.
 async fn read_stream(
     mut from_agent: h2::RecvStream,
     stream: Arc<Mutex<h2::SendStream<Bytes>>>,
@@ -222,12 +222,6 @@ async fn read_stream(
                     ..v1::Ack::default()
                 };
                 send(&stream, forward_response::Kind::Ack(ack));
-            } else if let forward_request::Kind::Activity(_) = kind {
-                let outcome = v1::activity_ack::Outcome::NoIncident.into();
-                send(
-                    &stream,
-                    forward_response::Kind::ActivityAck(v1::ActivityAck { outcome }),
-                );
             }
         }
     }

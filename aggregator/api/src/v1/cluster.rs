@@ -348,6 +348,25 @@ async fn create_backup(api: Arc<Api>) -> Result<BackupFile, ApiError> {
     })
 }
 
+/// Returns a warning if any connected agent runs a different release than this member.
+fn agent_release_warning(state: &tiercel_state::State) -> Option<String> {
+    let release = env!("CARGO_PKG_VERSION");
+    let count = state
+        .agents()
+        .iter()
+        .filter(|(_, agent)| agent.state == tiercel_state::AgentState::Connected)
+        .filter(|(_, agent)| !["", release].contains(&&*agent.report.version))
+        .count();
+
+    let agents = if count == 1 { "agent is" } else { "agents are" };
+    (count > 0).then(|| {
+        format!(
+            "{count} {agents} not running release {release}; check `tiercelctl agents list` and \
+             complete the upgrade"
+        )
+    })
+}
+
 /// Runs a health check on every member.
 pub(crate) async fn doctor(
     State(api): State<Arc<Api>>,
@@ -398,6 +417,8 @@ pub(crate) async fn doctor(
     // Include this member's configuration notes in the warnings.
     let mut warnings = [&report.warnings[..], &api.notes].concat();
     warnings.extend(external_url_warning);
+    api.view
+        .read(&mut |state| warnings.extend(agent_release_warning(state)));
     for receiver in &api.config.get().unused_receivers {
         warnings.push(format!(
             "receiver `{receiver}` gets no alerts because no route uses it"

@@ -44,7 +44,7 @@ impl OpenEnds {
             if self.gaps.len() >= LISTED_MAX {
                 self.gaps.pop_first();
             }
-            let latest = self.gaps.entry(entry.target.clone()).or_default();
+            let latest = self.gaps.entry(entry.gap_reason().to_owned()).or_default();
             *latest = entry.time_unix_micros.max(*latest);
         }
     }

@@ -9,6 +9,7 @@ use tempfile::TempDir;
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_certs::inspect;
 use tiercel_proto::v1::goodbye::Cause;
+use tiercel_proto::{capability, v1};
 use tiercel_tls::Role;
 
 use super::fake_aggregator::{Cluster, FakeAggregator, Pki, ResponseMode};
@@ -512,4 +513,50 @@ async fn agent_starts_and_reports_missing_certificate() {
         error.starts_with("failed to read certificate /nonexistent.pem: "),
         "{error}"
     );
+}
+
+#[actix::test]
+async fn unknown_messages_are_counted_and_unknown_requests_get_an_error() {
+    let setup = Setup::new();
+    let aggregator = setup.start_aggregator("a1", ResponseMode::NewerRelease);
+    let agent = setup.start_agent(&[&aggregator.address]);
+    for number in 0..3 {
+        send(&agent, number..number + 1).await;
+        wait_until("an ack", || agent.status().spool.acked > number).await;
+    }
+
+    setup.assert_counted_once(3);
+    let status = agent.status();
+    assert_eq!((status.unknown_messages, status.reconnects), (6, 0));
+
+    let responses = || setup.cluster.read(|state| state.responses.clone());
+    wait_until("the responses", || responses().len() == 3).await;
+    let reason = "this agent version does not support the request".to_owned();
+    let kind = Some(v1::agent_response::Kind::Error(reason));
+    assert_eq!(responses()[2], v1::AgentResponse { id: 3, kind });
+}
+
+#[actix::test]
+async fn activity_waits_for_a_member_with_the_capability() {
+    let setup = Setup {
+        cluster: Cluster::with_id("a", &[]),
+        ..Setup::new()
+    };
+    let aggregator = setup.start_aggregator("a1", ResponseMode::ClosesStreams);
+    let agent = setup.start_agent(&[&aggregator.address]);
+    let activities = || setup.cluster.read(|state| state.activities);
+    let _ack = agent.send_activity(v1::Activity::default());
+    for number in 0..5 {
+        send(&agent, number..number + 1).await;
+        wait_until("an ack", || agent.status().spool.acked > number).await;
+    }
+    assert_eq!(activities(), 0);
+
+    // The sixth batch makes the agent reconnect.
+    setup.cluster.update(|state| {
+        assert_eq!(state.hellos[0].capabilities, capability::supported());
+        state.members.as_mut().unwrap().capabilities = capability::supported();
+    });
+    send(&agent, 5..6).await;
+    wait_until("the activity", || activities() == 1).await;
 }

@@ -104,6 +104,8 @@ pub(super) enum ResponseMode {
     ClosesStreams,
     /// Rejects a pseudorandom half of the batches.
     Busy,
+    /// Precedes every ack with a message and a request of unknown types.
+    NewerRelease,
 }
 
 /// State shared by all cluster members.
@@ -122,6 +124,8 @@ pub(super) struct ClusterState {
     pub(super) hellos: Vec<v1::Hello>,
     pub(super) agents: Vec<String>,
     pub(super) goodbyes: u64,
+    pub(super) activities: u64,
+    pub(super) responses: Vec<v1::AgentResponse>,
     /// Sent in response to an agent's hello.
     pub(super) members: Option<v1::Members>,
 }
@@ -134,6 +138,7 @@ impl Cluster {
             addresses: Vec::new(),
             cluster_id: id.to_owned(),
             ancestors,
+            capabilities: Vec::new(),
         };
         Self(Arc::new(Mutex::new(ClusterState {
             members: Some(members),
@@ -145,7 +150,7 @@ impl Cluster {
         read(&self.0.lock().unwrap())
     }
 
-    fn update<T>(&self, change: impl FnOnce(&mut ClusterState) -> T) -> T {
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut ClusterState) -> T) -> T {
         change(&mut self.0.lock().unwrap())
     }
 }
@@ -326,9 +331,15 @@ async fn serve(
                 cluster.update(|state| state.goodbyes += 1);
                 continue;
             }
-            forward_request::Kind::Rules(_)
-            | forward_request::Kind::Activity(_)
-            | forward_request::Kind::Response(_) => continue,
+            forward_request::Kind::Activity(_) => {
+                cluster.update(|state| state.activities += 1);
+                continue;
+            }
+            forward_request::Kind::Response(response) => {
+                cluster.update(|state| state.responses.push(response));
+                continue;
+            }
+            forward_request::Kind::Rules(_) => continue,
             forward_request::Kind::Batch(batch) => batch,
         };
 
@@ -347,6 +358,17 @@ async fn serve(
 
         match mode {
             ResponseMode::NeverAcks => continue,
+            ResponseMode::NewerRelease => {
+                // An unknown type decodes to `None`.
+                let request = v1::AgentRequest {
+                    id: batch_number,
+                    timeout_millis: 1_000,
+                    kind: None,
+                };
+                for kind in [None, Some(forward_response::Kind::Request(request))] {
+                    drop(responses.send(Ok(v1::ForwardResponse { kind })).await);
+                }
+            }
             ResponseMode::ClosesStreams if batch_number.is_multiple_of(6) => return,
             ResponseMode::AlwaysAcks | ResponseMode::Busy | ResponseMode::ClosesStreams => {}
         }

@@ -376,14 +376,13 @@ pub(super) fn describe_reported_gaps(entries: &[JournalRecord]) -> Vec<String> {
     /// The agent controls the reason strings, so cap the number of descriptions.
     const GAPS_PER_HOST_MAX: usize = 6;
 
-    // A gap entry's `target` holds the reason. Strip its digits so that reasons that differ only in
-    // their numbers count as the same cause.
+    // Strip the digits so that reasons that differ only in their numbers count as the same cause.
     let mut by_cause: BTreeMap<(&Text, String), Vec<&JournalEntry>> = BTreeMap::new();
     for JournalRecord { hostname, entry } in entries
         .iter()
         .filter(|record| record.entry.kind() == Kind::Gap)
     {
-        let cause = entry.target.replace(|c: char| c.is_ascii_digit(), "");
+        let cause = entry.gap_reason().replace(|c: char| c.is_ascii_digit(), "");
         by_cause.entry((hostname, cause)).or_default().push(entry);
     }
 
@@ -404,7 +403,7 @@ pub(super) fn describe_reported_gaps(entries: &[JournalRecord]) -> Vec<String> {
                 format_time(gaps[times - 1].time_unix_micros)
             ),
         };
-        let reason = &gaps[0].target;
+        let reason = gaps[0].gap_reason();
         descriptions.push(format!(
             "Activity on {host} may be missing before {time}: {reason}.{suffix}"
         ));
