@@ -77,14 +77,12 @@ fn main() {
         "µs",
     );
 
-    let (encoded, encode_time) =
-        timed(|| postcard::to_stdvec(&copy).expect("state should serialize"));
+    let (encoded, encode_time) = timed(|| copy.encode().expect("state should serialize"));
     print_result("snapshot size", encoded.len() as f64 / 1e6, "MB");
     print_result("encode snapshot", milliseconds(encode_time), "ms");
     let (_, hash_time) = timed(|| digest(&SHA256, &encoded));
     print_result("hash snapshot (SHA-256)", milliseconds(hash_time), "ms");
-    let (_, decode_time) =
-        timed(|| postcard::from_bytes::<State>(&encoded).expect("snapshot should round-trip"));
+    let (_, decode_time) = timed(|| State::decode(&encoded).expect("snapshot should round-trip"));
     print_result("decode snapshot", milliseconds(decode_time), "ms");
 }
 

@@ -99,6 +99,11 @@ fn update(cluster: &Cluster, history: &History, now: UnixMillis) {
     // Set the holds first, so that the new time can't expire evidence that they cover.
     history.set_holds(Holds::new(&holds, as_of));
     history.set_time(now);
+
+    // Until the cluster is initialized, the state only reports this release's default format.
+    if let Some(format) = cluster.read(|state| state.cluster_id().map(|_| state.format())) {
+        history.set_cluster_format(format);
+    }
 }
 
 fn describe_problem(stores: &[SizePressure], now: UnixMillis, is_degraded: bool) -> Option<String> {

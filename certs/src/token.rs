@@ -57,6 +57,8 @@ pub(crate) fn to_pem(certificate: &str) -> String {
 mod tests {
     use std::time::SystemTime;
 
+    use tiercel_golden::Output;
+
     use super::*;
     use crate::{Ca, Validity};
 
@@ -70,5 +72,23 @@ mod tests {
         let token = token_with_ca("1a2b.3c4d", &path).unwrap();
         assert_eq!(split_token(&token), ("1a2b.3c4d", Some(text)));
         assert_eq!(split_token("secret"), ("secret", None));
+    }
+
+    #[test]
+    fn reads_golden_agent_join_token() {
+        let write = |directory: &Path| {
+            let ca = Ca::create("example", Validity::days(SystemTime::now(), 1)).unwrap();
+            std::fs::write(directory.join("ca.pem"), ca.certificate_pem()).unwrap();
+            let token = token_with_ca("1a2b.3c4d", &directory.join("ca.pem")).unwrap();
+            std::fs::write(directory.join("token"), token).unwrap();
+        };
+
+        tiercel_golden::check("agent-join-token", Output::Variable, write, |directory| {
+            let read = |name| std::fs::read_to_string(directory.join(name)).unwrap();
+            assert_eq!(
+                split_token(&read("token")),
+                ("1a2b.3c4d", Some(read("ca.pem")))
+            );
+        });
     }
 }

@@ -181,3 +181,35 @@ fn remote_actors(event: &Event) -> Vec<String> {
     }
     actors
 }
+
+#[cfg(test)]
+mod tests {
+    use tiercel_golden::Output;
+
+    use super::*;
+
+    #[test]
+    fn reads_golden_watches() {
+        let write = |directory: &Path| {
+            let watch = v1::Watch {
+                value: "192.0.2.1".to_owned(),
+                incident: "7".to_owned(),
+                expires_unix_millis: 2,
+                scope: "hostname = web-1".to_owned(),
+                exempt_before_unix_millis: 1,
+            };
+            let message = v1::Watches {
+                version: 3,
+                watches: vec![watch],
+            };
+            fs::write(directory.join(WATCHES_FILE), message.encode_to_vec()).unwrap();
+        };
+
+        tiercel_golden::check("watches", Output::Deterministic, write, |directory| {
+            let watch = Watches::load(directory).watches.remove(0);
+            assert_eq!([watch.value, watch.incident], ["192.0.2.1", "7"]);
+            assert_eq!(watch.expires_at, Timestamp(2_000_000));
+            assert!(watch.scope.is_some());
+        });
+    }
+}

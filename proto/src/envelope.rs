@@ -168,11 +168,15 @@ impl fmt::Display for Lane {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AlertId {
     /// The spool that assigned the sequence number.
+    #[serde(rename = "1")]
     pub spool: SpoolId,
     /// The agent run that produced the alert.
+    #[serde(rename = "2")]
     pub generation: Generation,
+    #[serde(rename = "3")]
     pub lane: Lane,
     /// Position in the lane.
+    #[serde(rename = "4")]
     pub sequence: Sequence,
 }
 

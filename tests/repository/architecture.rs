@@ -332,6 +332,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("ebpf", ""),
     ("libs/alert", ""),
     ("libs/cli", ""),
+    ("libs/codec", ""),
     ("libs/config", ""),
     ("libs/disk", ""),
     ("libs/health", ""),
@@ -376,36 +377,37 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("node-agent/scap", "alert config detection read-buffer"),
     (
         "aggregator/state",
-        "alert config detection disk health proto tls",
+        "alert codec config detection disk health proto tls",
     ),
     (
         "aggregator/notify",
-        "alert config detection disk health http-client proto state tls",
+        "alert codec config detection disk health http-client proto state tls",
     ),
     (
         "aggregator/raft",
-        "alert config detection disk health http-server proto state tls",
+        "alert codec config detection disk health http-server proto state tls",
     ),
     (
         "aggregator/history",
-        "alert config detection disk health http-client proto rest state tls",
+        "alert codec config detection disk health http-client proto rest state tls",
     ),
     (
         "aggregator/config",
-        "alert certs cli config detection disk health history http-client http-server notify proto raft rest state tls",
+        "alert certs cli codec config detection disk health history http-client http-server notify proto raft rest state tls",
     ),
     (
         "aggregator/api",
-        "aggregator-config alert certs cli config detection disk health history http-client http-server notify proto raft rest state tls",
+        "aggregator-config alert certs cli codec config detection disk health history http-client http-server notify proto raft rest state tls",
     ),
     (
         "aggregator",
-        "aggregator-config alert api certs cli config detection disk health history http-client http-server notify proto raft rest state tls",
+        "aggregator-config alert api certs cli codec config detection disk health history http-client http-server notify proto raft rest state tls",
     ),
     (
         "tests",
         "alert certs cli disk http-client ports proto skip tls",
     ),
+    ("tests/support/golden", ""),
     ("tests/support/interpose", ""),
     ("tests/support/ports", ""),
     ("tests/support/skip", ""),

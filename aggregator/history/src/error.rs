@@ -15,15 +15,6 @@ pub enum HistoryError {
         #[source]
         source: DiskError,
     },
-    /// The history is in the database format of early development builds, which is no longer
-    /// supported.
-    #[error(
-        "failed to open history {}: found format 5 or older (from a development build), but this \
-         release requires format {expected}; move the file and the `history` directory elsewhere \
-         to start with an empty history",
-        path.display()
-    )]
-    OldFormat { path: PathBuf, expected: u32 },
     /// The writer thread failed to start.
     #[error("failed to start history writer")]
     StartWriter {
@@ -57,11 +48,11 @@ impl HistoryError {
 #[derive(Debug, thiserror::Error)]
 pub enum RespondError {
     #[error("failed to decode request: {0}")]
-    Decode(postcard::Error),
+    Decode(tiercel_codec::Error),
     #[error("store not found on this member")]
     UnknownStore,
     #[error("{}", Chain(.0))]
     Read(HistoryError),
     #[error(transparent)]
-    Encode(postcard::Error),
+    Encode(tiercel_codec::Error),
 }

@@ -30,6 +30,7 @@ mod clickhouse;
 mod error;
 mod evidence;
 mod filter;
+mod format;
 mod holds;
 mod inventory;
 mod query;
@@ -196,6 +197,14 @@ impl History {
     pub fn set_time(&self, now: UnixMillis) {
         *self.store.time.lock() = now;
         *self.activity.time.lock() = now;
+    }
+
+    /// Selects the format for new alerts. Until the first call, they are written in the previous
+    /// release's format.
+    pub fn set_cluster_format(&self, cluster_format: u32) {
+        let format = format::for_cluster(cluster_format);
+        *self.store.format.lock() = format;
+        *self.activity.format.lock() = format;
     }
 
     /// Changes the retention limits.

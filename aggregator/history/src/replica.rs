@@ -54,8 +54,7 @@ pub trait Members: Send + Sync {
     ) -> impl Future<Output = T> + Send;
 }
 
-/// A request to another member. Add new variants at the end to stay wire-compatible across
-/// releases.
+/// A request to another member. The previous release rejects a variant that it doesn't know.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 enum Request {
     /// The oldest block that overlaps the span, or `None` if the member has not applied the span
@@ -66,6 +65,12 @@ enum Request {
     NewestBlocks(Span),
     /// The span's [`Digest`], or `None` if the member is missing any of its alerts.
     Digest(Span),
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoreRequest {
+    kind: StoreKind,
+    request: Request,
 }
 
 /// A summary of a span's alerts, used to compare members.
@@ -368,12 +373,15 @@ impl<M: Members> Replica<M> {
     }
 
     async fn call<T: DeserializeOwned>(&self, member: u64, request: Request) -> Result<T, String> {
-        let request = postcard::to_stdvec(&(self.store.kind, request))
-            .expect("serializing integers cannot fail");
+        let request = tiercel_codec::encode(&StoreRequest {
+            kind: self.store.kind,
+            request,
+        })
+        .expect("serializing integers cannot fail");
         let response = self.members.request(member, request.into()).await;
         let decoded = response
             .map_err(|error| error.to_string())
-            .and_then(|bytes| postcard::from_bytes(&bytes).map_err(|error| error.to_string()));
+            .and_then(|bytes| tiercel_codec::decode(&bytes).map_err(|error| error.to_string()));
         decoded.map_err(|error| format!("request to member {member} failed: {error}"))
     }
 
@@ -558,8 +566,8 @@ fn digest(blocks: &[&Block], span: Span) -> Result<Option<Digest>, HistoryError>
 
 /// Handles a request from another member.
 pub(crate) fn respond(stores: &[&Store], request: &[u8]) -> Result<Bytes, RespondError> {
-    let (kind, request): (StoreKind, Request) =
-        postcard::from_bytes(request).map_err(RespondError::Decode)?;
+    let StoreRequest { kind, request } =
+        tiercel_codec::decode(request).map_err(RespondError::Decode)?;
     let store = stores.iter().find(|store| store.kind == kind);
     let store = store.ok_or(RespondError::UnknownStore)?;
 
@@ -612,7 +620,7 @@ fn read_blocks(
 
 fn encode_response(result: Result<impl Serialize, HistoryError>) -> Result<Bytes, RespondError> {
     let response = result.map_err(RespondError::Read)?;
-    postcard::to_stdvec(&response)
+    tiercel_codec::encode(&response)
         .map(Bytes::from)
         .map_err(RespondError::Encode)
 }

@@ -25,9 +25,6 @@ use crate::{HistoryError, Retention};
 
 const EXTENSION: &str = "alerts";
 
-/// The database file used by format 5 and earlier, located next to the segment directory.
-const OLD_DATABASE: &str = "history.redb";
-
 /// When a segment is rewritten, a block is merged with its neighbors if it's under this size and
 /// holds few alerts.
 const SMALL_BLOCK_BYTES: u64 = 64 << 10;
@@ -88,14 +85,6 @@ impl Segments {
     /// Opens or creates the directory. Salvages intact blocks from corrupt files and deduplicates
     /// overlapping files, which a crash can leave behind.
     pub(crate) fn open(directory: &Path, retention: Retention) -> Result<Self, HistoryError> {
-        let old_database = directory.with_file_name(OLD_DATABASE);
-        if old_database.exists() {
-            return Err(HistoryError::OldFormat {
-                path: old_database,
-                expected: block::FORMAT,
-            });
-        }
-
         let file_error = |error| HistoryError::file(directory, error);
         let lock_file = fs::create_dir_all(directory)
             .and_then(|()| File::open(directory))
@@ -242,6 +231,9 @@ impl Segments {
                 continue;
             };
 
+            // A block in a new format proves that the upgrade was finalized.
+            writer.raise_format(block.summary.format);
+
             // Alerts are numbered consecutively, so a mismatch indicates a gap.
             let is_first = writer.span() == Span::default();
             let follows_gap = writer.span().through.number != overlap.after.number;
@@ -364,6 +356,7 @@ impl Segments {
                     writer.jump_to(clamp(block.span().through));
                     continue;
                 };
+                writer.raise_format(block.summary.format);
                 for (cursor, alert) in alerts {
                     writer.push(&Row::from_alert(clamp(cursor), alert));
                 }

@@ -13,6 +13,8 @@ use tiercel_alert::Priority;
 use tiercel_proto::view::AlertView;
 use tiercel_state::{ArchiveCursor, UnixMillis};
 
+use crate::HistoryError;
+
 /// The name of the file that stores the counters. It's in the same directory as the history's
 /// segment files.
 pub(crate) const FILE_NAME: &str = "series";
@@ -104,28 +106,33 @@ pub(crate) struct SeriesTable {
 
 impl SeriesTable {
     /// Loads the counters from a file. They only feed dashboards, so a missing or corrupt file just
-    /// resets them to zero.
-    pub(crate) fn read(path: &Path) -> Self {
+    /// resets them to zero. Fails if the file has an unknown format.
+    pub(crate) fn read(path: &Path) -> Result<Self, HistoryError> {
         let Ok(bytes) = std::fs::read(path) else {
-            return Self::default();
+            return Ok(Self::default());
         };
 
         let intact = bytes
             .split_last_chunk()
-            .filter(|(rest, checksum)| crc32fast::hash(rest).to_le_bytes() == **checksum);
-        let table = intact.and_then(|(bytes, _)| postcard::from_bytes(bytes).ok()).unwrap_or_else(|| {
+            .filter(|(rest, checksum)| crc32fast::hash(rest).to_le_bytes() == **checksum)
+            .and_then(|(rest, _)| postcard::take_from_bytes::<u32>(rest).ok());
+        if let Some((format, _)) = intact {
+            crate::format::check(format).map_err(|error| HistoryError::file(path, error))?;
+        }
+        let table = intact.and_then(|(_, table)| postcard::from_bytes(table).ok()).unwrap_or_else(|| {
             tracing::warn!(path = %path.display(), "alert counter file is corrupt; resetting counters to zero");
             Self::default()
         });
 
-        Self {
+        Ok(Self {
             file_bytes: bytes.len() as u64,
             ..table
-        }
+        })
     }
 
-    pub(crate) fn encode(&mut self) -> Vec<u8> {
-        let mut bytes = postcard::to_stdvec(self).expect("series table should serialize");
+    pub(crate) fn encode(&mut self, format: u32) -> Vec<u8> {
+        let mut bytes =
+            postcard::to_stdvec(&(format, &*self)).expect("series table should serialize");
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
         self.file_bytes = bytes.len() as u64;
         bytes

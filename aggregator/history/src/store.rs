@@ -142,6 +142,8 @@ pub(crate) struct Store {
     pub(crate) cache: Mutex<AlertCache>,
     pub(crate) series: Mutex<SeriesTable>,
     pub(crate) stats: Mutex<HistoryStats>,
+    /// The format for new alerts.
+    pub(crate) format: Mutex<u32>,
     /// The current time for retention purposes. See
     /// [`History::set_time`](crate::History::set_time).
     pub(crate) time: Mutex<UnixMillis>,
@@ -174,7 +176,8 @@ impl Store {
             queue: Queue::new(head, Arc::clone(&segments.progress_at)),
             series: Mutex::new(SeriesTable::read(
                 &segments.directory.join(series::FILE_NAME),
-            )),
+            )?),
+            format: Mutex::new(crate::format::initial()),
             cache: Mutex::default(),
             stats: Mutex::default(),
             time: Mutex::default(),
@@ -235,6 +238,8 @@ impl Store {
     /// Appends alerts. Returns how many alerts were skipped, based on gaps in the alert numbers.
     pub(crate) fn append(&self, rows: &[Row]) -> u64 {
         let mut recent = self.recent.lock();
+        recent.raise_format(*self.format.lock());
+
         let mut skipped = 0;
         let mut alerts = Vec::new();
         for row in rows {
@@ -297,6 +302,7 @@ impl Store {
         }
 
         let blocks = recent.blocks.clone();
+        let format = recent.format();
         drop(recent);
         if blocks.is_empty() {
             return Ok(());
@@ -304,7 +310,7 @@ impl Store {
 
         // Write the series (the alert counters) before the segment. Alerts in a segment aren't
         // replayed after a crash, so the reverse order could lose counts.
-        let series = self.series.lock().encode();
+        let series = self.series.lock().encode(format);
         self.segments
             .write_file(&self.segments.directory.join(series::FILE_NAME), [&*series])?;
 

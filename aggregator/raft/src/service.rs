@@ -15,7 +15,6 @@ use tiercel_http_server::{Limits, Protocol, Server};
 use tiercel_proto::error::{ErrorCode, WireError};
 use tiercel_proto::v1;
 use tiercel_proto::v1::raft_server::RaftServer;
-use tiercel_state::codec::Stored;
 use tiercel_state::{Author, AuthorKind};
 use tiercel_tls::{Credentials, PENDING_MAX, Peer, Role, ServerTls};
 use tonic::service::Routes;
@@ -29,7 +28,10 @@ use crate::protocol::operation::{Operation, OperationRequest};
 use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::proposal::ProposalForwarding;
 use crate::protocol::types::{Member, MemberId, Raft, Snapshot};
-use crate::protocol::wire::{IndexRequest, MESSAGE_BYTES_MAX, SnapshotHeader, decode, encode};
+use crate::protocol::wire::{
+    AppendRequest, IndexRequest, MESSAGE_BYTES_MAX, SnapshotHeader, UserActionRequest, decode,
+    encode,
+};
 
 pub(crate) const LIMITS: Limits = Limits {
     protocol: Protocol::Grpc {
@@ -225,10 +227,6 @@ impl Service {
         self.cluster.inner.peers.local_member.open(body)
     }
 
-    fn open_stored<T: Stored>(&self, body: &[u8]) -> Result<T, WireError> {
-        self.cluster.inner.peers.local_member.open_stored(body)
-    }
-
     /// Decodes an openraft message. Fails until this member has verified its membership with its
     /// reachable peers.
     fn decode_raft_message<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, WireError> {
@@ -248,7 +246,10 @@ impl v1::raft_server::Raft for Service {
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let (append, term_boundaries) = self.decode_raft_message(&request.into_inner().body)?;
+        let AppendRequest {
+            append,
+            term_boundaries,
+        } = self.decode_raft_message(&request.into_inner().body)?;
         respond(&self.cluster.append_entries(append, term_boundaries).await?)
     }
 
@@ -308,7 +309,8 @@ impl v1::raft_server::Raft for Service {
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let batches = self.open_stored(&request.into_inner().body)?;
+        let local_member = &self.cluster.inner.peers.local_member;
+        let batches = local_member.open_batches(&request.into_inner().body)?;
         respond(&self.handlers.forwarding.admit(batches).await)
     }
 
@@ -374,7 +376,7 @@ impl v1::raft_server::Raft for Service {
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let (author, action) = self.open_stored(&request.into_inner().body)?;
+        let UserActionRequest { author, action } = self.open(&request.into_inner().body)?;
         let result = self
             .cluster
             .apply_user_action_as_leader(author, action)
@@ -386,7 +388,7 @@ impl v1::raft_server::Raft for Service {
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let heartbeats = self.open_stored(&request.into_inner().body)?;
+        let heartbeats = self.open(&request.into_inner().body)?;
         respond(&self.handlers.forwarding.record_heartbeats(heartbeats))
     }
 

@@ -22,11 +22,12 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// take minutes to delete a node after its machine is gone.
 const NODE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Chosen so that a request to the leader always fits in one message.
-const HEARTBEATS_PER_REQUEST_MAX: usize = 600;
+/// Chosen so that a request to the leader always fits in one message. The largest report takes
+/// about 21 KB.
+const HEARTBEATS_PER_REQUEST_MAX: usize = 300;
 
 /// Chosen so that a log entry always fits in one message.
-const UPDATES_PER_ENTRY_MAX: usize = 300;
+const UPDATES_PER_ENTRY_MAX: usize = 150;
 
 /// Monitors agents until `stop` is canceled. Must be called inside a tokio runtime.
 pub fn start(

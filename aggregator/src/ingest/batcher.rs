@@ -4,9 +4,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use tiercel_alert::{Origin, Text};
 use tiercel_proto::Lane;
-use tiercel_state::{Batch, Item, Numbering, Target, is_reserved};
+use tiercel_state::{Batch, Item, Numbering, is_reserved};
 
 /// A proposal must be small enough to reach every member within one Raft heartbeat interval.
 const PROPOSAL_BYTES_MAX: usize = 512 << 10;
@@ -28,12 +27,8 @@ pub(super) const FOLLOWER_IN_FLIGHT_MAX: usize = 1;
 /// proposals, so that the leader's own agents can't shut the followers out.
 const FOLLOWERS_MAX: usize = 4;
 
-/// An item's size in the log, excluding its strings and body. Covers the fingerprint, lengths and
-/// numbers.
-pub(super) const ITEM_OVERHEAD_BYTES: usize = 200;
-
-/// The size of a string's length prefix in the log.
-const LENGTH_PREFIX_BYTES: usize = 3;
+/// Smaller items count as this size, because they take more space in memory than in the log.
+pub(super) const ITEM_BYTES_MIN: usize = 200;
 
 /// Submissions waiting to be proposed. `T` identifies each submission's caller.
 #[derive(Debug)]
@@ -286,60 +281,8 @@ impl Size {
     }
 }
 
-/// The maximum size of a `Grouping` in the log, excluding its labels. Covers the key and three
-/// intervals.
-const GROUPING_BYTES: usize = 36;
-/// Maximum size of an inhibition in the log.
-const INHIBITION_BYTES: usize = 28;
-/// The size of a response record, excluding its strings.
-const RESPONSE_RECORD_OVERHEAD_BYTES: usize = 32;
-
-fn text_bytes(text: &Text) -> usize {
-    text.len() + LENGTH_PREFIX_BYTES
-}
-
-fn origin_bytes(origin: &Origin) -> usize {
-    let fields = [
-        &origin.cluster,
-        &origin.host,
-        &origin.user,
-        &origin.address,
-        &origin.name,
-    ];
-    fields.into_iter().map(text_bytes).sum()
-}
-
-fn target_bytes(target: &Target) -> usize {
-    let mut bytes = text_bytes(&target.receiver);
-    if let Some(group) = &target.group {
-        bytes += GROUPING_BYTES;
-        for (name, value) in group.labels.iter() {
-            bytes += text_bytes(name) + text_bytes(value);
-        }
-    }
-    bytes
-}
-
-/// Estimates the size of an item in the log.
 fn item_bytes(item: &Item) -> usize {
-    let content = match item {
-        Item::Alert(alert) => {
-            let names = alert.rule.len()
-                + alert.hostname.len()
-                + alert.sender.name.len()
-                + alert.resource.len();
-            let targets: usize = alert.targets.iter().map(target_bytes).sum();
-            let inhibitions = alert.inhibitions.len() * INHIBITION_BYTES;
-            let origin = origin_bytes(&alert.origin) + alert.pod.len();
-            let response = alert.response.as_ref().map_or(0, |record| {
-                RESPONSE_RECORD_OVERHEAD_BYTES + record.text_bytes()
-            });
-            let encoded = alert.body.len() + alert.processes.len();
-            names + targets + inhibitions + origin + response + encoded
-        }
-        Item::Skip { reason, .. } | Item::Invalid { reason } => reason.len(),
-    };
-    ITEM_OVERHEAD_BYTES + content
+    item.encoded_len().max(ITEM_BYTES_MIN)
 }
 
 /// Returns whether a batch belongs in the critical queue. For agents, this depends on the lane,
@@ -359,14 +302,9 @@ fn is_critical(batch: &Batch) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use tiercel_alert::{IncidentGroupKey, OriginKey, OriginKind, Tactics};
     use tiercel_proto::envelope::{Generation, Sequence, SpoolId};
-    use tiercel_proto::response::{Action, Record, Requester};
 
     use super::*;
-    use tiercel_state::{Grouping, Inhibition, Sender, SenderKind, StoredAlert};
 
     const PENDING_BYTES_MAX: usize = 64 << 20;
     const CRITICAL_BYTES_MAX: usize = PENDING_BYTES_MAX / 4;
@@ -424,7 +362,7 @@ mod tests {
     #[test]
     fn followers_do_not_wait_behind_a_full_queue() {
         let now = Instant::now();
-        let mut batcher = Batcher::new(4 * ITEM_OVERHEAD_BYTES);
+        let mut batcher = Batcher::new(4 * ITEM_BYTES_MIN);
         batcher.add(1, batch(Lane::Rest, 3), now).unwrap();
         assert_eq!(batcher.add(2, batch(Lane::Rest, 1), now), Err(2));
 
@@ -496,7 +434,7 @@ mod tests {
     fn submission_above_the_limit_is_rejected() {
         let now = Instant::now();
         let mut batcher = Batcher::new(PENDING_BYTES_MAX);
-        let per_submission = 20_000 * ITEM_OVERHEAD_BYTES;
+        let per_submission = 20_000 * ITEM_BYTES_MIN;
         let capacity =
             u32::try_from((PENDING_BYTES_MAX - CRITICAL_BYTES_MAX) / per_submission).unwrap();
         for handle in 0..capacity {
@@ -513,101 +451,5 @@ mod tests {
             "critical alerts should have reserved capacity"
         );
         assert!(batcher.pending_bytes() <= PENDING_BYTES_MAX);
-    }
-
-    #[test]
-    fn estimated_size_is_at_least_the_encoded_size() {
-        // Use long strings, large numbers and many targets to exercise every part of the estimate.
-        let group = Grouping {
-            key: tiercel_state::GroupKey(u128::MAX),
-            labels: vec![
-                ("hostname".into(), "web-1".into()),
-                ("rule".into(), "x".repeat(200).into()),
-            ],
-            wait_ms: 30_000,
-            interval_ms: 300_000,
-            repeat_interval_ms: 14_400_000,
-        };
-        let group = Arc::new(group);
-        let target = |n: usize| {
-            let receiver = format!("receiver-{n:04}").into();
-            Target {
-                receiver,
-                audience: tiercel_state::Audience::People,
-                wants_changes: false,
-                group: n.is_multiple_of(2).then(|| group.clone()),
-            }
-        };
-        let alert = StoredAlert {
-            rule: "r".repeat(1024).into(),
-            priority: tiercel_alert::Priority::Warning,
-            hostname: "h".repeat(1024).into(),
-            time_nanos: u64::MAX,
-            sender: Sender {
-                kind: SenderKind::Agent,
-                name: "h".repeat(1024).into(),
-            },
-            resource: "h".repeat(1024).into(),
-            fingerprint: tiercel_alert::Fingerprint(u128::MAX),
-            spread_key: tiercel_alert::SpreadKey(u128::MAX),
-            pod: "p".repeat(253).into(),
-            origin: Origin {
-                key: OriginKey(u128::MAX),
-                kind: OriginKind::Login,
-                cluster: "c".repeat(200).into(),
-                host: "h".repeat(200).into(),
-                user: "u".repeat(200).into(),
-                address: "a".repeat(200).into(),
-                name: "n".repeat(200).into(),
-            },
-            incident_group: IncidentGroupKey(u128::MAX),
-            tactics: Tactics::default(),
-            is_recovery: false,
-            targets: (0..200).map(target).collect(),
-            muted_by: None,
-            response: None,
-            exec: None,
-            inhibitions: [Inhibition {
-                key: tiercel_state::InhibitionKey(u128::MAX),
-                source_for_ms: Some(300_000),
-                is_target: true,
-            }; 9]
-                .into(),
-            body: vec![0; 5000].into(),
-            processes: vec![0; 20_000].into(),
-        };
-        let rule = "r".repeat(128);
-        let record = Record {
-            target: "t".repeat(600),
-            detail: "d".repeat(600),
-            count: u64::MAX,
-            ..Record::new("i".repeat(128), Action::Kill, Requester::Policy { rule })
-        };
-        let with_record = StoredAlert {
-            response: Some(Box::new(record)),
-            targets: Arc::default(),
-            ..alert.clone()
-        };
-        let items = [
-            Item::Alert(alert),
-            Item::Alert(with_record),
-            Item::Skip {
-                count: u64::MAX,
-                reason: "over_quota".into(),
-            },
-            Item::Invalid {
-                reason: "x".repeat(500).into(),
-            },
-        ];
-        for item in items {
-            let encoded = postcard::to_stdvec(&item).unwrap().len();
-            let estimated = item_bytes(&item);
-
-            // The estimate may be a few kilobytes too high, but never too low.
-            assert!(
-                (encoded..=encoded + ITEM_OVERHEAD_BYTES + 4_000).contains(&estimated),
-                "estimated {estimated} bytes, encoded {encoded}"
-            );
-        }
     }
 }

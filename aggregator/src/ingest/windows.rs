@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_proto::{Lane, SendWindow};
 
-use super::batcher::{ITEM_OVERHEAD_BYTES, Urgency};
+use super::batcher::{ITEM_BYTES_MIN, Urgency};
 use super::parse::ITEMS_MAX;
 
 /// A window is at most this multiple of what the lane had in flight, so that the first agents in a
@@ -77,7 +77,7 @@ impl Windows {
     ) -> Option<Reservation> {
         // Tiny items take more space in the queue than on the wire.
         let item_count = items.len().clamp(1, ITEMS_MAX);
-        let bytes = encoded_bytes.max(item_count * ITEM_OVERHEAD_BYTES);
+        let bytes = encoded_bytes.max(item_count * ITEM_BYTES_MIN);
         // The last item is allowed to exceed the window.
         let last_item_bytes = items.last().map_or(0, Bytes::len);
         let key = (agent.clone(), lane);

@@ -20,8 +20,10 @@ use crate::{Exec, GroupKey, InhibitionKey, UnixMillis, rfc3339};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sender {
     /// How the alert arrived.
+    #[serde(rename = "1")]
     pub kind: SenderKind,
     /// The agent's certificate name or the HTTP client's address. Empty for the cluster itself.
+    #[serde(rename = "2")]
     pub name: Text,
 }
 
@@ -89,54 +91,78 @@ impl SenderKind {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredAlert {
     /// The event time according to the node's clock, in nanoseconds since the Unix epoch.
+    #[serde(rename = "1")]
     pub time_nanos: u64,
+    #[serde(rename = "2")]
     pub rule: Text,
+    #[serde(rename = "3")]
     pub priority: Priority,
     /// Name of the node where the event happened.
+    #[serde(rename = "4")]
     pub hostname: Text,
     /// Who delivered the alert to the cluster.
+    #[serde(rename = "5")]
     pub sender: Sender,
     /// Where the event happened: a Kubernetes workload, a container image on a host, or a host.
+    #[serde(rename = "6")]
     pub resource: Text,
     /// The pod name. Empty outside Kubernetes.
+    #[serde(rename = "7")]
     pub pod: Text,
     /// Who or what is behind the alert. Determines which incident it joins.
+    #[serde(rename = "8")]
     pub origin: Origin,
     /// The incident group to use if this alert opens an incident.
+    #[serde(rename = "9")]
     pub incident_group: IncidentGroupKey,
+    #[serde(rename = "10")]
     pub tactics: Tactics,
     /// Whether this is an internal alert reporting that a component recovered.
+    #[serde(rename = "11")]
     pub is_recovery: bool,
     /// Identifies the finding that the alert belongs to.
+    #[serde(rename = "12")]
     pub fingerprint: Fingerprint,
     /// Identifies the finding regardless of resource, so the same activity has the same key
     /// everywhere.
+    #[serde(rename = "13")]
     pub spread_key: SpreadKey,
     /// The receivers selected by the routing tree, in order and deduplicated.
+    #[serde(rename = "14")]
     pub targets: Arc<[Target]>,
     /// The time interval that muted the matching routes, if that left the alert without receivers.
+    #[serde(rename = "15")]
     pub muted_by: Option<Text>,
     /// Inhibition rules that match the alert.
+    #[serde(rename = "16")]
     pub inhibitions: Arc<[Inhibition]>,
     /// The alert as an encoded Protobuf message, without its processes.
+    #[serde(rename = "17")]
     pub body: Bytes,
     /// The alert's processes as an encoded [`v1::AlertProcesses`]. Only the history stores them.
+    #[serde(rename = "18")]
     pub processes: Bytes,
     /// The record of a response action, such as killing a process, if the agent attached one. An
     /// alert with a record is added to the incident log instead of being triaged.
+    #[serde(rename = "19")]
     pub response: Option<Box<Record>>,
     /// The exec session that raised the alert, or the exec request that it reports.
+    #[serde(rename = "20")]
     pub exec: Option<Box<Exec>>,
 }
 
 /// A receiver that an alert was routed to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
+    #[serde(rename = "1")]
     pub receiver: Text,
+    #[serde(rename = "2")]
     pub audience: Audience,
     /// Whether the receiver is notified when the incident's status or assignee changes.
+    #[serde(rename = "3")]
     pub wants_changes: bool,
     /// The notification group that the alert joins, if its route sets `group_by`.
+    #[serde(rename = "4")]
     pub group: Option<Arc<Grouping>>,
 }
 
@@ -173,14 +199,19 @@ impl Target {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grouping {
     /// A hash of the receiver, route and label values.
+    #[serde(rename = "1")]
     pub key: GroupKey,
     /// Labels shared by all findings in the group, for display.
+    #[serde(rename = "2")]
     pub labels: Vec<(Text, Text)>,
     /// `group_wait`: delay between the first finding and the first notification.
+    #[serde(rename = "3")]
     pub wait_ms: u64,
     /// `group_interval`: minimum time between notifications.
+    #[serde(rename = "4")]
     pub interval_ms: u64,
     /// `repeat_interval`: time until a finding may be sent again.
+    #[serde(rename = "5")]
     pub repeat_interval_ms: u64,
 }
 
@@ -189,11 +220,14 @@ pub struct Grouping {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inhibition {
     /// Hash of the rule and the values of its `equal` labels.
+    #[serde(rename = "1")]
     pub key: InhibitionKey,
     /// How long the alert inhibits other alerts, if it matches the rule's source matchers.
+    #[serde(rename = "2")]
     pub source_for_ms: Option<u64>,
     /// Whether the alert matches the rule's target matchers, and is therefore suppressed while a
     /// source alert is active.
+    #[serde(rename = "3")]
     pub is_target: bool,
 }
 
@@ -299,10 +333,10 @@ pub const CONTAINMENT_ENDED_RULE: &str = "Containment ended";
 /// The rule name in the notice that names an exec session's users.
 pub const EXEC_USER_RULE: &str = "Exec session attributed";
 
-/// Silences don't apply to key handovers. Otherwise, an analyst who found a join token could
-/// silence the alert before using the token. Nor do they apply to the end of a containment, because
-/// hosts are often silenced during the maintenance that causes it. They don't apply to flagged
-/// activity either, because a user explicitly asked for its incident.
+/// Silences don't apply to key handovers, sensitive requests and removed receivers. Otherwise, an
+/// attacker could silence the alert first. Nor do they apply to the end of a containment,
+/// because hosts are often silenced during the maintenance that causes it. They don't apply to
+/// flagged activity either, because a user explicitly asked for its incident.
 pub(crate) fn can_be_silenced(sender: &Sender, rule: &str) -> bool {
     !matches!(
         (sender.kind, rule),

@@ -846,5 +846,5 @@ async fn copy_with_delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, latenc
 }
 
 pub(crate) fn encode(state: &State) -> Vec<u8> {
-    tiercel_state::codec::Stored::to_format(state, tiercel_state::codec::FORMAT).unwrap()
+    state.encode().unwrap()
 }

@@ -402,7 +402,9 @@ impl Inner {
 
 fn checksum(state: &State) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
-    tiercel_state::codec::encode_in_chunks(state, &mut |chunk| hasher.update(chunk)).unwrap();
+    state
+        .encode_in_chunks(&mut |chunk| hasher.update(chunk))
+        .unwrap();
     hasher.finalize()
 }
 

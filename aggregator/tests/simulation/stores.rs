@@ -22,7 +22,7 @@ use tiercel_raft::testing::{
     StateMachine, StorageError, Vote, Writer,
 };
 use tiercel_raft::{SnapshotFile, TypeConfig};
-use tiercel_state::Reply;
+use tiercel_state::{Command, Reply};
 
 /// The maximum write latency, modeling a busy disk.
 const WRITE_MS_MAX: u64 = 12;
@@ -173,7 +173,7 @@ impl RaftStateMachine<TypeConfig> for CheckedStateMachine {
         for entry in entries {
             let log_id = entry.log_id;
             let command = match &entry.payload {
-                EntryPayload::Normal(command) => Some(command.decode().unwrap()),
+                EntryPayload::Normal(command) => Some(Command::decode(command).unwrap()),
                 EntryPayload::Blank | EntryPayload::Membership(_) => None,
             };
 

@@ -34,19 +34,26 @@ pub const KUBERNETES_USER_BYTES_MAX: usize = 160;
 /// Who or what is behind an alert. Fields that don't apply to the origin's kind are empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
+    #[serde(rename = "1")]
     pub key: OriginKey,
+    #[serde(rename = "2")]
     pub kind: OriginKind,
     /// The Kubernetes cluster, if it has a name.
+    #[serde(rename = "3")]
     pub cluster: Text,
     /// The host. Empty for workloads, Kubernetes users and cloud users.
+    #[serde(rename = "4")]
     pub host: Text,
     /// The login user, job owner, Kubernetes user or cloud user. An exec session's users are added to its
     /// incident's origin when their audit events arrive, and don't affect the key.
+    #[serde(rename = "5")]
     pub user: Text,
     /// The login's client address. Under tmux or screen, this lists the addresses of all the user's
     /// active logins, separated by `, `.
+    #[serde(rename = "6")]
     pub address: Text,
     /// A kind-specific name, such as a service's unit. See [`OriginKind`].
+    #[serde(rename = "7")]
     pub name: Text,
 }
 

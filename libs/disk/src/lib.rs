@@ -12,6 +12,7 @@ mod atomic_file;
 mod directory;
 mod error;
 mod file;
+mod format;
 mod lookup;
 pub mod record;
 
@@ -25,4 +26,5 @@ pub use file::{
     Access, OUTPUT_FILE_MODE, PRIVATE_FILE_MODE, create, create_new, open, open_or_create, read,
     read_to_string, restrict_umask,
 };
+pub use format::check_format;
 pub use lookup::resolve;

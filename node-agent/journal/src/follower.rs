@@ -586,3 +586,39 @@ fn insert_bounded<T: PartialEq>(list: &mut Vec<T>, item: T) -> bool {
     list.push(item);
     true
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::Path;
+
+    use tiercel_golden::Output;
+
+    use super::*;
+
+    #[test]
+    fn reads_golden_followed_origins() {
+        let progress = vec![Progress {
+            fields: [("origin.user".to_owned(), "ada".to_owned())].into(),
+            alerted: vec![(42, 1)],
+            first_alert_micros: 2,
+            last_alert_micros: 3,
+            stored_micros: 4,
+        }];
+        let write = |directory: &Path| {
+            let json = serde_json::to_vec(&progress).unwrap();
+            fs::write(directory.join("followed.json"), json).unwrap();
+        };
+
+        tiercel_golden::check(
+            "followed-origins",
+            Output::Deterministic,
+            write,
+            |directory| {
+                let json = fs::read(directory.join("followed.json")).unwrap();
+                let follower = Follower::resume(serde_json::from_slice(&json).unwrap());
+                assert_eq!(follower.progress(), progress);
+            },
+        );
+    }
+}

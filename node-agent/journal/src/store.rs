@@ -37,6 +37,9 @@ use super::config::JournalConfig;
 use super::entry::{gap, micros};
 use super::quotas::Quotas;
 
+/// The directory's [format](tiercel_disk::check_format).
+const FORMAT: u32 = 1;
+
 /// A block is closed once it reaches this size.
 const BLOCK_BYTES: usize = 96 << 10;
 
@@ -177,6 +180,11 @@ impl Reader {
             ..Cursor::default()
         };
 
+        if let Err(error) = self.check_format() {
+            cursor.failure = Some(format!("failed to read the journal: {error}"));
+            return cursor;
+        }
+
         // Read the open segment first, so that a concurrent seal can't hide entries.
         cursor.open = cursor.read(&self.open_segment_path(stream));
         let mut sealed = self.sealed_segments().unwrap_or_else(|error| {
@@ -199,12 +207,17 @@ impl Reader {
         cursor
     }
 
+    pub(super) fn check_format(&self) -> io::Result<()> {
+        tiercel_disk::check_format(&self.directory, FORMAT)
+    }
+
     fn open_segment_path(&self, stream: Stream) -> PathBuf {
         self.directory.join(format!("{}.open", stream.name()))
     }
 
     /// Returns the sealed segments, oldest first.
     fn sealed_segments(&self) -> io::Result<Vec<SealedSegment>> {
+        self.check_format()?;
         let files = match fs::read_dir(&self.directory) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             files => files?,
@@ -484,6 +497,7 @@ impl Store {
         let is_full = |bytes: &u64| *bytes >= self.segment_bytes_max();
         if is_expiry_due || self.open_bytes.iter().any(is_full) {
             self.expiry_checked_at = Some(now);
+            self.reader.check_format()?;
 
             // Segments are deleted even if sealing fails, because the disk may be full.
             let seal_result = Stream::ALL
@@ -521,6 +535,7 @@ impl Store {
     }
 
     fn write(&mut self, stream: Stream, records: &[u8]) -> io::Result<()> {
+        self.reader.check_format()?;
         let path = self.reader.open_segment_path(stream);
         let open = || open_or_create(&path, Access::Append, PRIVATE_FILE_MODE);
         let mut file = open().or_else(|_| {

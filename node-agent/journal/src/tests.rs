@@ -2,12 +2,14 @@
 //! `tests/capture/journal.rs` for tests with real programs.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use prost::Message as _;
 use tempfile::TempDir;
 use tiercel_agent_host::clock::now;
 use tiercel_alert::Timestamp;
+use tiercel_golden::Output;
 use tiercel_proto::journal::RESPONSE_PAYLOAD_BYTES_MAX;
 use tiercel_proto::journal_search::Needle;
 use tiercel_proto::v1::activity_ack::Outcome;
@@ -25,7 +27,7 @@ use super::follower::Follower;
 use super::lineage::Tracer;
 use super::recorder::Trigger;
 use super::search::search;
-use super::store::Store;
+use super::store::{Store, Stream};
 
 const SECOND: u64 = 1_000_000;
 const MINUTE: u64 = 60 * SECOND;
@@ -59,6 +61,16 @@ fn summaries(entries: &[JournalEntry]) -> Vec<String> {
         .collect()
 }
 
+fn open_store(directory: &Path, max_size: u64) -> Store {
+    Store::new(&JournalConfig {
+        directory: directory.to_owned(),
+        max_size,
+        max_age: Duration::from_hours(14 * 24),
+        json_file: None,
+        hostname: "web-1".to_owned(),
+    })
+}
+
 /// A temporary journal, with the minimum size by default.
 pub(crate) struct TestJournal {
     pub(crate) store: Store,
@@ -74,15 +86,8 @@ impl TestJournal {
 
     pub(crate) fn with_size(max_size: u64) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let config = JournalConfig {
-            directory: directory.path().to_owned(),
-            max_size,
-            max_age: Duration::from_hours(14 * 24),
-            json_file: None,
-            hostname: "web-1".to_owned(),
-        };
         Self {
-            store: Store::new(&config),
+            store: open_store(directory.path(), max_size),
             directory,
             start: micros(now()) - 24 * 60 * MINUTE,
         }
@@ -608,4 +613,50 @@ fn resumes_from_last_stored_entry_after_restart() {
         .unwrap();
     assert_eq!(query.origin, encode_origin(&origin("ann")));
     assert!((4 * MINUTE..5 * MINUTE).contains(&query.after_micros));
+}
+
+#[test]
+fn journal_in_a_newer_format_is_left_alone() {
+    let mut journal = TestJournal::new();
+    let segment = journal.directory.path().join("quota.open");
+    fs::write(&segment, [0xff; 64]).unwrap();
+    fs::write(journal.directory.path().join("format"), "100\n").unwrap();
+
+    let store = &mut journal.store;
+    for error in [
+        store
+            .append(&[exec("ada", 1, "id")])
+            .unwrap_err()
+            .to_string(),
+        store.maintain(Instant::now()).unwrap_err().to_string(),
+        search(store.reader(), "example.org", Instant::now())
+            .unwrap_err()
+            .to_string(),
+        store.reader().cursor(Stream::Quota, 0).failure.unwrap(),
+    ] {
+        assert!(error.contains("found format 100, "), "{error}");
+    }
+    assert_eq!(fs::read(segment).unwrap(), [0xff; 64]);
+}
+
+#[test]
+fn reads_golden_journal() {
+    let [sealed, open] = [exec("ada", SECOND, "id"), exec("bob", MINUTE, "uname -a")];
+    let write = |directory: &Path| {
+        let mut store = open_store(directory, JOURNAL_BYTES_MIN);
+        store.append(std::slice::from_ref(&sealed)).unwrap();
+        store.maintain(Instant::now()).unwrap();
+        store.append(std::slice::from_ref(&open)).unwrap();
+    };
+
+    tiercel_golden::check("journal", Output::Variable, write, |directory| {
+        let store = open_store(directory, JOURNAL_BYTES_MIN);
+        let mut cursor = store.reader().cursor(Stream::Quota, 0);
+        for expected in [&sealed, &open] {
+            let (time, block) = cursor.next_block().unwrap();
+            let entry = JournalEntry::decode_length_delimited(block).unwrap();
+            assert_eq!((time, &entry), (expected.time_unix_micros, expected));
+        }
+        assert_eq!((cursor.next_block(), cursor.failure), (None, None));
+    });
 }

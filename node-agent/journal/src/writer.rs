@@ -419,7 +419,8 @@ impl Writer {
 
         // A failed save is retried a second later.
         let json = serde_json::to_vec(&progress).expect("progress should serialize to JSON");
-        match write_atomically(&self.progress_path(), &json, Durability::Cached) {
+        let save = |()| write_atomically(&self.progress_path(), &json, Durability::Cached);
+        match self.store.reader().check_format().and_then(save) {
             Ok(()) => self.saved_progress = progress,
             Err(error) => components().warn(
                 COMPONENT,

@@ -277,3 +277,35 @@ impl OpenLog {
         Ok(self.position)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tiercel_golden::Output;
+
+    use super::*;
+
+    #[test]
+    fn reads_golden_audit_position() {
+        let saved = SavedPosition {
+            path: "/var/log/audit.log".into(),
+            position: Position {
+                inode: 1,
+                offset: 2,
+                checksum: 3,
+            },
+        };
+        let write = |directory: &Path| {
+            let json = serde_json::to_vec(&saved).unwrap();
+            fs::write(directory.join(POSITION_FILE), json).unwrap();
+        };
+
+        tiercel_golden::check(
+            "audit-position",
+            Output::Deterministic,
+            write,
+            |directory| {
+                assert_eq!(load_position(directory, &saved.path), Some(saved.position));
+            },
+        );
+    }
+}

@@ -1,10 +1,13 @@
 //! Round-trip and corruption tests.
 
+use std::path::Path;
+
 use proptest::prelude::*;
 use tiercel_agent_capture::kernel_event::{EntryPoint, Exit, KernelEventData, Open};
 use tiercel_agent_capture::{Class, KernelEvent, Progress, ReadResult, Source};
 use tiercel_agent_enrich::containers::ContainerCandidate;
 use tiercel_agent_enrich::{Host, HostResponse, ScannedProcess, Snapshot};
+use tiercel_golden::Output;
 
 use super::*;
 
@@ -102,6 +105,42 @@ fn events_round_trip() {
             progress: Progress::Finished
         }
     );
+}
+
+#[test]
+fn reads_golden_capture() {
+    let others = [
+        KernelEventData::Exec(Box::default()),
+        KernelEventData::Fork(Default::default()),
+        KernelEventData::Network(Default::default()),
+        KernelEventData::Path(Default::default()),
+        KernelEventData::Dup(Default::default()),
+        KernelEventData::Scalar(Default::default()),
+        KernelEventData::PathChange(Default::default()),
+        KernelEventData::Cgroup(Default::default()),
+    ];
+    let mut written = vec![kernel_event(1), kernel_event(2)];
+    written.extend((3..).zip(others).map(|(sequence, data)| KernelEvent {
+        data,
+        ..kernel_event(sequence)
+    }));
+    let write = |directory: &Path| {
+        let mut writer = Writer::new(Vec::new(), &snapshot()).unwrap();
+        for event in &written {
+            writer.write_event(event).unwrap();
+        }
+        let lookup = HostResponse::Process(7, Some(Box::default()));
+        writer.write_lookup(&lookup).unwrap();
+        std::fs::write(directory.join("events.tcap"), writer.finish().unwrap()).unwrap();
+    };
+
+    tiercel_golden::check("capture", Output::Deterministic, write, |directory| {
+        let mut recording = Recording::open(&directory.join("events.tcap")).unwrap();
+        assert_eq!(recording.snapshot.processes, snapshot().processes);
+        assert!(recording.lookups.process(7).is_some());
+        let expected = Vec::from_iter(written.iter().map(|event| format!("{event:?}")));
+        assert_eq!(events(&mut recording.source), expected);
+    });
 }
 
 #[test]

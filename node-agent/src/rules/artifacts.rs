@@ -381,6 +381,10 @@ fn split_login(login: &str, separator: char) -> Option<(String, String)> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use tiercel_golden::Output;
+
     use super::*;
     use crate::config::Config;
 
@@ -440,5 +444,34 @@ mod tests {
         fs::remove_file(&directory).unwrap();
         artifacts.save().unwrap();
         assert!(directory.join(FILE_NAME).exists());
+    }
+
+    #[test]
+    fn reads_golden_rule_artifacts() {
+        let open = |directory: &Path| {
+            let text = "rules: {pull: {artifacts: ['example.org/rules:5']}}";
+            let config = Config::parse("agent.yaml", text, [], "a").unwrap();
+            Artifacts::open(config.rules.pull.unwrap(), Some(directory.to_owned()))
+        };
+        let artifact = Artifact {
+            digest: "sha256:1a".to_owned(),
+            files: [("a.yaml".to_owned(), "[]".to_owned())].into(),
+        };
+        let cache = BTreeMap::from([("example.org/rules".to_owned(), ("5".to_owned(), artifact))]);
+        let write = |directory: &Path| {
+            let mut artifacts = open(directory);
+            artifacts.cache = cache.clone();
+            artifacts.is_dirty = true;
+            artifacts.save().unwrap();
+        };
+
+        tiercel_golden::check(
+            "rule-artifacts",
+            Output::Deterministic,
+            write,
+            |directory| {
+                assert_eq!(open(directory).cache, cache);
+            },
+        );
     }
 }

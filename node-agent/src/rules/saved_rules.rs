@@ -59,3 +59,32 @@ impl SavedRules {
             .collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tiercel_golden::Output;
+
+    use super::*;
+    use crate::rules::inventory::InactiveReason;
+
+    #[test]
+    fn reads_golden_saved_rules() {
+        let saved = SavedRules {
+            inventory: Inventory {
+                sha256: "1a".to_owned(),
+                active: vec![("Shell".into(), "2b".to_owned())],
+                inactive: InactiveReason::ALL
+                    .map(|(reason, name)| (name.into(), reason))
+                    .into(),
+            },
+            files: vec![("/etc/a.yaml".to_owned(), "[]".to_owned())],
+        };
+        let write = |directory: &Path| saved.write(directory).unwrap();
+
+        tiercel_golden::check("saved-rules", Output::Deterministic, write, |directory| {
+            let read = SavedRules::read(directory).unwrap();
+            assert_eq!(read.inventory, saved.inventory);
+            assert_eq!(read.files, saved.files);
+        });
+    }
+}

@@ -188,6 +188,8 @@ impl UncleanShutdown {
 
 #[cfg(test)]
 mod tests {
+    use tiercel_golden::Output;
+
     use super::*;
 
     #[test]
@@ -225,5 +227,20 @@ mod tests {
 
         let (_second, unclean) = RunMarker::create(dir.path(), "boot-1").unwrap();
         assert!(unclean.unwrap().is_same_boot);
+    }
+
+    #[test]
+    fn reads_golden_run_marker() {
+        let write = |directory: &Path| {
+            let (mut marker, _) = RunMarker::create(directory, "boot-1").unwrap();
+            // Keep this machine's limits out of the sample.
+            marker.limits = None;
+            marker.heartbeat().unwrap();
+        };
+
+        tiercel_golden::check("run-marker", Output::Deterministic, write, |directory| {
+            let (_, unclean) = RunMarker::create(directory, "boot-1").unwrap();
+            assert!(unclean.unwrap().is_same_boot);
+        });
     }
 }

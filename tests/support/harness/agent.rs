@@ -131,6 +131,15 @@ impl Agent {
         self.wait_ready()
     }
 
+    /// Like [`Self::restart`], but with a different binary from now on.
+    ///
+    /// # Errors
+    /// Fails if the agent is not ready in time.
+    pub fn restart_with_binary(&mut self, program: &Path) -> anyhow::Result<()> {
+        self.program = program.to_owned();
+        self.restart()
+    }
+
     /// Returns the alerts written so far, oldest first. Ignores a partially written last line.
     pub fn alerts(&self) -> Vec<Value> {
         let text = std::fs::read_to_string(self.alerts_file()).unwrap_or_default();

@@ -36,6 +36,7 @@ pub(crate) struct BlockWriter {
 /// The block currently being filled.
 #[derive(Debug, Default)]
 struct OpenBlock {
+    format: u32,
     span: Span,
     removed_through: Option<ArchiveCursor>,
     cursors: Vec<ArchiveCursor>,
@@ -59,8 +60,20 @@ impl BlockWriter {
     pub(crate) fn new(after: ArchiveCursor, bytes_max: usize) -> Self {
         Self {
             blocks: Vec::new(),
-            open: OpenBlock::after(after),
+            open: OpenBlock::new(crate::format::initial(), after),
             bytes_max,
+        }
+    }
+
+    pub(crate) fn format(&self) -> u32 {
+        self.open.format
+    }
+
+    /// Starts a new block if `format` is newer than the open block's.
+    pub(crate) fn raise_format(&mut self, format: u32) {
+        if format > self.format() {
+            self.finish_block();
+            self.open = OpenBlock::new(format, self.span().through);
         }
     }
 
@@ -122,7 +135,7 @@ impl BlockWriter {
     /// Starts a new block for the alerts that follow `after`, leaving a gap for any skipped alerts.
     pub(crate) fn jump_to(&mut self, after: ArchiveCursor) {
         self.finish_block();
-        self.open = OpenBlock::after(after);
+        self.open = OpenBlock::new(self.format(), after);
     }
 
     pub(crate) fn finish_block(&mut self) {
@@ -130,15 +143,16 @@ impl BlockWriter {
         if after < through {
             let block = self.open_block();
             self.blocks.push(block);
-            self.open = OpenBlock::after(through);
+            self.open = OpenBlock::new(self.format(), through);
         }
     }
 }
 
 impl OpenBlock {
-    fn after(cursor: ArchiveCursor) -> Self {
+    fn new(format: u32, after: ArchiveCursor) -> Self {
         Self {
-            span: Span::at(cursor),
+            format,
+            span: Span::at(after),
             ..Self::default()
         }
     }
@@ -256,6 +270,7 @@ impl OpenBlock {
             .copied()
             .zip(self.cursors.last().copied());
         let summary = Summary {
+            format: self.format,
             span: self.span,
             rows: self.cursors.len() as u64,
             bounds,

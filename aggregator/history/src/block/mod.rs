@@ -3,6 +3,9 @@
 //!
 //! The layout is [`MAGIC`], the header's length and CRC-32 as little-endian `u32`s, the
 //! postcard-encoded [`Header`], and then the sections listed in the header.
+//!
+//! Postcard is positional, so changing [`ArchiveCursor`], [`AlertId`], [`Sender`] or [`Priority`]
+//! requires a new [format](crate::format).
 
 mod builder;
 pub(crate) mod columns;
@@ -35,9 +38,6 @@ use crate::record::{Cursor, Span, StoredOutcome};
 /// Marks the start of each block so that readers can resynchronize after corrupt data.
 pub(crate) const MAGIC: [u8; 8] = *b"\xf5TIERCEL";
 
-/// The block format version. Bump it whenever a block's contents change.
-pub(crate) const FORMAT: u32 = 6;
-
 /// The zstd level. Higher levels gain little because the column encoding already removes most
 /// redundancy.
 const COMPRESSION_LEVEL: i32 = 1;
@@ -58,6 +58,8 @@ const DETAILS: usize = 3;
 /// The block metadata that is kept in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Summary {
+    /// Must remain the first value in the header.
+    pub(crate) format: u32,
     /// The range of the history that the block covers. The block contains every alert in this range
     /// that retention hasn't removed.
     pub(crate) span: Span,
@@ -70,7 +72,6 @@ pub(crate) struct Summary {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Header {
-    format: u32,
     summary: Summary,
     /// The [`CURSORS`], [`USAGE`], [`ID_HASHES`] and [`DETAILS`] lists.
     lists: [Section; 4],
@@ -172,7 +173,6 @@ impl Block {
             .collect();
 
         let header = Header {
-            format: FORMAT,
             summary,
             lists,
             columns,
@@ -398,17 +398,7 @@ impl Reader {
 
         // The format version comes first because it determines the rest of the layout.
         let (format, _) = postcard::take_from_bytes::<u32>(&header).map_err(invalid)?;
-        if format != FORMAT {
-            let hint = if format > FORMAT {
-                "install a newer release"
-            } else {
-                "move the directory elsewhere to start without these alerts"
-            };
-            let message = format!(
-                "found format {format}, but this release only supports format {FORMAT}; {hint}"
-            );
-            return Err(io::Error::other(message));
-        }
+        crate::format::check(format)?;
 
         let sections_offset = prefix.len() + header.len();
         let header = postcard::from_bytes(&header).map_err(invalid)?;

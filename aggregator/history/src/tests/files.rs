@@ -1,4 +1,4 @@
-//! Tests for corruption, crash recovery, backups and old formats.
+//! Tests for corruption, crash recovery, backups and unknown formats.
 
 use super::*;
 use crate::CopySummary;
@@ -150,11 +150,8 @@ fn overwritten_segment_becomes_a_gap() {
 #[test]
 fn unsupported_format_is_not_treated_as_corruption() {
     for (format, hint) in [
-        (7, "install a newer release"),
-        (
-            5,
-            "move the directory elsewhere to start without these alerts",
-        ),
+        (100, "install a newer release"),
+        (5, "move the directory elsewhere to start without it"),
     ] {
         let (directory, path) = three_blocks();
         let mut bytes = fs::read(&path).unwrap();
@@ -165,14 +162,28 @@ fn unsupported_format_is_not_treated_as_corruption() {
         fs::write(&path, &bytes).unwrap();
         let error = Store::open(directory.path(), KEEP_ALL).unwrap_err();
         let error = tiercel_proto::error::Chain(&error).to_string();
-        let reason =
-            format!("found format {format}, but this release only supports format 6; {hint}");
         assert!(
-            error.contains(path.to_str().unwrap()) && error.ends_with(&reason),
+            error.contains(&format!("found format {format}, ")),
+            "{error}"
+        );
+        assert!(
+            error.contains(path.to_str().unwrap()) && error.ends_with(hint),
             "{error}"
         );
         assert_eq!(fs::read(&path).unwrap(), bytes);
     }
+}
+
+#[test]
+fn newer_series_file_is_not_treated_as_corruption() {
+    let (directory, store) = store_with(&ten_alerts(), 4);
+    let newer = store.series.lock().encode(100);
+    drop(store);
+    fs::write(directory.path().join("history/series"), newer).unwrap();
+
+    let error = Store::open(directory.path(), KEEP_ALL).unwrap_err();
+    let error = tiercel_proto::error::Chain(&error).to_string();
+    assert!(error.contains("series: found format 100, "), "{error}");
 }
 
 #[test]
@@ -334,116 +345,4 @@ fn backup_and_restore_report_missing_alerts() {
         let result = History::restore(full_backup.path(), last_alert, restored.path(), KEEP_ALL);
         assert_one_block_missing(result.unwrap());
     }
-}
-
-fn unpack_fixture(format: u32) -> tempfile::TempDir {
-    let directory = tempfile::tempdir().unwrap();
-    let archive = format!(
-        "{}/tests/data/format-{format}.tar.gz",
-        env!("CARGO_MANIFEST_DIR")
-    );
-    assert!(
-        Command::new("tar")
-            .args(["-xzf", &archive, "-C"])
-            .arg(directory.path())
-            .status()
-            .unwrap()
-            .success()
-    );
-    directory
-}
-
-/// There is one fixture per format. Each fixture contains `data_dir/history*` from an aggregator
-/// that used that format, along with an export of all the alerts.
-#[test]
-fn reads_every_released_format() {
-    let first_released_format = 6;
-    for format in first_released_format..=crate::block::FORMAT {
-        let directory = unpack_fixture(format);
-        let exported = fs::read_to_string(directory.path().join("export.ndjson")).unwrap();
-
-        // The second iteration reads whatever the first left on disk.
-        for _ in 0..2 {
-            let history = History::open(directory.path(), KEEP_ALL).unwrap();
-            let alerts = all_alerts(&history.store);
-            assert_eq!(
-                (alerts.len(), history.store.gaps()),
-                (exported.lines().count(), vec![])
-            );
-
-            // Each exported line has all of the alert's JSON keys, plus extras such as the ID and
-            // outcome.
-            for (alert, line) in alerts.iter().zip(exported.lines()) {
-                let [found, expected]: [serde_json::Value; 2] =
-                    [&*alert.alert_json, line].map(|json| json.parse().unwrap());
-                found
-                    .as_object()
-                    .unwrap()
-                    .iter()
-                    .for_each(|(key, value)| assert_eq!(value, &expected[key]));
-                assert_eq!(
-                    [&expected["id"], &expected["outcome"]["kind"]],
-                    [&alert.alert_id.to_string(), alert.outcome.name()]
-                );
-            }
-
-            // The series counters account for every alert.
-            assert_eq!(
-                history
-                    .series()
-                    .iter()
-                    .map(|(_, count)| count.alerts)
-                    .sum::<u64>(),
-                alerts.len() as u64
-            );
-
-            // The directory contains only segments and the series file.
-            let files = fs::read_dir(directory.path().join("history"))
-                .unwrap()
-                .count();
-            assert_eq!(
-                files,
-                segment_files(directory.path()).len() + 1,
-                "old segments should be deleted"
-            );
-        }
-    }
-}
-
-/// A `history.redb` file indicates the old format. Every operation that opens the directory must
-/// fail with the same message, without modifying any files.
-#[test]
-fn rejects_legacy_database_without_modifying_it() {
-    let old = tempfile::tempdir().unwrap();
-    let new = tempfile::tempdir().unwrap();
-    let files = ["history.redb", "history/1.segment", "history/2.partial"];
-    let files = files.map(|name| old.path().join(name));
-    fs::create_dir(old.path().join("history")).unwrap();
-    for path in &files {
-        fs::write(path, "old").unwrap();
-    }
-
-    // The position is arbitrary, and `new` serves as an empty backup.
-    let latest = shell_alert(1).cursor;
-    let errors = [
-        History::open(old.path(), KEEP_ALL).unwrap_err(),
-        History::prepare_for_new_log(old.path(), latest.received_at).unwrap_err(),
-        History::restore(new.path(), latest, old.path(), KEEP_ALL).unwrap_err(),
-    ];
-
-    let expected = format!(
-        "failed to open history {}: found format 5 or older (from a development build), but this \
-         release requires format 6; move the file and the `history` directory elsewhere to start \
-         with an empty history",
-        files[0].display()
-    );
-    for error in errors {
-        assert_eq!(error.to_string(), expected);
-    }
-    for path in &files {
-        assert_eq!(fs::read(path).unwrap(), b"old");
-    }
-
-    // No new files were created.
-    assert_eq!(fs::read_dir(old.path().join("history")).unwrap().count(), 2);
 }

@@ -3,6 +3,7 @@
 mod conditions;
 mod evidence;
 mod files;
+mod golden;
 mod replicas;
 
 use std::path::{Path, PathBuf};

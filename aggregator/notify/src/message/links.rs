@@ -29,6 +29,9 @@ const RUNBOOK_FIELD: &str = "runbook_url";
 /// landing page.
 const INCIDENT_GROUP_WINDOW_MS: u64 = 3_600_000;
 
+/// The first byte of a signed link's payload.
+const FORMAT: u8 = 1;
+
 /// The length of an HMAC-SHA256 signature.
 const SIGNATURE_BYTES: usize = 32;
 
@@ -82,13 +85,16 @@ pub enum LinkError {
     /// The link is too old.
     #[error("This link has expired.")]
     Expired,
+    /// The signature is valid, but this release can't read the payload.
+    #[error("This link was created by a different release of Tiercel.")]
+    UnknownFormat,
 }
 
 impl ActionLink {
     /// Signs the link and returns a URL-safe token.
     pub fn sign(&self, key: &LinkKey) -> String {
-        let mut token =
-            postcard::to_stdvec(self).expect("serializing integers and strings cannot fail");
+        let mut token = postcard::to_stdvec(&(FORMAT, self))
+            .expect("serializing integers and strings cannot fail");
         let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key.0), &token);
         token.extend(signature.as_ref());
         URL_SAFE_NO_PAD.encode(token)
@@ -105,7 +111,9 @@ impl ActionLink {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &key.0);
         hmac::verify(&key, payload, signature).map_err(|_| LinkError::Invalid)?;
 
-        let link: Self = postcard::from_bytes(payload).map_err(|_| LinkError::Invalid)?;
+        let Ok((FORMAT, link)) = postcard::from_bytes::<(u8, Self)>(payload) else {
+            return Err(LinkError::UnknownFormat);
+        };
         if now < link.expires_at {
             Ok(link)
         } else {
@@ -270,6 +278,12 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
+
+    use tiercel_golden::Output;
+    use tiercel_proto::{Generation, Lane, Sequence, SpoolId};
+
     use super::*;
     use crate::examples;
 
@@ -355,5 +369,58 @@ mod tests {
         ] {
             assert_eq!(links(invalid), [""; 0]);
         }
+    }
+
+    #[test]
+    fn link_in_a_newer_format_is_not_reported_as_forged() {
+        let key = LinkKey([7; 32]);
+        let mut token = vec![FORMAT + 1];
+        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key.0), &token);
+        token.extend(signature.as_ref());
+
+        let result = ActionLink::verify(&URL_SAFE_NO_PAD.encode(token), &key, UnixMillis(0));
+        assert_eq!(result, Err(LinkError::UnknownFormat));
+    }
+
+    #[test]
+    fn reads_golden_signed_links() {
+        let key = LinkKey([7; 32]);
+        let incident = AlertId {
+            spool: SpoolId([1; 16]),
+            generation: Generation(3),
+            lane: Lane::Rest,
+            sequence: Sequence(4),
+        };
+        let actions = [
+            LinkAction::Acknowledge {
+                incidents: vec![incident],
+            },
+            LinkAction::AcknowledgeIncidentGroup {
+                incident_group: IncidentGroupKey(5),
+                until: UnixMillis(6),
+            },
+            LinkAction::Silence {
+                rule: "Shell".into(),
+                hostname: "web-1".into(),
+                priority: Priority::Warning,
+                incident: Some(incident),
+            },
+        ];
+        let links = actions.map(|action| ActionLink {
+            receiver: "pager".into(),
+            notification: NotificationId(8),
+            expires_at: UnixMillis(9),
+            action,
+        });
+        let write = |directory: &Path| {
+            let tokens = links.each_ref().map(|link| link.sign(&key));
+            fs::write(directory.join("tokens"), tokens.join("\n")).unwrap();
+        };
+
+        tiercel_golden::check("signed-links", Output::Deterministic, write, |directory| {
+            let tokens = fs::read_to_string(directory.join("tokens")).unwrap();
+            let verify = |token| ActionLink::verify(token, &key, UnixMillis(0)).unwrap();
+            assert_eq!(Vec::from_iter(tokens.lines().map(verify)), links);
+        });
     }
 }

@@ -15,7 +15,7 @@ use openraft::error::Fatal;
 use openraft::{AnyError, ChangeMembers};
 use parking_lot::Mutex;
 use ring::rand::{SecureRandom as _, SystemRandom};
-use tiercel_state::codec::{Encoded, FORMAT};
+use tiercel_state::codec::FORMAT;
 use tiercel_state::{Command, LinkKey};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -159,7 +159,9 @@ impl LeadershipWatcher {
                 format: FORMAT,
                 link_key,
             };
-            let encoded = Encoded::new(FORMAT, &command).expect("InitCluster should always encode");
+            let encoded = command
+                .encode(FORMAT)
+                .expect("InitCluster should always encode");
             if let Err(error) = raft.client_write(encoded).await {
                 warn!(%error, "failed to commit the cluster ID; the next leader will retry");
             }

@@ -42,6 +42,7 @@ use crate::protocol::peer_info::{
 };
 use crate::protocol::proposal::{AdmitResult, ProposeError};
 use crate::protocol::types::{Member, MemberId, Raft, RaftMetrics};
+use crate::protocol::wire::UserActionRequest;
 use crate::state_machine::SharedState;
 use crate::transport::peers::Peers;
 use crate::transport::probe::{PeerStatus, PeerStatuses};
@@ -526,7 +527,11 @@ impl Cluster {
         let (log_index, result) = self
             .inner
             .peers
-            .forward_user_action(leader, &(author, action), PROPOSE_TIMEOUT)
+            .forward_user_action(
+                leader,
+                &UserActionRequest { author, action },
+                PROPOSE_TIMEOUT,
+            )
             .await?;
 
         let wait = self.inner.raft.wait(Some(CATCH_UP_TIMEOUT));

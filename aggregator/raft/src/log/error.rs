@@ -102,7 +102,7 @@ pub enum LogError {
         /// Index of the entry.
         index: u64,
         #[source]
-        source: postcard::Error,
+        source: tiercel_codec::Error,
     },
     /// An entry or value in the log could not be decoded.
     #[error("failed to decode {what}")]
@@ -110,7 +110,7 @@ pub enum LogError {
         /// Description of the entry or value.
         what: String,
         #[source]
-        source: postcard::Error,
+        source: tiercel_codec::Error,
     },
     /// An entry or value in the log does not match its checksum.
     #[error("{what} is corrupt: checksum mismatch")]
@@ -181,7 +181,7 @@ impl LogError {
         }
     }
 
-    pub(super) fn decode(what: impl Into<String>) -> impl FnOnce(postcard::Error) -> Self {
+    pub(super) fn decode(what: impl Into<String>) -> impl FnOnce(tiercel_codec::Error) -> Self {
         let what = what.into();
         move |source| Self::Decode { what, source }
     }

@@ -218,7 +218,11 @@ impl Tables {
                 .open_table(VALUES)
                 .map_err(LogError::write)?;
             if let Some(format) = get_value(&values, FORMAT)? {
-                let release: String = get_value(&values, RELEASE)?.unwrap_or_default();
+                // Another format may encode the release differently.
+                let release: String = get_value(&values, RELEASE)
+                    .ok()
+                    .flatten()
+                    .unwrap_or_default();
                 UnknownFormat::check(format, format_args!("release {release}")).map_err(
                     |reason| LogError::UnknownFormat {
                         path: path.to_owned(),
@@ -398,7 +402,8 @@ pub(super) fn entry_format(entry: &Entry) -> Result<u32, UnknownFormat> {
 
 pub(super) fn encode_entry(entry: &Entry) -> Result<Vec<u8>, LogError> {
     let index = entry.log_id.index;
-    let bytes = postcard::to_stdvec(entry).map_err(|source| LogError::Encode { index, source })?;
+    let bytes =
+        tiercel_codec::encode(entry).map_err(|source| LogError::Encode { index, source })?;
     Ok(with_checksum(&index.to_be_bytes(), bytes))
 }
 
@@ -428,7 +433,7 @@ fn decode<T: DeserializeOwned>(
 ) -> Result<T, LogError> {
     match bytes.split_last_chunk() {
         Some((body, found)) if *found == checksum(key, body) => {
-            postcard::from_bytes(body).map_err(LogError::decode(what()))
+            tiercel_codec::decode(body).map_err(LogError::decode(what()))
         }
         Some(_) | None => Err(LogError::ChecksumMismatch { what: what() }),
     }
@@ -452,7 +457,7 @@ fn set_value(
     name: &str,
     value: &impl Serialize,
 ) -> Result<(), LogError> {
-    let bytes = postcard::to_stdvec(value).map_err(LogError::decode(name))?;
+    let bytes = tiercel_codec::encode(value).map_err(LogError::decode(name))?;
     table
         .insert(name, with_checksum(name.as_bytes(), bytes).as_slice())
         .map_err(LogError::write)?;

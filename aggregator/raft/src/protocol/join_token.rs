@@ -13,6 +13,9 @@ use uuid::Uuid;
 /// Makes join tokens recognizable to people, redaction and secret scanners.
 const PREFIX: &str = "tiercel-join-";
 
+/// The first encoded byte.
+const FORMAT: u8 = 1;
+
 /// One-time secret that admits one new member.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
@@ -53,25 +56,35 @@ impl fmt::Debug for JoinToken {
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bytes = postcard::to_stdvec(self).map_err(|_| fmt::Error)?;
+        let bytes = postcard::to_stdvec(&(FORMAT, self)).map_err(|_| fmt::Error)?;
         write!(formatter, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 }
 
 /// An error parsing a join token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("invalid join token: expected {PREFIX}... as printed by `tiercelctl cluster add`")]
-pub struct JoinTokenError;
+pub enum JoinTokenError {
+    #[error("invalid join token: expected {PREFIX}... as printed by `tiercelctl cluster add`")]
+    Invalid,
+    #[error("invalid join token: unknown format; install the same release as the other members")]
+    UnknownFormat,
+}
 
 impl FromStr for JoinToken {
     type Err = JoinTokenError;
 
     fn from_str(text: &str) -> Result<Self, JoinTokenError> {
-        let encoded = text.trim().strip_prefix(PREFIX).ok_or(JoinTokenError)?;
+        let encoded = text
+            .trim()
+            .strip_prefix(PREFIX)
+            .ok_or(JoinTokenError::Invalid)?;
         let bytes = URL_SAFE_NO_PAD
             .decode(encoded)
-            .map_err(|_| JoinTokenError)?;
-        postcard::from_bytes(&bytes).map_err(|_| JoinTokenError)
+            .map_err(|_| JoinTokenError::Invalid)?;
+        let payload = bytes
+            .strip_prefix(&[FORMAT])
+            .ok_or(JoinTokenError::UnknownFormat)?;
+        postcard::from_bytes(payload).map_err(|_| JoinTokenError::Invalid)
     }
 }
 
@@ -85,6 +98,11 @@ pub(crate) struct JoinRequest {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
+
+    use tiercel_golden::Output;
+
     use super::*;
 
     #[test]
@@ -102,7 +120,35 @@ mod tests {
         assert_eq!(format!("{token:?}"), "JoinToken { member_id: 4, .. }");
         assert_eq!(
             "tiercel-join-nonsense!".parse::<JoinToken>(),
-            Err(JoinTokenError)
+            Err(JoinTokenError::Invalid)
+        );
+
+        let newer = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode([FORMAT + 1]));
+        assert_eq!(
+            newer.parse::<JoinToken>(),
+            Err(JoinTokenError::UnknownFormat)
+        );
+    }
+
+    #[test]
+    fn reads_golden_member_join_token() {
+        let token = JoinToken {
+            member_id: 4,
+            secret: [7; 16],
+            addresses: vec!["one:5051".to_owned()],
+        };
+        let write = |directory: &Path| {
+            fs::write(directory.join("token"), token.to_string()).unwrap();
+        };
+
+        tiercel_golden::check(
+            "member-join-token",
+            Output::Deterministic,
+            write,
+            |directory| {
+                let text = fs::read_to_string(directory.join("token")).unwrap();
+                assert_eq!(text.parse(), Ok(token.clone()));
+            },
         );
     }
 }

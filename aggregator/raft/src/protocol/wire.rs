@@ -1,12 +1,16 @@
 //! Encoding and size limits for messages between members.
+//!
+//! A member ignores fields that it doesn't know, so a new field only needs `#[serde(default)]`. A
+//! new enum variant makes the call fail, so send one only after the upgrade is finalized.
 
-use crate::protocol::types::{LogId, SnapshotMeta, Vote};
+use crate::protocol::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 use bytes::Bytes;
+use openraft::raft::AppendEntriesRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tiercel_proto::error::{ErrorCode, WireError};
 use tiercel_state::codec::{CodecError, Encoded};
-use tiercel_state::{Command, MembershipChange};
+use tiercel_state::{Author, Command, MembershipChange, UserAction};
 
 /// Maximum size of a message between peers. Each log entry must fit in a single message.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 8 << 20;
@@ -18,6 +22,20 @@ const COMMAND_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2;
 
 /// Size of a snapshot chunk.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
+
+/// Log entries from the leader.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AppendRequest {
+    pub(crate) append: AppendEntriesRequest<TypeConfig>,
+    pub(crate) term_boundaries: Vec<LogId>,
+}
+
+/// A user action that a follower forwards to the leader.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct UserActionRequest {
+    pub(crate) author: Author,
+    pub(crate) action: UserAction,
+}
 
 /// The header that precedes the snapshot data.
 #[derive(Debug, Serialize, Deserialize)]
@@ -49,7 +67,7 @@ pub(crate) fn encode_command(format: u32, command: &Command) -> Result<Encoded, 
     } else {
         format
     };
-    let encoded = Encoded::new(format, command).map_err(invalid_request)?;
+    let encoded = command.encode(format).map_err(invalid_request)?;
     if encoded.raw_length() > COMMAND_BYTES_MAX {
         let message = format!(
             "command is {} bytes, which exceeds the limit of {COMMAND_BYTES_MAX}",
@@ -65,7 +83,7 @@ pub(crate) fn invalid_request(error: CodecError) -> WireError {
 }
 
 pub(crate) fn encode(message: &impl Serialize) -> Result<Bytes, WireError> {
-    postcard::to_stdvec(message)
+    tiercel_codec::encode(message)
         .map(Bytes::from)
         .map_err(|error| {
             WireError::new(
@@ -76,7 +94,7 @@ pub(crate) fn encode(message: &impl Serialize) -> Result<Bytes, WireError> {
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
-    postcard::from_bytes(bytes).map_err(|error| {
+    tiercel_codec::decode(bytes).map_err(|error| {
         WireError::new(
             ErrorCode::InvalidRequest,
             format!("failed to decode message: {error}"),
@@ -116,8 +134,8 @@ mod tests {
             }
         };
 
-        // The error message dominates the command's size. The other fields take at most 64 bytes.
-        assert!(encode_command(FORMAT, &command(COMMAND_BYTES_MAX - 64)).is_ok());
+        // The error message dominates the command's size. The other fields take at most 200 bytes.
+        assert!(encode_command(FORMAT, &command(COMMAND_BYTES_MAX - 200)).is_ok());
         assert!(encode_command(FORMAT, &command(COMMAND_BYTES_MAX)).is_err());
     }
 }

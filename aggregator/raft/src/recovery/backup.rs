@@ -67,7 +67,7 @@ pub fn verify_backup(path: &Path, file: &[u8]) -> Result<Vec<Member>, BackupErro
     Ok(members.map(|(_, member)| member.clone()).collect())
 }
 
-fn encode(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
+pub(crate) fn encode(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
     let snapshot = snapshot::encode(contents)?;
     let manifest = Manifest {
         kind: KIND.to_owned(),

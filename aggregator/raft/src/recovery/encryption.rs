@@ -122,7 +122,9 @@ pub enum DecryptError {
     WrongIdentity,
     #[error("the backup is truncated or corrupt")]
     Corrupt(#[from] io::Error),
-    #[error("the backup contains an unexpected entry, {0:?}")]
+    #[error(
+        "the backup contains an unexpected entry, {0:?}; restore it with the release that created it"
+    )]
     UnexpectedEntry(PathBuf),
 }
 

@@ -209,8 +209,7 @@ impl StateMachine {
     fn apply_one(&self, entry: Entry) -> Result<EntryOutput, StorageError> {
         let command = match &entry.payload {
             EntryPayload::Normal(encoded) => Some(
-                encoded
-                    .decode::<Command>()
+                Command::decode(encoded)
                     .map_err(|error| StorageIOError::apply(entry.log_id, &error))?,
             ),
             EntryPayload::Blank | EntryPayload::Membership(_) => None,

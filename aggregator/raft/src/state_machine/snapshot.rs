@@ -6,9 +6,10 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Serialize};
 use tiercel_disk::{AtomicFile, DiskError, Durability, TEMPORARY_EXTENSION};
 use tiercel_state::State;
-use tiercel_state::codec::{CodecError, RELEASE, Stored as _, UnknownFormat, encode_in_chunks};
+use tiercel_state::codec::{CodecError, RELEASE, UnknownFormat};
 
 use crate::protocol::snapshot_file::SnapshotFile;
 use crate::protocol::types::{LogId, SnapshotMeta};
@@ -17,8 +18,7 @@ use crate::state_machine::state_checksum::DivergenceMonitor;
 /// First bytes of a snapshot file.
 const MAGIC: [u8; 8] = *b"TIERSNAP";
 /// Combined size of the magic bytes and the checksum. The checksum covers the rest of the file: the
-/// 4-byte [format version](tiercel_state::codec), the release that wrote the file, the metadata,
-/// the term boundaries and the state.
+/// 4-byte [format version](tiercel_state::codec), the [`Metadata`] and the state.
 const HEADER_BYTES: usize = 12;
 
 /// File extension for completed snapshots.
@@ -37,6 +37,14 @@ pub(crate) struct Contents {
     pub(crate) meta: SnapshotMeta,
     pub(crate) term_boundaries: Vec<LogId>,
     pub(crate) state: State,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Metadata {
+    /// The release that wrote the file.
+    release: String,
+    meta: SnapshotMeta,
+    term_boundaries: Vec<LogId>,
 }
 
 /// The directory that holds the current snapshot, plus any that are being written or received.
@@ -250,8 +258,12 @@ fn encode_payload(
     mut consume: impl FnMut(&[u8]),
 ) -> Result<Vec<u8>, SnapshotError> {
     let encode_error = |source| SnapshotError::Encode { source };
-    let metadata = postcard::to_stdvec(&(RELEASE, &contents.meta, &contents.term_boundaries))
-        .map_err(|error| encode_error(error.into()))?;
+    let metadata = Metadata {
+        release: RELEASE.to_owned(),
+        meta: contents.meta.clone(),
+        term_boundaries: contents.term_boundaries.clone(),
+    };
+    let metadata = tiercel_codec::encode(&metadata).map_err(|error| encode_error(error.into()))?;
 
     let mut checksum = crc32fast::Hasher::new();
     let mut append = |chunk: &[u8]| {
@@ -260,7 +272,10 @@ fn encode_payload(
     };
     append(&contents.state.format().to_be_bytes());
     append(&metadata);
-    encode_in_chunks(&contents.state, &mut append).map_err(encode_error)?;
+    contents
+        .state
+        .encode_in_chunks(&mut append)
+        .map_err(encode_error)?;
 
     Ok([&MAGIC[..], &checksum.finalize().to_be_bytes()].concat())
 }
@@ -293,21 +308,26 @@ pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Contents, SnapshotErro
         return Err(corrupt("checksum mismatch".to_owned()));
     }
 
-    // Payload: format, release, metadata, term boundaries, state.
-    let undecodable = |error: postcard::Error| corrupt(error.to_string());
-    let (format, rest) = payload
+    // Payload: format, metadata, state.
+    let (format, mut rest) = payload
         .split_first_chunk()
         .ok_or_else(|| corrupt("truncated header".to_owned()))?;
     let format = u32::from_be_bytes(*format);
-    let (release, rest): (&str, _) = postcard::take_from_bytes(rest).map_err(undecodable)?;
-    UnknownFormat::check(format, format_args!("release {release}")).map_err(|reason| {
-        SnapshotError::UnknownFormat {
-            path: path.to_owned(),
-            reason,
-        }
+    let metadata = tiercel_codec::take::<Metadata>(&mut rest);
+    let release = match &metadata {
+        Ok(metadata) => format!("release {}", metadata.release),
+        Err(_) => "the release that wrote it".to_owned(),
+    };
+    UnknownFormat::check(format, release).map_err(|reason| SnapshotError::UnknownFormat {
+        path: path.to_owned(),
+        reason,
     })?;
-    let ((meta, term_boundaries), state) = postcard::take_from_bytes(rest).map_err(undecodable)?;
-    let state = State::from_format(format, state).map_err(|error| corrupt(error.to_string()))?;
+    let Metadata {
+        meta,
+        term_boundaries,
+        ..
+    } = metadata.map_err(|error| corrupt(error.to_string()))?;
+    let state = State::decode(rest).map_err(|error| corrupt(error.to_string()))?;
     Ok(Contents {
         meta,
         term_boundaries,

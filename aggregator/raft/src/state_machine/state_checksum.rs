@@ -19,7 +19,7 @@ use crate::blocking::blocking;
 use crate::protocol::peer_info::StateChecksum;
 use ring::digest::{Context, SHA256};
 use tiercel_disk::{Durability, write_atomically};
-use tiercel_state::codec::{CodecError, encode_in_chunks};
+use tiercel_state::codec::CodecError;
 use tiercel_state::{State, UnixMillis};
 use tracing::{error, warn};
 
@@ -130,7 +130,7 @@ pub(crate) fn is_checksum_due(before: UnixMillis, now: UnixMillis, interval: Dur
 /// upgrade.
 fn checksum(state: &State) -> Result<String, CodecError> {
     let mut digest = Context::new(&SHA256);
-    encode_in_chunks(state, &mut |chunk| digest.update(chunk))?;
+    state.encode_in_chunks(&mut |chunk| digest.update(chunk))?;
     Ok(hex::encode(digest.finish()))
 }
 
@@ -196,7 +196,7 @@ mod tests {
             postcard::to_stdvec(&state).unwrap(),
         );
 
-        // Flipping any bit of the encoded state must change the checksum.
+        // Postcard has no tags, so every flipped bit changes a value, and must change the checksum.
         let mut decodable_flips = 0;
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();

@@ -2,5 +2,6 @@
 
 mod data_directory;
 mod disk;
+mod golden;
 mod power_cut;
 mod stores;

@@ -12,7 +12,7 @@ use super::disk::Disk;
 use crate::log::LogStore;
 use crate::protocol::types::{Entry, LogId, SnapshotMeta, Vote};
 use crate::state_machine::snapshot::{self, SnapshotDir};
-use tiercel_state::codec::{Encoded, FORMAT};
+use tiercel_state::codec::FORMAT;
 use tiercel_state::{Admission, Batch, Command, Item, Numbering, Policy, State, UnixMillis};
 
 /// Number of test runs. Each has its own random operations and one power cut.
@@ -112,7 +112,7 @@ impl History {
         let entry = Entry {
             log_id: log_id(self.term, 1, self.next_index),
             payload: openraft::EntryPayload::Normal(
-                Encoded::new(FORMAT, &Command::Admit(admission)).unwrap(),
+                Command::Admit(admission).encode(FORMAT).unwrap(),
             ),
         };
         self.next_index += 1;
@@ -121,7 +121,7 @@ impl History {
 }
 
 fn encode(entry: &Entry) -> Vec<u8> {
-    postcard::to_stdvec(entry).unwrap()
+    tiercel_codec::encode(entry).unwrap()
 }
 
 async fn execute(mut log: LogStore, op: LogOp) -> bool {

@@ -7,7 +7,7 @@ use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _, RaftStateMa
 use openraft::testing::{StoreBuilder, Suite, blank_ent, log_id, membership_ent};
 use openraft::{RaftLogReader as _, RaftSnapshotBuilder as _};
 use tempfile::TempDir;
-use tiercel_state::codec::{Encoded, FORMAT};
+use tiercel_state::codec::FORMAT;
 use tiercel_state::{AlertSink, Command, Record, UnixMillis};
 
 use crate::log::LogStore;
@@ -183,7 +183,7 @@ async fn restart_restores_state_from_snapshot() {
     let tick = |index, at| Entry {
         log_id: log_id(1, 1, index),
         payload: openraft::EntryPayload::Normal(
-            Encoded::new(FORMAT, &Command::Tick { at: UnixMillis(at) }).unwrap(),
+            Command::Tick { at: UnixMillis(at) }.encode(FORMAT).unwrap(),
         ),
     };
     machine
@@ -208,8 +208,8 @@ async fn restart_restores_state_from_snapshot() {
 
     // Reapplying entry 3 reproduces the original state.
     restarted.apply([tick(3, 900)]).await.unwrap();
-    let [restarted, original] = [restarted, machine]
-        .map(|replica| postcard::to_stdvec(&replica.shared().read().state).unwrap());
+    let [restarted, original] =
+        [restarted, machine].map(|replica| replica.shared().read().state.encode().unwrap());
     assert_eq!(restarted, original);
 }
 

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tiercel_proto::error::{ErrorCode, WireError};
-use tiercel_state::Command;
-use tiercel_state::codec::{Encoded, Stored};
+use tiercel_state::codec::Encoded;
+use tiercel_state::{Batch, Command};
 use uuid::Uuid;
 
 /// A message and its intended recipient. Checking the recipient guards against swapped addresses,
@@ -90,27 +90,21 @@ impl LocalMember {
         encode_command(self.state.read().state.format(), command)
     }
 
-    /// Like [`seal`](Self::seal), but uses the cluster's current data format. Use this for
-    /// [`Stored`] types, whose encoding may change between releases.
-    pub(crate) fn seal_stored(
+    /// Like [`seal`](Self::seal), but compresses the alerts.
+    pub(crate) fn seal_batches(
         &self,
         to: MemberId,
         member: &Member,
-        value: &impl Stored,
+        batches: &[Batch],
     ) -> Result<Bytes, WireError> {
         let format = self.state.read().state.format();
-        self.seal(
-            to,
-            member,
-            &Encoded::new(format, value).map_err(invalid_request)?,
-        )
+        let encoded = Batch::encode_all(batches, format).map_err(invalid_request)?;
+        self.seal(to, member, &encoded)
     }
 
-    /// Decodes a message from [`seal_stored`](Self::seal_stored).
-    pub(crate) fn open_stored<T: Stored>(&self, bytes: &[u8]) -> Result<T, WireError> {
-        self.open::<Encoded>(bytes)?
-            .decode()
-            .map_err(invalid_request)
+    /// Decodes a message from [`seal_batches`](Self::seal_batches).
+    pub(crate) fn open_batches(&self, bytes: &[u8]) -> Result<Vec<Batch>, WireError> {
+        Batch::decode_all(&self.open(bytes)?).map_err(invalid_request)
     }
 
     /// Fails if this member is quarantined. Blocking its Raft messages in both directions keeps it

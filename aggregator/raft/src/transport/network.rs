@@ -23,7 +23,7 @@ use tracing::{debug, info, warn};
 
 use crate::protocol::snapshot_file::SnapshotFile;
 use crate::protocol::types::{Member, MemberId, RaftError, Snapshot, TypeConfig, Vote};
-use crate::protocol::wire::{SNAPSHOT_CHUNK_BYTES, SnapshotHeader, decode};
+use crate::protocol::wire::{AppendRequest, SNAPSHOT_CHUNK_BYTES, SnapshotHeader, decode};
 use crate::transport::append_limit::AppendLimit;
 use crate::transport::peers::{Peers, Traffic};
 
@@ -166,7 +166,10 @@ impl RaftNetwork<TypeConfig> for Connection {
             self.traffic = Traffic::Entries;
         }
 
-        let message = (request, self.peers.local_member.state.term_boundaries());
+        let message = AppendRequest {
+            append: request,
+            term_boundaries: self.peers.local_member.state.term_boundaries(),
+        };
         let result = self.call(Method::AppendEntries, &message, option).await;
         match &result {
             Ok(_) => self.append_limit.record_success(),

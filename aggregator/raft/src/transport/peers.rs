@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use tiercel_proto::error::{ErrorCode, WireError};
 use tiercel_proto::v1;
 use tiercel_proto::v1::raft_client::RaftClient;
-use tiercel_state::{Author, Batch, HeartbeatReport, UserAction, UserActionError};
+use tiercel_state::{Batch, HeartbeatReport, UserActionError};
 use tiercel_tls::{ClientTls, ConnectError};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -23,7 +23,7 @@ use crate::protocol::operation::{OperationError, OperationRequest, Outcome};
 use crate::protocol::peer_info::{PeerInfo, PeerInfoRequest};
 use crate::protocol::proposal::{AdmitResult, ProposeError};
 use crate::protocol::types::{Member, MemberId};
-use crate::protocol::wire::{IndexRequest, MESSAGE_BYTES_MAX, decode};
+use crate::protocol::wire::{IndexRequest, MESSAGE_BYTES_MAX, UserActionRequest, decode};
 use crate::transport::local_member::LocalMember;
 
 /// Timeout for reading a peer's history. Long enough to transfer a few megabytes across regions.
@@ -77,7 +77,7 @@ impl Peers {
         timeout: Duration,
     ) -> Result<AdmitResult, ProposeError> {
         let (id, member) = leader;
-        let Ok(body) = self.local_member.seal_stored(id, &member, &batches) else {
+        let Ok(body) = self.local_member.seal_batches(id, &member, &batches) else {
             return Err(ProposeError::Busy);
         };
         drop(batches);
@@ -102,10 +102,7 @@ impl Peers {
         timeout: Duration,
     ) -> Result<(), ProposeError> {
         let (id, member) = leader;
-        let Ok(body) = self
-            .local_member
-            .seal_stored(id, &member, &heartbeats.to_vec())
-        else {
+        let Ok(body) = self.local_member.seal(id, &member, &heartbeats) else {
             return Err(ProposeError::Busy);
         };
         let Ok(mut client) = self.shared_client(&member.raft, Traffic::Other) else {
@@ -122,11 +119,11 @@ impl Peers {
     pub(crate) async fn forward_user_action(
         &self,
         leader: (MemberId, Member),
-        action: &(Author, UserAction),
+        action: &UserActionRequest,
         timeout: Duration,
     ) -> Result<(u64, Result<(), UserActionError>), ProposeError> {
         let (id, member) = leader;
-        let Ok(body) = self.local_member.seal_stored(id, &member, action) else {
+        let Ok(body) = self.local_member.seal(id, &member, action) else {
             return Err(ProposeError::Busy);
         };
         let Ok(mut client) = self.shared_client(&member.raft, Traffic::Other) else {

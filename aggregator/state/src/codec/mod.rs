@@ -1,24 +1,19 @@
 //! Encodes and decodes the replicated state and its commands for storage and replication.
 //!
-//! Encoded data is always tagged with a **format** version. A release can read every released
-//! format up to [`FORMAT`], but writes the cluster's format ([`State::format`]). The cluster stays
-//! on the previous release's format until `tiercelctl cluster finalize-upgrade` raises it to
-//! [`FORMAT`]. Until then, both releases interoperate and an upgraded member can be downgraded.
+//! The encoding is [`tiercel_codec`]. Encoded data also carries a **format** version, and members
+//! write the cluster's format ([`State::format`]). The cluster stays on the previous release's
+//! format until `tiercelctl cluster finalize-upgrade` raises it to [`FORMAT`]. Until then, both
+//! releases have identical replicas, and an upgraded member can be downgraded.
 //!
-//! **Before the first release**, there's only one format, and it can change freely. Bump both
-//! numbers in `format.rs` so that older data is rejected with a clear error. Then rename the
-//! directory in `tests/formats` and regenerate its fixtures as in step 4.
+//! Once a format is released, any change to a stored type or to a command's behavior requires a
+//! new one (see `tests/support/upgrade/next-release` for examples):
 //!
-//! **After the first release**, any change to a stored type or to a command's behavior requires a
-//! new format. To go from format 6 to 7 (see `tests/support/upgrade/next-format.patch` for a
-//! complete example):
-//!
-//! 1. Bump [`FORMAT`].
-//! 2. Implement [`Stored::write_format`] and [`Stored::from_format`] for every type that contains
-//!    the changed type. Keep the old type in `codec/v6.rs`, and convert with `From`. Encoding a new
-//!    command in format 6 must return [`CodecError::NotFinalized`].
-//! 3. Until [`State::format`] is 7, apply commands exactly as the previous release does.
-//! 4. Generate the new format's fixtures: `TIERCEL_WRITE_FORMAT=1 cargo nextest run -p
+//! 1. Bump [`FORMAT`], unless that was already done for this release.
+//! 2. Mark a new field with [`tiercel_codec::before_format`], and a new variant with
+//!    [`tiercel_codec::require_format`]. Every member, including the leader, applies commands as
+//!    decoded from the log, so a new field has its default value until the upgrade is finalized.
+//! 3. If applying a command does anything else that's new, check [`State::format`] first.
+//! 4. Generate the new format's samples: `TIERCEL_WRITE_FORMAT=1 cargo nextest run -p
 //!    tiercel-state codec`.
 
 #[cfg(test)]
@@ -33,7 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use super::format::FIRST_FORMAT;
 pub use super::format::FORMAT;
-use super::{Author, Batch, Command, HeartbeatReport, State, UserAction};
+use super::{Batch, Command, Item, State};
 
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
@@ -48,60 +43,68 @@ const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// A type that's persisted or sent to members that may run a different release.
-pub trait Stored: Serialize + DeserializeOwned {
-    /// Whether [`Encoded`] compresses large values. If so, equal values may have different
-    /// encodings.
-    const IS_COMPRESSED: bool = false;
-
-    /// Encodes the value in the given format, which must be one that this release can write.
-    fn write_format<W: Write>(&self, _format: u32, writer: W) -> Result<W, CodecError> {
-        Ok(postcard::to_io(self, writer)?)
+// These methods aren't generic, so that the large amount of code behind them is compiled once, and
+// with this crate's optimization level.
+impl State {
+    /// Encodes the state in the cluster's format and passes it to `consume` in chunks. The memory
+    /// budget has no room for an encoded copy of the whole state.
+    pub fn encode_in_chunks(&self, consume: &mut dyn FnMut(&[u8])) -> Result<(), CodecError> {
+        check_format(self.format())?;
+        // Dropping the writer passes on the last chunk.
+        let mut writer = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(consume));
+        Ok(tiercel_codec::write(self.format(), self, &mut writer)?)
     }
 
-    /// Like [`Self::write_format`], but returns the bytes.
-    fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
-        self.write_format(format, Vec::new())
+    /// Like [`Self::encode_in_chunks`], but returns all the bytes.
+    pub fn encode(&self) -> Result<Vec<u8>, CodecError> {
+        let mut bytes = Vec::new();
+        self.encode_in_chunks(&mut |chunk| bytes.extend_from_slice(chunk))?;
+        Ok(bytes)
     }
 
-    /// Decodes a value from the given format, which must be one that this release can read.
-    fn from_format(_format: u32, bytes: &[u8]) -> Result<Self, CodecError> {
-        Ok(postcard::from_bytes(bytes)?)
+    /// Decodes a state whose format has passed [`UnknownFormat::check`].
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        Ok(tiercel_codec::decode(bytes)?)
     }
 }
 
-impl Stored for State {}
-impl Stored for Command {
-    const IS_COMPRESSED: bool = true;
+impl Command {
+    /// Encodes the command for the log, without the fields that were added after `format`.
+    pub fn encode(&self, format: u32) -> Result<Encoded, CodecError> {
+        Encoded::new(format, self)
+    }
+
+    pub fn decode(encoded: &Encoded) -> Result<Self, CodecError> {
+        encoded.decode()
+    }
 }
 
-// Types that followers forward to the leader.
-impl Stored for Vec<Batch> {
-    const IS_COMPRESSED: bool = true;
+impl Batch {
+    /// Encodes batches that a follower forwards to the leader.
+    pub fn encode_all(batches: &[Self], format: u32) -> Result<Encoded, CodecError> {
+        Encoded::new(format, &batches)
+    }
+
+    pub fn decode_all(encoded: &Encoded) -> Result<Vec<Self>, CodecError> {
+        encoded.decode()
+    }
 }
-impl Stored for Vec<HeartbeatReport> {}
-impl Stored for (Author, UserAction) {}
+
+impl Item {
+    /// The item's size in the log, in bytes before compression.
+    pub fn encoded_len(&self) -> usize {
+        tiercel_codec::encoded_len(self).expect("an item should encode in the newest format")
+    }
+}
 
 /// An encoding or decoding error.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
     #[error(transparent)]
     UnknownFormat(#[from] UnknownFormat),
-    /// The cluster's format is too old for this release to write.
-    #[error(
-        "the cluster uses format {0}, which this release cannot write; install the previous \
-         release on all members and run `tiercelctl cluster finalize-upgrade` first"
-    )]
-    SkippedRelease(u32),
-    /// Members running the previous release wouldn't be able to apply the command.
-    #[error(
-        "the cluster uses format {0}, which does not support this command; run `tiercelctl \
-         cluster finalize-upgrade` first"
-    )]
-    NotFinalized(u32),
     /// The value is invalid or its encoding is corrupt.
     #[error(transparent)]
-    Postcard(#[from] postcard::Error),
+    Invalid(#[from] tiercel_codec::Error),
     #[error("failed to compress or decompress: {0}")]
     Compression(#[from] io::Error),
 }
@@ -115,11 +118,11 @@ pub enum UnknownFormat {
     )]
     Newer { found: u32, release: String },
     #[error(
-        "found format {0}, which was only used by development builds, but this release \
-         ({RELEASE}) needs format {FIRST_FORMAT} or later; keep the data for the build that wrote \
-         it, and start with an empty `data_dir`"
+        "found format {0}, but this release ({RELEASE}) needs format {FIRST_FORMAT} or later; \
+         upgrade one release at a time, and run `tiercelctl cluster finalize-upgrade` after each; \
+         if the data is older than release 0.1.0, start with an empty `data_dir`"
     )]
-    Unreleased(u32),
+    Older(u32),
 }
 
 impl UnknownFormat {
@@ -127,7 +130,7 @@ impl UnknownFormat {
     /// wrote the data, such as `release 0.2.0`, for use in the error message.
     pub fn check(found: u32, release: impl fmt::Display) -> Result<(), Self> {
         match found {
-            ..FIRST_FORMAT => Err(Self::Unreleased(found)),
+            ..FIRST_FORMAT => Err(Self::Older(found)),
             FIRST_FORMAT..=FORMAT => Ok(()),
             _ => Err(Self::Newer {
                 found,
@@ -137,7 +140,7 @@ impl UnknownFormat {
     }
 }
 
-/// An encoded [`Stored`] value, tagged with its format.
+/// An encoded value, tagged with its format and compressed if it is large.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Encoded {
     format: u32,
@@ -147,12 +150,12 @@ pub struct Encoded {
 }
 
 impl Encoded {
-    /// Encodes a value in the given format.
-    pub fn new<T: Stored>(format: u32, value: &T) -> Result<Self, CodecError> {
-        check_writable(format)?;
+    fn new(format: u32, value: &impl Serialize) -> Result<Self, CodecError> {
+        check_format(format)?;
 
-        let raw = value.to_format(format)?;
-        let (bytes, raw_length) = if T::IS_COMPRESSED && raw.len() >= COMPRESSION_THRESHOLD_BYTES {
+        let mut raw = Vec::new();
+        tiercel_codec::write(format, value, &mut raw)?;
+        let (bytes, raw_length) = if raw.len() >= COMPRESSION_THRESHOLD_BYTES {
             let mut compressed = zstd::bulk::compress(&raw, COMPRESSION_LEVEL)?;
             // The Raft log caches recent entries and accounts only for their length, so spare
             // capacity would be untracked memory.
@@ -168,13 +171,13 @@ impl Encoded {
         })
     }
 
-    pub fn decode<T: Stored>(&self) -> Result<T, CodecError> {
+    fn decode<T: DeserializeOwned>(&self) -> Result<T, CodecError> {
         self.check()?;
         let Some(raw_length) = self.raw_length else {
-            return T::from_format(self.format, &self.bytes);
+            return Ok(tiercel_codec::decode(&self.bytes)?);
         };
         let raw = zstd::bulk::decompress(&self.bytes, raw_length.min(DECOMPRESSED_BYTES_MAX))?;
-        T::from_format(self.format, &raw)
+        Ok(tiercel_codec::decode(&raw)?)
     }
 
     /// Returns an error if this release cannot decode the value.
@@ -198,15 +201,6 @@ impl Encoded {
     }
 }
 
-/// Encodes the state in the cluster's format and passes it to `consume` in chunks. The memory budget
-/// has no room for an encoded copy of the whole state.
-pub fn encode_in_chunks(state: &State, consume: &mut dyn FnMut(&[u8])) -> Result<(), CodecError> {
-    check_writable(state.format())?;
-    let writer = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(consume));
-    // Dropping the writer passes on the last chunk.
-    state.write_format(state.format(), writer).map(drop)
-}
-
 struct ChunkWriter<'a>(&'a mut dyn FnMut(&[u8]));
 
 impl Write for ChunkWriter<'_> {
@@ -218,14 +212,6 @@ impl Write for ChunkWriter<'_> {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-fn check_writable(format: u32) -> Result<(), CodecError> {
-    check_format(format)?;
-    if format + 1 < FORMAT {
-        return Err(CodecError::SkippedRelease(format));
-    }
-    Ok(())
 }
 
 fn check_format(format: u32) -> Result<(), UnknownFormat> {

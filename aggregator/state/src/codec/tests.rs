@@ -125,36 +125,6 @@ fn commands() -> Vec<Command> {
         }],
     };
 
-    let membership_changes = variants()
-        .into_iter()
-        .map(|change| Command::ChangeMembership {
-            at,
-            author: ada(),
-            change,
-        });
-    let accounts = variants().into_iter().map(UserAction::ChangeAccount);
-    // The second preloaded token retires the first.
-    let preloads = [[2; 32], [3; 32]].map(|hash| AgentTokenChange::Preload { hash });
-    let agent_tokens = preloads
-        .into_iter()
-        .chain(variants())
-        .map(UserAction::ChangeAgentToken);
-    let bundles = variants().into_iter().map(UserAction::ChangeBundles);
-    let nested_actions = accounts
-        .chain(agent_tokens)
-        .chain(bundles)
-        .chain(variants().into_iter().map(UserAction::ChangeWatches))
-        .map(|action| Command::UserAction {
-            at,
-            author: ada(),
-            action,
-        });
-    let actions = variants().into_iter().map(|action| Command::UserAction {
-        at,
-        author: ada(),
-        action,
-    });
-
     let advance_archive = Command::AdvanceArchive { at, batch };
     let config = NewConfig {
         text: "route: {}".into(),
@@ -274,13 +244,48 @@ fn commands() -> Vec<Command> {
         nightly,
     ]
     .into_iter();
-    scripted
-        .chain(others)
-        .chain(membership_changes)
+    scripted.chain(others).chain(generated_commands()).collect()
+}
+
+/// Returns one command of each variant.
+fn generated_commands() -> impl Iterator<Item = Command> {
+    let at = UnixMillis(8_000);
+    let membership_changes = variants()
+        .into_iter()
+        .map(move |change| Command::ChangeMembership {
+            at,
+            author: ada(),
+            change,
+        });
+    let accounts = variants().into_iter().map(UserAction::ChangeAccount);
+    // The second preloaded token retires the first.
+    let preloads = [[2; 32], [3; 32]].map(|hash| AgentTokenChange::Preload { hash });
+    let agent_tokens = preloads
+        .into_iter()
+        .chain(variants())
+        .map(UserAction::ChangeAgentToken);
+    let bundles = variants().into_iter().map(UserAction::ChangeBundles);
+    let nested_actions = accounts
+        .chain(agent_tokens)
+        .chain(bundles)
+        .chain(variants().into_iter().map(UserAction::ChangeWatches))
+        .map(move |action| Command::UserAction {
+            at,
+            author: ada(),
+            action,
+        });
+    let actions = variants()
+        .into_iter()
+        .map(move |action| Command::UserAction {
+            at,
+            author: ada(),
+            action,
+        });
+
+    membership_changes
         .chain(nested_actions)
         .chain(actions)
         .chain(variants())
-        .collect()
 }
 
 fn state() -> State {
@@ -311,25 +316,34 @@ fn replay(format: u32, commands: impl IntoIterator<Item = Command>) -> State {
     state
 }
 
+/// Returns a format's sample state.
+fn stored_state(format: u32) -> Vec<u8> {
+    fixture(format, "state", || state().encode().unwrap())
+}
+
+/// Returns a format's sample commands.
+fn stored_commands(format: u32) -> Vec<Encoded> {
+    let bytes = fixture(format, "commands", || {
+        let encode = |command: &Command| command.encode(FORMAT).unwrap();
+        tiercel_codec::encode(&Vec::from_iter(commands().iter().map(encode))).unwrap()
+    });
+    tiercel_codec::decode(&bytes).unwrap()
+}
+
+/// Compressed bytes may differ between versions of zstd.
+fn decompressed(encoded: &Encoded) -> Vec<u8> {
+    match encoded.raw_length {
+        Some(length) => zstd::bulk::decompress(&encoded.bytes, length).unwrap(),
+        None => encoded.bytes.to_vec(),
+    }
+}
+
 #[test]
 fn reads_every_format() {
     for format in FIRST_FORMAT..=FORMAT {
-        let encoded = fixture(format, "state", || state().to_format(FORMAT).unwrap());
-        let mut text = State::from_format(format, &encoded).unwrap().render();
-        let encoded = fixture(format, "commands", || {
-            let encoded: Vec<_> = commands()
-                .iter()
-                .map(|command| command.to_format(FORMAT).unwrap())
-                .collect();
-            postcard::to_stdvec(&encoded).unwrap()
-        });
-        for command in postcard::from_bytes::<Vec<Vec<u8>>>(&encoded).unwrap() {
-            writeln!(
-                text,
-                "{:?}",
-                Command::from_format(format, &command).unwrap()
-            )
-            .unwrap();
+        let mut text = State::decode(&stored_state(format)).unwrap().render();
+        for command in stored_commands(format) {
+            writeln!(text, "{:?}", Command::decode(&command).unwrap()).unwrap();
         }
         fixture(format, "expected.txt", || text.clone().into_bytes());
         expect_test::expect_file![fixture_path(format, "expected.txt")].assert_eq(&text);
@@ -340,27 +354,31 @@ fn reads_every_format() {
 /// encoded state.
 #[test]
 fn fixtures_round_trip_byte_for_byte() {
-    for format in FIRST_FORMAT.max(FORMAT - 1)..=FORMAT {
-        let state = fs::read(fixture_path(format, "state")).unwrap();
-        assert_eq!(
-            State::from_format(format, &state)
-                .unwrap()
-                .to_format(format)
-                .unwrap(),
-            state
-        );
-        for command in postcard::from_bytes::<Vec<Vec<u8>>>(
-            &fs::read(fixture_path(format, "commands")).unwrap(),
-        )
-        .unwrap()
-        {
-            assert_eq!(
-                Command::from_format(format, &command)
-                    .unwrap()
-                    .to_format(format)
-                    .unwrap(),
-                command
-            );
+    for format in FIRST_FORMAT..=FORMAT {
+        let state = stored_state(format);
+        assert_eq!(State::decode(&state).unwrap().encode().unwrap(), state);
+        for stored in stored_commands(format) {
+            let encoded = Command::decode(&stored).unwrap().encode(format).unwrap();
+            assert_eq!(decompressed(&encoded), decompressed(&stored));
+        }
+    }
+}
+
+/// The generated commands set every optional field, so this catches an addition that isn't marked
+/// with its format.
+#[test]
+fn additions_stay_out_of_older_formats() {
+    for format in FIRST_FORMAT..=FORMAT {
+        let stored = Vec::from_iter(stored_commands(format).iter().map(decompressed));
+        for command in generated_commands() {
+            match command.encode(format) {
+                Ok(encoded) => assert!(
+                    stored.contains(&decompressed(&encoded)),
+                    "format {format} doesn't have {command:?}; {}",
+                    hint()
+                ),
+                Err(error) => assert!(format < FORMAT, "{error}"),
+            }
         }
     }
 }
@@ -370,18 +388,14 @@ fn fixtures_round_trip_byte_for_byte() {
 #[test]
 fn replay_matches_snapshot_in_every_format() {
     for format in FIRST_FORMAT..=FORMAT {
-        let commands: Vec<Vec<u8>> =
-            postcard::from_bytes(&fs::read(fixture_path(format, "commands")).unwrap()).unwrap();
-        let state = replay(
-            format,
-            commands
-                .iter()
-                .map(|bytes| Command::from_format(format, bytes).unwrap()),
-        );
-        assert!(
-            state.to_format(format).unwrap() == fs::read(fixture_path(format, "state")).unwrap(),
-            "format {format}"
-        );
+        let commands = stored_commands(format);
+        let decode = |encoded| Command::decode(encoded).unwrap();
+        let replayed = replay(format, commands.iter().map(decode));
+        let loaded = State::decode(&stored_state(format)).unwrap();
+
+        // Include the fields that `format` omits. Finalizing would expose a difference in them.
+        let encode = |state: &State| tiercel_codec::encode(state).unwrap();
+        assert!(encode(&replayed) == encode(&loaded), "format {format}");
     }
 }
 
@@ -390,10 +404,10 @@ fn formats_before_the_first_release_are_rejected() {
     for format in 0..FIRST_FORMAT {
         let encoded = Encoded {
             format,
-            bytes: state().to_format(FORMAT).unwrap().into(),
+            bytes: Bytes::new(),
             raw_length: None,
         };
-        let error = encoded.decode::<State>().unwrap_err().to_string();
+        let error = Command::decode(&encoded).unwrap_err().to_string();
         assert!(
             error.starts_with(&format!("found format {format}, "))
                 && error.contains(&format!("needs format {FIRST_FORMAT} or later"))
@@ -415,13 +429,13 @@ fn compresses_large_command_and_rejects_wrong_length() {
     admission.batches = vec![admission.batches[0].clone(); 1_000];
     let command = Command::Admit(admission);
 
-    let mut encoded = Encoded::new(FORMAT, &command).unwrap();
+    let mut encoded = command.encode(FORMAT).unwrap();
 
     assert!(encoded.bytes().len() * 10 < encoded.raw_length());
-    assert!(encoded.decode::<Command>().unwrap() == command);
+    assert!(Command::decode(&encoded).unwrap() == command);
     encoded.raw_length = Some(encoded.raw_length() - 1);
     assert!(matches!(
-        encoded.decode::<Command>(),
+        Command::decode(&encoded),
         Err(CodecError::Compression(_))
     ));
 }
@@ -494,6 +508,10 @@ fn type_layouts() -> String {
 #[test]
 fn stored_types_change_only_with_the_format() {
     let types = type_layouts();
+    assert!(
+        !types.contains("Option(Option(") && !types.contains("Option(Unit)"),
+        "the encoding can't distinguish `Some(None)` or `Some(())` from `None`"
+    );
     let bytes = fixture(FORMAT, "types.txt", || types.clone().into_bytes());
     let expected = String::from_utf8(bytes).unwrap();
     let changed: Vec<_> = types

@@ -277,9 +277,9 @@ mod tests {
             // Both the clone and the final map must match their `BTreeMap` in content and encoding.
             for (map, plain) in copies.into_iter().chain([(map, plain)]) {
                 prop_assert_eq!(entries(&map), plain.clone().into_iter().collect::<Vec<_>>());
-                let bytes = postcard::to_stdvec(&map).unwrap();
-                prop_assert_eq!(&bytes, &postcard::to_stdvec(&plain).unwrap());
-                prop_assert_eq!(entries(&postcard::from_bytes(&bytes).unwrap()), entries(&map));
+                let bytes = tiercel_codec::encode(&map).unwrap();
+                prop_assert_eq!(&bytes, &tiercel_codec::encode(&plain).unwrap());
+                prop_assert_eq!(entries(&tiercel_codec::decode(&bytes).unwrap()), entries(&map));
             }
         }
     }

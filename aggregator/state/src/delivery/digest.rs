@@ -59,31 +59,48 @@ pub(crate) struct Digest {
 /// A finding in a digest, represented by one of its alerts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DigestEntry {
+    #[serde(rename = "1")]
     pub(crate) alert_id: AlertId,
+    #[serde(rename = "2")]
     pub(crate) received_at: UnixMillis,
     /// `None` for the watchdog, which isn't an alert.
+    #[serde(rename = "3")]
     pub(crate) incident: Option<AlertId>,
+    #[serde(rename = "4")]
     pub(crate) fingerprint: Fingerprint,
+    #[serde(rename = "5")]
     pub(crate) spread_key: SpreadKey,
+    #[serde(rename = "6")]
     pub(crate) rule: Text,
+    #[serde(rename = "7")]
     pub(crate) priority: Priority,
+    #[serde(rename = "8")]
     pub(crate) hostname: Text,
+    #[serde(rename = "9")]
     pub(crate) resource: Text,
+    #[serde(rename = "10")]
     pub(crate) sender: Sender,
     /// Whether the same finding can occur on other hosts, as with workload replicas.
+    #[serde(rename = "11")]
     pub(crate) can_span_hosts: bool,
     /// The alert's 1-based position within its finding.
+    #[serde(rename = "12")]
     pub(crate) number: u64,
     /// Number of earlier alerts in the finding that the receiver wasn't notified about.
+    #[serde(rename = "13")]
     pub(crate) suppressed: u64,
     /// The encoded alert. Empty for a listed finding.
+    #[serde(rename = "14")]
     pub(crate) body: Bytes,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct EntryKey {
+    #[serde(rename = "1")]
     fingerprint: Fingerprint,
+    #[serde(rename = "2")]
     incident: Option<AlertId>,
+    #[serde(rename = "3")]
     resource: Text,
 }
 

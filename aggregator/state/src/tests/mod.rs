@@ -31,7 +31,7 @@ use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::v1;
 
 use super::*;
-use crate::codec::{FORMAT, Stored as _};
+use crate::codec::FORMAT;
 
 /// A single resource gets a quarter of `rule_burst`, so it can trigger a burst of three
 /// notifications.
@@ -671,7 +671,7 @@ fn describe_result(apply_result: &ApplyResult, output: &mut String) {
 }
 
 fn snapshot_round_trip(state: &State) -> State {
-    State::from_format(FORMAT, &state.to_format(FORMAT).unwrap()).unwrap()
+    State::decode(&state.encode().unwrap()).unwrap()
 }
 
 /// Delivers notifications until none are due, and returns them.

@@ -239,7 +239,7 @@ proptest! {
         let follower = follower.expect("the cut is within the script");
         prop_assert_eq!(leader.counters().accepted, alerts);
         prop_assert_eq!(leader.render(), follower.render());
-        prop_assert_eq!(leader.to_format(FORMAT).unwrap(), follower.to_format(FORMAT).unwrap());
+        prop_assert_eq!(leader.encode().unwrap(), follower.encode().unwrap());
     }
 
     /// An alert has the predicted outcome, and its receivers are notified at the predicted time and

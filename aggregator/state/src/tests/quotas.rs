@@ -102,12 +102,14 @@ fn million_findings_do_not_affect_other_senders() {
     );
     assert_eq!(overflowing, ["lab-7"]);
     assert!(state.incidents().count() < 50_000);
-    let encoded = state.to_format(FORMAT).unwrap();
+    let encoded = state.encode().unwrap();
     assert!(encoded.len() < 20 << 20);
 
     // A snapshot or checksum of the full tables needs little additional memory.
     let mut chunks = Vec::new();
-    crate::codec::encode_in_chunks(&state, &mut |chunk| chunks.push(chunk.to_vec())).unwrap();
+    state
+        .encode_in_chunks(&mut |chunk| chunks.push(chunk.to_vec()))
+        .unwrap();
     assert!(chunks.len() > 1 && chunks.concat() == encoded);
 
     // The next attack on `db-1` gets its own incident and an immediate notification. Resolving an

@@ -541,7 +541,7 @@ fn recurring_silence_is_active_only_in_its_periods() {
         author: ada(),
         action,
     };
-    state.apply(Command::from_format(FORMAT, &set.to_format(FORMAT).unwrap()).unwrap());
+    state.apply(Command::decode(&set.encode(FORMAT).unwrap()).unwrap());
     let state = snapshot_round_trip(&state);
 
     // Probe the edges of the period from 105s to 115s, the next period, and a time after expiry.

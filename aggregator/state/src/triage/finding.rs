@@ -35,28 +35,39 @@ impl Occurrence {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Finding {
     /// The first alert's sender, whose quota the finding counts against.
+    #[serde(rename = "1")]
     pub(crate) sender: Sender,
     /// Whether a second sender has reported the finding too.
+    #[serde(rename = "2")]
     pub(crate) has_second_sender: bool,
     /// Where the first alert occurred. Additional occurrences are stored in the incident.
+    #[serde(rename = "3")]
     pub(crate) first_occurrence: Occurrence,
     /// The most severe priority.
+    #[serde(rename = "4")]
     pub(crate) priority: Priority,
     /// When the latest alert was received.
+    #[serde(rename = "5")]
     pub(crate) last_at: UnixMillis,
+    #[serde(rename = "6")]
     pub(crate) alerts: u64,
     /// The latest alert that wasn't a duplicate.
+    #[serde(rename = "7")]
     pub(crate) last_reported: Option<ReportedAlert>,
     /// One entry for each receiver that was notified about the finding, or will be.
+    #[serde(rename = "8")]
     pub(crate) notification_log: Vec<NotificationLogEntry>,
 }
 
 /// A finding's latest non-duplicate alert, which later duplicates refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReportedAlert {
+    #[serde(rename = "1")]
     pub(crate) alert: AlertId,
     /// The alert's 1-based position within its finding.
+    #[serde(rename = "2")]
     pub(crate) position: u64,
+    #[serde(rename = "3")]
     pub(crate) at: UnixMillis,
 }
 
@@ -64,12 +75,16 @@ pub(crate) struct ReportedAlert {
 /// that receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NotificationLogEntry {
+    #[serde(rename = "1")]
     pub(crate) receiver: Text,
     /// The priority that was reported. A more severe alert isn't a duplicate.
+    #[serde(rename = "2")]
     pub(crate) priority: Priority,
     /// When the receiver can be notified again.
+    #[serde(rename = "3")]
     pub(crate) expires_at: UnixMillis,
     /// The reported alert's position, as in [`ReportedAlert`].
+    #[serde(rename = "4")]
     pub(crate) position: u64,
     /// The value of the state's `cancellations` counter when this entry was written. Set only if
     /// the notification merely counts the finding instead of listing it.
@@ -77,6 +92,7 @@ pub(crate) struct NotificationLogEntry {
     /// A notification doesn't store the identity of findings that it only counts, so the state
     /// can't find their log entries when a silence cancels them. The state increments the counter
     /// instead, which invalidates all entries with an older value.
+    #[serde(rename = "5")]
     pub(crate) cancellations: Option<u32>,
 }
 

@@ -65,95 +65,133 @@ const EXEC_USERS_BYTES: usize = 2 * USERS_PER_SENDER_KIND_MAX * 2 * KUBERNETES_U
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
     /// Usually the ID of the incident's first alert.
+    #[serde(rename = "1")]
     pub id: AlertId,
+    #[serde(rename = "2")]
     pub origin: Origin,
     /// The group that the incident is shown in. It is taken from the first alert of at least
     /// warning priority, if there is one, so that an attack isn't filed under a routine notice that
     /// preceded it.
+    #[serde(rename = "3")]
     pub incident_group: IncidentGroupKey,
     /// The first alert's sender, whose quota the incident counts against.
+    #[serde(rename = "4")]
     pub sender: Sender,
     /// The most severe priority.
+    #[serde(rename = "5")]
     pub priority: Priority,
+    #[serde(rename = "6")]
     pub tactics: Tactics,
     /// When the first alert was received.
+    #[serde(rename = "7")]
     pub first_at: UnixMillis,
     /// When the latest alert was received.
+    #[serde(rename = "8")]
     pub last_at: UnixMillis,
     /// When the incident stops collecting alerts. Later alerts from the origin open a new incident.
+    #[serde(rename = "9")]
     pub ends_at: UnixMillis,
     /// Number of alerts, excluding silenced ones.
+    #[serde(rename = "10")]
     pub alerts: u64,
     /// Number of activity messages that were passed to the history.
+    #[serde(rename = "11")]
     pub activity_messages: u64,
     /// The rules that fired, in order of first appearance.
+    #[serde(rename = "12")]
     pub rules: Vec<IncidentRule>,
     /// The locations that the alerts came from, limited to the first 16.
+    #[serde(rename = "13")]
     pub locations: Vec<IncidentLocation>,
     /// The senders that contributed alerts, limited to the first 32. A workload incident can have
     /// several.
+    #[serde(rename = "14")]
     pub contributors: Vec<Contributor>,
     /// Incremented whenever a finding of at least notice priority is added, escalates, reaches a
     /// new location or is reported by a second sender, and when an exec session's known users
     /// change. A decision can specify the revision that its author saw.
+    #[serde(rename = "15")]
     pub revision: u64,
 
+    #[serde(rename = "16")]
     pub status: IncidentStatus,
+    #[serde(rename = "17")]
     pub assignee: Option<Text>,
     /// The verdict, if the user who resolved the incident gave one.
+    #[serde(rename = "18")]
     pub classification: Option<Classification>,
     /// The incident's log, oldest entry first.
+    #[serde(rename = "19")]
     pub log: Vec<LogEntry>,
 
     /// The findings, which are dropped after the incident ends. Their alerts remain in the alert
     /// history.
+    #[serde(rename = "20")]
     findings: PersistentMap<Fingerprint, Finding>,
     /// Each finding's occurrences other than its first, with their senders.
+    #[serde(rename = "21")]
     extra_occurrences: PersistentMap<Occurrence, Sender>,
     /// Whether any finding of at least warning priority was left out of notifications because it
     /// was muted, inhibited or included only in a count. If so, even someone who read every
     /// notification may have missed the finding.
+    #[serde(rename = "22")]
     pub(crate) has_unreported_findings: bool,
     /// At most one entry per configured receiver.
+    #[serde(rename = "23")]
     pub(crate) recipients: Vec<Recipient>,
 }
 
 /// A receiver that has a delivered or pending notification about an incident.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Recipient {
+    #[serde(rename = "1")]
     pub(crate) receiver: Text,
+    #[serde(rename = "2")]
     pub(crate) audience: Audience,
+    #[serde(rename = "3")]
     pub(crate) wants_changes: bool,
+    #[serde(rename = "4")]
     pub(crate) first_message: MessageKey,
 }
 
 /// A summary of one rule's alerts in an incident.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentRule {
+    #[serde(rename = "1")]
     pub name: Text,
     /// The most severe priority.
+    #[serde(rename = "2")]
     pub priority: Priority,
+    #[serde(rename = "3")]
     pub findings: u64,
+    #[serde(rename = "4")]
     pub alerts: u64,
+    #[serde(rename = "5")]
     pub first_alert: AlertId,
     /// The sender of the first alert.
+    #[serde(rename = "6")]
     pub sender: Sender,
 }
 
 /// A host, or a pod on a host, that an incident has reached.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentLocation {
+    #[serde(rename = "1")]
     pub hostname: Text,
     /// Empty outside of Kubernetes.
+    #[serde(rename = "2")]
     pub pod: Text,
+    #[serde(rename = "3")]
     pub sender: Sender,
 }
 
 /// A sender that has added alerts to an incident.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contributor {
+    #[serde(rename = "1")]
     pub sender: Sender,
     /// The most severe priority among this sender's alerts.
+    #[serde(rename = "2")]
     pub priority: Priority,
 }
 

@@ -25,6 +25,9 @@ use super::cgroups::{Cgroup, CgroupRoot};
 use crate::messages::{Containment, Origin, ResponseEntry, Verdict};
 use crate::quota::{Exhausted, Spender, owner_of};
 
+/// The directory's [format](tiercel_disk::check_format).
+const FORMAT: u32 = 1;
+
 const LEDGER_FILE: &str = "ledger.json";
 const SPARE_FILE: &str = "ledger.spare";
 
@@ -90,6 +93,7 @@ pub(super) struct LedgerState {
 impl LedgerState {
     /// Reads the file without locking it. A missing file is an empty ledger.
     pub(super) fn read(directory: &Path) -> io::Result<Self> {
+        tiercel_disk::check_format(directory, FORMAT)?;
         match fs::read(directory.join(LEDGER_FILE)) {
             Ok(bytes) => serde_json::from_slice(&bytes)
                 .map_err(|error| io::Error::new(ErrorKind::InvalidData, error)),
@@ -537,7 +541,8 @@ fn origin_digest(origin: &Origin) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tiercel_proto::response::Requester;
+    use tiercel_golden::Output;
+    use tiercel_proto::response::{Requester, Target};
 
     use super::*;
 
@@ -607,5 +612,69 @@ mod tests {
             assert!(ledger.check_hourly_budget(&Spender::Users, 10).is_err());
             assert!(ledger.problem().is_some());
         }
+    }
+
+    #[test]
+    fn ledger_in_a_newer_format_is_left_alone() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join(LEDGER_FILE);
+        fs::write(&file, "newer").unwrap();
+        fs::write(directory.path().join("format"), "100\n").unwrap();
+
+        let error = format!("{:#}", Ledger::open(directory.path()).unwrap_err());
+        assert!(error.contains("found format 100, "), "{error}");
+        assert_eq!(fs::read(file).unwrap(), b"newer");
+    }
+
+    fn golden_state(origin: &Origin) -> LedgerState {
+        let cgroup: Cgroup = serde_json::from_str(r#"{"path": "web.scope", "inode": 9}"#).unwrap();
+        let user = Requester::User {
+            author: "bob".to_owned(),
+            note: "miner".to_owned(),
+            incident: "7".to_owned(),
+        };
+        let containment = Containment {
+            entry: ResponseEntry {
+                record: Record::new("b".to_owned(), Action::Pause, user),
+                origin: origin.clone(),
+            },
+            target: Target::Container,
+            pid: 42,
+            expires_boot_ns: 8,
+        };
+        LedgerState {
+            spent: vec![(Spender::Users, 1), (Spender::of(&entry()), 2)],
+            corrupted_at: Some(3),
+            budget_alerted_at: [("users".to_owned(), 4)].into(),
+            is_suspended: true,
+            active: vec![ActiveAction {
+                containment,
+                cgroups: vec![cgroup.clone()],
+            }],
+            held: vec![cgroup],
+            offenders: [(origin_digest(origin), 5), (owner_key(origin), 5)].into(),
+            unreported: [(6, entry())].into(),
+            last_receipt: 6,
+        }
+    }
+
+    #[test]
+    fn reads_golden_ledger() {
+        let origin = Origin::from([("origin.user".to_owned(), "ada".to_owned())]);
+        let write = |directory: &Path| {
+            let mut ledger = Ledger::open(directory).unwrap();
+            ledger.state = golden_state(&origin);
+            ledger.save().unwrap();
+
+            // Leave the preallocated space out of the sample.
+            let file = directory.join(LEDGER_FILE);
+            fs::write(&file, fs::read(&file).unwrap().trim_ascii_end()).unwrap();
+            fs::remove_file(directory.join(SPARE_FILE)).unwrap();
+        };
+
+        tiercel_golden::check("ledger", Output::Deterministic, write, |directory| {
+            let state = Ledger::open(directory).unwrap().state;
+            assert_eq!(format!("{state:?}"), format!("{:?}", golden_state(&origin)));
+        });
     }
 }

@@ -1,9 +1,11 @@
 //! Tests for bundle verification, canary periods and restarts.
 
+use std::path::Path;
 use std::time::SystemTime;
 
 use tempfile::TempDir;
 use tiercel_agent_response::Enforcement;
+use tiercel_golden::Output;
 use tiercel_proto::bundle::SigningKey;
 use tiercel_proto::v1::BundleFile;
 
@@ -348,4 +350,38 @@ fn unsigned_choices_never_leave_policies_enforced() {
         assert!(node.enforces_policies());
         assert!(!Node::start(node.dir, new_key()).enforces_policies());
     }
+}
+
+#[test]
+fn reads_golden_rule_bundle() {
+    let write = |directory: &Path| {
+        let mut node = Node::new();
+        assert_eq!(node.send(bundle(7, ""), false), "");
+        for name in [ACCEPTED_FILE, "known-rules.json"] {
+            fs::copy(node.dir.path().join(name), directory.join(name)).unwrap();
+        }
+        fs::write(
+            directory.join("public-key"),
+            node.key.public_key().to_string(),
+        )
+        .unwrap();
+    };
+
+    tiercel_golden::check("rule-bundle", Output::Variable, write, |directory| {
+        let public_key = fs::read_to_string(directory.join("public-key")).unwrap();
+        let mut bundles = Bundles::new(BundlesConfig {
+            public_keys: vec![public_key.parse().unwrap()],
+            labels: Labels::new(),
+            kubernetes_api: None,
+            directory: directory.to_owned(),
+        });
+        let loaded = bundles.start(&mut Node::new().loader).unwrap();
+        assert_eq!(&*loaded.rules.rules()[0].name, "v7");
+
+        let mut mark = HighWaterMark::read(directory, true);
+        let older = mark.add_bundle(&bundle(6, ""), false);
+        assert!(matches!(older, Enforcement::Withheld(_)));
+        let same = mark.add_bundle(&bundles.accepted.unwrap().bundle, false);
+        assert!(matches!(same, Enforcement::From(_)));
+    });
 }

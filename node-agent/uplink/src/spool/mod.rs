@@ -55,6 +55,9 @@ use segment::Segment;
 use skipped_ranges::SkippedRanges;
 use stream::Stream;
 
+/// The directory's [format](tiercel_disk::check_format).
+const FORMAT: u32 = 1;
+
 /// The location and size of the spool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpoolOptions {
@@ -123,9 +126,11 @@ impl Spool {
     ///
     /// # Errors
     ///
-    /// Fails if the directory is inaccessible or in use by another process.
+    /// Fails if the directory is inaccessible, in use by another process or in a newer format.
     pub(crate) fn open(options: SpoolOptions) -> Result<Self, SpoolError> {
         let lock = lock::lock(&options.directory)?;
+        tiercel_disk::check_format(&options.directory, FORMAT)
+            .map_err(SpoolError::io("open", &options.directory))?;
         let checkpoint_file = CheckpointFile::in_directory(&options.directory);
         let recovery = recovery::recover(&options.directory, &checkpoint_file)?;
 

@@ -36,6 +36,22 @@ fn second_agent_in_the_same_directory_is_rejected() {
 }
 
 #[test]
+fn spool_in_a_newer_format_is_left_alone() {
+    let directory = TempDir::new().unwrap();
+    let checkpoint = directory.path().join("checkpoint");
+    fs::write(&checkpoint, "newer").unwrap();
+    fs::write(directory.path().join("format"), "100\n").unwrap();
+
+    let options = SpoolOptions {
+        directory: directory.path().to_owned(),
+        bytes_max: 1024 * 1024,
+    };
+    let error = Spool::open(options).unwrap_err().to_string();
+    assert!(error.contains("found format 100, "), "{error}");
+    assert_eq!(fs::read(checkpoint).unwrap(), b"newer");
+}
+
+#[test]
 fn every_run_has_a_new_id_and_the_next_generation() {
     let mut simulation = Simulation::new(1024 * 1024);
     let mut ids = vec![simulation.spool().id()];
@@ -45,6 +61,32 @@ fn every_run_has_a_new_id_and_the_next_generation() {
         assert!(!ids.contains(&simulation.spool().id()));
         ids.push(simulation.spool().id());
     }
+}
+
+#[test]
+fn unknown_fields_and_records_from_a_newer_agent_cost_no_alerts() {
+    let mut simulation = Simulation::new(1024 * 1024);
+    simulation.append(Priority::Critical, 3, 10);
+    simulation.spool = None;
+
+    // Add a field to the first and last alerts, and make the record between them undecodable.
+    let mut segment = Vec::new();
+    for sequence in 1..=3 {
+        let alert = v1::Alert {
+            time_unix_nanos: sequence,
+            ..v1::Alert::default()
+        };
+        let mut payload = prost::Message::encode_to_vec(&alert);
+        let tag = if sequence == 2 { 1 } else { 100 };
+        prost::encoding::float::encode(tag, &1.0, &mut payload);
+        record::encode(sequence, &payload, &mut segment);
+    }
+    fs::write(&simulation.segments()[0], segment).unwrap();
+
+    simulation.open();
+    simulation.drain();
+    assert_eq!(Vec::from_iter(simulation.cluster.counted.keys()), [&1, &3]);
+    assert_eq!(simulation.cluster.skipped, 1);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! either counted exactly once under its ID or reported as skipped.
 
 mod cases;
+mod golden;
 mod kill;
 mod power_cut;
 mod property;
