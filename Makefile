@@ -48,21 +48,22 @@ reference: ## regenerate the pages in docs/reference (update the schemas with UP
 	$(CARGO) build --locked $(BINARIES)
 	PATH="$(CURDIR)/target/debug:$$PATH" .tools/bin/python3 -B dev/docs/reference.py
 
+baseline: ## record the protocols and stable interfaces that `make check` compares against
+	@dev/setup.sh check
+	python3 -B dev/baseline/check.py --update
+
 packages: ## build deb and rpm packages, archives, images and the chart in target/packages; the agent image includes RULES/*.yaml
 	@dev/setup.sh packages
 	deploy/packages/compile.sh $$(dpkg --print-architecture) $(BINARY_NAMES)
 	@deploy/packages/build.sh
 
-release: ## build x86-64 and arm64 artifacts for REGISTRY in target/dist and sign them with COSIGN_KEY, without uploading
-	@: $${REGISTRY:?see docs/tasks/releases.md} $${COSIGN_KEY:?see docs/tasks/releases.md}
-	@$(MAKE) --no-print-directory release-binaries
-	@deploy/packages/release.sh "$$REGISTRY"
-
-release-binaries:
+release: ## build x86-64 and arm64 artifacts for REGISTRY in target/dist, without signing or uploading them
+	@: $${REGISTRY:?see docs/tasks/releases.md}
 	@dev/setup.sh cross
 	@dev/setup.sh release
 	deploy/packages/compile.sh amd64 $(BINARY_NAMES)
 	deploy/packages/compile.sh arm64 $(BINARY_NAMES)
+	@deploy/packages/release.sh "$$REGISTRY"
 
 ##@ Try it
 
@@ -232,9 +233,11 @@ bench-web: ## measure Overview and incident page load times with 1,000,000 alert
 
 # Run the fast checks first.
 check: export PATH := $(PATH):$(CURDIR)/.tools/actionlint/bin:$(CURDIR)/.tools/deny/bin
-check: check-format ## check formatting, spelling, workflows, dependencies, the web UI and lints without modifying files
+check: check-format ## check formatting, spelling, workflows, stable interfaces, dependencies, the web UI and lints without modifying files
 	.tools/typos/bin/typos
 	actionlint
+	python3 -B dev/baseline/check.py
+	python3 -B dev/baseline/test.py
 	$(CARGO) deny --locked check bans licenses sources
 	@if $(CARGO) deny fetch db; then $(CARGO) deny --locked check --disable-fetch advisories; \
 	  else echo 'NOT CHECKED: security advisories (failed to fetch the advisory database)'; fi

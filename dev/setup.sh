@@ -6,7 +6,7 @@
 # default Rust toolchain doesn't change. Tools that the distribution doesn't package go in .tools.
 #
 #   setup.sh build|cross|test|test-all|lab|detection|docs|packages|release|test-packages|cluster|
-#            kernels|fuzz|check|bench|bench-sensor
+#            publish|kernels|fuzz|check|bench|bench-sensor
 set -euo pipefail
 
 readonly task=${1:-build}
@@ -101,7 +101,7 @@ need_packages() {
   need jq jq
   if ! first_command clang-{20,19,18,17,16,15,14} clang >/dev/null; then missing+=(CLANG); fi
   [ -e /usr/include/bpf/bpf_helpers.h ] || missing+=(libbpf-dev)
-  if [ "$task" = cross ]; then
+  if [ "$task" = cross ] || { [ "$task" = kernels ] && boots_arm64; }; then
     need aarch64-linux-gnu-gcc gcc-aarch64-linux-gnu
     [ -e /usr/aarch64-linux-gnu/include/stdio.h ] || missing+=(libc6-dev-arm64-cross)
   fi
@@ -166,9 +166,6 @@ need_packages() {
     need unxz xz-utils
     need unzstd zstd
     [ -e /usr/share/keyrings/debian-archive-keyring.gpg ] || missing+=(debian-archive-keyring)
-  fi
-  if [ "$task" = kernels ] && boots_arm64; then
-    need aarch64-linux-gnu-strip binutils-aarch64-linux-gnu
   fi
   if [ "$task" = kernels ] && runs_rust_tests_on_arm64; then
     # Needed to run the guest packages' maintainer scripts.
@@ -241,6 +238,7 @@ need_packages() {
   fi
   if [ "$task" = check ]; then
     need git git
+    need python3 python3
     need shfmt shfmt
     # Each major version of clang-format breaks lines differently.
     need clang-format-19 clang-format-19
@@ -447,6 +445,7 @@ install_conda_packages() { # install_conda_packages NAME PACKAGE...
   }
 
   case $1 in
+    buf) ln -sf ../buf/bin/buf "$tools/path" ;;
     nextest) ln -sf ../nextest/bin/cargo-nextest "$tools/path" ;;
     node) ln -sf ../node/bin/{node,npm,npx} "$tools/path" ;;
     openssh) ln -sf ../openssh/bin/sshd "$tools/bin" ;;
@@ -606,6 +605,19 @@ install_bundled_web_packages() {
   (cd "$tools/web" && npm ci --silent --omit=dev --ignore-scripts --no-audit --no-fund && cp package-lock.json installed)
 }
 
+need_publishing_tools() { need_conda_packages release cosign=3.0 kubernetes-helm=4; }
+
+# The machine that holds the signing key needs no compilers.
+if [ "$task" = publish ]; then
+  need curl curl
+  need jq jq
+  need skopeo skopeo
+  plan_packages
+  need_publishing_tools
+  run_plan
+  exit
+fi
+
 need_packages
 plan_packages
 need_rust
@@ -631,7 +643,8 @@ case $task in
     ;;
   release)
     need_compile_tools amd64 arm64
-    need_conda_packages release cosign=3.0 syft=1 kubernetes-helm=4
+    need_publishing_tools
+    need_conda_packages syft syft=1
     need_bundled_web_packages
     plan "base files for images in .tools/system" install_release_system_files
     ;;
@@ -669,9 +682,10 @@ case $task in
     command -v actionlint >/dev/null || need_conda_packages actionlint actionlint=1
     # The version is pinned because each release adds words to the dictionary.
     need_conda_packages typos typos=1.47
+    need_conda_packages buf buf=1.66
     need_web_packages
     ;;
-  *) fail "unknown task '$task': expected build, cross, test, test-all, lab, detection, docs, packages, release, test-packages, cluster, kernels, fuzz, check, bench or bench-sensor" ;;
+  *) fail "unknown task '$task': expected build, cross, test, test-all, lab, detection, docs, packages, release, publish, test-packages, cluster, kernels, fuzz, check, bench or bench-sensor" ;;
 esac
 
 run_plan

@@ -2,7 +2,7 @@
 
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
 readonly version
-PATH=$PWD/.tools/release/bin:$PATH
+PATH=$PWD/.tools/release/bin:$PWD/.tools/syft/bin:$PATH
 export SYFT_CHECK_FOR_APP_UPDATE=false
 # Signatures rely only on our own key. These options keep cosign from contacting the public Sigstore
 # services.

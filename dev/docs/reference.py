@@ -232,7 +232,8 @@ def rest_api():
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
             request = f"{method.upper()} {path}"
-            row = [f"`{request}`", description_cell(request, operation.get("summary")), cell(operation.get("description", ""))]
+            summary = description_cell(request, operation.get("summary"))
+            row = [f"`{request}`", summary, operation["x-stability"].capitalize(), cell(operation.get("description", ""))]
             by_tag.setdefault(operation["tags"][0], []).append(row)
 
     yield "# REST API"
@@ -240,9 +241,10 @@ def rest_api():
         "Every member serves the API on port 2802. `/api/v1/openapi.json` describes all parameters and bodies. "
         "For authentication, see [Manage users and access](../tasks/users.md)."
     )
+    yield "Build integrations on the [stable](stability.md) endpoints. Internal endpoints can change in any release."
     for tag, rows in by_tag.items():
         yield f"## {tag.capitalize()}"
-        yield table(["Endpoint", "Description", "Notes"], rows)
+        yield table(["Endpoint", "Description", "Stability", "Notes"], rows)
 
 
 def chart_schema():

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the release in target/dist: publishes it to a temporary registry with a new signing key,
+# Tests the release in target/dist: signs it with a new key, publishes it to a temporary registry,
 # verifies it as a user would, and inspects the images and packages for both architectures. Runs in
 # a loopback-only network namespace.
 set -euo pipefail
@@ -43,12 +43,16 @@ test_checksums() (
   step 'checksums and their signature'
   cp -rs "$release" files
   cd files
+  # If the release is already signed, don't overwrite its signature through the symlinks.
+  rm -f cosign.pub SHA256SUMS.sigstore.json
+  "$root/deploy/packages/sign.sh" "$PWD"
   run_doc_blocks "$root/docs/tasks/releases.md" test-release verify-blob
   assert_equal 'files without a checksum' 'SHA256SUMS SHA256SUMS.sigstore.json cosign.pub' \
     "$(find . ! -type d -printf '%P\n' | grep -vxFf <(cut -c 67- SHA256SUMS) | LC_ALL=C sort |
       xargs)"
   rm "tiercel-$version.tgz"
   echo changed >"tiercel-$version.tgz"
+  expect_failure 'did NOT match' "$root/deploy/packages/sign.sh" "$PWD"
   expect_failure 'did NOT match' "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY" "$PWD"
   sed -i "s/.* tiercel-$version.tgz/$(sha256sum "tiercel-$version.tgz")/" SHA256SUMS
   expect_failure 'invalid signature' verify_checksums
@@ -231,7 +235,7 @@ test_tampering() {
   expect_failure 'no signatures found' verify "$REGISTRY/charts/tiercel:$version"
 }
 
-[ -e "$release/SHA256SUMS.sigstore.json" ] || fail "no release; run 'make release'"
+[ -e "$release/SHA256SUMS" ] || fail "no release; run 'make release'"
 tmp_dir=$(mktemp -d)
 cd "$tmp_dir"
 # Use a fresh HOME to avoid existing registry credentials and cosign caches.

@@ -6,3 +6,4 @@ mod mutants;
 mod sources;
 mod standalone;
 mod test_summary;
+mod workflow;

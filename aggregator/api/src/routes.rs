@@ -1,4 +1,5 @@
-//! The REST API's route table, with each route's summary and required permission.
+//! The REST API's route table, with each route's summary and required permission. Routes in
+//! [`v1`] are internal unless they are marked as stable.
 
 use std::sync::Arc;
 
@@ -66,9 +67,12 @@ pub(crate) fn v1() -> Vec<Endpoint> {
 fn alerts() -> Vec<Endpoint> {
     vec![
         route(GET, "/alerts", "List alerts", Read, alerts::list)
+            .stable()
             .paged()
             .scope_aware(),
-        route(GET, "/alerts/export", "Export alerts", Read, export::export).scope_aware(),
+        route(GET, "/alerts/export", "Export alerts", Read, export::export)
+            .stable()
+            .scope_aware(),
         route(
             GET,
             "/alerts/{id}/process-tree",
@@ -85,7 +89,9 @@ fn alerts() -> Vec<Endpoint> {
             notifications::for_alert,
         )
         .scope_aware(),
-        route(GET, "/alerts/{id}", "Get alert", Read, alerts::show).scope_aware(),
+        route(GET, "/alerts/{id}", "Get alert", Read, alerts::show)
+            .stable()
+            .scope_aware(),
         route(GET, "/stream", "Stream events", Read, stream::stream).scope_aware(),
         route(
             GET,
@@ -135,7 +141,9 @@ fn findings() -> Vec<Endpoint> {
 fn incidents() -> Vec<Endpoint> {
     let all = [
         route(GET, "/queue", "Get queue", Read, queue::show),
-        route(GET, "/incidents", "List incidents", Read, incidents::list).paged(),
+        route(GET, "/incidents", "List incidents", Read, incidents::list)
+            .stable()
+            .paged(),
         route(
             GET,
             "/incidents/{id}/artifacts",
@@ -205,7 +213,8 @@ fn incidents() -> Vec<Endpoint> {
             "Triage incidents",
             Acknowledge,
             incidents::triage,
-        ),
+        )
+        .stable(),
         route(
             POST,
             "/incidents/silence-proposal",
@@ -353,7 +362,7 @@ fn agents() -> Vec<Endpoint> {
             suspension::resume,
         ),
         route(GET, "/agents", "List agents", Read, agents::list),
-        route(POST, "/agents", "Join as agent", Public, agent_tokens::join),
+        route(POST, "/agents", "Join as agent", Public, agent_tokens::join).stable(),
         route(GET, "/agents/{name}", "Get agent", Read, agents::show),
         route(
             DELETE,
@@ -606,7 +615,8 @@ fn session() -> Vec<Endpoint> {
             "Finish single sign-on",
             Public,
             sso::finish,
-        ),
+        )
+        .stable(),
     ]
 }
 

@@ -399,8 +399,9 @@ mod tests {
             .map(|(_, server)| server.trim_end_matches('.'))
             .collect();
         match kind {
-            "file" | "stdout" => String::new(),
-            _ if servers.is_empty() => " Tested against a mock.".to_owned(),
+            // These have no third-party service to test against.
+            "file" | "stdout" | "webhook" => String::new(),
+            _ if servers.is_empty() => " **Experimental:** tested only against a mock.".to_owned(),
             _ => format!(" Tested against {}.", servers.join(" and ")),
         }
     }
@@ -416,7 +417,8 @@ grouping, silencing and rate limiting. In `archive` mode, it gets every accepted
 TLS, proxy, header, credential and timeout options as `webhook`. See also [notifications](../tasks/notifications.md) and [archives](../tasks/archives.md).
 
 Each section notes what the receiver is tested against: a real server, a third-party emulator, or a mock based on the
-service's documentation. None of the tests run against a hosted service.
+service's documentation. None of the tests run against a hosted service. A receiver for a third-party service is
+[experimental](stability.md#experimental) if it is tested only against a mock.
 
 "
         .to_owned();

@@ -48,7 +48,7 @@ pub(super) struct RawResponse {
     /// The subset of `actions` that users can request through the cluster. Default: none.
     #[schemars(extend("items" = {"enum": Action::NAMES}))]
     manual: Vec<Located<String>>,
-    /// Automatic actions. The first policy that matches an alert applies.
+    /// Experimental. Automatic actions. The first policy that matches an alert applies.
     policies: Vec<Located<RawPolicy>>,
     protect: RawProtect,
     budget: RawBudget,

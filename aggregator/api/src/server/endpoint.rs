@@ -32,6 +32,7 @@ pub(crate) struct Endpoint {
     /// caller's scope.
     pub(crate) is_scope_aware: bool,
     pub(crate) is_paged: bool,
+    pub(crate) is_stable: bool,
     pub(crate) describe: fn(&mut Operation<'_>),
     pub(crate) route: MethodRouter<Arc<Api>>,
 }
@@ -80,6 +81,7 @@ impl Endpoint {
             permission,
             is_scope_aware: false,
             is_paged: false,
+            is_stable: false,
             describe: |_| {},
             route,
         }
@@ -89,6 +91,14 @@ impl Endpoint {
     pub(crate) fn scope_aware(self) -> Self {
         Self {
             is_scope_aware: true,
+            ..self
+        }
+    }
+
+    /// Promises that later releases keep the route compatible. See `docs/reference/stability.md`.
+    pub(crate) fn stable(self) -> Self {
+        Self {
+            is_stable: true,
             ..self
         }
     }

@@ -70,7 +70,11 @@ pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Va
         "openapi": "3.1.0",
         // Use a relative URL so that it works behind a proxy that adds a path prefix.
         "servers": [{"url": "../.."}],
-        "info": {"title": "Tiercel", "version": env!("CARGO_PKG_VERSION")},
+        "info": {
+            "title": "Tiercel",
+            "version": env!("CARGO_PKG_VERSION"),
+            "description": "Operations whose `x-stability` is `internal` can change in any release.",
+        },
         "paths": paths,
         "components": {
             "schemas": schemas,
@@ -175,6 +179,7 @@ fn operation(
         "operationId": operation_id(endpoint.summary),
         "summary": endpoint.summary,
         "tags": [endpoint.tag],
+        "x-stability": if endpoint.is_stable { "stable" } else { "internal" },
         "description": format!("Requires the {} role.", endpoint.permission.role()),
         "parameters": parameters,
         "responses": {status: success, "default": {"description": "Error", "content": error}},

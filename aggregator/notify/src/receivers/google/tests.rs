@@ -330,7 +330,7 @@ async fn stores_each_batch_once_with_server() {
     );
 }
 
-/// Tests `gcp_pubsub` against an emulator (Google's).
+/// CI doesn't install Google's emulator, so the receiver reference doesn't count this test.
 #[tokio::test]
 async fn topic_gets_each_alert_once_with_server() {
     if !Path::new(PUBSUB_EMULATOR).exists() {
