@@ -1,4 +1,4 @@
-"""Lints the docs: table of contents, links, source paths, shell syntax and Tiercel commands."""
+"""Lints the docs: table of contents, links, source paths, test names, shell syntax and Tiercel commands."""
 
 import fnmatch
 import functools
@@ -55,6 +55,11 @@ def source_path_exists(path):
     return any(fnmatch.fnmatch(f"/{file}/", f"*/{path.rstrip('/')}/*") for file in FILES)
 
 
+@functools.cache
+def rust_functions():
+    return set(subprocess.check_output(["git", "grep", "-hoP", r"\bfn \K\w+", "*.rs"], cwd=ROOT, text=True).split())
+
+
 def page_errors(file):
     for language, tag, code in CODE_BLOCK.findall(file.read_text()):
         if tag not in BLOCK_TAGS:
@@ -67,6 +72,9 @@ def page_errors(file):
         yield from command_errors(" ".join(code.split()))
         if is_source_path(code, file) and not source_path_exists(code):
             yield f"no such source path: {code}"
+    for test in " ".join(re.findall("^<!-- Tests:(.*?)-->", prose, re.M | re.S)).split():
+        if test not in rust_functions() and not source_path_exists(test):
+            yield f"no such test: {test}"
     for path, anchor in re.findall(r"\]\(([\w./-]*)(?:#([\w-]+))?\)", prose):
         target = file.parent / (path or file.name)
         if not target.exists() or anchor and anchor not in anchors(target):
