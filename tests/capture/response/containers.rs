@@ -316,13 +316,14 @@ fn kills_container_that_forks_and_exits_in_a_loop() {
         return;
     };
 
-    // Each process starts the next one and exits, up to 200,000 times.
+    // Each process starts the next one and exits, up to 200,000 times. The shell must stay to reap
+    // them, or a failed kill would use up the machine's PIDs.
     let neighbor = docker.run("blog", "exec sleep 200");
     let script = "hop() { [ $1 = 0 ] || { sh -c \"$HOP; hop $(($1 - 1))\" & }; }";
     docker.run(
         "shop",
         &format!(
-            "export HOP='{script}'; {script}; hop 200000; sleep 0.5; /bin/true alarm; sleep 200"
+            "export HOP='{script}'; {script}; hop 200000; sleep 0.5; /bin/true alarm; sleep 200 & wait"
         ),
     );
 
