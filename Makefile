@@ -123,10 +123,11 @@ test-unit: ## run the unit tests (no root, servers or setup required)
 
 ##@ Test in real environments
 
-test-packages: ## test the `make packages` artifacts with the tutorials, Debian 11 and 12 systemd containers, and Docker Compose (as root)
+test-packages: ## test the `make packages` artifacts with the tutorials and task pages, Debian 11 and 12 systemd containers, and Docker Compose (as root)
 	@dev/setup.sh test-packages
 	@dev/setup.sh lab
 	@dev/packages/test-tutorials.sh
+	@dev/packages/test-tasks.sh
 	@dev/packages/test.sh
 	@dev/packages/test-debian-11.sh
 	@dev/packages/test-images.sh

@@ -137,6 +137,7 @@ need_packages() {
     need_docker
     need ip iproute2
     need mmdebstrap mmdebstrap
+    need openssl openssl
     need systemd-nspawn systemd-container
   fi
   if [[ $task =~ ^(lab|detection|test|test-all)$ ]]; then
@@ -649,7 +650,7 @@ case $task in
     plan "base files for images in .tools/system" install_release_system_files
     ;;
   test-packages)
-    need_images debian-11 debian-12
+    need_images debian-11 debian-12 services
     docker compose version >/dev/null 2>&1 || need_conda_packages compose docker-compose
     ;;
   cluster)
