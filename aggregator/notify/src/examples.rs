@@ -157,14 +157,26 @@ pub(super) fn into_reply(
         unreachable!("the example is a finding")
     };
     let [kind, user, address] = origin;
-    let location = |pod| serde_json::json!({"hostname": "node-3", "pod": format!("cart-{pod}"), "sender": finding.sender});
+    let origin = tiercel_alert::Origin {
+        key: tiercel_alert::OriginKey(0),
+        kind: serde_json::from_value(kind.into()).unwrap(),
+        cluster: "".into(),
+        host: "web-1".into(),
+        user: user.into(),
+        address: address.into(),
+        name: "".into(),
+    };
+    let locations = Vec::from_iter((0..pods).map(|pod| tiercel_state::IncidentLocation {
+        hostname: "node-3".into(),
+        pod: format!("cart-{pod}").into(),
+        sender: finding.sender.clone(),
+    }));
+
+    // `Incident` has private fields, so it can only be deserialized. The keys are its serde tags.
     let incident = serde_json::json!({
-        "id": finding.incident, "incident_group": 0, "sender": finding.sender, "priority": finding.alert.priority,
-        "origin": {"key": 0, "kind": kind, "cluster": "", "host": "web-1", "user": user, "address": address, "name": ""},
-        "tactics": 0, "first_at": 0, "last_at": 0, "ends_at": 0, "alerts": 2, "rules": [], "revision": 1,
-        "locations": Vec::from_iter((0..pods).map(location)), "status": "Open", "log": [], "findings": {},
-        "recipients": [],
-        "contributors": [], "extra_occurrences": {}, "activity_messages": 0, "has_unreported_findings": false,
+        "1": finding.incident, "2": origin, "3": 0, "4": finding.sender, "5": finding.alert.priority,
+        "6": 0, "7": 0, "8": 0, "9": 0, "10": 2, "11": 0, "12": [], "13": locations, "14": [],
+        "15": 1, "16": "Open", "19": [], "20": {}, "21": {}, "22": false, "23": [],
     });
 
     let incident = Some(tiercel_state::IncidentThread {
