@@ -180,6 +180,13 @@ chaos: ## inject faults into a real cluster (SEED=1, SEEDS=20); fails on a lost 
 	$(CARGO) build --locked -p tiercel-aggregator -p tiercel-certs -p tiercel-loadtest
 	target/debug/tiercel-loadtest chaos --seed $(SEED) --seeds $(SEEDS)
 
+soak: MINUTES ?= 60
+soak: export TIERCEL_BIN_DIR ?= $(CURDIR)/target/release
+soak: ## run work, intrusions and restarts in a three-member lab (MINUTES=60, SEED=1); fails on a lost alert or a leak (uses sudo)
+	@dev/setup.sh lab
+	$(CARGO) build --release --locked $(BINARIES)
+	dev/as-root.sh /usr/bin/python3 -B dev/lab/soak.py --minutes $(MINUTES) --seed $(SEED)
+
 sim: ## simulate a cluster with faults and power failures (SEED=1, SEEDS=1000); each seed is reproducible
 	@dev/setup.sh build
 	TIERCEL_SIMULATION_FIRST_SEED=$(SEED) TIERCEL_SIMULATION_SEEDS=$(SEEDS) $(CARGO) test --profile $(PROFILE) --locked -p tiercel-aggregator --test simulation \

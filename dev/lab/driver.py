@@ -27,12 +27,16 @@ def wait_for(what, condition):
 @dataclass
 class Lab:
     directory: Path
+    variables: dict
+
+    def member(self, number):
+        """Returns the same lab, with API requests going to another member."""
+        return Lab(self.directory, self.variables | {"TIERCEL_LAB_API_MEMBER": str(number)})
 
     def run(self, *arguments, stdin=""):
         result = subprocess.run(
             [HERE / "lab.sh", *arguments],
-            # Docker needs cgroup v2, because a test host can't write to v1 controllers.
-            env=os.environ | {"TIERCEL_LAB_DIR": str(self.directory), "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1"},
+            env=os.environ | self.variables | {"TIERCEL_LAB_DIR": str(self.directory)},
             input=stdin,
             capture_output=True,
             text=True,
@@ -47,9 +51,10 @@ class Lab:
 
 
 @contextmanager
-def start_lab():
+def start_lab(**variables):
     with tempfile.TemporaryDirectory() as directory:
-        lab = Lab(Path(directory) / "lab")
+        # Docker needs cgroup v2, because a test host can't write to v1 controllers.
+        lab = Lab(Path(directory) / "lab", {"SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1"} | variables)
         try:
             lab.run("up")
             yield lab

@@ -18,6 +18,7 @@ Usage: lab.sh COMMAND
   cron HOST USER COMMAND           run a command as a cron job immediately
   outside COMMAND...               run a command such as tiercelctl on the lab network
   api PATH [CURL_OPTION...]        call the REST API as an administrator
+  start-member ID                  start a cluster member that has exited
   settle                           wait until all agents have delivered their alerts
   alerts                           print all alerts as JSON Lines, oldest first
   received [pagerduty|webhook]     print delivered notifications as JSON Lines
@@ -51,7 +52,7 @@ received() { # received [RECEIVER]
 
 web() { # web [PORT]
   local port=${1:-$api_port} link
-  link=$(grep -om 1 '/login#link=[^ "]*' "$lab/log/aggregator.log")
+  link=$(cat "$lab"/log/aggregator-*.log | grep -o '/login#link=[^ "]*' | tail -n 1)
   say "Web UI: https://localhost:$port$link"
   socat "TCP-LISTEN:$port,bind=127.0.0.1,reuseaddr,fork" \
     "EXEC:$repository/dev/hosts/hosts.sh $lab gateway socat - TCP\\:127.0.0.1\\:$api_port"
@@ -89,7 +90,7 @@ record() { # record FILE
 
 case ${1:-} in
   up | down | record) ;;
-  scenario | intrude | login | on | cron | outside | api | settle | alerts | received | web)
+  scenario | intrude | login | on | cron | outside | api | start-member | settle | alerts | received | web)
     [ -d "$lab/hosts" ] || fail "the lab is not running; run 'make lab'"
     ;;
   *)

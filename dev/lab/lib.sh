@@ -13,8 +13,13 @@ readonly hosts=(web-1 db-1 app-1)
 declare -rA host_addresses=(['web-1']=10.77.0.11 ['db-1']=10.77.0.12 ['app-1']=10.77.0.13)
 
 # These addresses belong to the gateway's network namespace, not to any host.
-readonly gateway=10.77.0.1 download_server=203.0.113.80 api_port=2802
+readonly gateway=10.77.0.1 download_server=203.0.113.80
 declare -rA clients=([A]=192.0.2.10 [B]=192.0.2.20 [C]=198.51.100.30 [D]=198.51.100.40)
+
+# The members share the gateway's addresses, so each one's ports are ten above the previous one's.
+member_port() { echo $(($2 + 10 * ($1 - 1))); } # member_port ID DEFAULT_PORT
+api_port=$(member_port "${TIERCEL_LAB_API_MEMBER:-1}" 2802)
+readonly api_port
 
 say() { printf '%s\n' "$*" >&2; }
 fail() {

@@ -1,6 +1,8 @@
 # Starts and stops the lab's network, servers and hosts.
 
 readonly image=$repository/.tools/images/lab
+readonly numerals=(one two three four five)
+readonly member_names=("${numerals[@]:0:${TIERCEL_LAB_MEMBERS:-1}}")
 
 up() {
   [ "$(id -u)" = 0 ] || fail "the lab requires root"
@@ -27,11 +29,11 @@ up() {
 down() { test_hosts destroy; }
 
 create_keys() {
-  local certs=("$bin/tiercel-certs") host
+  local certs=("$bin/tiercel-certs") name host
   mkdir "$lab/certs"
   {
     "${certs[@]}" init --dir "$lab/certs" --trust-domain lab
-    "${certs[@]}" issue aggregator one --dir "$lab/certs"
+    for name in "${member_names[@]}"; do "${certs[@]}" issue aggregator "$name" --dir "$lab/certs"; done
     "${certs[@]}" issue client admin --role admin --dir "$lab/certs"
     for host in "${hosts[@]}"; do "${certs[@]}" issue agent "$host" --dir "$lab/certs"; done
   } >"$lab/log/certs.log"
@@ -49,23 +51,44 @@ add_outside_addresses() {
 }
 
 start_servers() {
-  local certs=$lab/certs
+  local id
+  touch "$lab/received.jsonl"
+  test_hosts serve server python3 "$scripts/server.py" "$lab/received.jsonl" "$image/usr/bin/sleep"
+
   sed "s|@LAB@|$lab|" "${TIERCEL_LAB_ROUTING:-$scripts/routing.yaml}" >"$lab/shared.yaml"
-  cat >"$lab/aggregator.yaml" <<YAML
-member: {id: 1, name: one}
-data_dir: $lab/data
+  for id in $(member_ids); do
+    print_member_config "$id" >"$lab/aggregator-$id.yaml"
+    start-member "$id"
+  done
+}
+
+member_ids() { seq "${#member_names[@]}"; }
+
+print_member_config() { # print_member_config ID
+  local name=${member_names[$1 - 1]} certs=$lab/certs id
+  cat <<YAML
+member: {id: $1, name: $name}
+data_dir: $lab/data-$1
 directories: {secrets: [$lab/keys]}
-listen: {ingest: $gateway:5050, raft: 127.0.0.1:5051, http_input: 127.0.0.1:2801, api: 127.0.0.1:$api_port}
-tls: {ca_file: $certs/ca.pem, cert_file: $certs/aggregator-one.pem, key_file: $certs/aggregator-one.key}
+listen:
+  ingest: $gateway:$(member_port "$1" 5050)
+  raft: 127.0.0.1:$(member_port "$1" 5051)
+  http_input: 127.0.0.1:$(member_port "$1" 2801)
+  api: 127.0.0.1:$(member_port "$1" 2802)
+tls: {ca_file: $certs/ca.pem, cert_file: $certs/aggregator-$name.pem, key_file: $certs/aggregator-$name.key}
 cluster:
   bootstrap: true
   config_file: $lab/shared.yaml
-  members: [{id: 1, raft: "127.0.0.1:5051", ingest: "$gateway:5050"}]
+  members:
 YAML
+  for id in $(member_ids); do
+    echo "    - {id: $id, raft: 127.0.0.1:$(member_port "$id" 5051), ingest: $gateway:$(member_port "$id" 5050)}"
+  done
+}
 
-  touch "$lab/received.jsonl"
-  test_hosts serve server python3 "$scripts/server.py" "$lab/received.jsonl" "$image/usr/bin/sleep"
-  test_hosts serve aggregator "$bin/tiercel-aggregator" run --config "$lab/aggregator.yaml"
+start-member() { # start-member ID
+  test_hosts serve "aggregator-$1" sh -c '"$@"; echo "exit status $?"' sh \
+    "$bin/tiercel-aggregator" run --config "$lab/aggregator-$1.yaml"
 }
 
 start_host() { # start_host HOST

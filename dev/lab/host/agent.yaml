@@ -9,3 +9,4 @@ response:
   targets: all
   actions: &all [collect, kill, pause, isolate]
   manual: *all
+  budget: {per_hour: 100}
