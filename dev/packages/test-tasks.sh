@@ -56,9 +56,11 @@ check_cluster() {
   resolve_incidents
 
   list_alerts >"$lab/alerts"
-  ! comm -13 "$lab/checked-alerts" "$lab/alerts" | cut -d ' ' -f 2- |
-    grep -vE -f <(printf '^%s\n' "Sensitive file read .* on web-1: .*$probe" "$@") ||
-    fail 'found unexpected alerts'
+  comm -13 "$lab/checked-alerts" "$lab/alerts" | cut -d ' ' -f 2- >"$lab/new-alerts"
+  local probe_alert="Sensitive file read .* on web-1: .*$probe" status=0
+  grep -qE "^$probe_alert" "$lab/new-alerts" || fail 'the history does not have the alert that reached the chat'
+  grep -vE -f <(printf '^%s\n' "$probe_alert" "$@") "$lab/new-alerts" || status=$?
+  [ $status -eq 1 ] || fail 'found unexpected alerts'
   mv "$lab/alerts" "$lab/checked-alerts"
 
   [ -z "${is_monitored:-}" ] || check_prometheus
