@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -64,6 +65,8 @@ pub(crate) struct Harness {
     /// Whether the alert history is enabled. It's always enabled for members with an archive
     /// receiver.
     pub(crate) has_history: bool,
+    /// The sink of the members that have no history.
+    pub(crate) null_sink: Arc<NullSink>,
     running: BTreeMap<MemberId, RunningMember>,
 }
 
@@ -89,10 +92,20 @@ impl Drop for RunningMember {
 }
 
 /// An [`AlertSink`] that discards all records.
-struct NullSink;
+#[derive(Default)]
+pub(crate) struct NullSink {
+    /// While this is set, flushes fail, so snapshots can't complete.
+    pub(crate) is_failing: AtomicBool,
+    pub(crate) flushes: AtomicUsize,
+}
 
 impl AlertSink for NullSink {
     fn record(&self, _: u64, _: Vec<Record>) {}
+
+    fn flush(&self) -> bool {
+        self.flushes.fetch_add(1, Ordering::Relaxed);
+        !self.is_failing.load(Ordering::Relaxed)
+    }
 }
 
 impl Harness {
@@ -117,6 +130,7 @@ impl Harness {
             round_trip: Duration::ZERO,
             offline_after: Duration::from_secs(60),
             has_history: false,
+            null_sink: Arc::default(),
             running: BTreeMap::new(),
         }
     }
@@ -212,7 +226,7 @@ impl Harness {
         });
         let sink: Arc<dyn AlertSink> = history
             .clone()
-            .map_or_else(|| Arc::new(NullSink) as _, |history| history as _);
+            .map_or_else(|| self.null_sink.clone() as _, |history| history as _);
 
         let runtime = Builder::new_multi_thread()
             .worker_threads(2)
@@ -521,7 +535,13 @@ impl Harness {
             members: lost_members.iter().copied().collect(),
             log: is_log_lost,
         };
-        tiercel_raft::recover(&options, &losses, &credentials, Arc::new(NullSink)).await
+        tiercel_raft::recover(
+            &options,
+            &losses,
+            &credentials,
+            Arc::new(NullSink::default()),
+        )
+        .await
     }
 
     /// Replaces a byte string in a stopped member's snapshot and fixes the checksum, as if the

@@ -21,3 +21,4 @@ mod recovery;
 mod replication;
 mod revocation;
 mod silences;
+mod snapshots;

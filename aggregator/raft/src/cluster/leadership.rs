@@ -1,13 +1,11 @@
-//! Watches openraft to publish the current leader, trigger snapshots and report fatal failures.
+//! Watches openraft to publish the current leader and report fatal failures.
 
 use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::cluster::config::SnapshotTriggers;
 use crate::cluster::status::Leadership;
 use crate::failure::{Failure, fail};
-use crate::log::LogStore;
 use crate::protocol::types::{MemberId, Raft, RaftMetrics};
 use crate::state_machine::SharedState;
 use metrics::Counter;
@@ -22,14 +20,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-/// How often to check whether a snapshot is due.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
 /// Delay between attempts to complete an interrupted membership change.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-
-/// Delay between log purges, so that openraft can process other requests.
-const PURGE_DELAY: Duration = Duration::from_millis(20);
 
 /// Watches openraft's metrics.
 pub(crate) struct LeadershipWatcher {
@@ -44,21 +36,9 @@ pub(crate) struct LeadershipWatcher {
 }
 
 impl LeadershipWatcher {
-    /// Starts the watcher and the snapshot scheduler. Both run until shutdown.
-    pub(crate) fn start(
-        self,
-        log: LogStore,
-        triggers: SnapshotTriggers,
-    ) -> watch::Receiver<Leadership> {
+    /// Starts the watcher, which runs until shutdown.
+    pub(crate) fn start(self) -> watch::Receiver<Leadership> {
         let (leadership, leadership_rx) = watch::channel(Leadership::Unknown);
-        let scheduler = SnapshotScheduler {
-            raft: self.raft.clone(),
-            log,
-            triggers,
-            bytes_at_request: 0,
-            requested_index: None,
-        };
-        tokio::spawn(scheduler.run(self.stop.clone()));
         tokio::spawn(self.run(leadership));
         leadership_rx
     }
@@ -202,67 +182,6 @@ pub(crate) async fn finish_membership_change(raft: Raft) {
             warn!(%error, "failed to complete the membership change; retrying");
             tokio::time::sleep(RETRY_DELAY).await;
         }
-    }
-}
-
-/// Triggers snapshots and purges the log.
-struct SnapshotScheduler {
-    raft: Raft,
-    log: LogStore,
-    triggers: SnapshotTriggers,
-    /// Total bytes appended as of the last snapshot request.
-    bytes_at_request: u64,
-    /// The applied index as of the last snapshot request. `None` once that snapshot completes.
-    requested_index: Option<u64>,
-}
-
-impl SnapshotScheduler {
-    async fn run(mut self, stop: CancellationToken) {
-        let mut interval = tokio::time::interval(POLL_INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                _ = interval.tick() => {}
-                () = stop.cancelled() => break,
-            }
-            if self.tick().await.is_err() {
-                break;
-            }
-        }
-    }
-
-    /// Purges the log after a snapshot completes, and requests the next snapshot once enough
-    /// entries or bytes have accumulated.
-    async fn tick(&mut self) -> Result<(), openraft::error::Fatal<u64>> {
-        let metrics = self.raft.metrics().borrow().clone();
-        let Some(applied) = metrics.last_applied.map(|id| id.index) else {
-            return Ok(());
-        };
-        let snapshot_index = metrics.snapshot.map_or(0, |id| id.index);
-
-        // Once the requested snapshot completes, purge the preceding entries in small steps.
-        if self
-            .requested_index
-            .is_some_and(|index| snapshot_index >= index)
-        {
-            self.requested_index = None;
-            let bytes_kept = self.triggers.bytes_kept;
-            for point in self.log.purge_points(bytes_kept, snapshot_index) {
-                self.raft.trigger().purge_log(point).await?;
-                tokio::time::sleep(PURGE_DELAY).await;
-            }
-        }
-
-        let appended_bytes = self.log.appended_bytes();
-        let is_due = applied.saturating_sub(snapshot_index) >= self.triggers.entries
-            || appended_bytes - self.bytes_at_request >= self.triggers.bytes;
-        // Two requests at the same log index would build the same snapshot twice.
-        if is_due && self.requested_index.is_none() && applied > snapshot_index {
-            self.requested_index = Some(applied);
-            self.bytes_at_request = appended_bytes;
-            self.raft.trigger().snapshot().await?;
-        }
-        Ok(())
     }
 }
 

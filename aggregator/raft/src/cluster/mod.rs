@@ -6,6 +6,7 @@ pub(crate) mod follower;
 pub(crate) mod leadership;
 mod progress;
 pub(crate) mod read_index;
+mod snapshots;
 pub(crate) mod status;
 mod time;
 
@@ -32,6 +33,7 @@ use uuid::Uuid;
 use crate::clock::{Clock, wall_clock};
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::leadership::LeadershipWatcher;
+use crate::cluster::snapshots::SnapshotScheduler;
 use crate::cluster::status::{ClusterStatus, Leadership};
 use crate::disk::DiskTrend;
 use crate::failure::Failure;
@@ -144,7 +146,14 @@ impl Cluster {
             metrics_updated_at: metrics_updated_at.clone(),
             stop: stop.clone(),
         };
-        let leadership = watcher.start(log.clone(), config.snapshot);
+        let leadership = watcher.start();
+
+        let scheduler = SnapshotScheduler {
+            raft: raft.clone(),
+            log: log.clone(),
+            triggers: config.snapshot,
+        };
+        scheduler.start(stop.clone());
 
         let inner = Inner {
             member_id: config.member_id,

@@ -13,9 +13,6 @@ use openraft::error::{CheckIsLeaderError, RaftError};
 /// How long to wait for quorum confirmation and for this member to catch up.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timeout for writing a snapshot.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
-
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 const QUORUM_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -47,34 +44,6 @@ impl Cluster {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
-    }
-
-    /// Snapshots this member's applied state. Returns the index of the last entry in the snapshot.
-    pub async fn snapshot(&self) -> Result<u64, OperationError> {
-        let started_at = Instant::now();
-        let applied = self.status().applied_index.unwrap_or_default();
-        let unavailable = |reason: &str| OperationError::Unavailable {
-            reason: reason.to_owned(),
-        };
-        self.inner
-            .raft
-            .trigger()
-            .snapshot()
-            .await
-            .map_err(|_| unavailable("this member is shutting down"))?;
-
-        loop {
-            match self.status().snapshot_index {
-                Some(index) if index >= applied => return Ok(index),
-                Some(_) | None if started_at.elapsed() > SNAPSHOT_TIMEOUT => {
-                    return Err(unavailable(
-                        "the snapshot is still in progress; run `tiercelctl cluster status` to \
-                         check its index",
-                    ));
-                }
-                Some(_) | None => tokio::time::sleep(POLL_INTERVAL).await,
-            }
-        }
     }
 
     /// Returns the commit index once a quorum has confirmed that this member is the leader.
