@@ -157,7 +157,7 @@ mod tests {
     fn limits_allow_the_documented_number_of_agents() {
         assert_eq!(Budget::new(128 * MIB).agents_max, 1_000);
         // Leave room for stale connections and certificate renewals.
-        assert!(Budget::default().agents_max >= 5_200);
+        assert!(Budget::default().agents_max >= 5_400);
         assert!(Budget::new(2048 * MIB).agents_max >= 10_400);
     }
 }

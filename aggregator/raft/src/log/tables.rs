@@ -40,9 +40,9 @@ const WRITE_COUNT: &str = "writes";
 /// Size of the checksum at the end of each entry and value.
 const CHECKSUM_BYTES: usize = 4;
 
-/// Page cache size. Recent entries are already in memory, so entries are mostly read from the file
-/// after a restart and for peers that lag far behind.
-pub(super) const CACHE_BYTES: usize = 16 << 20;
+/// Page cache size. Every written page enters the cache, but few are read again: recent entries are
+/// already in memory, and older ones are only read in sequence.
+pub(super) const CACHE_BYTES: usize = 2 << 20;
 
 /// The open log file.
 #[derive(Debug)]
