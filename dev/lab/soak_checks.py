@@ -13,6 +13,8 @@ MEMORY_GROWTH_MAX = 0.1
 # Allows for agents that move between members, and for an agent's short-lived helpers.
 DESCRIPTOR_GROWTH_MAX = 4
 INTERNAL_PREFIX = "Tiercel internal: "
+# One login raises most of the alerts, so its incident can use up the quota for uploading journal entries.
+OVER_QUOTA_SERIES = 'tiercel_agent_journal_entries_lost_total{reason="too_much_activity"}'
 RESTART_RULES = {"monitoring gap", "signal sent to agent"}
 
 
@@ -119,15 +121,29 @@ def check_agent_balance(agent):
 def check_agent_counters(soak):
     totals = {agent.name: check_agent_balance(agent) for agent in soak.agents}
     for agent in soak.agents:
-        metrics = agent.metrics().items()
-        losses = [f"{name} {value:.0f}" for name, value in metrics if re.search("_(dropped|lost)_total", name) and value]
-        check_empty(f"losses on {agent.name}", losses)
+        metrics = agent.metrics()
+        if OVER_QUOTA_SERIES in metrics:
+            metrics["tiercel_agent_journal_entries_lost_total"] -= metrics.pop(OVER_QUOTA_SERIES)
+        losses = {name: value for name, value in metrics.items() if re.search("_(dropped|lost)_total", name) and value}
+        check_equal(f"losses on {agent.name}", losses, {})
 
     name = soak.steady_agent.name
     total = totals[name]
     stored = [alert for alert in soak.steady_member.alerts() if alert["sender"] == {"kind": "agent", "name": name}]
     check_equal(f"alerts stored from {name}", len(stored), total("alerts"))
     return f"{name}: {total('events_captured')} events, none dropped; {len(stored)} alerts raised, acked and stored"
+
+
+def check_upload_quotas(soak):
+    """Entries that weren't uploaded must appear as a gap in an incident."""
+    incidents = soak.lab.api("incidents?limit=1000")["incidents"]
+    details = (soak.lab.api(f"incidents/{incident['id']}") for incident in incidents)
+    gaps = [gap for detail in details for gap in detail["activity"]["gaps"]]
+
+    skipped = {agent.name: int(agent.metrics().get(OVER_QUOTA_SERIES, 0)) for agent in soak.agents}
+    for name in filter(skipped.get, skipped):
+        assert any(name in gap and "too much activity" in gap for gap in gaps), f"no gap for {name}: {gaps}"
+    return "journal entries over the quota: " + ", ".join(f"{name} {count}" for name, count in skipped.items())
 
 
 def check_exits(soak):
@@ -183,6 +199,7 @@ CHECKS = {
     "notifications": check_notifications,
     "cluster counters": check_cluster_counters,
     "agent counters": check_agent_counters,
+    "upload quotas": check_upload_quotas,
     "exits": check_exits,
     "internal alerts": check_internal_alerts,
     "health": check_health,
