@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::cluster::config::SnapshotTriggers;
 use crate::log::LogStore;
 use crate::protocol::operation::OperationError;
-use crate::protocol::types::{MemberId, Raft};
+use crate::protocol::types::{MemberId, Raft, RaftMetrics};
 
 /// How often to check whether a snapshot is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -86,18 +86,21 @@ impl SnapshotScheduler {
 /// Makes sure that a snapshot includes the applied entry at `index`, and returns that snapshot's
 /// last index.
 async fn snapshot_through(raft: &Raft, index: u64) -> Result<u64, Fatal<MemberId>> {
+    let completed = |metrics: &RaftMetrics| {
+        let snapshot_index = metrics.snapshot?.index;
+        (snapshot_index >= index).then_some(snapshot_index)
+    };
+
     let mut metrics = raft.metrics();
     loop {
-        let current = metrics.borrow().snapshot;
-        if let Some(snapshot) = current.filter(|snapshot| snapshot.index >= index) {
-            return Ok(snapshot.index);
+        if let Some(snapshot_index) = completed(&metrics.borrow()) {
+            return Ok(snapshot_index);
         }
 
-        // openraft ignores the request if it's already building a snapshot, which may be too old.
+        // openraft ignores the request while it builds an older snapshot, so keep asking. If
+        // openraft stops, the next request fails.
         raft.trigger().snapshot().await?;
-        metrics
-            .wait_for(|metrics| metrics.snapshot != current)
-            .await
-            .map_err(|_| Fatal::Stopped)?;
+        let wait = metrics.wait_for(|metrics| completed(metrics).is_some());
+        drop(tokio::time::timeout(POLL_INTERVAL, wait).await);
     }
 }
