@@ -281,7 +281,7 @@ impl Size {
     }
 }
 
-fn item_bytes(item: &Item) -> usize {
+pub(super) fn item_bytes(item: &Item) -> usize {
     item.encoded_len().max(ITEM_BYTES_MIN)
 }
 

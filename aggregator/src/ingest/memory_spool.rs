@@ -17,14 +17,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tracing::debug;
 
+use super::batcher::item_bytes;
 use super::submit::AlertSubmitter;
 
 /// The maximum number of pending requests; any more are rejected. Falco sends one request at a
 /// time, so this is also how many Falco instances can wait for a leader.
 const REQUESTS_MAX: usize = 1024;
 
-/// A batch stops accepting requests at this size, and larger requests are split. A batch is
-/// therefore at most twice this size, which fits in one proposal.
+/// A batch stops accepting requests at this encoded size, and larger requests are split. A batch is
+/// therefore about twice this size at most, which fits in one proposal.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// How long to retry a request. Elections take only seconds, but this also covers a restart of most
@@ -45,9 +46,15 @@ pub struct MemorySpool {
 
 /// Alerts that are stored in the same proposal.
 #[derive(Debug)]
-struct Request {
-    alerts: Vec<StoredAlert>,
+struct Part {
+    items: Vec<Item>,
+    /// The size in the log, which includes each alert's origin and receivers.
     bytes: usize,
+}
+
+#[derive(Debug)]
+struct Request {
+    part: Part,
     expires_at: Instant,
     result_tx: oneshot::Sender<Result<(), ProposeError>>,
     _permit: Arc<OwnedSemaphorePermit>,
@@ -91,14 +98,12 @@ impl MemorySpool {
     /// Enqueues alerts as one request and returns a channel for the result.
     fn add(
         &self,
-        alerts: Vec<StoredAlert>,
+        part: Part,
         permit: Arc<OwnedSemaphorePermit>,
     ) -> Result<oneshot::Receiver<Result<(), ProposeError>>, ProposeError> {
-        let bytes = alerts.iter().map(|alert| alert.body.len()).sum::<usize>();
         let (result_tx, result_rx) = oneshot::channel();
         let request = Request {
-            alerts,
-            bytes,
+            part,
             expires_at: Instant::now() + STORE_TIMEOUT,
             result_tx,
             _permit: permit,
@@ -113,14 +118,15 @@ impl MemorySpool {
 
 impl StoreAlerts for MemorySpool {
     fn store(&self, alerts: Vec<StoredAlert>) -> BoxFuture<'_, Result<(), ProposeError>> {
-        let bytes = alerts.iter().map(|alert| alert.body.len()).sum();
+        let parts = split(alerts);
+        let bytes = parts.iter().map(|part| part.bytes).sum();
         let Some(permit) = self.reserve(bytes).map(Arc::new) else {
             return Box::pin(std::future::ready(Err(ProposeError::Busy)));
         };
 
-        let requests: Vec<_> = split(alerts)
+        let requests: Vec<_> = parts
             .into_iter()
-            .map(|alerts| self.add(alerts, permit.clone()))
+            .map(|part| self.add(part, permit.clone()))
             .collect();
         Box::pin(async move {
             for result_rx in requests {
@@ -131,18 +137,20 @@ impl StoreAlerts for MemorySpool {
     }
 }
 
-/// Splits alerts into parts of at most [`BATCH_BYTES_MAX`] bytes. No single alert is larger.
-fn split(alerts: Vec<StoredAlert>) -> Vec<Vec<StoredAlert>> {
-    let mut parts: Vec<Vec<StoredAlert>> = Vec::new();
-    let mut bytes = usize::MAX;
-    for alert in alerts {
-        bytes = bytes.saturating_add(alert.body.len());
+/// Splits alerts into parts of at most [`BATCH_BYTES_MAX`] bytes. A larger alert gets its own part.
+fn split(alerts: Vec<StoredAlert>) -> Vec<Part> {
+    let mut parts: Vec<Part> = Vec::new();
+    for item in alerts.into_iter().map(Item::Alert) {
+        let bytes = item_bytes(&item);
         match parts.last_mut() {
-            Some(part) if bytes <= BATCH_BYTES_MAX => part.push(alert),
-            Some(_) | None => {
-                bytes = alert.body.len();
-                parts.push(vec![alert]);
+            Some(part) if part.bytes + bytes <= BATCH_BYTES_MAX => {
+                part.items.push(item);
+                part.bytes += bytes;
             }
+            Some(_) | None => parts.push(Part {
+                items: vec![item],
+                bytes,
+            }),
         }
     }
     parts
@@ -199,7 +207,7 @@ impl Forwarder {
     }
 
     fn batch_bytes(&self) -> usize {
-        self.batch.iter().map(|request| request.bytes).sum()
+        self.batch.iter().map(|request| request.part.bytes).sum()
     }
 
     /// Proposes the current requests as one batch, and advances the sequence number on success.
@@ -215,8 +223,8 @@ impl Forwarder {
             first: self.stream.next,
             previous_time_nanos: None,
         };
-        let alerts = self.batch.iter().flat_map(|request| &request.alerts);
-        let items = alerts.cloned().map(Item::Alert).collect();
+        let items = self.batch.iter().flat_map(|request| &request.part.items);
+        let items = items.cloned().collect();
 
         let is_forwarded = false;
         let admitted = self

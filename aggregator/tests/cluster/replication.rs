@@ -7,7 +7,7 @@ use tiercel_api::StoreAlerts as _;
 use tiercel_proto::v1;
 use tiercel_proto::v1::raft_client::RaftClient;
 use tiercel_raft::{Leadership, ProposeError, SnapshotTriggers};
-use tiercel_state::{Command, Route, Sender, State, UnixMillis};
+use tiercel_state::{Command, Route, Sender, State, Target, UnixMillis};
 use tiercel_tls::{ClientTls, Role};
 
 use crate::agent::{self, Agent, BatchResponse};
@@ -144,6 +144,29 @@ fn memory_spool_survives_leader_changes() {
             harness.member(survivor).cluster.counters().accepted,
             2 * 399 + 100
         );
+    });
+}
+
+/// These alerts are small, but their receivers make them too large for one log entry.
+#[test]
+fn memory_spool_splits_requests_by_encoded_size() {
+    run(async {
+        let mut harness = Harness::new(1);
+        harness.start_all().await;
+
+        let parser = Parser::new(Route::root("hook".into(), Vec::new()));
+        let mut alert = parser
+            .parse_alert(&agent::alert("a"), Sender::cluster())
+            .unwrap();
+        let receivers = (0..100).map(|number| Target::ungrouped(format!("{number:060}")));
+        alert.targets = receivers.collect();
+
+        let spool = MemorySpool::start(harness.member(1).submitter.clone());
+        let store = spool.store(vec![alert; 1_000]);
+        let stored = tokio::time::timeout(Duration::from_secs(60), store).await;
+
+        assert_eq!(stored, Ok(Ok(())));
+        assert_eq!(harness.member(1).cluster.counters().accepted, 1_000);
     });
 }
 
