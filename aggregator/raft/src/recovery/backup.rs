@@ -68,7 +68,7 @@ pub fn verify_backup(path: &Path, file: &[u8]) -> Result<Vec<Member>, BackupErro
 }
 
 pub(crate) fn encode(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
-    let snapshot = snapshot::encode(contents)?;
+    let mut file = snapshot::encode(contents)?;
     let manifest = Manifest {
         kind: KIND.to_owned(),
         cluster: contents.state.cluster_id(),
@@ -78,13 +78,14 @@ pub(crate) fn encode(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
             .map(|id| (id.leader_id.term, id.index)),
         created_at: wall_clock(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        bytes: snapshot.len() as u64,
-        sha256: sha256(&snapshot),
+        bytes: file.len() as u64,
+        sha256: sha256(&file),
     };
 
-    let mut file = serde_json::to_vec(&manifest).expect("manifest serializes to JSON");
-    file.push(b'\n');
-    file.extend(snapshot);
+    // Insert the line in place, because the snapshot can be too large to copy.
+    let mut line = serde_json::to_vec(&manifest).expect("manifest serializes to JSON");
+    line.push(b'\n');
+    file.splice(..0, line);
     Ok(file)
 }
 
