@@ -77,7 +77,7 @@ api tokens --cookie cookies --data '{"name": "unrouted"}' >/dev/null
 expect prints 'User eve at 10.0.0.254 asked to create API token eve/unrouted' api_as viewer alerts
 
 route=$(grep '^- .*sensitive request' "$root/docs/tasks/users.md")
-on 1 tiercelctl config show | sed "s/^\\( *\\)routes:$/&\\n\\1$route/" | on 1 tiercelctl config apply -
+on 1 tiercelctl config show | sed "s/^\\( *\\)routes:$/&\\n\\1  $route/" | on 1 tiercelctl config apply -
 expect prints 'sensitive request' api_as viewer routes
 { on 1 tiercelctl config show && echo 'history: {retention_time: 365days}'; } >shared.yaml
 api config --cookie cookies --data "$(jq --raw-input --slurp '{file: "shared.yaml", text: .}' shared.yaml)"
