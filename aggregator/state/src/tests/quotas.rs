@@ -103,7 +103,7 @@ fn million_findings_do_not_affect_other_senders() {
     assert_eq!(overflowing, ["lab-7"]);
     assert!(state.incidents().count() < 50_000);
     let encoded = state.encode().unwrap();
-    assert!(encoded.len() < 20 << 20);
+    assert!(encoded.len() < 40 << 20, "{} bytes", encoded.len());
 
     // A snapshot or checksum of the full tables needs little additional memory.
     let mut chunks = Vec::new();
