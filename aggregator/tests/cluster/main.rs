@@ -21,4 +21,3 @@ mod recovery;
 mod replication;
 mod revocation;
 mod silences;
-mod snapshots;
