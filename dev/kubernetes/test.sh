@@ -280,7 +280,7 @@ test_lost_volume() {
 
 test_members() {
   step 'scale from one aggregator to three, then five'
-  local namespace=tiercel-members replicas
+  local namespace=tiercel-members replicas old
   helm install tiercel deploy/helm/tiercel -n "$namespace" --create-namespace \
     --set aggregator.replicas=1 --wait
   ctl user add before-backup
@@ -294,6 +294,12 @@ test_members() {
     --set aggregator.replicas=3
   step 'scale down to three'
   replicas=3 run_docs chart-members 'replicas:-3'
+  expect has_voters 3
+
+  step 'replace a member'
+  old=$(kubectl -n "$namespace" get pod tiercel-aggregator-1 -o 'jsonpath={.metadata.uid}')
+  run_docs chart-members 'lost=tiercel'
+  expect are_pods_gone "$old"
   expect has_voters 3
 
   step 'restore a backup'
