@@ -116,14 +116,14 @@ impl Enricher {
             .set_privileges(id, Privileges::after_exec(task));
         self.processes.set_parent(id, parent);
 
-        // A process that was already gone from `/proc` has a placeholder without an origin. This
-        // event is the only way to identify its parent, so derive the origin now.
-        let needs_origin = self
-            .processes
-            .get(id)
-            .is_some_and(|process| process.origin.is_none());
+        // A process that was already gone from `/proc` has a placeholder, which inherited nothing.
+        // This event is the only way to identify its parent, so make up for the missed fork now.
+        let current = self.processes.get(id);
+        let needs_origin = current.is_some_and(|process| process.origin.is_none());
         let adoptive_parent = self.processes.get(parent).filter(|_| needs_origin).cloned();
-        let possible_server = self.possible_server(id);
+        let needs_ancestors = current.is_some_and(|process| process.fork_chain.is_empty());
+        let missed_creator = adoptive_parent.as_ref().filter(|_| needs_ancestors);
+        let possible_server = self.possible_server(missed_creator.map_or(id, |_| parent));
 
         let boot_offset_ns = self.boot_offset_ns;
         self.processes.update(id, |process| {
@@ -144,6 +144,13 @@ impl Enricher {
             origin::update_after_exec(process, &previous_program, self.host.as_mut());
             origin::record_ssh_client(process, exec);
         });
+        // This is a separate update because setting the container or login user resets the tree.
+        if let Some(creator) = missed_creator {
+            self.processes.update(id, |process| {
+                process.descend_from(creator);
+                servers::inherit(process, creator);
+            });
+        }
         self.open_logins.add(id, &self.processes);
         self.update_container_entry(id, Sighting::Exec(exec));
 

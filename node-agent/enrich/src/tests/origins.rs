@@ -291,6 +291,42 @@ fn exited_process_inherits_origin_after_missed_fork() {
 }
 
 #[test]
+fn missed_fork_does_not_change_ancestors_tree_or_server() {
+    let mut node = Node::new();
+    node.enricher.configure_provenance(|_| true);
+
+    // With a socket on stdin, the service counts as a server.
+    let executor = node.run(INIT, &["/usr/lib/systemd/systemd-executor"]);
+    let service = executor.in_cgroup("/system.slice/app.service");
+    let server = node.exec_with_client(service, &["/usr/bin/app"], Some("192.0.2.7"));
+    let shell = node.run(server, &["/usr/bin/bash"]);
+
+    for parent in [server, shell] {
+        let captured = node.fork(parent);
+        let [absent, placeholder] = [5_000, 6_000].map(|offset| Task {
+            pid: captured.pid + offset,
+            ..captured
+        });
+        // An event from a process that is already gone from `/proc` creates a placeholder.
+        assert_eq!(node.origin(placeholder), "");
+
+        let [expected, absent, placeholder] = [captured, absent, placeholder].map(|task| {
+            node.exec(task, &["/usr/bin/cat"]);
+            let event = node.enricher.handle(&open(task.pid, "/etc/shadow"));
+            let process = event.unwrap().process;
+            (
+                process.fork_chain.clone(),
+                process.inherited_tree,
+                process.server.clone(),
+            )
+        });
+        assert!(expected.2.is_some());
+        assert_eq!(absent, expected);
+        assert_eq!(placeholder, expected);
+    }
+}
+
+#[test]
 fn setuid_program_is_not_attributed_to_root() {
     let mut node = Node::new();
     node.log_in("192.0.2.7");
