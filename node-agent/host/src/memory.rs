@@ -3,6 +3,7 @@
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
@@ -18,13 +19,14 @@ const RECORD_BYTES_MAX: usize = 32 * 1024;
 /// By default, glibc uses `mmap` for large allocations, but switches to the heap after the first
 /// one is freed. That matters because aya parses the kernel's BTF twice: on the second pass, every
 /// vector reallocation would leave a hole in the heap, 5 to 12 MB in total.
+///
+/// `M_TRIM_THRESHOLD` must stay low. `malloc_trim` doesn't shrink the end of a thread's arena, so
+/// each arena could keep that much free memory forever.
 pub fn configure_allocator() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: These calls only set thresholds. Setting either one disables their dynamic
-    // adjustment.
+    // SAFETY: This only sets a threshold, and disables the dynamic adjustment of all thresholds.
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, 2 << 20);
-        libc::mallopt(libc::M_TRIM_THRESHOLD, 32 << 20);
     }
 }
 
@@ -35,6 +37,15 @@ pub fn trim_heap() {
     // SAFETY: `malloc_trim` may be called at any time; it releases only unused pages.
     unsafe {
         libc::malloc_trim(0);
+    }
+}
+
+/// Calls [`trim_heap`] at the given interval. Otherwise, every thread's arena would stay as large as
+/// the largest journal search or burst of events that it has handled.
+pub async fn trim_heap_every(interval: Duration) {
+    loop {
+        tokio::time::sleep(interval).await;
+        trim_heap();
     }
 }
 
@@ -180,6 +191,43 @@ fn unused_range(line: &str, page_bytes: usize) -> Option<Range<usize>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(target_env = "gnu")]
+    #[tokio::test]
+    async fn memory_freed_by_other_threads_is_returned() {
+        // Small enough to come from the thread's arena.
+        const BLOCK_BYTES: usize = 64 << 10;
+
+        fn is_resident(address: usize) -> bool {
+            let page_bytes = usize::try_from(procfs::page_size()).unwrap();
+            let page = (address - address % page_bytes) as *mut libc::c_void;
+            let mut flags = 0;
+            // SAFETY: The kernel writes one byte per page, and doesn't access the page itself.
+            unsafe { libc::mincore(page, 1, &raw mut flags) == 0 && flags & 1 == 1 }
+        }
+
+        configure_allocator();
+        tokio::spawn(trim_heap_every(Duration::from_millis(1)));
+
+        // The block that stays allocated leaves a hole below it, and the end of the arena above it.
+        let (addresses, _kept) = std::thread::spawn(|| {
+            let mut blocks: [_; 256] = std::array::from_fn(|_| vec![1_u8; BLOCK_BYTES]);
+            let middle = |block: &Vec<u8>| block.as_ptr().addr() + BLOCK_BYTES / 2;
+            let addresses = blocks.each_ref().map(middle);
+            assert!(addresses.iter().copied().all(is_resident));
+            (addresses, std::mem::take(&mut blocks[128]))
+        })
+        .join()
+        .unwrap();
+
+        let resident = || addresses.iter().filter(|&&at| is_resident(at)).count();
+        let trimmed = tokio::time::timeout(Duration::from_secs(10), async {
+            while resident() > 32 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        });
+        assert!(trimmed.await.is_ok(), "{} blocks are resident", resident());
+    }
 
     #[test]
     fn constants_exclude_relocated_data() {

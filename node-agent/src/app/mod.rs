@@ -5,7 +5,7 @@ mod running;
 mod stop_cause;
 mod supervision;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use actix::System;
 use anyhow::Context as _;
@@ -26,6 +26,8 @@ use crate::{exporter, status};
 
 /// Number of worker threads in the main runtime. The pipeline stages run on dedicated threads.
 const RUNTIME_THREADS: usize = 2;
+
+const HEAP_TRIM_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs the agent until it receives a shutdown signal or the configured run time elapses.
 ///
@@ -70,6 +72,7 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
             .transpose()?;
 
         trim_and_lock_memory();
+        tokio::spawn(memory::trim_heap_every(HEAP_TRIM_INTERVAL));
         info!(node = config.node_name, source = engine_name, took = ?started.elapsed(), "agent started");
         supervision::notify_ready();
 
