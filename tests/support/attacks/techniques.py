@@ -112,8 +112,10 @@ def fast_open():
 
 
 def multipath():
-    """Connects over MPTCP, or over TCP if the kernel doesn't support MPTCP."""
-    socket.socket(proto=262 if os.path.exists('/proc/sys/net/mptcp') else 0).connect(REMOTE)
+    """Connects over MPTCP, or over TCP if the kernel lacks MPTCP or has it disabled."""
+    setting = '/proc/sys/net/mptcp/enabled'
+    is_enabled = os.path.exists(setting) and int(open(setting).read())
+    socket.socket(proto=262 if is_enabled else 0).connect(REMOTE)
 
 
 def link_unnamed(path):
