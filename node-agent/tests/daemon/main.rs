@@ -735,11 +735,10 @@ fn replay_is_deterministic() {
     );
     assert_eq!(replay(), first);
 
-    // A recording with one flipped bit is rejected.
+    // A recording with one flipped bit is rejected. The last byte is always part of a payload.
     let corrupt = dir.path().join("corrupt.tcap");
     let mut bytes = fs::read(&recording).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
+    *bytes.last_mut().unwrap() ^= 1;
     fs::write(&corrupt, bytes).unwrap();
     let output = agent_command(&["replay"]).arg(&corrupt).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
