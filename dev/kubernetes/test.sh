@@ -320,6 +320,7 @@ test_members() {
   list_contains user before-loss
 
   step 'scale down to one'
+  kubectl -n "$namespace" rollout status statefulset/tiercel-aggregator --timeout 5m
   replicas=1 removed='3 2' run_docs chart-members 'replicas:-3'
   expect has_voters 1
   trigger_alert last
