@@ -145,7 +145,7 @@ test-cost: ## count the instructions that the agent adds to syscalls in QEMU, an
 
 test-falco-chart: ## test every value in Falco's Helm charts, and run the attack tests with Falco's DaemonSet mounts (as root)
 	@dev/setup.sh test
-	$(CARGO) build --locked -p tiercel-agent -p tiercel-certs -p tiercelctl
+	$(CARGO) build --locked -p tiercelctl
 	PATH="$$PATH:.tools/kubernetes/bin" .tools/bin/python tests/operations/helm/leaves.py target/debug/tiercelctl .compat-data/charts/*/values.yaml
 	@dev/kubernetes/test-agent.sh falco-pod-agent.sh
 

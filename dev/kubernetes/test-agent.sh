@@ -3,6 +3,8 @@
 #   test-agent.sh falco-pod-agent.sh|confined-agent.sh [NEXTEST-ARGUMENT...]
 set -euo pipefail
 cd "$(dirname "$0")"
+# The tests also run our other binaries, which nextest doesn't build.
+cargo build --workspace --bins --tests --locked
 # Skip most self-protection tests. Also skip the benign workloads, which start their own agent on a
 # test host.
 TIERCEL_TEST_AGENT=$PWD/$1 exec cargo nextest run --locked --no-fail-fast --success-output never \

@@ -366,8 +366,6 @@ test_privileges() {
     sh -c 'wget -qO- http://127.0.0.1:8765/metrics' |
     grep -x 'tiercel_agent_seccomp_active 1'
   export AGENT_CONTAINER=$PWD/container.json
-  # The tests also run our other binaries, which nextest doesn't build.
-  cargo build --manifest-path "$root/Cargo.toml" --workspace --bins --tests --locked
   "$root/dev/kubernetes/test-agent.sh" confined-agent.sh
   # The excluded test needs to substitute its own mounts for the host's.
   TIERCEL_TEST_AGENT=$root/dev/kubernetes/confined-agent.sh cargo nextest run \
