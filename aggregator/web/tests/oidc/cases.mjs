@@ -339,6 +339,8 @@ async function faults() {
   assert.equal((await logIn(ada)).name, session.name);
 
   const discovery = "/.well-known/openid-configuration";
+  // Generating a key in the handler could take longer than the aggregator's request timeout.
+  const unknownKey = newKey();
   const stripSignature = ({ body }) => {
     body.id_token = `${Buffer.from('{"alg":"none"}').toString("base64url")}.${body.id_token.split(".")[1]}.`;
   };
@@ -352,7 +354,7 @@ async function faults() {
   };
   for (const [fault, reason] of [
     [
-      intercept("/token", ({ body }) => reissueIdToken(body, {}, newKey())),
+      intercept("/token", ({ body }) => reissueIdToken(body, {}, unknownKey)),
       "Signature verification failed",
     ],
     [intercept("/token", stripSignature), "No signature"],
