@@ -156,8 +156,19 @@ def check_exits(soak):
     return ", ".join(f"{process.name} {len(process.signals)}" for process in processes) + ", all requested"
 
 
+def reports_missed_comparisons(alert):
+    """Matches the warning about a member that was down for two history comparisons in a row, and its recovery.
+
+    The attempts are a minute apart, so two separate restarts can cause this.
+    """
+    fields = alert["output_fields"]
+    return fields.get("component.name") == "history_replica" and (
+        fields["component.state"] == "ok" or "could not compare the history with all members" in alert["output"]
+    )
+
+
 def check_internal_alerts(soak):
-    rules = (alert["rule"] for alert in soak.steady_member.alerts())
+    rules = (alert["rule"] for alert in soak.steady_member.alerts() if not reports_missed_comparisons(alert))
     internal = Counter(rule.removeprefix(INTERNAL_PREFIX) for rule in rules if rule.startswith(INTERNAL_PREFIX))
     kills = sum(agent.signals.count(SIGKILL) for agent in soak.agents)
     check_empty("unexpected internal alerts", set(internal) - RESTART_RULES)
