@@ -180,9 +180,9 @@ chaos: ## inject faults into a real cluster (SEED=1, SEEDS=20); fails on a lost 
 	$(CARGO) build --locked -p tiercel-aggregator -p tiercel-certs -p tiercel-loadtest
 	target/debug/tiercel-loadtest chaos --seed $(SEED) --seeds $(SEEDS)
 
-soak: MINUTES ?= 60
+soak: MINUTES ?= 120
 soak: export TIERCEL_BIN_DIR ?= $(CURDIR)/target/release
-soak: ## run work, intrusions and restarts in a three-member lab (MINUTES=60, SEED=1); fails on a lost alert or a leak (uses sudo)
+soak: ## run work, intrusions and restarts in a three-member lab (MINUTES=120, SEED=1); fails on a lost alert or a leak (uses sudo)
 	@dev/setup.sh lab
 	$(CARGO) build --release --locked $(BINARIES)
 	dev/as-root.sh /usr/bin/python3 -B dev/lab/soak.py --minutes $(MINUTES) --seed $(SEED)
