@@ -85,6 +85,15 @@ fn syntax_errors_have_an_offset_and_a_message() {
 }
 
 #[test]
+fn syntax_error_after_a_no_break_space_names_the_last_word() {
+    let error = parse("proc.name = a\u{a0}and proc.pname = b", DEPTH_MAX).unwrap_err();
+    assert_eq!(
+        error.message,
+        "unexpected token after 'and', expecting 'or', 'and'"
+    );
+}
+
+#[test]
 fn nesting_within_the_limit_is_accepted() {
     let nested = |depth| {
         format!(

@@ -74,17 +74,14 @@ fn parse_all(text: &str, mut parser: Parser<'_>) -> Result<Expression, ParseErro
 
 /// Returns the last word or symbol in `text`.
 fn last_token(text: &str) -> &str {
+    let is_separator = |c: char| c.is_whitespace() || "=<>!(),".contains(c);
     let text = text.trim_end();
-    let start = text
-        .rfind(|c: char| c.is_whitespace() || "=<>!(),".contains(c))
-        .map_or(0, |at| at + 1);
-    if start < text.len() {
-        &text[start..]
-    } else {
-        text.char_indices()
-            .next_back()
-            .map_or("", |(at, _)| &text[at..])
-    }
+    let word = text
+        .rsplit(is_separator)
+        .next()
+        .filter(|word| !word.is_empty());
+    word.or_else(|| text.rmatches(is_separator).next())
+        .unwrap_or_default()
 }
 
 struct Parser<'a> {
