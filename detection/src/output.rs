@@ -1,6 +1,6 @@
 //! Output format strings, such as `file=%fd.name gparent=%proc.aname[2]`.
 
-use tiercel_alert::{FieldValue, Text};
+use tiercel_alert::{FieldValue, Text, split_at_boundary, truncate};
 
 use crate::condition::ast::{Argument, Operand, Transformer};
 use crate::condition::{Source, compile_operand, parse_operand};
@@ -67,30 +67,24 @@ impl Format {
         text: &str,
         match_variable: impl Fn(&str) -> Option<usize>,
     ) -> Result<Self, FormatError> {
-        let body = text.strip_prefix('*').unwrap_or(text);
-        let start = text.len() - body.len();
-
         let mut tokens = Vec::new();
-        let mut position = 0;
-        while let Some(text_length) = body[position..].find('%') {
-            if text_length > 0 {
-                tokens.push(Token::Text(
-                    body[position..position + text_length].to_owned(),
-                ));
+        let mut rest = text.strip_prefix('*').unwrap_or(text);
+        while let Some((literal, value)) = rest.split_once('%') {
+            if !literal.is_empty() {
+                tokens.push(Token::Text(literal.to_owned()));
             }
-            position += text_length;
 
-            let rest = &body[position + 1..];
-            let (token, length) = match match_variable(rest) {
-                Some(length) => (Token::Variable(rest[..length].into()), length),
-                None => parse_value(rest)
-                    .map_err(|message| format_error(start + position, rest, message))?,
+            let percent_offset = text.len() - value.len() - 1;
+            let (token, length) = match match_variable(value) {
+                Some(length) => (Token::Variable(truncate(value, length).into()), length),
+                None => parse_value(value)
+                    .map_err(|message| format_error(percent_offset, value, message))?,
             };
             tokens.push(token);
-            position += 1 + length;
+            (_, rest) = split_at_boundary(value, length);
         }
-        if position < body.len() {
-            tokens.push(Token::Text(body[position..].to_owned()));
+        if !rest.is_empty() {
+            tokens.push(Token::Text(rest.to_owned()));
         }
 
         tokens.shrink_to_fit();
@@ -229,12 +223,9 @@ fn push_padded(line: &mut String, text: &str, width: Option<usize>) {
     let Some(width) = width.filter(|width| *width > 0) else {
         return line.push_str(text);
     };
-    let length = (0..=width.min(text.len()))
-        .rev()
-        .find(|index| text.is_char_boundary(*index))
-        .unwrap_or(0);
-    line.push_str(&text[..length]);
-    line.extend(std::iter::repeat_n(' ', width - length));
+    let text = truncate(text, width);
+    line.push_str(text);
+    line.extend(std::iter::repeat_n(' ', width - text.len()));
 }
 
 /// Parses the token after a `%`: an optional width followed by a field or transformer. Returns the
@@ -242,7 +233,8 @@ fn push_padded(line: &mut String, text: &str, width: Option<usize>) {
 /// error or an unknown field.
 fn parse_value(text: &str) -> Result<(Token, usize), Option<String>> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let width = match &text[..digits] {
+    let (number, rest) = split_at_boundary(text, digits);
+    let width = match number {
         "" => None,
         number => match number.parse() {
             Ok(width @ 0..=WIDTH_MAX) => Some(width),
@@ -252,7 +244,6 @@ fn parse_value(text: &str) -> Result<(Token, usize), Option<String>> {
 
     // Text can directly follow a field, as in `%proc.nameand`, so the condition parser is only used
     // for transformers.
-    let rest = &text[digits..];
     let (operand, length) = match parse_operand(rest) {
         Some((Operand::Transformer(transformer), length)) => {
             (Operand::Transformer(transformer), length)
@@ -283,7 +274,7 @@ fn parse_field(text: &str, width: Option<usize>) -> Result<(Token, usize), Optio
         )));
     }
     let token = Token::Value {
-        key: text[..length].into(),
+        key: truncate(text, length).into(),
         source: Source::Field(field),
         width,
         fields: Vec::new(),

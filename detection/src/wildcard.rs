@@ -11,10 +11,10 @@ pub(crate) fn matches_wildcard(pattern: &str, text: &str) -> bool {
         return rest.is_empty();
     };
     for part in parts {
-        let Some(at) = rest.find(part) else {
+        let Some((_, after)) = rest.split_once(part) else {
             return false;
         };
-        rest = &rest[at + part.len()..];
+        rest = after;
     }
     rest.ends_with(last)
 }

@@ -298,13 +298,13 @@ pub fn is_internal_address(address: IpAddr) -> bool {
 pub fn urls(command_line: &str) -> impl Iterator<Item = &str> {
     let words = command_line.split(|ch: char| ch.is_whitespace() || "'\"`;|<>()".contains(ch));
     words.filter_map(|word| {
-        let separator = word.find("://")?;
+        let (head, location) = word.split_once("://")?;
 
         // The scheme may follow an option name, as in `--url=http://`.
-        let before_scheme = word[..separator].trim_end_matches(|ch: char| ch.is_ascii_alphabetic());
-        let has_host = word.len() > separator + "://".len();
-        let is_known_scheme = URL_SCHEMES.contains(&&word[before_scheme.len()..separator]);
-        (is_known_scheme && has_host).then(|| word[before_scheme.len()..].trim_end_matches('&'))
+        let before_scheme = head.trim_end_matches(|ch: char| ch.is_ascii_alphabetic());
+        let scheme = head.strip_prefix(before_scheme)?;
+        let url = word.strip_prefix(before_scheme)?.trim_end_matches('&');
+        (URL_SCHEMES.contains(&scheme) && !location.is_empty()).then_some(url)
     })
 }
 

@@ -4,6 +4,8 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
+use tiercel_alert::split_at_boundary;
+
 use crate::journal::is_sha256;
 use crate::v1::journal_entry::Kind;
 use crate::v1::{Connection, EntryId, JournalEntry};
@@ -51,12 +53,13 @@ impl Needle {
     pub fn matches(&self, text: &str) -> bool {
         self.forms.iter().any(|form| {
             text.match_indices(form.as_str()).any(|(start, _)| {
-                let after = &text[start + form.len()..];
+                let (before, rest) = split_at_boundary(text, start);
+                let (_, after) = split_at_boundary(rest, form.len());
                 let after = after.strip_prefix('.').unwrap_or(after);
 
                 // Allow a preceding dot, so that subdomains match.
                 !self.whole_word
-                    || !(text[..start].ends_with(is_word_char) || after.starts_with(is_word_char))
+                    || !(before.ends_with(is_word_char) || after.starts_with(is_word_char))
             })
         })
     }

@@ -4,6 +4,7 @@
 //! The lab has three monitored hosts (web-1, db-1 and app-1). Users log in to them from SSH clients
 //! A to D, each of which has its own address.
 
+#![expect(clippy::string_slice, reason = "a panic only fails the test")]
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
 use std::collections::BTreeSet;

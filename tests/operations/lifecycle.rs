@@ -1,6 +1,8 @@
 //! Runs the scripts in `dev/lifecycle`, which use operator commands to create, reconfigure, restore
 //! and upgrade a cluster.
 
+#![expect(clippy::string_slice, reason = "a panic only fails the test")]
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;

@@ -1,6 +1,8 @@
 //! Enforces crate dependency rules and directory size limits. Each error names the invariant that
 //! was violated.
 
+#![expect(clippy::string_slice, reason = "a panic only fails the test")]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,7 @@
 //! Enforces the direction of imports within each crate.
 
+#![expect(clippy::string_slice, reason = "a panic only fails the test")]
+
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::path::Path;

@@ -715,14 +715,16 @@ fn condition(
 /// Warns if YAML joined lines inside the quoted pattern of a `regex` operator.
 fn warn_about_folded_patterns(text: &Located<String>, document: &mut Document) {
     for (position, operator) in text.value.match_indices("regex") {
-        let pattern = text.value[position + operator.len()..].trim_start();
+        let (_, rest) = tiercel_alert::split_at_boundary(&text.value, position + operator.len());
+        let pattern = rest.trim_start();
         let Some(quote @ ('"' | '\'')) = pattern.chars().next() else {
             continue;
         };
 
         // The pattern ends at the next unescaped quote.
         let mut quotes = pattern.match_indices(quote).skip(1);
-        if let Some((end, _)) = quotes.find(|(end, _)| !pattern[..*end].ends_with('\\')) {
+        let is_escaped = |offset| tiercel_alert::truncate(pattern, offset).ends_with('\\');
+        if let Some((end, _)) = quotes.find(|(end, _)| !is_escaped(*end)) {
             let start = text.value.len() - pattern.len();
             document.warn_if_folded(text, start..start + end + 1);
         }

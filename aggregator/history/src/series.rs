@@ -79,7 +79,7 @@ impl SeriesLabels {
 /// Truncates a label value. Fields and tags can be arbitrarily long, and all series are saved to
 /// disk whenever a segment is written.
 fn truncate_label(text: &str) -> String {
-    text[..text.floor_char_boundary(tiercel_proto::NAME_BYTES_MAX)].to_owned()
+    tiercel_alert::truncate(text, tiercel_proto::NAME_BYTES_MAX).to_owned()
 }
 
 /// A counter's value and last update time.

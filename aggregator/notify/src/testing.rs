@@ -235,7 +235,8 @@ pub(crate) fn from_example(
     // to the `,` or `}` in a flow mapping.
     for line in &mut lines {
         while let Some((prefix, rest)) = line.split_once("/etc/tiercel/secrets/") {
-            let (name, suffix) = rest.split_at(rest.find(['}', ',']).unwrap_or(rest.len()));
+            let (name, suffix) =
+                tiercel_alert::split_at_boundary(rest, rest.find(['}', ',']).unwrap_or(rest.len()));
             let path = directory.path().join(name);
             let content = match name {
                 "aws-credentials" => {

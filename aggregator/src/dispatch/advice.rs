@@ -45,7 +45,8 @@ impl AdviceCache {
 }
 
 fn first_sentence(line: &str) -> &str {
-    line.find(". ").map_or(line, |end| &line[..=end])
+    line.find(". ")
+        .map_or(line, |end| tiercel_alert::truncate(line, end + 1))
 }
 
 #[cfg(test)]

@@ -138,9 +138,9 @@ impl Iterator for Documents<'_> {
         }
         self.count += 1;
 
-        let start = &self.rest[..self.rest.floor_char_boundary(QUOTED_BYTES_MAX)];
+        let start = tiercel_alert::truncate(self.rest, QUOTED_BYTES_MAX);
         let (document, length) = self.parse_next();
-        self.rest = &self.rest[length..];
+        (_, self.rest) = tiercel_alert::split_at_boundary(self.rest, length);
         Some(document.map_err(|error| DocumentError::Invalid {
             error,
             start: start.to_owned(),
@@ -159,7 +159,7 @@ impl Documents<'_> {
             None => values.byte_offset(),
             Some(_) => self.invalid_document_end(),
         };
-        let text = &self.rest[..end];
+        let text = tiercel_alert::truncate(self.rest, end);
 
         match (
             lenient_json::repair_with_limit(text, VALUES_MAX),

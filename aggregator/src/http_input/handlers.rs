@@ -274,7 +274,7 @@ fn rejection(reason: RejectionReason, message: &str, document: &Value) -> Reject
 
 /// Truncates `text` and strips control characters to prevent log injection.
 fn excerpt(text: &str) -> String {
-    let text = &text[..text.floor_char_boundary(EXCERPT_BYTES_MAX)];
+    let text = tiercel_alert::truncate(text, EXCERPT_BYTES_MAX);
     text.chars()
         .filter(|character| !character.is_control())
         .collect()

@@ -171,8 +171,7 @@ impl BundleSync {
 /// Limits the size of a status, which may have to wait for its turn. Drops all labels if they are
 /// too large, because a subset could select the wrong bundle.
 pub(super) fn limit_status(agent: &str, mut status: v1::BundleStatus) -> v1::BundleStatus {
-    let failure_bytes = status.failure.floor_char_boundary(FAILURE_REASON_BYTES_MAX);
-    status.failure = status.failure[..failure_bytes].to_owned();
+    status.failure = tiercel_alert::truncate(&status.failure, FAILURE_REASON_BYTES_MAX).to_owned();
     if status.received.len() > SIGNATURE_BYTES {
         status.received = Bytes::new();
     }

@@ -220,13 +220,13 @@ fn component(message: &v1::Component) -> Component {
         } else {
             State::Degraded
         },
-        reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned(),
+        reason: tiercel_alert::truncate(reason, REASON_BYTES_MAX).to_owned(),
         since_ms: message.since_unix_millis,
     }
 }
 
 fn truncate(text: &str) -> Text {
-    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into()
+    tiercel_alert::truncate(text, TEXT_BYTES_MAX).into()
 }
 
 #[cfg(test)]

@@ -277,7 +277,7 @@ fn field_text<'a>(fields: &'a [v1::Field], name: &str) -> Option<&'a str> {
 
 fn invalid_item(reason: &str) -> Item {
     Item::Invalid {
-        reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into(),
+        reason: tiercel_alert::truncate(reason, REASON_BYTES_MAX).into(),
     }
 }
 

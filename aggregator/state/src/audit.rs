@@ -120,7 +120,7 @@ fn truncated(text: &dyn fmt::Display) -> Text {
     let text = text.to_string();
     match text.len() {
         0..=TEXT_BYTES_MAX => text.into(),
-        _ => format!("{}...", &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]).into(),
+        _ => format!("{}...", tiercel_alert::truncate(&text, TEXT_BYTES_MAX)).into(),
     }
 }
 

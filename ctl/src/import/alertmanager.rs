@@ -405,14 +405,14 @@ struct Matcher<'a> {
 impl<'a> Matcher<'a> {
     /// Parses a matcher such as `severity =~ "critical|warning"`.
     fn parse(text: &'a str) -> Self {
-        let operator_start = text.find(['=', '!']).unwrap_or(text.len());
-        let (label, rest) = text.split_at(operator_start);
-
-        let is_two_chars = ["=~", "!=", "!~"]
-            .iter()
-            .any(|operator| rest.starts_with(operator));
-        let operator_length = if is_two_chars { 2 } else { 1 };
-        let (operator, value) = rest.split_at(operator_length.min(rest.len()));
+        let operator_start = text.find(['=', '!']);
+        let (label, rest) = operator_start
+            .and_then(|start| text.split_at_checked(start))
+            .unwrap_or((text, ""));
+        let (operator, value) = ["=~", "!=", "!~", "=", "!"]
+            .into_iter()
+            .find_map(|operator| Some((operator, rest.strip_prefix(operator)?)))
+            .unwrap_or_default();
         Self {
             label: label.trim().trim_matches('"'),
             operator,

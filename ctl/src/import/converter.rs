@@ -483,7 +483,7 @@ impl Converter {
 
     /// Returns the known sibling setting with the most similar name.
     fn similar_name(&self, path: &str) -> Option<String> {
-        let (parent, name) = path.split_at(path.rfind('.').map_or(0, |dot| dot + 1));
+        let (parent, name) = path.split_at_checked(path.rfind('.').map_or(0, |dot| dot + 1))?;
         let siblings: Vec<_> = self
             .known_paths
             .iter()

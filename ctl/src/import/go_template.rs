@@ -190,7 +190,7 @@ fn split_words(text: &str) -> Result<Vec<&str>> {
             '(' => open_parentheses += 1,
             ')' => open_parentheses -= 1,
             _ if open_parentheses == 0 && (c == '|' || c.is_whitespace()) => {
-                words.push(&text[word_start..offset]);
+                words.extend(text.get(word_start..offset));
                 if c == '|' {
                     words.push("|");
                 }
@@ -204,7 +204,7 @@ fn split_words(text: &str) -> Result<Vec<&str>> {
         return Err(Unsupported::Syntax(text.to_owned()));
     }
 
-    words.push(&text[word_start..]);
+    words.extend(text.get(word_start..));
     words.retain(|word| !word.is_empty());
     Ok(words)
 }

@@ -351,7 +351,7 @@ fn typo_regex(name: &str) -> Result<Regex, regex::Error> {
     let rest_from = |start: usize| escape(name.get(start..).unwrap_or_default());
     let alternatives: Vec<_> = (0..name.len())
         .map(|index| {
-            let before = escape(&name[..index]);
+            let before = escape(name.get(..index).unwrap_or_default());
             let (after_one, after_two) = (rest_from(index + 1), rest_from(index + 2));
             format!("{before}(.{{0,2}}{after_one}|..{after_two})")
         })

@@ -858,7 +858,8 @@ fn no_setting_is_silently_ignored() {
                     let index = text
                         .rfind(|c: char| c.is_ascii_alphanumeric())
                         .unwrap_or_default();
-                    format!("{}z{}", &text[..index], &text[index..]).into()
+                    let (before, after) = text.split_at_checked(index).unwrap();
+                    format!("{before}z{after}").into()
                 }
                 Value::Null | Value::Array(_) | Value::Object(_) => panic!("{name} has no value"),
             };

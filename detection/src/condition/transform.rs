@@ -237,8 +237,8 @@ fn parse_options(words: &[String], optstring: &str) -> Vec<ParsedOption> {
 
 /// Returns whether a known option takes a value; `None` for unknown options.
 fn takes_value(letter: char, optstring: &str) -> Option<bool> {
-    let at = optstring.find(letter).filter(|_| letter != ':')?;
-    Some(optstring[at + letter.len_utf8()..].starts_with(':'))
+    let (_, after) = optstring.split_once(letter).filter(|_| letter != ':')?;
+    Some(after.starts_with(':'))
 }
 
 /// Applies `function` to a string or to each item in a list.

@@ -221,8 +221,8 @@ impl<'a> PartialText<'a> {
             Truncation::AtPathGap => {
                 let slash = text.find(path::GAP)?;
                 Self {
-                    start: &text[..=slash],
-                    end: &text[slash + path::GAP.len()..],
+                    start: text.get(..=slash)?,
+                    end: text.get(slash + path::GAP.len()..)?,
                 }
             }
         })

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
-use tiercel_alert::{FieldValue, Text};
+use tiercel_alert::{FieldValue, Text, truncate};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::memory::{Content, Slot, SlotEntry, SlotStore, StepEvent, select_victims};
@@ -548,7 +548,11 @@ fn owner<F: Fields>(fields: &F) -> Box<str> {
     }
 
     match value(FieldId::UserUid).or_else(|| value(FieldId::KaUserName)) {
-        Some(user) => format!("user {}", truncate(&value_to_string(&user))).into(),
+        Some(user) => format!(
+            "user {}",
+            truncate(&value_to_string(&user), STORED_BYTES_MAX)
+        )
+        .into(),
         None => "the node".into(),
     }
 }
@@ -577,7 +581,7 @@ fn stored_value<F: Fields>(fields: &F, field: &FieldRef) -> FieldValue {
 
     let is_long = matches!(&value, FieldValue::Text(text) if text.len() > STORED_BYTES_MAX);
     if is_long || matches!(value, FieldValue::List(_)) {
-        FieldValue::Text(truncate(&value.to_string()).into())
+        FieldValue::Text(truncate(&value.to_string(), STORED_BYTES_MAX).into())
     } else {
         value
     }
@@ -611,12 +615,8 @@ fn summary<F: Fields>(source: EventSource, fields: &F) -> Box<str> {
             summary.push_str(separator);
 
             // Truncate each part, since the summary is stored with the partial match.
-            summary.push_str(&text[..text.floor_char_boundary(STORED_BYTES_MAX / 2)]);
+            summary.push_str(truncate(text, STORED_BYTES_MAX / 2));
         }
     }
     summary.trim_start().into()
-}
-
-fn truncate(text: &str) -> &str {
-    &text[..text.floor_char_boundary(STORED_BYTES_MAX)]
 }

@@ -65,7 +65,8 @@ fn evaluate(engine: &mut Engine, event: &Value) -> Vec<Alert> {
 }
 
 fn event(word: &str) -> Value {
-    let (letters, second) = word.split_at(word.find(|c: char| c.is_ascii_digit()).unwrap());
+    let letters = word.trim_end_matches(|c: char| c.is_ascii_digit());
+    let second = word.strip_prefix(letters).unwrap();
     let time = second.parse::<u64>().unwrap() * SECOND;
     json!({"evt.type": "execve", "proc.args": letters, "proc.cmdline": word, "evt.rawtime": time, "proc.pid": 1})
 }
@@ -354,10 +355,8 @@ fn check_errors(texts: &[String], expected: &Expect) {
             .chain(&lints)
             .next()
             .unwrap_or_else(|| panic!("{text}"));
-        let snippet: String = text[error.locations.last().unwrap().position.offset..]
-            .chars()
-            .take(16)
-            .collect();
+        let offset = error.locations.last().unwrap().position.offset;
+        let snippet: String = text.get(offset..).unwrap().chars().take(16).collect();
         format!(
             "{} | {} | {}\n",
             snippet.trim_end().replace('\n', " "),

@@ -5,7 +5,7 @@
 //! runtime confirms that it is a container.
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::Text;
+use tiercel_alert::{Text, truncate};
 
 /// Length of an OCI container ID.
 pub const ID_LENGTH: usize = 64;
@@ -257,7 +257,7 @@ fn candidate_name(component: &str) -> Option<&str> {
 /// Truncates a full container ID to 12 hex digits. Any other string is returned unchanged.
 pub fn short_id(id: &str) -> &str {
     if is_id(id) {
-        &id[..SHORT_ID_LENGTH]
+        truncate(id, SHORT_ID_LENGTH)
     } else {
         id
     }

@@ -117,10 +117,9 @@ impl DnsMessage {
             .is_some_and(|second| is_country && SECOND_LEVEL_LABELS.contains(&second));
 
         let kept_dots = if has_two_label_suffix { 2 } else { 1 };
-        match self.name.rmatch_indices('.').nth(kept_dots) {
-            Some((dot, _)) => &self.name[dot + 1..],
-            None => &self.name,
-        }
+        let dot = self.name.rmatch_indices('.').nth(kept_dots);
+        dot.and_then(|(dot, _)| self.name.get(dot + 1..))
+            .unwrap_or(&self.name)
     }
 }
 

@@ -182,19 +182,20 @@ pub fn longest_prefix(text: &str) -> Option<(FieldRef, usize)> {
         .unwrap_or(text.len());
 
     // A bracketed argument only applies if the entire name before it matches.
-    let end_of_brackets = text[end..]
+    let end_of_brackets = text
+        .get(end..)?
         .strip_prefix('[')
         .and_then(|rest| rest.find(']'))
         .map(|close| end + close + "[]".len());
     if let Some(length) = end_of_brackets
-        && let Ok(field) = FieldRef::parse(&text[..length])
+        && let Ok(field) = FieldRef::parse(text.get(..length)?)
     {
         return Some((field, length));
     }
 
     (1..=end)
         .rev()
-        .find_map(|length| Some((FieldRef::find(&text[..length], None).ok()?, length)))
+        .find_map(|length| Some((FieldRef::find(text.get(..length)?, None).ok()?, length)))
 }
 
 /// Validates a field's optional bracketed argument, which is an index (`proc.aname[2]`), a key

@@ -36,11 +36,10 @@ pub fn reference() -> String {
         .into_iter()
         .filter(|class| *class != Class::Internal)
     {
-        let title = class.title();
+        let (initial, rest) = tiercel_alert::split_at_boundary(class.title(), 1);
         text.push_str(&format!(
-            "\n## {}{}\n\n| Field | Type | Description |\n|---|---|---|\n",
-            title[..1].to_uppercase(),
-            &title[1..]
+            "\n## {}{rest}\n\n| Field | Type | Description |\n|---|---|---|\n",
+            initial.to_uppercase()
         ));
         for field in visible.iter().filter(|field| field.class == class) {
             let description = field.description.replace('|', "\\|");

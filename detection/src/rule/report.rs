@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tiercel_alert::{split_at_boundary, truncate};
 use tiercel_config::pluralize;
 
 use crate::condition::LintWarningKind;
@@ -416,10 +417,11 @@ impl std::fmt::Display for LoadReport {
 
 /// Returns the line at `offset` with a caret below the position.
 pub(crate) fn snippet(text: &str, offset: usize) -> String {
-    let offset = floor_char_boundary(text, offset);
-    let start = text[..offset].rfind('\n').map_or(0, |newline| newline + 1);
-    let line = text[start..].lines().next().unwrap_or_default();
-    let column = text[start..offset].chars().count();
+    let before = truncate(text, offset);
+    let start = before.rfind('\n').map_or(0, |newline| newline + 1);
+    let (_, rest) = split_at_boundary(text, start);
+    let line = rest.lines().next().unwrap_or_default();
+    let column = before.chars().rev().take_while(|c| *c != '\n').count();
     // Truncate long lines, keeping the position centered.
     let skipped = column.saturating_sub(SNIPPET_CHARACTERS_MAX / 2);
     let excerpt: String = line
@@ -428,12 +430,4 @@ pub(crate) fn snippet(text: &str, offset: usize) -> String {
         .take(SNIPPET_CHARACTERS_MAX)
         .collect();
     format!("{excerpt}\n{}^", " ".repeat(column - skipped))
-}
-
-/// Returns the last character boundary at or before the offset.
-pub(crate) fn floor_char_boundary(text: &str, offset: usize) -> usize {
-    (0..=offset.min(text.len()))
-        .rev()
-        .find(|at| text.is_char_boundary(*at))
-        .unwrap_or(0)
 }

@@ -221,12 +221,12 @@ impl std::str::FromStr for Matcher {
 /// Splits a matcher into its key, its operator and its unquoted value.
 fn split(text: &str) -> Option<(String, &'static str, String)> {
     const OPERATORS: [&str; 8] = ["!=", "!~", "=~", "<=", ">=", "=", "<", ">"];
-    let operator_start = text.find(['=', '!', '<', '>'])?;
-    let operator = OPERATORS
+    let (key, rest) = text.split_at_checked(text.find(['=', '!', '<', '>'])?)?;
+    let (operator, value) = OPERATORS
         .into_iter()
-        .find(|operator| text[operator_start..].starts_with(operator))?;
-    let key = text[..operator_start].trim();
-    let value = unquote(text[operator_start + operator.len()..].trim())?;
+        .find_map(|operator| Some((operator, rest.strip_prefix(operator)?)))?;
+    let key = key.trim();
+    let value = unquote(value.trim())?;
     (!key.is_empty() && !key.contains(char::is_whitespace))
         .then(|| (key.to_owned(), operator, value))
 }
@@ -240,12 +240,13 @@ fn unquote(value: &str) -> Option<String> {
     else {
         return Some(value.to_owned());
     };
-    let mut rest = value[1..].strip_suffix(quote)?;
+    let mut rest = value.strip_prefix(quote)?.strip_suffix(quote)?;
 
     let mut text = String::new();
     while let Some((before, after)) = rest.split_once('\\') {
         text.push_str(before);
-        let escaped = match after.chars().next() {
+        let mut characters = after.chars();
+        let escaped = match characters.next() {
             Some('n') => '\n',
             Some(next) if next == quote || next == '\\' => next,
             // Keep the backslash, since it's part of a regular expression.
@@ -256,7 +257,7 @@ fn unquote(value: &str) -> Option<String> {
             }
         };
         text.push(escaped);
-        rest = &after[1..];
+        rest = characters.as_str();
     }
     Some(text + rest)
 }

@@ -1,5 +1,6 @@
 //! Translates a Sigma rule's `detection` section: the condition and the selections it references.
 
+use tiercel_alert::truncate;
 use tiercel_config::yaml::{Node, NodeValue, offset_in_source};
 
 use super::value::{self, join};
@@ -216,14 +217,14 @@ impl<'a> Parser<'a> {
         let end = self
             .rest
             .find(|character: char| character.is_whitespace() || "()|".contains(character));
-        &self.rest[..end.map_or(self.rest.len(), |end| end.max(1))]
+        end.map_or(self.rest, |end| truncate(self.rest, end.max(1)))
     }
 
     /// Consumes the next token if it equals `token`, and returns whether it did.
     fn take(&mut self, token: &str) -> bool {
         let is_next = self.peek() == token;
-        if is_next {
-            self.rest = &self.rest[token.len()..];
+        if is_next && let Some(rest) = self.rest.strip_prefix(token) {
+            self.rest = rest;
         }
         is_next
     }

@@ -519,10 +519,8 @@ fn errors_include_position_and_hint() {
         let (_, report) = load_with(&[&text], LoadOptions::default());
         assert_eq!(report.sigma.rejected, 1, "{text}");
         let diagnostic = report.errors().chain(report.warnings()).next().unwrap();
-        let excerpt: String = text[diagnostic.locations.last().unwrap().position.offset..]
-            .chars()
-            .take(10)
-            .collect();
+        let offset = diagnostic.locations.last().unwrap().position.offset;
+        let excerpt: String = text.get(offset..).unwrap().chars().take(10).collect();
         let hint: String = diagnostic
             .hint
             .as_deref()

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use tiercel_alert::truncate;
 use tiercel_config::yaml::{Node, NodeValue};
 
 use super::field::Type;
@@ -435,7 +436,7 @@ impl<'a> Field<'a> {
             return None;
         }
 
-        let name = &name[..name.floor_char_boundary(PROCESS_NAME_BYTES_MAX)];
+        let name = truncate(name, PROCESS_NAME_BYTES_MAX);
         Some(Comparison::new(
             self.lowercase_unless_cased(name_field.to_owned()),
             "=",

@@ -6,6 +6,7 @@
 //! files don't cover.
 
 #![expect(clippy::unwrap_used, reason = "invalid test data fails the test")]
+#![expect(clippy::string_slice, reason = "a panic only fails the test")]
 #![expect(clippy::print_stdout, reason = "the tests print their results")]
 
 mod context;

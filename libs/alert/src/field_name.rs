@@ -172,8 +172,10 @@ impl FieldName {
         // In a correlation alert, `step1.proc.pid` is treated like `proc.pid`. Strip the prefixes
         // iteratively rather than recursively, because the sender controls how many there are.
         let mut name = self.as_str();
-        while let [b's', b't', b'e', b'p', b'0'..=b'9', b'.', ..] = name.as_bytes() {
-            name = &name["step1.".len()..];
+        while let Some((step, rest)) = name.split_once('.')
+            && matches!(step.as_bytes(), [b's', b't', b'e', b'p', b'0'..=b'9'])
+        {
+            name = rest;
         }
         if name.len() < self.0.len() {
             return Self(name.to_owned()).classify(is_number);

@@ -68,7 +68,7 @@ pub fn repair_with_limit(text: &str, values_max: usize) -> Result<RepairedJson, 
     let mut position = 0;
     while let Some(token) = next_token(text, position) {
         position = token.end;
-        match &text[token.clone()] {
+        match slice(text, token.clone())? {
             "{" | "[" => repairer.open_bracket(token.start),
             "}" | "]" => repairer.close_bracket(token)?,
             _ => repairer.add_value(token)?,
@@ -81,12 +81,17 @@ pub fn repair_with_limit(text: &str, values_max: usize) -> Result<RepairedJson, 
             let mut repaired = repairer.repaired;
             repaired
                 .text
-                .push_str(&text[repairer.copied_until..position]);
+                .push_str(slice(text, repairer.copied_until..position)?);
             repaired.original_len = position;
             return Ok(repaired);
         }
     }
     Err(RepairError::Incomplete)
+}
+
+/// Returns part of the input. A range that splits a character rejects the input.
+fn slice(text: &str, range: Range<usize>) -> Result<&str, RepairError> {
+    text.get(range).ok_or(RepairError::Incomplete)
 }
 
 /// Returns the first token at or after `position`: a string, a bracket or a bare value. Skips
@@ -95,7 +100,7 @@ fn next_token(text: &str, position: usize) -> Option<Range<usize>> {
     let is_separator = |ch: char| ch.is_whitespace() || matches!(ch, ',' | ':');
     let is_bracket = |ch: char| matches!(ch, '{' | '}' | '[' | ']');
 
-    let rest = text[position..].trim_start_matches(is_separator);
+    let rest = text.get(position..)?.trim_start_matches(is_separator);
     let length = match rest.chars().next()? {
         '"' => string_len(rest)?,
         ch if is_bracket(ch) => 1,
@@ -178,7 +183,7 @@ impl Repairer<'_> {
             if quoting.depth == 0 {
                 let value = quoting.start..bracket.end;
                 self.quoting = None;
-                self.replace(value.clone(), &quoted(&self.text[value]));
+                self.replace(value.clone(), &quoted(slice(self.text, value)?))?;
                 self.add_to_value_count(1);
             }
             return Ok(());
@@ -188,9 +193,9 @@ impl Repairer<'_> {
         self.add_to_value_count(container.value_count + 1);
 
         // Remove a trailing comma.
-        let before = self.text[..bracket.start].trim_end();
+        let before = slice(self.text, 0..bracket.start)?.trim_end();
         if before.ends_with(',') {
-            self.replace(before.len() - 1..before.len(), "");
+            self.replace(before.len() - 1..before.len(), "")?;
         }
         Ok(())
     }
@@ -206,17 +211,18 @@ impl Repairer<'_> {
             .ok_or(RepairError::Incomplete)?;
         container.value_count += 1;
 
-        let raw = &self.text[token.clone()];
+        let raw = slice(self.text, token.clone())?;
         let repaired = repair_value(raw);
-        let is_key = self.text[token.end..].trim_start().starts_with(':');
+        let rest = slice(self.text, token.end..self.text.len())?;
+        let is_key = rest.trim_start().starts_with(':');
         if is_key {
             self.current_key = serde_json::from_str(&repaired).unwrap_or_default();
         }
 
         if is_key && !container.keys.insert(self.current_key.clone()) {
-            self.replace(token, &quoted(&format!("{} (duplicate)", self.current_key)));
+            self.replace(token, &quoted(&format!("{} (duplicate)", self.current_key)))?;
         } else if repaired != raw {
-            self.replace(token, &repaired);
+            self.replace(token, &repaired)?;
         }
         Ok(())
     }
@@ -250,16 +256,16 @@ impl Repairer<'_> {
     }
 
     /// Replaces a range of the input and records the current key as repaired.
-    fn replace(&mut self, range: Range<usize>, replacement: &str) {
-        self.repaired
-            .text
-            .push_str(&self.text[self.copied_until..range.start]);
+    fn replace(&mut self, range: Range<usize>, replacement: &str) -> Result<(), RepairError> {
+        let unchanged = slice(self.text, self.copied_until..range.start)?;
+        self.repaired.text.push_str(unchanged);
         self.repaired.text.push_str(replacement);
         self.copied_until = range.end;
 
         if self.repaired.keys.len() < REPORTED_KEYS_MAX {
             self.repaired.keys.insert(self.current_key.clone());
         }
+        Ok(())
     }
 }
 

@@ -22,6 +22,7 @@ mod origin;
 mod redaction;
 mod resource;
 mod tactics;
+mod text;
 mod token_bucket;
 
 use std::borrow::Cow;
@@ -37,6 +38,7 @@ pub use origin::{
 };
 pub use redaction::{MASK, Redactor, SecretPattern};
 pub use tactics::Tactics;
+pub use text::{split_at_boundary, truncate};
 pub use token_bucket::TokenBucket;
 
 /// A string shared between the process table, events and alerts.
@@ -152,7 +154,9 @@ impl Priority {
 
     /// Strips the leading timestamp and this priority's name from an output line.
     pub fn strip_output_prefix(self, output: &str) -> &str {
-        let mut suffixes = output.match_indices(':').map(|(at, _)| &output[at..]);
+        let mut suffixes = output
+            .match_indices(':')
+            .filter_map(|(at, _)| output.get(at..));
         suffixes
             .find_map(|rest| {
                 rest.strip_prefix(": ")?

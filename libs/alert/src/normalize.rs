@@ -12,6 +12,7 @@ use regex::Regex;
 
 use super::field_name::{Classification, FieldClass};
 use super::resource::without_random_suffix;
+use super::{split_at_boundary, truncate};
 
 /// The placeholder for a masked substring.
 const WILDCARD: &str = "*";
@@ -120,10 +121,16 @@ pub(super) fn mask_hostname<'a>(text: &'a str, hostname: &str) -> Cow<'a, str> {
     let names = matches
         .map(|(start, _)| start..start + hostname.len())
         .filter(|name| {
-            !text[..name.start].ends_with(char::is_alphanumeric)
-                && !text[name.end..].starts_with(char::is_alphanumeric)
+            let (before, after) = surroundings(text, name);
+            !before.ends_with(char::is_alphanumeric) && !after.starts_with(char::is_alphanumeric)
         });
     replace_ranges(text, names, HOSTNAME_PLACEHOLDER)
+}
+
+/// Returns the text before and after `range`.
+fn surroundings<'a>(text: &'a str, range: &Range<usize>) -> (&'a str, &'a str) {
+    let (_, after) = split_at_boundary(text, range.end);
+    (truncate(text, range.start), after)
 }
 
 /// Replaces each range in `text`. The ranges must be sorted and non-empty.
@@ -135,7 +142,8 @@ fn replace_ranges<'a>(
     let mut result = String::new();
     let mut copied_up_to = 0;
     for range in ranges {
-        result.push_str(&text[copied_up_to..range.start]);
+        let (_, unchanged) = split_at_boundary(truncate(text, range.start), copied_up_to);
+        result.push_str(unchanged);
         result.push_str(replacement);
         copied_up_to = range.end;
     }
@@ -144,7 +152,8 @@ fn replace_ranges<'a>(
     if is_unchanged {
         text.into()
     } else {
-        (result + &text[copied_up_to..]).into()
+        let (_, rest) = split_at_boundary(text, copied_up_to);
+        (result + rest).into()
     }
 }
 
@@ -176,7 +185,7 @@ fn mask_volatile_parts(text: &str) -> String {
         } else {
             normalized.push_str(word);
         }
-        normalized.push_str(&piece[word.len()..]);
+        normalized.push_str(piece.strip_prefix(word).unwrap_or_default());
 
         if !word.is_empty() {
             previous = piece.trim_end();
@@ -206,11 +215,8 @@ fn is_plain(text: &str) -> bool {
 /// Masks UUIDs, hashes and client ports, unless the context shows that they are stable names.
 fn mask_generated(text: &str) -> Cow<'_, str> {
     let generated = GENERATED.find_iter(text).filter(|candidate| {
-        !is_stable_name(
-            &text[..candidate.start()],
-            candidate.as_str(),
-            &text[candidate.end()..],
-        )
+        let (before, after) = surroundings(text, &candidate.range());
+        !is_stable_name(before, candidate.as_str(), after)
     });
     replace_ranges(text, generated.map(|candidate| candidate.range()), WILDCARD)
 }
@@ -365,7 +371,7 @@ fn temp_name_stem(name: &str, in_temp_dir: bool) -> Option<&str> {
     // assumed to be random, because file extensions aren't mixed case.
     let (prefix, suffix) = name
         .rfind(['.', '-', '_'])
-        .map(|at| name.split_at(at + 1))?;
+        .map(|at| split_at_boundary(name, at + 1))?;
     let has_inner_capital_after_dot =
         prefix.ends_with('.') && suffix.bytes().skip(1).any(|byte| byte.is_ascii_uppercase());
     let is_mixed_case_after_dot =

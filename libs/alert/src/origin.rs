@@ -206,7 +206,7 @@ pub(super) fn truncate(text: &str) -> Text {
     match text {
         // Avoid allocating for an empty string.
         "" => Text::default(),
-        _ => text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into(),
+        _ => crate::truncate(text, TEXT_BYTES_MAX).into(),
     }
 }
 

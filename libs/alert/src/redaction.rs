@@ -194,7 +194,8 @@ impl BuiltinPatterns {
         let evidence = captured_ranges(&self.evidence, text);
         let executed: HashSet<&str> = captured_ranges(&self.executed_variables, text)
             .into_iter()
-            .flat_map(|code| identifiers(&text[code]))
+            .filter_map(|code| text.get(code))
+            .flat_map(identifiers)
             .collect();
 
         let mut secrets = Vec::new();
@@ -203,7 +204,7 @@ impl BuiltinPatterns {
         }
         for pattern in &self.patterns {
             for value in captured_ranges(pattern, text) {
-                let variable = assigned_variable(&text[..value.start]);
+                let variable = text.get(..value.start).and_then(assigned_variable);
                 if !variable.is_some_and(|name| executed.contains(name)) {
                     let secret = trim_closing_parentheses(text, truncate_at_expansion(text, value));
                     secrets.extend(subtract(secret, &evidence));
@@ -416,7 +417,9 @@ fn subtract(mut secret: Range<usize>, kept: &[Range<usize>]) -> Vec<Range<usize>
 
 /// Excludes parentheses that belong to the surrounding text, as in `(token=X)`.
 fn trim_closing_parentheses(text: &str, secret: Range<usize>) -> Range<usize> {
-    let value = &text[secret.clone()];
+    let Some(value) = text.get(secret.clone()) else {
+        return secret;
+    };
     let opened = value.matches('(').count();
     let unmatched = value.matches(')').count().saturating_sub(opened);
     let trailing = value.len() - value.trim_end_matches(')').len();
@@ -426,8 +429,10 @@ fn trim_closing_parentheses(text: &str, secret: Range<usize>) -> Range<usize> {
 /// Truncates a secret's range at `$(`, `${`, `$IFS` or a comma inside braces. The shell can expand
 /// these into additional words, which could form a command that must remain visible.
 fn truncate_at_expansion(text: &str, secret: Range<usize>) -> Range<usize> {
-    let value = &text[secret.clone()];
-    let word_before = text[..secret.start].bytes().rev().take(LOOKBEHIND_BYTES);
+    let (Some(before), Some(value)) = (text.get(..secret.start), text.get(secret.clone())) else {
+        return secret;
+    };
+    let word_before = before.bytes().rev().take(LOOKBEHIND_BYTES);
     let is_in_braces = word_before
         .take_while(|byte| !b" '\"".contains(byte))
         .any(|byte| byte == b'{');
@@ -489,12 +494,14 @@ fn string_values(fields: &[(Text, FieldValue)]) -> HashSet<&str> {
 
 /// Returns whether a range of the output follows `label=` and equals a field's entire value.
 fn is_labeled_field(output: &str, value: &Range<usize>, field_values: &HashSet<&str>) -> bool {
-    label_start(output, value.start).is_some() && field_values.contains(&output[value.clone()])
+    let text = output.get(value.clone());
+    label_start(output, value.start).is_some()
+        && text.is_some_and(|text| field_values.contains(text))
 }
 
 /// Returns the position of the `label=` that precedes a value in the output.
 fn label_start(output: &str, value_start: usize) -> Option<usize> {
-    let before = output[..value_start].strip_suffix('=')?;
+    let before = output.get(..value_start)?.strip_suffix('=')?;
     let word = before.bytes().rev().take(LOOKBEHIND_BYTES);
     let start = before.len() - word.take_while(|byte| !b" (".contains(byte)).count();
 
@@ -550,18 +557,20 @@ fn mask_ranges(text: &str, mut secrets: Vec<Range<usize>>) -> Option<String> {
         SHORT_SECRET_BYTES_MAX
     };
 
-    let mut masked = String::with_capacity(text.len());
+    // The built-in patterns match bytes, so nothing guarantees that a range holds whole characters.
+    let text = text.as_bytes();
+    let mut masked = Vec::with_capacity(text.len());
     let mut copied_up_to = 0;
     for secret in secrets {
-        masked.push_str(&text[copied_up_to..secret.start]);
-        masked.push_str(MASK);
+        masked.extend(&text[copied_up_to..secret.start]);
+        masked.extend(MASK.bytes());
         if secret.len() > unmarked_bytes_max {
-            masked.push_str(&format!("[{}-bytes]", secret.len()));
+            masked.extend(format!("[{}-bytes]", secret.len()).bytes());
         }
         copied_up_to = secret.end;
     }
-    masked.push_str(&text[copied_up_to..]);
-    Some(masked)
+    masked.extend(&text[copied_up_to..]);
+    Some(String::from_utf8_lossy(&masked).into_owned())
 }
 
 #[cfg(test)]

@@ -60,7 +60,9 @@ impl KeyHashes {
 
         // If a named item exists in only one version, report the item instead of each key in it.
         let changed = changed.map(|key| {
-            let mut items = key.match_indices(']').map(|(end, _)| &key[..=end]);
+            let mut items = key
+                .match_indices(']')
+                .filter_map(|(end, _)| key.get(..=end));
             items
                 .find(|item| !self.has_item(item) || !new.has_item(item))
                 .unwrap_or(key)

@@ -9,14 +9,14 @@ pub fn offset_in_source(source: &str, value: &str, value_offset: usize) -> usize
     let before = value.get(..value_offset).unwrap_or(value);
     let index = before.chars().filter(|c| !c.is_whitespace()).count();
 
-    let start = content_start(source);
+    let content = content(source);
     let quote = source
         .chars()
         .next()
         .filter(|first| matches!(first, '"' | '\''));
     let mut offsets = NonWhitespaceOffsets {
-        rest: &source[start..],
-        offset: start,
+        rest: content,
+        offset: source.len() - content.len(),
         quote,
     };
     offsets.nth(index).unwrap_or(0)
@@ -55,7 +55,7 @@ impl Iterator for NonWhitespaceOffsets<'_> {
 /// Returns the length of an escape sequence in a double-quoted scalar, and whether it represents
 /// whitespace.
 fn scan_escape(text: &str) -> (usize, bool) {
-    let Some(kind) = text[1..].chars().next() else {
+    let Some(kind) = text.chars().nth(1) else {
         return (1, false);
     };
     match kind {
@@ -72,11 +72,11 @@ fn scan_escape(text: &str) -> (usize, bool) {
     }
 }
 
-/// Returns the offset of a scalar's content, after any opening quote or block scalar header.
-fn content_start(source: &str) -> usize {
-    match source.chars().next() {
-        Some('"' | '\'') => 1,
-        Some('>' | '|') => source.find('\n').map_or(0, |newline| newline + 1),
-        _ => 0,
+/// Strips a scalar's opening quote or block scalar header.
+fn content(source: &str) -> &str {
+    if source.starts_with(['>', '|']) {
+        source.split_once('\n').map_or(source, |(_, lines)| lines)
+    } else {
+        source.strip_prefix(['"', '\'']).unwrap_or(source)
     }
 }

@@ -44,10 +44,8 @@ impl TryFrom<String> for ByteSize {
     type Error = ParseUnitError;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let digits = text
-            .find(|character: char| !character.is_ascii_digit())
-            .unwrap_or(text.len());
-        let (number, unit) = text.split_at(digits);
+        let unit = text.trim_start_matches(|character: char| character.is_ascii_digit());
+        let number = text.strip_suffix(unit).unwrap_or_default();
 
         let unit = Some(unit.trim())
             .filter(|unit| !unit.is_empty())

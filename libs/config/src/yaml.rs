@@ -56,32 +56,27 @@ impl SyntaxError {
 pub fn parse(text: &str) -> Result<Vec<Node>, SyntaxError> {
     let mut text = Cow::Borrowed(text);
     for _ in 0..ATTACHED_COMMENTS_MAX {
-        match parse_with(&text, DuplicateKeyPolicy::Error) {
-            Err(error) if is_attached_comment(&text, error.offset) => {
-                blank_comment(text.to_mut(), error.offset);
-            }
-            result => return result,
+        let result = parse_with(&text, DuplicateKeyPolicy::Error);
+        let error = result.as_ref().err();
+        match error.and_then(|error| blank_attached_comment(&text, error.offset)) {
+            Some(blanked) => text = blanked.into(),
+            None => return result,
         }
     }
     parse_with(&text, DuplicateKeyPolicy::Error)
 }
 
-/// The maximum number of attached comments (see [`is_attached_comment`]) that [`parse`] tolerates
-/// in a file. The file has to be parsed again for each one.
+/// The maximum number of attached comments (see [`blank_attached_comment`]) that [`parse`]
+/// tolerates in a file. The file has to be parsed again for each one.
 const ATTACHED_COMMENTS_MAX: usize = 64;
 
-/// Returns whether a comment starts at `offset`, immediately after a bracket or quote. YAML
-/// requires whitespace there, but Falco's parser, yaml-cpp, doesn't.
-fn is_attached_comment(text: &str, offset: usize) -> bool {
-    let (before, rest) = text.split_at_checked(offset).unwrap_or_default();
-    rest.starts_with('#') && before.ends_with([']', '}', '"', '\''])
-}
-
-/// Overwrites the comment at `offset` with spaces, preserving all offsets.
-fn blank_comment(text: &mut String, offset: usize) {
-    let length = text[offset..].find(['\r', '\n']);
-    let length = length.unwrap_or(text.len() - offset);
-    text.replace_range(offset..offset + length, &" ".repeat(length));
+/// If a comment starts at `offset`, immediately after a bracket or quote, overwrites it with spaces
+/// to preserve all offsets. YAML requires whitespace there, but Falco's parser, yaml-cpp, doesn't.
+fn blank_attached_comment(text: &str, offset: usize) -> Option<String> {
+    let (before, rest) = text.split_at_checked(offset)?;
+    let is_attached = rest.starts_with('#') && before.ends_with([']', '}', '"', '\'']);
+    let after = rest.trim_start_matches(|character| !matches!(character, '\r' | '\n'));
+    is_attached.then(|| [before, &" ".repeat(rest.len() - after.len()), after].concat())
 }
 
 /// Parses all documents in `text` with the given duplicate key policy.
@@ -314,8 +309,8 @@ mod tests {
             ["010", "0x10", "yes", "1e3", "null", "1.50", "/a b", "1.50"]
         );
         assert_eq!(
-            &text[list[6].offset..list[6].offset + list[6].length],
-            "/a b"
+            text.get(list[6].offset..list[6].offset + list[6].length),
+            Some("/a b")
         );
         assert_eq!(
             items[1].get("macro").unwrap().scalar(),
@@ -339,7 +334,7 @@ mod tests {
         let text = "- a: [1, 2\n- b: 3\n";
         let error = parse(text).unwrap_err();
         assert_eq!(
-            (&text[error.offset..], error.message.is_empty()),
+            (text.get(error.offset..).unwrap(), error.message.is_empty()),
             (": 3\n", false)
         );
         assert!(parse("a: 1\na: 2\n").is_err());

@@ -219,7 +219,10 @@ impl Components {
 }
 
 fn truncate_reason(reason: &str) -> String {
-    reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned()
+    let mut reason = reason.to_owned();
+    reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+    reason.shrink_to_fit();
+    reason
 }
 
 fn now_ms() -> u64 {

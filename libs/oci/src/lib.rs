@@ -142,8 +142,8 @@ impl Reference {
 /// Expands a short name such as `falco-rules:3` to its official Falco reference. Any other input is
 /// returned unchanged.
 fn expand_short_name(text: &str) -> String {
-    let name_end = text.find([':', '@']).unwrap_or(text.len());
-    let (short, version) = text.split_at(name_end);
+    let version = text.trim_start_matches(|character| !matches!(character, ':' | '@'));
+    let short = text.strip_suffix(version).unwrap_or(text);
 
     match short.strip_suffix("-rules").filter(|_| !text.contains('/')) {
         None => text.to_owned(),

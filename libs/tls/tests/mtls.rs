@@ -528,7 +528,8 @@ fn load_errors_include_path_and_reason() {
         with_certificate(&good.key),
         "expected a certificate, found PRIVATE KEY",
     );
-    let truncated = std::fs::read_to_string(&good.certificate).unwrap()[..200].to_owned();
+    let mut truncated = std::fs::read_to_string(&good.certificate).unwrap();
+    truncated.truncate(200);
     assert_load_error(
         with_certificate(&write("cut.pem", &truncated)),
         "cut.pem: certificate is truncated (END line missing)",

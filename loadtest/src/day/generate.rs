@@ -96,7 +96,8 @@ pub fn generate(seed: u64, count: usize, end_ms: u64) -> Vec<DayAlert> {
 /// executable path.
 fn process(pid: u32, started_ms: u64, line: &str, user: &str) -> ProcessSummary {
     let path = line.split(' ').next().unwrap_or_default();
-    let command_line = line[path.rfind('/').map_or(0, |at| at + 1)..].into();
+    let directory = path.trim_end_matches(|character| character != '/');
+    let command_line = line.strip_prefix(directory).unwrap_or(line).into();
     let started_at = Timestamp(started_ms * 1_000_000);
     ProcessSummary {
         pid,

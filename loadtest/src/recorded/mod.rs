@@ -114,8 +114,8 @@ impl Replay {
         }
 
         let recorded_pid = format!(" pid={} ", recorded.processes[0].pid);
-        let message =
-            recorded.output[TIME_OF_DAY_BYTES..].replace(&recorded_pid, &format!(" pid={pid} "));
+        let (_, message) = tiercel_alert::split_at_boundary(&recorded.output, TIME_OF_DAY_BYTES);
+        let message = message.replace(&recorded_pid, &format!(" pid={pid} "));
         alert.output = self.rename_hosts(&format!("{}{message}", time_of_day(alert.time)));
         alert
     }

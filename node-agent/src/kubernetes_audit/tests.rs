@@ -1,5 +1,7 @@
 //! Tests for audit event parsing, log files and the webhook.
 
+#![expect(clippy::string_slice, reason = "a panic only fails the test")]
+
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;

@@ -2,6 +2,8 @@
 //! formats, event flags, concatenated captures, and event sequences that change the tracked state,
 //! such as processes and file descriptors.
 
+#![expect(clippy::string_slice, reason = "a panic only fails the test")]
+
 use std::io::Cursor;
 
 use tiercel_detection::RuleFile;

@@ -1,6 +1,8 @@
 //! Container detection across cgroup layouts, and user and group name resolution for containers
 //! that have already exited.
 
+#![expect(clippy::string_slice, reason = "a panic only fails the test")]
+
 use nix::sys::signal::Signal;
 
 use super::rules::rule;

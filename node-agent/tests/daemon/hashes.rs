@@ -3,6 +3,8 @@
 //! Each command's last argument is a marker that identifies its alert. Markers that end in `loud`
 //! raise a warning, and markers that end in `quiet` raise a notice.
 
+#![expect(clippy::string_slice, reason = "a panic only fails the test")]
+
 use super::*;
 
 const RULES: &str = "

@@ -1,5 +1,7 @@
 //! A minimal BusyBox container image.
 
+#![expect(clippy::string_slice, reason = "a panic only fails the test")]
+
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,7 @@
 //! Automatic response actions against host processes.
 
+#![expect(clippy::string_slice, reason = "a panic only fails the test")]
+
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::{SystemTime, UNIX_EPOCH};
 

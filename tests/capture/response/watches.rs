@@ -1,5 +1,7 @@
 //! Watches raise alerts on every node, whatever its rules, and never affect response.
 
+#![expect(clippy::string_slice, reason = "a panic only fails the test")]
+
 use super::*;
 use crate::fleet::{Node, column};
 

@@ -268,7 +268,7 @@ impl Oidc {
                 .unwrap_or(subject),
         };
 
-        let name = &name[..name.floor_char_boundary(CLAIM_BYTES_MAX)];
+        let name = tiercel_alert::truncate(name, CLAIM_BYTES_MAX);
         Ok(OidcIdentity {
             issuer: self.settings.issuer_url.as_str().into(),
             subject: subject.into(),

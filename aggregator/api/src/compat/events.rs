@@ -190,7 +190,7 @@ pub(crate) async fn search(
 /// Serializes an alert as JSON, adding the UUID that falcosidekick-ui clients expect.
 fn event_json(alert: &tiercel_history::HistoryAlert) -> String {
     let id = Uuid::new_v5(&Uuid::nil(), alert.alert_id.to_string().as_bytes());
-    format!("{{\"uuid\":\"{id}\",{}", &alert_json(alert)[1..])
+    alert_json(alert).replacen('{', &format!("{{\"uuid\":\"{id}\","), 1)
 }
 
 async fn facets(

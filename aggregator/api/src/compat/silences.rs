@@ -380,10 +380,10 @@ impl PostableMatcher {
                 // responses encode them as a prefix on an equality matcher's value.
                 if is_equal
                     && !is_regex
-                    && let Some((prefix, _)) = value.split_once(' ')
+                    && let Some((prefix, operand)) = value.split_once(' ')
                     && ORDERING_OPERATORS.contains(&prefix)
                 {
-                    return parse_matcher(&format!("{name} {prefix} {}", &value[prefix.len()..]));
+                    return parse_matcher(&format!("{name} {prefix} {operand}"));
                 }
 
                 let operator = match (is_regex, is_equal) {

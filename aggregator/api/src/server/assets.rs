@@ -67,8 +67,9 @@ pub(crate) async fn serve(request: Parts) -> Result<Response, ApiError> {
         return Ok(Html(index_html(path)).into_response());
     }
 
-    match FILES.get_file(&path[1..]) {
-        Some(file) => Ok(asset(&path[1..], file.contents(), accepts_gzip(&request))),
+    let name = path.trim_start_matches('/');
+    match FILES.get_file(name) {
+        Some(file) => Ok(asset(name, file.contents(), accepts_gzip(&request))),
         None => Err(no_route(request).await),
     }
 }

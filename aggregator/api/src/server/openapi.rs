@@ -202,7 +202,8 @@ fn operation_id(summary: &str) -> String {
     let mut words = summary.split([' ', '-']).filter(|word| !word.is_empty());
     let first = words.next().unwrap_or_default().to_owned();
     words.fold(first, |id, word| {
-        id + &word[..1].to_ascii_uppercase() + &word[1..]
+        let (initial, rest) = tiercel_alert::split_at_boundary(word, 1);
+        id + &initial.to_ascii_uppercase() + rest
     })
 }
 
@@ -211,7 +212,7 @@ fn path_parameters(path: &str, schema: Option<Schema>) -> Vec<Value> {
     let mut parameters = Vec::new();
     for (index, (end, _)) in path.match_indices('}').enumerate() {
         // The path up to and including this parameter, such as `/api/v1/alerts/{id}`.
-        let prefix = &path[..=end];
+        let prefix = tiercel_alert::truncate(path, end + 1);
         let description = PATH_PARAMETERS
             .iter()
             .find(|(suffix, _)| prefix.ends_with(suffix))

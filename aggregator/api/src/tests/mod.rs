@@ -492,6 +492,10 @@ async fn lists_fields_and_checks_conditions() {
     assert_eq!(check("priority <= warning and shell").await, json!([]));
     assert_eq!(check(" ").await, json!([]));
 
+    // The length limit of 8,192 bytes falls inside a character.
+    let errors = check(&format!("rule = {}", "é".repeat(5_000))).await;
+    assert_eq!(errors[0]["from"], 4_099, "{errors}");
+
     // Offsets are in UTF-16 code units, as in browsers, so the emoji counts as two. The range 17 to
     // 26 is `proc.nmae`.
     assert_eq!(
@@ -713,7 +717,7 @@ async fn requests_require_certificate_or_token() {
             .contains("api.tokens")
     );
 
-    for bad_token in ["wrong", &TOKEN[1..], ""] {
+    for bad_token in ["wrong", TOKEN.get(1..).unwrap(), ""] {
         assert_eq!(
             fetch_json(anonymous.get(&url).bearer_auth(bad_token))
                 .await
@@ -2772,7 +2776,9 @@ async fn every_operation_and_parameter_is_described() {
 
                 // A reference is `#` followed by a JSON pointer into the document.
                 let schema = reference.map_or(&parameter["schema"], |reference| {
-                    document.pointer(&reference["#".len()..]).unwrap()
+                    document
+                        .pointer(reference.strip_prefix('#').unwrap())
+                        .unwrap()
                 });
                 assert!(
                     is_nonempty(&schema["type"]),

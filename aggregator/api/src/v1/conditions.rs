@@ -1,6 +1,7 @@
 //! `/api/v1/fields` and `/api/v1/conditions/check`: the searchable fields and condition validation.
 
 use axum::http::request::Parts;
+use tiercel_alert::{split_at_boundary, truncate};
 use tiercel_detection::field::properties::PROPERTIES;
 use tiercel_detection::field::{ArgumentRule, FieldFlags, FieldId, FieldType};
 use tiercel_detection::search::{SearchCondition, SearchError, SearchErrorKind};
@@ -93,11 +94,14 @@ pub(crate) async fn check(
 
 /// Converts a condition error to its REST representation, including the span to highlight.
 fn to_rest_error(text: &str, error: SearchError) -> rest::ConditionError {
-    let (before, after) = text.split_at(error.offset);
+    let (before, after) = split_at_boundary(text, error.offset);
 
     // Highlight a single token: a word or a quoted string, including its quotes.
     let length = match after.chars().next() {
-        Some(quote @ ('"' | '\'')) => after[1..].find(quote).map_or(after.len(), |end| end + 2),
+        Some(quote @ ('"' | '\'')) => {
+            let closing = after.match_indices(quote).nth(1);
+            closing.map_or(after.len(), |(end, _)| end + 1)
+        }
         _ => after
             .find(|next: char| next.is_whitespace() || "(),=<>!".contains(next))
             .unwrap_or(after.len()),
@@ -113,7 +117,7 @@ fn to_rest_error(text: &str, error: SearchError) -> rest::ConditionError {
 
     rest::ConditionError {
         from,
-        to: from + after[..length].encode_utf16().count(),
+        to: from + truncate(after, length).encode_utf16().count(),
         code,
         message: error.message,
         hint: error.hint.unwrap_or_default(),

@@ -471,5 +471,5 @@ fn truncate_text(text: &str) -> String {
     if text.len() <= TEXT_BYTES_MAX {
         return text.to_owned();
     }
-    format!("{}…", &text[..text.floor_char_boundary(TEXT_BYTES_MAX)])
+    format!("{}…", tiercel_alert::truncate(text, TEXT_BYTES_MAX))
 }

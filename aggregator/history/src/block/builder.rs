@@ -173,7 +173,10 @@ impl OpenBlock {
             alert_id: row.alert_id,
             seen: row.seen,
             time: alert.time,
-            output_prefix: &alert.output[..alert.output.len() - message.len()],
+            output_prefix: tiercel_alert::truncate(
+                alert.output,
+                alert.output.len() - message.len(),
+            ),
             outcome: StoredOutcome::from_outcome(&row.outcome),
             processes: &row.processes,
         };

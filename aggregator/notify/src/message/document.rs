@@ -127,7 +127,7 @@ pub(crate) fn key(notification: &Notification) -> String {
         // treat all of a rule's later summaries as repeats of the first one.
         Content::RateLimitSummary(summary) => format!(
             "rate limit {} {}",
-            &rfc3339(summary.since)[..13],
+            summary.since.timestamp().strftime("%Y-%m-%dT%H"),
             summary.rule
         ),
     }

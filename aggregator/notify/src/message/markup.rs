@@ -62,23 +62,23 @@ pub fn escape_html(text: &str) -> String {
 /// message previews show the backslashes.
 pub fn escape_markdown(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    let mut line_start = 0;
     let mut has_only_digits = true;
     for (index, c) in text.char_indices() {
-        let line_so_far = &text[line_start..index];
+        let (before, rest) = tiercel_alert::split_at_boundary(text, index);
+        let starts_line = before.is_empty() || before.ends_with(['\n', '\r']);
         let is_markup = match c {
             '\\' | '`' | '*' | '_' | '~' | '[' | ']' | '<' | '>' | '#' | '|' | '&' | '{' | '$' => {
                 true
             }
             // At the start of a line, these characters create lists, horizontal rules and headings.
-            '-' | '+' | '=' => line_so_far.is_empty(),
+            '-' | '+' | '=' => starts_line,
             // A leading colon creates a definition list, and the colon in `https://` creates a
             // link.
-            ':' => line_so_far.is_empty() || text[index..].starts_with("://"),
+            ':' => starts_line || rest.starts_with("://"),
             // `1.` or `1)` at the start of a line creates a numbered list.
-            '.' | ')' if !line_so_far.is_empty() && has_only_digits => true,
+            '.' | ')' if !starts_line && has_only_digits => true,
             // Some services turn `www.` addresses into links.
-            '.' => line_so_far.ends_with("www"),
+            '.' => before.ends_with("www"),
             _ => false,
         };
         if is_markup {
@@ -86,7 +86,7 @@ pub fn escape_markdown(text: &str) -> String {
         }
 
         // An indented line would render as code, so start it with a nonbreaking space instead.
-        escaped.push(if line_so_far.is_empty() && matches!(c, ' ' | '\t') {
+        escaped.push(if starts_line && matches!(c, ' ' | '\t') {
             '\u{a0}'
         } else {
             c
@@ -94,7 +94,6 @@ pub fn escape_markdown(text: &str) -> String {
 
         has_only_digits &= c.is_ascii_digit();
         if matches!(c, '\n' | '\r') {
-            line_start = index + 1;
             has_only_digits = true;
         }
     }

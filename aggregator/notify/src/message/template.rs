@@ -397,7 +397,7 @@ fn name_at_start(rest: &str) -> Option<&str> {
         .chars()
         .next()
         .filter(|first| matches!(first, '"' | '\''))?;
-    index[1..].split(quote).next()
+    index.split(quote).nth(1)
 }
 
 fn example_messages() -> Vec<Message> {

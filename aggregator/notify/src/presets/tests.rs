@@ -236,7 +236,7 @@ async fn alert_values_are_escaped_except_in_plain_text_keys() {
         output: HOSTILE.into(),
         fields: vec![
             text("EVIL.<b>[a](b)", "c"),
-            text("proc.cmdline", &HOSTILE[..100]),
+            text("proc.cmdline", tiercel_alert::truncate(HOSTILE, 100)),
             runbook,
         ],
         ..Alert::clone(&finding.alert)

@@ -395,15 +395,10 @@ pub(crate) fn object_batching(
 pub(crate) fn encode_object(prefix: &str, items: &[Item]) -> (String, Vec<u8>) {
     // A key looks like `PREFIX/2026/11/23/10/ID.json.gz`.
     let first = items.first().expect("requests are never empty");
-    let date = tiercel_state::rfc3339(first.at);
-    let hour = &date[11..13];
-    let date = date[..10].replace('-', "/");
+    let hour = first.at.timestamp().strftime("%Y/%m/%d/%H");
     let prefix = prefix.trim_matches('/');
     let separator = if prefix.is_empty() { "" } else { "/" };
-    let key = format!(
-        "{prefix}{separator}{date}/{hour}/{}.json.gz",
-        first.object_name()
-    );
+    let key = format!("{prefix}{separator}{hour}/{}.json.gz", first.object_name());
 
     let mut content = GzEncoder::new(Vec::new(), Compression::default());
     for item in items {

@@ -165,9 +165,9 @@ impl Message {
         let document = alert.to_json();
 
         let mut subject = subject.render(&parse_document(&document))?;
-        let end = subject.floor_char_boundary(SUBJECT_BYTES_MAX);
+        let kept = tiercel_alert::truncate(&subject, SUBJECT_BYTES_MAX);
         // Truncation can leave a trailing dot, which NATS rejects.
-        subject.truncate(subject[..end].trim_end_matches('.').len());
+        subject.truncate(kept.trim_end_matches('.').len());
 
         let alert_id = alert.alert_id.to_string();
         let received_at = alert.received_at;

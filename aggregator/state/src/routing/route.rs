@@ -269,7 +269,7 @@ impl Route {
             [&*self.receiver, &conditions].into_iter().chain(key_parts),
         ));
 
-        let truncate = |text: Text| text[..text.floor_char_boundary(LABEL_BYTES_MAX)].into();
+        let truncate = |text: Text| tiercel_alert::truncate(&text, LABEL_BYTES_MAX).into();
         Grouping {
             key,
             labels: labels

@@ -176,7 +176,7 @@ fn literal_prefix(pattern: &str) -> &str {
 
     // A quantifier can make the last character optional.
     let is_last_optional = rest.starts_with(['*', '?', '{', '+']);
-    &pattern[..length.saturating_sub(is_last_optional.into())]
+    tiercel_alert::truncate(pattern, length.saturating_sub(is_last_optional.into()))
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ fn parse_all(text: &str, mut parser: Parser<'_>) -> Result<Expression, ParseErro
     if !parser.scanner.at_end() {
         return Err(parser.scanner.error(format!(
             "unexpected token after '{}', expecting 'or', 'and'",
-            last_token(&text[..parser.scanner.offset()])
+            last_token(tiercel_alert::truncate(text, parser.scanner.offset()))
         )));
     }
     Ok(expression)

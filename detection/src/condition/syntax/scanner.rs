@@ -1,6 +1,8 @@
 //! The condition scanner. Tokens are context-sensitive, so the parser requests the token it
 //! expects.
 
+use tiercel_alert::split_at_boundary;
+
 use super::ast::Offset;
 use crate::condition::ParseError;
 
@@ -36,7 +38,7 @@ impl<'a> Scanner<'a> {
     }
 
     fn rest(&self) -> &'a str {
-        &self.text[self.offset..]
+        split_at_boundary(self.text, self.offset).1
     }
 
     /// Returns whether any whitespace was skipped.
@@ -70,7 +72,8 @@ impl<'a> Scanner<'a> {
         let mut length = identifier_length(rest)?;
         let mut dots = 0;
         // After the first dot, parts may start with a digit or an underscore.
-        while let Some(part) = rest[length..]
+        while let Some(part) = rest
+            .get(length..)?
             .strip_prefix('.')
             .map(part_length)
             .filter(|part| *part > 0)
@@ -84,7 +87,7 @@ impl<'a> Scanner<'a> {
     /// Consumes a number followed by whitespace, a closing parenthesis or the end of input.
     pub(crate) fn number(&mut self) -> Option<&'a str> {
         let length = number_length(self.rest())?;
-        let next = self.rest()[length..].chars().next();
+        let next = self.rest().get(length..)?.chars().next();
         next.is_none_or(|next| is_whitespace(next) || next == ')')
             .then(|| self.advance(length))
     }
@@ -98,21 +101,26 @@ impl<'a> Scanner<'a> {
     /// Consumes a quoted string and returns its unescaped value. Returns `None` if the next
     /// character isn't a quote.
     pub(crate) fn quoted(&mut self) -> Result<Option<Vec<u8>>, ParseError> {
-        let Some(quote) = self.peek().filter(|quote| matches!(quote, '"' | '\'')) else {
+        let mut characters = self.rest().chars();
+        let Some(quote) = characters
+            .next()
+            .filter(|quote| matches!(quote, '"' | '\''))
+        else {
             return Ok(None);
         };
 
         // As in Falco, a quote after a backslash never ends the string, even after `\\`.
-        let inner = &self.rest()[1..];
-        let close = inner
-            .char_indices()
-            .find(|(at, next)| *next == quote && !inner[..*at].ends_with('\\'));
-        let Some((length, _)) = close else {
+        let rest = characters.as_str();
+        let inner = rest
+            .match_indices(quote)
+            .filter_map(|(at, _)| rest.get(..at))
+            .find(|inner| !inner.ends_with('\\'));
+        let Some(inner) = inner else {
             return Err(self.error(format!("expected a closing {quote}")));
         };
 
-        let bytes = unescape(&inner[..length], quote).map_err(|message| self.error(message))?;
-        self.advance(length + 2);
+        let bytes = unescape(inner, quote).map_err(|message| self.error(message))?;
+        self.advance(inner.len() + 2);
         Ok(Some(bytes))
     }
 
@@ -133,8 +141,8 @@ impl<'a> Scanner<'a> {
     }
 
     fn advance(&mut self, length: usize) -> &'a str {
-        let taken = &self.text[self.offset..self.offset + length];
-        self.offset += length;
+        let taken = tiercel_alert::truncate(self.rest(), length);
+        self.offset += taken.len();
         taken
     }
 }
@@ -163,26 +171,22 @@ fn number_length(text: &str) -> Option<usize> {
         return (length > 0).then_some(length + 2);
     }
 
-    let sign_length = usize::from(text.starts_with(['+', '-']));
-    let digits_at = |from: usize| text[from..].bytes().take_while(u8::is_ascii_digit).count();
-    let integer_length = digits_at(sign_length);
-    if integer_length == 0 {
-        return None;
-    }
-
-    let mut length = sign_length + integer_length;
-    if text[length..].starts_with('.') {
-        length += 1;
-        length += digits_at(length);
+    let mut rest = strip_digits(text.strip_prefix(['+', '-']).unwrap_or(text))?;
+    if let Some(fraction) = rest.strip_prefix('.') {
+        rest = strip_digits(fraction).unwrap_or(fraction);
     }
 
     // An exponent starts with two characters: the `e` and a mandatory sign.
-    let has_exponent =
-        text[length..].starts_with(['e', 'E']) && text[length + 1..].starts_with(['+', '-']);
-    if has_exponent && digits_at(length + 2) > 0 {
-        length += 2 + digits_at(length + 2);
-    }
-    Some(length)
+    let after_exponent = rest
+        .strip_prefix(['e', 'E'])
+        .and_then(|exponent| strip_digits(exponent.strip_prefix(['+', '-'])?));
+    Some(text.len() - after_exponent.unwrap_or(rest).len())
+}
+
+/// Strips the leading digits. Returns `None` if there aren't any.
+fn strip_digits(text: &str) -> Option<&str> {
+    let rest = text.trim_start_matches(|c: char| c.is_ascii_digit());
+    (rest.len() < text.len()).then_some(rest)
 }
 
 /// Decodes the escape sequences in a quoted string.

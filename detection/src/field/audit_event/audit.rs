@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use serde_json::Value as Json;
 
+use tiercel_alert::truncate;
+
 use super::super::{Argument, FieldId, FieldRef, Value};
 use super::json::text;
 use super::workload::Workload;
@@ -325,14 +327,12 @@ fn first_image(event: &Json) -> Option<Cow<'_, str>> {
 /// Strips the tag and digest from an image reference. A colon before a slash introduces the
 /// registry port, not a tag.
 pub(super) fn repository(image: Cow<'_, str>) -> Cow<'_, str> {
-    let end = image.find('@').unwrap_or(image.len());
-    let name_start = image[..end].rfind('/').map_or(0, |slash| slash + 1);
-    let end = image[name_start..end]
-        .find(':')
-        .map_or(end, |colon| name_start + colon);
+    let tagged = image.split_once('@').map_or(&*image, |(tagged, _)| tagged);
+    let name = tagged.rsplit_once('/').map_or(tagged, |(_, name)| name);
+    let end = tagged.len() - name.find(':').map_or(0, |colon| name.len() - colon);
     match image {
-        Cow::Borrowed(image) => Cow::Borrowed(&image[..end]),
-        Cow::Owned(image) => Cow::Owned(image[..end].to_owned()),
+        Cow::Borrowed(image) => Cow::Borrowed(truncate(image, end)),
+        Cow::Owned(image) => Cow::Owned(truncate(&image, end).to_owned()),
     }
 }
 

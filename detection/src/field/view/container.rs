@@ -1,6 +1,6 @@
 //! Extracts the `container.*` and `k8s.*` fields.
 
-use tiercel_alert::Text;
+use tiercel_alert::{Text, truncate};
 
 use super::super::{Argument, FieldId, FieldRef, Value};
 use super::event_view::EventView;
@@ -234,5 +234,5 @@ fn flag_or_false<'a>(container: &Container, reported: Option<bool>) -> Option<Va
 /// Falco shortens sandbox IDs in the same way as container IDs.
 fn short_id(id: &str) -> &str {
     const SHORT_ID_BYTES: usize = 12;
-    &id[..id.floor_char_boundary(SHORT_ID_BYTES)]
+    truncate(id, SHORT_ID_BYTES)
 }

@@ -206,7 +206,7 @@ pub(super) fn directory(view: EventView<'_>) -> Option<&str> {
         None | Some(FdKind::File) => Some(match last_slash(name) {
             None | Some(0) => "/",
             Some(last) if last + 1 == name.len() => name,
-            Some(last) => &name[..last],
+            Some(last) => name.get(..last)?,
         }),
         Some(_) => None,
     }
@@ -216,7 +216,7 @@ fn file_name(name: &str) -> &str {
     match last_slash(name) {
         None => "/",
         Some(last) if last + 1 == name.len() => name,
-        Some(last) => &name[last + 1..],
+        Some(last) => name.get(last + 1..).unwrap_or(name),
     }
 }
 

@@ -2,19 +2,21 @@
 
 use std::ops::Range;
 
+use tiercel_alert::{split_at_boundary, truncate};
+
 use super::source::SourceText;
 
 /// A list's items, packed into one buffer because a threat feed can have a million of them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Items {
     text: String,
-    ends: Vec<usize>,
+    lengths: Vec<usize>,
 }
 
 impl Items {
     pub(crate) fn push(&mut self, item: &str) {
         self.text.push_str(item);
-        self.ends.push(self.text.len());
+        self.lengths.push(item.len());
     }
 
     pub(crate) fn append(&mut self, other: &Self) {
@@ -22,9 +24,13 @@ impl Items {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &str> {
-        self.ends.iter().scan(0, |start, end| {
-            Some(&self.text[std::mem::replace(start, *end)..*end])
-        })
+        self.lengths
+            .iter()
+            .scan(self.text.as_str(), |rest, length| {
+                let (item, others) = split_at_boundary(rest, *length);
+                *rest = others;
+                Some(item)
+            })
     }
 }
 
@@ -38,13 +44,13 @@ pub(crate) fn substitute(text: &SourceText, name: &str, items: &Items) -> Option
         return None;
     }
 
-    if items.ends.is_empty() {
+    if items.lengths.is_empty() {
         for range in &mut ranges {
             *range = with_comma(text.text(), range.clone());
         }
     }
 
-    let mut joined = String::with_capacity(items.text.len() + 2 * items.ends.len());
+    let mut joined = String::with_capacity(items.text.len() + 2 * items.lengths.len());
     for (index, item) in items.iter().enumerate() {
         joined.push_str(if index == 0 { "" } else { ", " });
         joined.push_str(&quote(item));
@@ -66,9 +72,9 @@ fn occurrences(text: &str, name: &str) -> Vec<Range<usize>> {
     memchr::memmem::find_iter(text.as_bytes(), name.as_bytes())
         .map(|start| start..start + name.len())
         .filter(|range| {
-            let before = text[..range.start].chars().next_back();
-            let after = text[range.end..].chars().next();
-            before.is_none_or(is_delimiter) && after.is_none_or(is_delimiter)
+            let (before, after) = (text.get(..range.start), text.get(range.end..));
+            before.is_some_and(|before| before.chars().next_back().is_none_or(is_delimiter))
+                && after.is_some_and(|after| after.chars().next().is_none_or(is_delimiter))
         })
         .collect()
 }
@@ -79,8 +85,8 @@ fn is_delimiter(c: char) -> bool {
 
 /// Extends a range to include the preceding comma or, failing that, the following comma.
 fn with_comma(text: &str, range: Range<usize>) -> Range<usize> {
-    let before = text[..range.start].trim_end();
-    let after = &text[range.end..];
+    let before = truncate(text, range.start).trim_end();
+    let (_, after) = split_at_boundary(text, range.end);
     if before.ends_with(',') {
         return before.len() - 1..range.end;
     }

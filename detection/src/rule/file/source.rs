@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use tiercel_alert::{split_at_boundary, truncate};
 use tiercel_config::yaml::offset_in_source;
 
-use crate::rule::report::{Position, floor_char_boundary, snippet};
+use crate::rule::report::{Position, snippet};
 use tiercel_config::yaml::Node;
 
 /// A loaded file.
@@ -33,9 +34,11 @@ impl File {
     }
 
     pub(crate) fn position(&self, offset: usize) -> Position {
-        let end = floor_char_boundary(&self.text, offset);
-        let line = self.line_starts.partition_point(|start| *start <= end);
-        let column = self.text[self.line_starts[line - 1]..end].chars().count() + 1;
+        let before = truncate(&self.text, offset);
+        let line = self
+            .line_starts
+            .partition_point(|start| *start <= before.len());
+        let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
         Position {
             file: self.name.clone(),
             line,
@@ -281,7 +284,8 @@ impl SourceText {
             .collect();
 
         self.pieces.extend(copied);
-        self.text.push_str(&other.text[range]);
+        let (_, text) = split_at_boundary(truncate(&other.text, range.end), range.start);
+        self.text.push_str(text);
     }
 
     fn piece_at(&self, offset: usize) -> &Piece {

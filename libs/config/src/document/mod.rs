@@ -513,7 +513,7 @@ impl Document {
     /// Returns the offset at which a top-level key starts, including its leading comments.
     fn start_with_comments(&self, name: &Node) -> usize {
         let before = self.text.get(..name.offset).unwrap_or_default();
-        let above = &before[..before.rfind('\n').map_or(0, |end| end + 1)];
+        let above = before.trim_end_matches(|character| character != '\n');
         let comments = above
             .split_inclusive('\n')
             .rev()

@@ -44,7 +44,9 @@ fn check(root: &OwnedFd, path: &str, flags: ResolveFlags) -> Result<Ownership, E
     for (depth, (slash, _)) in path.match_indices('/').enumerate() {
         root_owned = root_owned
             && depth < DEPTH_MAX
-            && status(&path[..=slash])?.as_ref().is_none_or(is_root_owned);
+            && status(tiercel_alert::truncate(path, slash + 1))?
+                .as_ref()
+                .is_none_or(is_root_owned);
     }
 
     Ok(Ownership {

@@ -48,8 +48,9 @@ fn truncate_with(text: &str, kept_len: impl Fn(&str) -> usize) -> Text {
         .first_chunk()
         .expect("a SHA-256 digest is 32 bytes");
     let suffix = format!("... #{:032x}", u128::from_be_bytes(*hash_prefix));
-    let prefix = &text[..text.floor_char_boundary(TEXT_BYTES_MAX - suffix.len())];
-    format!("{}{suffix}", &prefix[..kept_len(prefix)]).into()
+    let prefix = tiercel_alert::truncate(text, TEXT_BYTES_MAX - suffix.len());
+    let kept = tiercel_alert::truncate(prefix, kept_len(prefix));
+    format!("{kept}{suffix}").into()
 }
 
 /// Names a local login after its console, its session or, failing that, the process that started

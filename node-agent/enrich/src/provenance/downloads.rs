@@ -237,7 +237,7 @@ impl Downloads {
         let command = &process.command_line;
         let downloader = Downloader {
             name: process.real_name.clone(),
-            command_line: command[..command.floor_char_boundary(COMMAND_BYTES_MAX)].into(),
+            command_line: tiercel_alert::truncate(command, COMMAND_BYTES_MAX).into(),
             is_public,
         };
         self.spread(process.key.pid, &downloader, processes)

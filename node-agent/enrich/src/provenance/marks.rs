@@ -36,9 +36,9 @@ impl Marks {
     pub(super) fn name_key(&self, process: &Process, name: &str) -> FileKey {
         // Where a path is truncated depends on whether it was resolved from a working directory.
         let name = name
-            .rfind('/')
+            .rsplit_once('/')
             .filter(|_| path::is_truncated(name))
-            .map_or(name, |slash| &name[slash + 1..]);
+            .map_or(name, |(_, file_name)| file_name);
         let container = process.container.as_ref().map(|container| &container.id);
         FileKey(self.hasher.hash_one((container, name)))
     }

@@ -98,7 +98,7 @@ impl Pod {
 
         let process = self.enricher.process(process_key(pid)).unwrap();
         match origin_value(process, None, FieldId::OriginName) {
-            Some(Value::Text(name)) => name.replace(&ID[..12], "session"),
+            Some(Value::Text(name)) => name.replace(tiercel_alert::truncate(ID, 12), "session"),
             _ if process.is_probe() => "probe".to_owned(),
             _ if process.is_runtime_or_sandbox() => "runtime".to_owned(),
             _ => "application".to_owned(),

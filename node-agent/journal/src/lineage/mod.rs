@@ -16,7 +16,7 @@ mod tests;
 
 use bytes::Bytes;
 use rustc_hash::{FxHashMap, FxHashSet};
-use tiercel_alert::{Redactor, Text};
+use tiercel_alert::{Redactor, Text, split_at_boundary};
 use tiercel_detection::event::LINEAGE_DEPTH_MAX;
 use tiercel_detection::event::cgroup::outermost_unit;
 use tiercel_proto::v1::journal_entry::Kind;
@@ -537,7 +537,8 @@ fn mentions(text: &str, phrase: &str) -> bool {
     let is_name_part = |ch: char| ch.is_alphanumeric() || matches!(ch, '-' | '_');
     !phrase.is_empty()
         && text.match_indices(phrase).any(|(start, _)| {
-            !text[..start].ends_with(is_name_part)
-                && !text[start + phrase.len()..].starts_with(is_name_part)
+            let (before, rest) = split_at_boundary(text, start);
+            let (_, after) = split_at_boundary(rest, phrase.len());
+            !before.ends_with(is_name_part) && !after.starts_with(is_name_part)
         })
 }

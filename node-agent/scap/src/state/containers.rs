@@ -141,8 +141,8 @@ fn containerd_id(path: &str) -> Option<Text> {
     loop {
         let (directory, tail) = rest.split_once('/')?;
         if is_namespace(directory) {
-            let end = tail.floor_char_boundary(SHORT_ID_BYTES);
-            return (end > 0).then(|| tail[..end].into());
+            let id = tiercel_alert::truncate(tail, SHORT_ID_BYTES);
+            return (!id.is_empty()).then(|| id.into());
         }
         rest = tail;
     }

@@ -28,7 +28,7 @@ fn clean(path: &str) -> String {
     if path.starts_with('/') {
         absolute
     } else {
-        absolute[1..].to_owned()
+        absolute.trim_start_matches('/').to_owned()
     }
 }
 

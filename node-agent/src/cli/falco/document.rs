@@ -165,20 +165,15 @@ fn expand_variables(value: &mut Value, lookup: &impl Fn(&str) -> Option<String>)
 fn expand_string(text: &str, lookup: &impl Fn(&str) -> Option<String>) -> String {
     let mut result = String::new();
     let mut rest = text;
-    while let Some(start) = rest.find("${") {
-        let Some(length) = rest[start..].find('}') else {
-            break;
-        };
-        let token = &rest[start..=start + length];
-        match rest[..start].strip_suffix('$') {
+    while let Some((before, reference)) = rest.split_once("${")
+        && let Some((name, after)) = reference.split_once('}')
+    {
+        match before.strip_suffix('$') {
             // `$${NAME}` is an escape for a literal `${NAME}`.
-            Some(before) => result.extend([before, token]),
-            None => {
-                result.push_str(&rest[..start]);
-                result.push_str(&lookup(&token[2..token.len() - 1]).unwrap_or_default());
-            }
+            Some(before) => result.extend([before, "${", name, "}"]),
+            None => result.extend([before, &lookup(name).unwrap_or_default()]),
         }
-        rest = &rest[start + length + 1..];
+        rest = after;
     }
     result + rest
 }

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_config::TimeSpan;
 use tiercel_http_client::{HttpOptions, OptionError};
-use tiercel_state::{UnixMillis, rfc3339};
+use tiercel_state::UnixMillis;
 
 use super::client::AwsOptions;
 use super::ocsf;
@@ -104,8 +104,8 @@ impl Service for CustomSource {
             // order.
             let mut days: BTreeMap<String, Vec<&Item>> = BTreeMap::new();
             for item in items {
-                let time = rfc3339(UnixMillis(ocsf::event_time_ms(item).unsigned_abs()));
-                let day = time[.."YYYY-MM-DD".len()].replace('-', "");
+                let time = UnixMillis(ocsf::event_time_ms(item).unsigned_abs());
+                let day = time.timestamp().strftime("%Y%m%d").to_string();
                 days.entry(day).or_default().push(item);
             }
 

@@ -1039,7 +1039,10 @@ async fn lambda_event_is_single_alert_or_array() {
         let bodies = Arc::new(std::sync::Mutex::new(Vec::new()));
         let server_bodies = bodies.clone();
         let url = testing::serve(0, move |_, body| {
-            server_bodies.lock().unwrap().push(body[..8].to_owned());
+            server_bodies
+                .lock()
+                .unwrap()
+                .push(tiercel_alert::truncate(body, 8).to_owned());
             StatusCode::OK.into_response()
         });
         let kind = crate::registry::kinds()

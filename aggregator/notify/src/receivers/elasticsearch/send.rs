@@ -381,7 +381,7 @@ fn truncate(value: &mut FieldValue) {
     } else if let FieldValue::Text(text) = value
         && text.len() > FIELD_BYTES_MAX
     {
-        *text = format!("{}…", &text[..text.floor_char_boundary(FIELD_BYTES_MAX)]).into();
+        *text = format!("{}…", tiercel_alert::truncate(text, FIELD_BYTES_MAX)).into();
     }
 }
 

@@ -40,7 +40,7 @@ impl MockState {
             return error(401, "security_exception", "unable to authenticate");
         }
         let content_type = header("content-type").unwrap_or_default();
-        let path: Vec<&str> = request.uri.path()[1..].split('/').collect();
+        let path: Vec<&str> = request.uri.path().split('/').skip(1).collect();
         match (request.method.as_str(), &*path) {
             // Report no existing templates or indices. The OpenSearch test covers those cases.
             ("GET", ["_index_template" | "_template"] | [_, "_settings"]) => (200, json!({})),

@@ -1,7 +1,7 @@
 //! Reads the commands of a container's exec probes and lifecycle hooks from its pod spec.
 
 use serde::Deserialize;
-use tiercel_alert::Text;
+use tiercel_alert::{Text, split_at_boundary};
 
 /// Longer commands aren't captured in full, so they can never match.
 const COMMAND_BYTES_MAX: usize = 4096;
@@ -92,11 +92,11 @@ fn expand_prefix<'a>(text: &'a str, env: &'a [Variable]) -> (&'a str, &'a str) {
         .strip_prefix("$(")
         .and_then(|rest| rest.split_once(')'))
     else {
-        return text.split_at(text.find('$').unwrap_or(text.len()).max(1));
+        return split_at_boundary(text, text.find('$').unwrap_or(text.len()).max(1));
     };
     match env.iter().rfind(|variable| variable.name == name) {
         Some(variable) => (&variable.value, rest),
-        None => text.split_at(text.len() - rest.len()),
+        None => split_at_boundary(text, text.len() - rest.len()),
     }
 }
 

@@ -111,7 +111,7 @@ impl Host {
         process.exe_path = program.into();
         process.real_name = name.into();
         process.script = program.starts_with("/etc/").then(|| program.into());
-        process.command_line = command[program.len() - name.len()..].into();
+        process.command_line = command.get(program.len() - name.len()..).unwrap().into();
         process.arguments = command.split(' ').skip(1).map(Into::into).collect();
         process.is_installed = !program.starts_with("/tmp/");
         process.trusted_program = process.is_installed.then(|| program.into());
