@@ -12,6 +12,7 @@ use super::patterns::posix;
 use super::syntax::ast::{Literal, Operator};
 use super::transform::Source;
 use super::{CompileError, label};
+use crate::event::path;
 use crate::field::{FieldId, FieldType, port_names};
 
 /// Maximum compiled regex size, so that a rule file can't exhaust memory.
@@ -118,6 +119,13 @@ fn text_test(
     }
 
     if operator == Operator::PathMatch {
+        // Matching recurses once per component.
+        let is_too_long = |literal: &&Literal| literal.bytes.len() > path::BYTES_MAX;
+        if let Some(literal) = literals.iter().find(is_too_long) {
+            let message = format!("path is longer than {} bytes", path::BYTES_MAX);
+            return Err(CompileError::new(literal.offset, message));
+        }
+
         let paths = literals.iter().map(Literal::text);
         return Ok(TextTest::PathMatch(PrefixSet::new(paths)));
     }

@@ -8,3 +8,8 @@ const STACK_BYTES: usize = 32 << 20;
 pub(crate) fn with_deep_stack<T>(f: impl FnOnce() -> T) -> T {
     stacker::grow(STACK_BYTES, f)
 }
+
+/// Like [`with_deep_stack`], but stays on the current stack if it has at least half as much left.
+pub(crate) fn with_deep_stack_if_needed<T>(f: impl FnOnce() -> T) -> T {
+    stacker::maybe_grow(STACK_BYTES / 2, STACK_BYTES, f)
+}

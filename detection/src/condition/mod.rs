@@ -36,7 +36,7 @@ pub(crate) use analysis::necessary_tests::{NecessaryTests, NecessaryTestsCache};
 pub(crate) use analysis::unavailable_fields::{reject_unavailable_fields, unavailable_field_hint};
 pub(crate) use compare::{COPIED_ITEMS_MAX, length_bit};
 pub(crate) use compile::{compile, compile_operand};
-pub(crate) use deep_stack::with_deep_stack;
+pub(crate) use deep_stack::{with_deep_stack, with_deep_stack_if_needed};
 pub(crate) use label::LabelTest;
 pub(crate) use patterns::Pattern;
 pub(crate) use plan::{NodeId, Plan};

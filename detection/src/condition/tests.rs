@@ -131,6 +131,13 @@ fn conditions_of_maximum_depth_are_evaluated() {
 }
 
 #[test]
+fn overlong_pmatch_path_is_rejected() {
+    let text = format!("fd.name pmatch ({})", "/a".repeat(100_000));
+    let error = compile(&parse(&text, DEPTH_MAX).unwrap(), &mut Plan::default()).unwrap_err();
+    assert_eq!(error.message, "path is longer than 4096 bytes");
+}
+
+#[test]
 fn suggests_similar_names() {
     let error = |text| compile(&parse(text, DEPTH_MAX).unwrap(), &mut Plan::default()).unwrap_err();
     assert_eq!(

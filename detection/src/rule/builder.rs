@@ -51,6 +51,8 @@ pub(super) enum MacroState {
 pub(super) struct ExpandedSize {
     /// Nesting depth.
     pub(super) depth: usize,
+    /// Nesting depth, also counting negations and macro references.
+    pub(super) levels: usize,
     /// Number of comparisons.
     pub(super) comparisons: usize,
 }

@@ -9,13 +9,16 @@ use super::file::list;
 use super::file::source::SourceText;
 use super::report::Code;
 use crate::condition::ast::Expression;
-use crate::condition::{DEPTH_MAX, lint_warnings, parse};
+use crate::condition::{DEPTH_MAX, lint_warnings, parse, with_deep_stack_if_needed};
 
 /// Maximum number of comparisons in a condition after macros have been expanded. If each macro uses
 /// the previous one twice, the condition doubles in size with every macro, so without a limit, a
 /// 40-line file could take years to compile. The largest official Falco rule has a few hundred
 /// comparisons.
 const COMPARISONS_MAX: usize = 100_000;
+
+/// Maximum of [`ExpandedSize::levels`], which bounds the recursion over an expanded condition.
+const LEVELS_MAX: usize = 3 * DEPTH_MAX;
 
 /// Why a macro reference failed to resolve. The `usize` is the offset in the referencing condition.
 pub(crate) enum MacroError {
@@ -134,8 +137,10 @@ impl Builder {
         expression: Expression,
         visibility_limit: usize,
     ) -> Result<(Expression, ExpandedSize), MacroError> {
-        let (expression, size) = self.resolve_subexpression(expression, visibility_limit)?;
-        if size.depth > DEPTH_MAX {
+        // The size is only known afterward, and a chain of macros can be arbitrarily long.
+        let (expression, size) =
+            with_deep_stack_if_needed(|| self.resolve_subexpression(expression, visibility_limit))?;
+        if size.depth > DEPTH_MAX || size.levels > LEVELS_MAX {
             return Err(MacroError::TooDeep(0));
         }
         if size.comparisons > COMPARISONS_MAX {
@@ -150,7 +155,7 @@ impl Builder {
         expression: Expression,
         visibility_limit: usize,
     ) -> Result<(Expression, ExpandedSize), MacroError> {
-        Ok(match expression {
+        let (expression, mut size) = match expression {
             Expression::And(operands) => {
                 let (operands, size) = self.resolve_operands(operands, visibility_limit)?;
                 (Expression::And(operands), size)
@@ -172,10 +177,13 @@ impl Builder {
                 other,
                 ExpandedSize {
                     depth: 1,
+                    levels: 0,
                     comparisons: 1,
                 },
             ),
-        })
+        };
+        size.levels += 1;
+        Ok((expression, size))
     }
 
     /// Resolves the macros that no rule uses, so that errors in them are reported too.
@@ -209,11 +217,13 @@ impl Builder {
     ) -> Result<(Vec<Expression>, ExpandedSize), MacroError> {
         let mut total = ExpandedSize {
             depth: 1,
+            levels: 0,
             comparisons: 0,
         };
         let resolved = operands.into_iter().map(|operand| {
             let (operand, size) = self.resolve_subexpression(operand, visibility_limit)?;
             total.depth = total.depth.max(size.depth + 1);
+            total.levels = total.levels.max(size.levels);
             total.comparisons = total.comparisons.saturating_add(size.comparisons);
             Ok(operand)
         });

@@ -504,6 +504,23 @@ fn macro_expansion_is_bounded() {
 }
 
 #[test]
+fn chain_of_deeply_negated_macros_is_rejected() {
+    let (open, close) = ("not (".repeat(900), ")".repeat(900));
+    let negated = |level: usize| {
+        format!(
+            "- macro: m{level}\n  condition: {open}m{}{close}\n",
+            level - 1
+        )
+    };
+    let macros: String = (1..=300).map(negated).collect();
+    let actual = load(&format!(
+        "- {{macro: m0, condition: evt.num = 1}}\n{macros}{}",
+        rule("m300")
+    ));
+    assert!(actual.contains("exceeded max depth limit"), "{actual}");
+}
+
+#[test]
 fn macros_can_use_only_earlier_macros() {
     let early = "- macro: early\n  condition: late\n- macro: late\n  condition: evt.type = open\n";
     let actual = load(&format!("{early}{}", rule("early")));
