@@ -40,7 +40,6 @@ pub struct HttpClient {
 
 /// A failed request.
 #[derive(Debug, thiserror::Error)]
-#[error("{message}")]
 pub struct RequestError {
     /// The response status, if a response was received.
     pub status: Option<StatusCode>,
@@ -52,8 +51,20 @@ pub struct RequestError {
     pub may_have_arrived: bool,
     /// Whether a server was reached, but the TLS handshake failed.
     pub is_tls_error: bool,
-    /// A human-readable description, followed by an excerpt of the response body, if any.
-    pub message: String,
+    /// What failed, in our own words.
+    pub summary: String,
+    /// The start of the response body or the redirect target, if any. May contain secrets, because
+    /// servers can echo the request.
+    pub excerpt: String,
+}
+
+impl fmt::Display for RequestError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.excerpt.as_str() {
+            "" => formatter.write_str(&self.summary),
+            excerpt => write!(formatter, "{}: {excerpt}", self.summary),
+        }
+    }
 }
 
 impl HttpOptions {
@@ -201,7 +212,8 @@ impl HttpClient {
             retry_after: None,
             may_have_arrived: !(error.is_connect() || error.is_builder() || is_rejected),
             is_tls_error,
-            message: format!("failed to send request to {route}: {cause}"),
+            summary: format!("failed to send request to {route}: {cause}"),
+            excerpt: String::new(),
         }
     }
 
@@ -211,20 +223,17 @@ impl HttpClient {
         let (retryable, may_have_arrived) = classify(status);
         let retry_after = retry_after(response.headers(), SystemTime::now());
 
-        let mut message = format!(
+        let summary = format!(
             "{} returned {status}",
             self.proxies.describe_route(response.url())
         );
-        let detail = match redirect_target(&response) {
+        let excerpt = match redirect_target(&response) {
             Some(url) => format!(
                 "redirect to {}; set the URL to the new address",
                 origin(&url)
             ),
             None => read_excerpt(response).await,
         };
-        if !detail.is_empty() {
-            message = format!("{message}: {detail}");
-        }
 
         RequestError {
             status: Some(status),
@@ -232,7 +241,8 @@ impl HttpClient {
             retry_after,
             may_have_arrived,
             is_tls_error: false,
-            message,
+            summary,
+            excerpt,
         }
     }
 }
@@ -249,14 +259,14 @@ impl fmt::Debug for HttpClient {
 impl From<OptionError> for RequestError {
     /// Handles a credential file that has become unreadable since startup.
     fn from(error: OptionError) -> Self {
-        let message = error.to_string();
         Self {
             status: None,
             retryable: true,
             retry_after: None,
             may_have_arrived: false,
             is_tls_error: false,
-            message,
+            summary: error.to_string(),
+            excerpt: String::new(),
         }
     }
 }
@@ -270,7 +280,8 @@ pub async fn read_text(mut response: Response) -> Result<String, RequestError> {
         retryable: true,
         retry_after: None,
         may_have_arrived: true,
-        message: format!("failed to read response: {message}"),
+        summary: format!("failed to read response: {message}"),
+        excerpt: String::new(),
     };
 
     let mut body = Vec::new();

@@ -90,6 +90,10 @@ async fn status_error_omits_secrets() {
     );
     assert_eq!((error.retryable, error.may_have_arrived), (true, false));
     assert_eq!(error.retry_after.unwrap().as_secs(), 7);
+    assert_eq!(
+        crate::summarize_error(&error.into()),
+        format!("http://127.0.0.1:{port} returned 429 Too Many Requests")
+    );
 }
 
 #[tokio::test]

@@ -82,13 +82,9 @@ pub async fn join(
 
 /// Replaces the raw JSON in an aggregator's error response with its message and hint.
 fn explain_rejection(mut error: RequestError) -> RequestError {
-    if let Some(start) = error.message.find('{')
-        && let Ok(response) = serde_json::from_str::<ErrorResponse>(&error.message[start..])
-    {
+    if let Ok(response) = serde_json::from_str::<ErrorResponse>(&error.excerpt) {
         let ErrorDetails { message, hint, .. } = response.error;
-        error
-            .message
-            .replace_range(start.., &format!("{message}; {hint}"));
+        error.excerpt = format!("{message}; {hint}");
     }
     error
 }
