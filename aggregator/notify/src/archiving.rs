@@ -9,6 +9,7 @@ use std::time::SystemTime;
 
 use anyhow::anyhow;
 use tiercel_alert::{FieldValue, Fingerprint, Priority};
+use tiercel_http_client::{SummarizedError, summarize_error};
 use tiercel_proto::AlertId;
 use tiercel_proto::envelope::SpoolId;
 use tiercel_state::{AlertOutcome, ArchiveAlert, Sender, UnixMillis, internal_alert};
@@ -46,14 +47,18 @@ pub async fn store_or_skip(
         .cloned()
         .collect();
     let rejected = store_once(archive, &alerts, distrust_server_errors).await?;
-    let Some(RejectedAlert { alert_id, reason }) = rejected.first() else {
+    let Some(first) = rejected.first() else {
         return Ok(rejected);
     };
 
     // If the archive rejects the test alert too, the alerts aren't the problem.
-    let probe = test_alert(&alerts[0], alert_id);
+    let probe = test_alert(&alerts[0], &first.alert_id);
     if store_out_of_order(archive, &probe).await?.is_some() {
-        return Err(DeliveryError::retryable(false, anyhow!("{reason}")));
+        let error = SummarizedError {
+            summary: first.summary.clone(),
+            message: first.reason.clone(),
+        };
+        return Err(DeliveryError::retryable(false, error));
     }
 
     // The archive is healthy, so retry the rejected alerts before giving up on them.
@@ -120,6 +125,7 @@ async fn run_attempt(
         (Err(DeliveryError::Permanent { source }), [alert]) => Ok(vec![RejectedAlert {
             alert_id: alert.alert_id.to_string(),
             reason: format!("{source:#}"),
+            summary: summarize_error(&source),
         }]),
         (result, _) => result,
     }

@@ -79,7 +79,7 @@ pub use options::DeliveryGuarantee;
 pub use receivers::{InstrumentedNotifier, Receivers};
 pub use registry::{build, schema};
 use tiercel_alert::Text;
-use tiercel_http_client::RequestError;
+use tiercel_http_client::{RequestError, summarize_error};
 use tiercel_state::{ArchiveAlert, Notification, NotificationEvent};
 
 /// Behavior common to notifiers and archives.
@@ -111,7 +111,8 @@ pub trait Notifier: Receiver {
         false
     }
 
-    /// Takes the latest nonfatal error, such as a rejected recipient or a template failure.
+    /// Takes the latest nonfatal error, such as a rejected recipient or a template failure. Viewers
+    /// can read it, so it must not quote the receiver.
     fn take_warning(&self) -> Option<String> {
         None
     }
@@ -146,7 +147,8 @@ pub trait Archive: Receiver {
         Batching::default()
     }
 
-    /// Takes the latest nonfatal error, such as a label that failed to render.
+    /// Takes the latest nonfatal error, such as a label that failed to render. Viewers can read it,
+    /// so it must not quote the receiver.
     fn take_warning(&self) -> Option<String> {
         None
     }
@@ -191,11 +193,24 @@ impl Default for Batching {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RejectedAlert {
     pub alert_id: String,
-    /// The reason, as given by the service.
+    /// The reason, as given by the service. May contain secrets.
     pub reason: String,
+    /// The reason in our own words, which viewers may read.
+    pub summary: String,
 }
 
-/// An error from a delivery attempt.
+impl RejectedAlert {
+    pub(crate) fn new(alert_id: String, reason: String) -> Self {
+        Self {
+            alert_id,
+            reason,
+            summary: "the archive rejected the alert".to_owned(),
+        }
+    }
+}
+
+/// An error from a delivery attempt. Its message may quote the receiver and therefore contain
+/// secrets, so only admins and the log get it. Everyone else gets the [summary](Self::summary).
 #[derive(Debug, thiserror::Error)]
 pub enum DeliveryError {
     /// A retry may succeed.
@@ -236,6 +251,12 @@ impl RejectionKind {
 }
 
 impl DeliveryError {
+    /// Describes the error without quoting the receiver.
+    pub fn summary(&self) -> String {
+        let (Self::Retryable { source, .. } | Self::Permanent { source }) = self;
+        summarize_error(source)
+    }
+
     /// Classifies the server's rejection. Permanent errors always count as client errors. A
     /// retryable error yields `None` if there was no HTTP response, or if it's a 429 that specifies
     /// a retry delay.

@@ -429,15 +429,20 @@ impl<M: Members> ArchiveWorker<M> {
             .components()
             .set(&self.health_component, State::Ok, "");
 
-        for RejectedAlert { alert_id, reason } in dead_letters {
+        for RejectedAlert {
+            alert_id,
+            reason,
+            summary,
+        } in dead_letters
+        {
             error!(receiver, alert = alert_id, reason, "archive rejected alert");
             self.rejected_at = Some(Instant::now());
             let reason = match self.feed {
                 Feed::Alerts => {
                     let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
-                    format!("dead-lettered an alert (resend it with `{command}`): {reason}")
+                    format!("dead-lettered an alert (resend it with `{command}`): {summary}")
                 }
-                Feed::Activity => format!("skipped activity that the archive rejected: {reason}"),
+                Feed::Activity => format!("skipped activity that the archive rejected: {summary}"),
             };
             self.cluster
                 .components()

@@ -1,5 +1,8 @@
 //! One member's attempt to deliver a notification or a batch of alerts. The outcomes are
 //! serializable, because the member may be acting for the leader.
+//!
+//! Errors in an outcome end up in the replicated state, in components and in alerts, which viewers
+//! can read. A receiver's response may echo its secrets, so a [`Failure`] gets only a summary.
 
 use std::time::{Duration, Instant};
 
@@ -11,6 +14,7 @@ use tiercel_notify::{
     RejectedAlert, store_or_skip,
 };
 use tiercel_state::{ArchiveAlert, Notification, NotificationEvent};
+use tracing::warn;
 
 use super::failover::Contact;
 use super::feed::Feed;
@@ -87,12 +91,16 @@ impl Failure {
             ..Self::default()
         }
     }
-}
 
-impl From<DeliveryError> for Failure {
-    fn from(error: DeliveryError) -> Self {
-        let message = error.to_string();
-        match error {
+    /// Summarizes an error, and logs the full message if the summary omits anything.
+    fn summarize(target: &str, error: &DeliveryError) -> Self {
+        let mut message = error.summary();
+        if message != error.to_string() {
+            warn!(target, %error, "delivery attempt failed");
+            message.push_str("; see the aggregator's log for details");
+        }
+
+        match *error {
             DeliveryError::Permanent { .. } => Self::permanent(message),
             DeliveryError::Retryable {
                 after,
@@ -139,12 +147,13 @@ pub(super) async fn notify(
         Contact::from_result(&result, notifier.sends(notification))
     };
 
+    let summarize = |error| Failure::summarize(&notifier.target(), &error);
     Outcome {
         contact,
         warning: result.as_ref().ok().and_then(|_| notifier.take_warning()),
-        result: result.map_err(Failure::from).map(|reference| Delivered {
+        result: result.map_err(summarize).map(|reference| Delivered {
             reference,
-            content_rejection: content_rejection.map(|error| error.to_string()),
+            content_rejection: content_rejection.map(|error| summarize(error).message),
         }),
     }
 }
@@ -161,7 +170,7 @@ pub(super) async fn store(
     Outcome {
         contact: Contact::from_result(&result, was_sent),
         warning: result.as_ref().ok().and_then(|_| archive.take_warning()),
-        result: result.map_err(Failure::from),
+        result: result.map_err(|error| Failure::summarize(&archive.target(), &error)),
     }
 }
 

@@ -11,6 +11,7 @@ mod backups;
 mod config;
 mod delivery;
 mod earlier_run;
+mod echoed_secrets;
 mod elections;
 mod harness;
 mod hostile_agent;

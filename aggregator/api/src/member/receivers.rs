@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tiercel_aggregator_config::SharedConfig;
@@ -28,6 +28,8 @@ pub struct TestNotification {
     /// Unique to this test, so that receivers don't deduplicate repeated tests.
     pub key: Uuid,
     pub at: UnixMillis,
+    /// Whether the result may quote the receiver, whose response can contain secrets.
+    pub may_quote: bool,
 }
 
 impl TestNotification {
@@ -35,6 +37,7 @@ impl TestNotification {
     pub async fn send(&self, config: &SharedConfig, member_name: &str) -> MemberTest {
         let started = Instant::now();
         let result = self.deliver(config).await;
+        let reference = result.as_ref().ok().and_then(Option::as_deref);
 
         MemberTest {
             member: member_name.to_owned(),
@@ -42,7 +45,7 @@ impl TestNotification {
             skipped: false,
             duration_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
             error: result.as_ref().err().map(ToString::to_string),
-            reference: result.ok().flatten().map(|reference| reference.to_string()),
+            reference: reference.filter(|_| self.may_quote).map(str::to_owned),
         }
     }
 
@@ -52,6 +55,7 @@ impl TestNotification {
             author,
             key,
             at,
+            may_quote,
         } = self;
         let notifier = config.receivers.notifier(receiver).context(
             "this member cannot use the receiver; run `tiercelctl cluster doctor` for the reason",
@@ -72,8 +76,13 @@ impl TestNotification {
         };
 
         // The receiver's configured timeout still applies.
-        Ok(notifier
-            .deliver_within(Duration::MAX, &notification)
-            .await?)
+        match notifier.deliver_within(Duration::MAX, &notification).await {
+            Ok(reference) => Ok(reference),
+            Err(error) if *may_quote => Err(error.into()),
+            Err(error) => bail!(
+                "{}; an admin can run this test for details",
+                error.summary()
+            ),
+        }
     }
 }

@@ -329,10 +329,11 @@ async fn send_to_archive(
         "the matchers for `{name}` exclude {id}"
     );
 
-    let reason = match store_out_of_order(&**archive, &alert).await {
+    let (summary, reason) = match store_out_of_order(&**archive, &alert).await {
         Ok(None) => return Ok(()),
-        Ok(Some(rejected)) => rejected.reason,
-        Err(error) => error.to_string(),
+        Ok(Some(rejected)) => (rejected.summary, rejected.reason),
+        Err(error) => (error.summary(), error.to_string()),
     };
-    bail!("`{name}` did not accept alert {id}: {reason}")
+    tracing::warn!(receiver = name, alert = %id, reason, "failed to resend alert to archive");
+    bail!("`{name}` did not accept alert {id}: {summary}")
 }

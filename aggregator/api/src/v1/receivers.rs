@@ -9,7 +9,7 @@ use tiercel_state::{Change, rfc3339};
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
-use crate::auth::Principal;
+use crate::auth::{Permission, Principal};
 use crate::resources::{audit, components};
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
@@ -82,6 +82,8 @@ pub(crate) async fn test(
         author: principal.confirmed_author(&api)?.to_string(),
         key: Uuid::new_v4(),
         at: api.view.now(),
+        // Anyone who can change the configuration can obtain the secrets anyway.
+        may_quote: principal.has_permission(Permission::ManageConfig),
     };
 
     let change = Change::new("test receiver", &name, "", "");

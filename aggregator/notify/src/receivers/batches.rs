@@ -188,10 +188,7 @@ impl<S: Service> BatchReceiver<S> {
             .partition(|item| item.json.len() <= S::BYTES_MAX);
         let too_large = too_large.into_iter().map(|item| {
             let reason = format!("{} bytes exceeds the service's size limit", item.json.len());
-            RejectedAlert {
-                alert_id: item.id,
-                reason,
-            }
+            RejectedAlert::new(item.id, reason)
         });
         let mut rejected: Vec<_> = too_large.collect();
 
@@ -210,10 +207,7 @@ impl<S: Service> BatchReceiver<S> {
                         ..
                     }) => retry_reason = Some(reason),
                     Some(ItemError { reason, .. }) => {
-                        rejected.push(RejectedAlert {
-                            alert_id: item.id.clone(),
-                            reason,
-                        });
+                        rejected.push(RejectedAlert::new(item.id.clone(), reason));
                     }
                 }
             }

@@ -180,10 +180,7 @@ impl Message {
     }
 
     pub(super) fn rejection(&self, reason: impl fmt::Display) -> RejectedAlert {
-        RejectedAlert {
-            alert_id: self.alert_id.clone(),
-            reason: reason.to_string(),
-        }
+        RejectedAlert::new(self.alert_id.clone(), reason.to_string())
     }
 }
 
@@ -236,10 +233,10 @@ impl<B: Broker> BrokerArchive<B> {
         for alert in alerts {
             match Message::new(alert, &self.subject) {
                 Ok(message) => messages.push(message),
-                Err(error) => rejected.push(RejectedAlert {
-                    alert_id: alert.alert_id.to_string(),
-                    reason: error.to_string(),
-                }),
+                Err(error) => rejected.push(RejectedAlert::new(
+                    alert.alert_id.to_string(),
+                    error.to_string(),
+                )),
             }
         }
 

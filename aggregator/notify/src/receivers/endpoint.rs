@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use anyhow::{Context, anyhow};
-use tiercel_http_client::{OptionError, TlsOptions, describe_tls_error};
+use anyhow::Context;
+use tiercel_http_client::{OptionError, SummarizedError, TlsOptions, describe_tls_error};
 use tiercel_tls::HandshakeError;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UdpSocket};
@@ -100,7 +100,10 @@ impl Endpoint {
         .await;
         result
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-            .with_context(|| format!("failed to connect to {self}"))
+            .map_err(|error| {
+                let message = format!("failed to connect to {self}: {error}");
+                SummarizedError::in_own_words(message).into()
+            })
     }
 
     /// Performs the TLS handshake if TLS is enabled.
@@ -123,10 +126,9 @@ impl Endpoint {
             Ok(Err(error)) => HandshakeError::from_io(&error),
             Err(_) => HandshakeError::Timeout,
         };
-        Err(anyhow!(
-            "failed to start TLS with {self}: {}",
-            describe_tls_error(&error)
-        ))
+        let cause = describe_tls_error(&error);
+        let message = format!("failed to start TLS with {self}: {cause}");
+        Err(SummarizedError::in_own_words(message).into())
     }
 
     /// Sends one datagram per message.

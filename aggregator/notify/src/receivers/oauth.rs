@@ -1,6 +1,5 @@
 //! OAuth 2.0 access tokens (RFC 6749) for non-HTTP receivers.
 
-use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,7 +11,9 @@ use oauth2::{
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tiercel_http_client::{HttpOptions, OptionError, read_secret};
+use tiercel_http_client::{
+    HttpOptions, OptionError, SummarizedError, read_secret, summarize_error,
+};
 
 use super::cloud::{Environment, TokenCache};
 
@@ -91,7 +92,7 @@ impl OAuthTokenSource {
             Err(header_error) => self
                 .request(AuthType::RequestBody)
                 .await
-                .map_err(|body_error| combine_errors(&header_error, &body_error))?,
+                .map_err(|body_error| combine_errors(&header_error, body_error))?,
         };
 
         let ttl = response
@@ -127,7 +128,10 @@ impl OAuthTokenSource {
                 let response = environment
                     .send(request.map(Into::into))
                     .await
-                    .map_err(io::Error::other);
+                    .map_err(|error| SummarizedError {
+                        summary: summarize_error(&error),
+                        message: format!("{error:#}"),
+                    });
                 response.map(|text| HttpResponse::new(text.into_bytes()))
             }
         };
@@ -164,12 +168,46 @@ impl OAuthTokenSource {
 
 /// Merges the errors from the two token requests: one with the client secret in a header, and one
 /// with it in the body.
-fn combine_errors(header_error: &anyhow::Error, body_error: &anyhow::Error) -> anyhow::Error {
+fn combine_errors(header_error: &anyhow::Error, body_error: anyhow::Error) -> anyhow::Error {
     let header_message = format!("{header_error:#}");
-    let body_message = format!("{body_error:#}");
-    if header_message == body_message {
-        anyhow!(header_message)
+    if header_message == format!("{body_error:#}") {
+        body_error
     } else {
-        anyhow!("{header_message}; with the secret in the body: {body_message}")
+        body_error.context(format!("{header_message}; with the secret in the body"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::StatusCode;
+    use axum::response::IntoResponse as _;
+
+    use super::*;
+    use crate::testing;
+
+    #[tokio::test]
+    async fn summary_omits_echoed_token_request() {
+        let url = testing::serve(0, |_, body| {
+            (StatusCode::UNAUTHORIZED, body.to_owned()).into_response()
+        });
+        let directory = tempfile::tempdir().unwrap();
+        let secret_file = directory.path().join("client-secret");
+        std::fs::write(&secret_file, "hidden/value").unwrap();
+        let options = serde_json::json!({
+            "token_url": url,
+            "client_id": "tiercel",
+            "client_secret_file": secret_file,
+        });
+        let options: OAuthOptions = serde_json::from_value(options).unwrap();
+
+        let error = options.source().unwrap().get().await.unwrap_err();
+
+        assert!(format!("{error:#}").contains("client_secret=hidden%2Fvalue"));
+        let summary = summarize_error(&error);
+        assert!(
+            summary.starts_with("failed to get an access token: http://127.0.0.1:")
+                && summary.ends_with(" returned 401 Unauthorized"),
+            "{summary}"
+        );
     }
 }

@@ -266,10 +266,7 @@ impl ElasticsearchArchive {
                     to_retry.push(alert);
                     retry_reason = Some(reason);
                 } else {
-                    rejected.push(RejectedAlert {
-                        alert_id: alert.alert_id.to_string(),
-                        reason,
-                    });
+                    rejected.push(RejectedAlert::new(alert.alert_id.to_string(), reason));
                 }
             }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
-use tiercel_http_client::{HttpClient, Method, RequestError, read_text};
+use tiercel_http_client::{HttpClient, Method, RequestError, SummarizedError, read_text};
 use tokio::time::Instant;
 
 use super::report;
@@ -90,7 +90,10 @@ impl ReportWriter {
             }
             Err(error) if is_not_found(&error) => Err(DeliveryError::retryable(
                 may_have_arrived,
-                anyhow!("{error}; install the CRDs for {API_VERSION}"),
+                SummarizedError {
+                    summary: format!("{}; install the CRDs for {API_VERSION}", error.summary),
+                    message: format!("{error}; install the CRDs for {API_VERSION}"),
+                },
             )),
             // This includes a conflict with another writer.
             Err(error) => Err(into_retryable(error)),

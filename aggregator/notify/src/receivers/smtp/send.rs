@@ -112,8 +112,9 @@ impl SmtpNotifier {
         check_reply(session.command("DATA").await, may_have_arrived, "DATA")?;
         for error in rejected {
             warn!(server = %self.server, %error, "recipient rejected; sending to the remaining recipients");
+            let summary = error.summary();
             self.warning
-                .set(format!("some recipients did not get the email: {error}"));
+                .set(format!("some recipients did not get the email: {summary}"));
         }
         Ok(session)
     }
@@ -128,7 +129,7 @@ fn check_reply(
     match reply {
         Ok(reply) if reply.is_positive() => Ok(()),
         Ok(reply) => {
-            let source = anyhow!("the server rejected {description}: {reply}");
+            let source = anyhow!(reply.rejection(description));
             Err(if reply.is_permanent() {
                 DeliveryError::Permanent { source }
             } else {

@@ -2,13 +2,13 @@
 //! verifies certificates differently from our other receivers and doesn't report whether a failed
 //! email may have arrived.
 
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use tiercel_http_client::SummarizedError;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 
 use crate::receivers::endpoint::Connection;
@@ -215,16 +215,13 @@ impl Reply {
 
     /// Converts a negative reply to an error that includes `description`.
     fn require_ok(self, description: &str) -> anyhow::Result<Self> {
-        ensure!(
-            self.is_positive(),
-            "the server rejected {description}: {self}"
-        );
+        ensure!(self.is_positive(), self.rejection(description));
         Ok(self)
     }
-}
 
-impl fmt::Display for Reply {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} {}", self.code, self.lines.join(" "))
+    pub(super) fn rejection(&self, description: &str) -> SummarizedError {
+        let summary = format!("the server rejected {description}: {}", self.code);
+        let message = format!("{summary} {}", self.lines.join(" "));
+        SummarizedError { summary, message }
     }
 }

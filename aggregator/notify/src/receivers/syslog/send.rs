@@ -147,10 +147,7 @@ impl Archive for Syslog {
                 let json = alert.to_json();
                 let message = self.formatter.render(&alert.alert, &alert_id, json);
                 if self.is_too_long(&message) {
-                    rejected.push(RejectedAlert {
-                        alert_id,
-                        reason: TOO_LONG.to_owned(),
-                    });
+                    rejected.push(RejectedAlert::new(alert_id, TOO_LONG.to_owned()));
                 } else {
                     messages.push(message);
                 }

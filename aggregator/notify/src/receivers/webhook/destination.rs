@@ -4,7 +4,7 @@
 use anyhow::anyhow;
 use serde_json::{Value, json};
 use tiercel_http_client::header::CONTENT_TYPE;
-use tiercel_http_client::{HttpClient, RequestBuilder, read_text};
+use tiercel_http_client::{HttpClient, RequestBuilder, SummarizedError, read_text};
 
 use crate::DeliveryError;
 use crate::message::Template;
@@ -50,12 +50,12 @@ impl Destination {
         text: &str,
         error_template: &Template,
     ) -> Result<Value, DeliveryError> {
+        let target = self.client.target();
         if is_web_page(text) {
-            let target = self.client.target();
-            let error = anyhow!(
+            let error = SummarizedError::in_own_words(format!(
                 "{target} returned a web page; check the URL path and whether a proxy requires a \
                  login"
-            );
+            ));
             let may_have_arrived = false;
             return Err(DeliveryError::retryable(may_have_arrived, error));
         }
@@ -64,14 +64,10 @@ impl Destination {
         let error = error_template
             .render(&json!({"response": body, "text": text}))
             .map_err(|error| {
+                let summary = format!("{target} returned an unexpected response");
+                let message = format!("{summary}: {error}");
                 let may_have_arrived = true;
-                DeliveryError::retryable(
-                    may_have_arrived,
-                    anyhow!(
-                        "{} returned an unexpected response: {error}",
-                        self.client.target()
-                    ),
-                )
+                DeliveryError::retryable(may_have_arrived, SummarizedError { summary, message })
             })?;
         let error: String = error
             .trim()
@@ -84,7 +80,10 @@ impl Destination {
             return Ok(body);
         }
         Err(DeliveryError::Permanent {
-            source: anyhow!("{} reported: {error}", self.client.target()),
+            source: anyhow!(SummarizedError {
+                summary: format!("{target} reported an error"),
+                message: format!("{target} reported: {error}"),
+            }),
         })
     }
 }
