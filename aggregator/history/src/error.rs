@@ -24,7 +24,7 @@ pub enum HistoryError {
     /// A database query failed.
     #[error("{message}")]
     Database {
-        /// A description of the failure.
+        /// A description of the failure. Viewers can read it, so it must not quote the database.
         message: String,
         /// A suggested fix.
         hint: &'static str,

@@ -20,6 +20,7 @@ use tiercel_rest as rest;
 use tiercel_state::{ArchiveAlert, UnixMillis};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
+use tracing::warn;
 
 use self::sql::{RECEIVED_AT_MS, Sql};
 use super::backend::counts::{self, HOUR_MS};
@@ -106,9 +107,12 @@ impl ClickHouse {
         let result = self
             .runtime
             .block_on(async { read_text(self.client.send(request).await?).await });
-        result.map_err(|error| HistoryError::Database {
-            hint: hint(&error),
-            message: error.to_string(),
+        result.map_err(|error| {
+            warn!(%error, "failed to query ClickHouse");
+            HistoryError::Database {
+                hint: hint(&error),
+                message: error.summary,
+            }
         })
     }
 
@@ -413,9 +417,9 @@ fn matching_rows(filter: &Filter, part: &Part) -> Vec<u32> {
 }
 
 fn unexpected_response(error: impl Display) -> HistoryError {
-    let message = format!("unexpected response from ClickHouse: {error}");
+    warn!(%error, "failed to parse ClickHouse response");
     HistoryError::Database {
-        message,
+        message: "unexpected response from ClickHouse".to_owned(),
         hint: "check that `history.clickhouse.table` was created as described in \
              docs/tasks/history.md",
     }

@@ -64,12 +64,12 @@ fn errors_have_a_hint() {
         ("", "timed out", "select a shorter time range"),
         (
             "HTTP/1.1 403 Forbidden\r\nconnection: close\r\n\r\nCode: 516. DB::Exception: tiercel: Authentication failed",
-            "Authentication failed",
+            "returned 403 Forbidden",
             "`history.clickhouse.basic_auth`",
         ),
         (
             "HTTP/1.1 404 Not Found\r\nconnection: close\r\n\r\nCode: 60. DB::Exception: Table default.falco does not exist",
-            "does not exist",
+            "returned 404 Not Found",
             "create the table",
         ),
         (
@@ -84,5 +84,6 @@ fn errors_have_a_hint() {
             message.contains(expected_message) && hint.contains(expected_hint),
             "{message}; {hint}"
         );
+        assert!(!message.contains("DB::Exception"), "{message}");
     }
 }
