@@ -239,8 +239,8 @@ impl Server {
 
         // A misspelled table name produces a clear error.
         let missing = ClickHouse::new(&options("falko"), self.runtime.handle().clone()).unwrap();
-        let error = missing.query(&Query::default()).unwrap_err().to_string();
-        assert!(error.contains("Unknown table"), "{error}");
+        let error = format!("{:?}", missing.query(&Query::default()).unwrap_err());
+        assert!(error.contains("`history.clickhouse.table`"), "{error}");
 
         // Use the `CREATE TABLE` statement from the manual.
         let manual = include_str!("../../../../docs/tasks/history.md");
