@@ -196,7 +196,9 @@ pub async fn pull(reference: &Reference, registry: &Registry) -> anyhow::Result<
         "manifest digest mismatch: got {manifest_digest}"
     );
 
-    let Manifest { layers } = serde_json::from_slice(&manifest).context("invalid manifest")?;
+    // Parser errors are discarded, because they can quote a response that echoes the credentials.
+    let manifest = serde_json::from_slice(&manifest).ok();
+    let Manifest { layers } = manifest.context("invalid manifest")?;
     let layer = layers.iter().find(|layer| layer.media_type == LAYER_TYPE);
     let layer = layer.with_context(|| format!("the artifact has no layer of type {LAYER_TYPE}"))?;
     let archive = download(
@@ -271,11 +273,13 @@ async fn fetch_token(challenge: &str, registry: &Registry) -> anyhow::Result<Str
 
     let response = with_basic_auth(get(&url, registry)?, registry)
         .send()
-        .await?;
+        .await
+        .map_err(reqwest::Error::without_url)?;
     let TokenResponse {
         token,
         access_token,
     } = serde_json::from_slice(&read_body(response).await?)
+        .ok()
         .context("invalid response from the token service")?;
     token
         .or(access_token)

@@ -151,11 +151,16 @@ impl OutputStats {
     /// Logs a failure and reports it as a health problem, unless the output is already failing.
     /// Doesn't count the alert as failed, because it may still be retried.
     pub(super) fn log_failure(&mut self, error: &dyn Display) {
+        self.log_failure_with_summary(error, error);
+    }
+
+    /// Like [`Self::log_failure`], but the health problem shows only `summary`.
+    pub(super) fn log_failure_with_summary(&mut self, error: &dyn Display, summary: &dyn Display) {
         if !std::mem::replace(&mut self.is_failing, true) {
             warn!(%error, output = self.output, target = self.target, "failed to write alerts");
             report_problem(
                 &format!("output/{}", self.output),
-                Some(format!("failed to write alerts: {error}")),
+                Some(format!("failed to write alerts: {summary}")),
             );
         }
     }

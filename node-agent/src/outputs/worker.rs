@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use tiercel_agent_host::ticker;
 use tiercel_alert::Alert;
+use tiercel_http_client::RequestError;
 use tiercel_proto::Lane;
 use tokio::runtime::Builder;
 use tracing::{debug, warn};
@@ -265,8 +266,13 @@ impl<W: LineWriter> Delivery<W> {
         match &result {
             Ok(()) => self.stats.record_success(),
             Err(Failure::Permanent(error) | Failure::Retryable { error, .. }) => {
-                debug!(error = format!("{error:#}"), "failed to deliver alert");
-                self.stats.log_failure(&format_args!("{error:#}"));
+                let message = format!("{error:#}");
+                debug!(error = message, "failed to deliver alert");
+
+                // Viewers can read health problems, and an HTTP response may echo our secrets.
+                let request_error = error.downcast_ref::<RequestError>();
+                let summary = request_error.map_or(&message, |error| &error.summary);
+                self.stats.log_failure_with_summary(&message, summary);
             }
         }
         result

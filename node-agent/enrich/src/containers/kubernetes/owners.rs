@@ -11,7 +11,7 @@ use rustc_hash::FxHashMap;
 use tiercel_agent_host::health::components;
 use tiercel_detection::event::KubernetesObject;
 use tiercel_http_client::header::ACCEPT;
-use tiercel_http_client::{HttpClient, StatusCode, read_text};
+use tiercel_http_client::{HttpClient, StatusCode, SummarizedError, read_text, summarize_error};
 
 use super::pods::SharedPods;
 use super::server::{ApiServer, COMPONENT};
@@ -113,7 +113,7 @@ pub(in crate::containers) async fn track_owners(server: ApiServer, pods: SharedP
 
         let error = match health {
             Ok(()) => owners.request_error(),
-            Err(error) => Some(format!("{error:#}")),
+            Err(error) => Some(summarize_error(&error)),
         };
         if let Some(error) = error {
             components().warn(
@@ -269,7 +269,10 @@ impl Owners {
 
             // Add jitter so that agents don't all refresh at the same time.
             cached.expires_at = Instant::now() + ttl.mul_f64(rand::random_range(0.5..1.5));
-            cached.error = result.as_ref().err().map(|error| format!("{error:#}"));
+            cached.error = result.as_ref().err().map(|error| {
+                tracing::debug!(error = format!("{error:#}"), "failed to get pod owner");
+                summarize_error(error)
+            });
             cached.metadata = result.ok().flatten().or(cached.metadata.take());
         }
         cached
@@ -301,10 +304,11 @@ async fn fetch_metadata(
         Err(error) if error.status == Some(StatusCode::FORBIDDEN) => {
             // The path ends in `<resource>/<name>`.
             let resource = path[path.len() - 2];
-            Err(anyhow!(
+            let message = format!(
                 "service account is not allowed to get {resource}; apply \
                  deploy/kubernetes/pods-reader.yaml"
-            ))
+            );
+            Err(SummarizedError::in_own_words(message).into())
         }
         Err(error) => Err(error.into()),
     }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use tiercel_agent_host::health::report_problem;
-use tiercel_http_client::{HttpClient, HttpOptions, Response, StatusCode, read_text};
+use tiercel_http_client::{
+    HttpClient, HttpOptions, Response, StatusCode, read_text, summarize_error,
+};
 use tracing::{info, warn};
 
 use super::pods::SharedPods;
@@ -39,11 +41,12 @@ pub(in crate::containers) async fn watch(server: ApiServer, pods: SharedPods) {
         }
 
         if let Err(error) = result {
+            let summary = summarize_error(&error);
             let error = format!("{error:#}");
             warn!(error, server = %server.url, retry_s = delay.as_secs(), "failed to watch pods on this node, retrying");
             report_problem(
                 COMPONENT,
-                Some(format!("failed to watch pods on this node: {error}")),
+                Some(format!("failed to watch pods on this node: {summary}")),
             );
         }
 
