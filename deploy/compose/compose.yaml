@@ -45,7 +45,7 @@ services:
     # If your Docker version supports BPF and PERFMON, add them so that the agent can drop SYS_ADMIN after startup.
     # SYS_RESOURCE lets the agent raise its memlock limit, which applies to BPF maps on Linux 5.10 and older.
     # NET_ADMIN is needed to set up DNS capture and is dropped after startup.
-    cap_add: [NET_ADMIN, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_ADMIN, SYS_CHROOT, SYS_RESOURCE]
+    cap_add: [NET_ADMIN, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SETUID, SETGID, SYS_ADMIN, SYS_CHROOT, SYS_RESOURCE]
     security_opt: ["no-new-privileges:true", "apparmor:unconfined", "seccomp:unconfined"]
     environment:
       HOST_ROOT: /host

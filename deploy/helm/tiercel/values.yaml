@@ -67,7 +67,7 @@ agent:
       drop: [ALL]
       # See docs/tasks/chart.md for why each capability is needed. SYS_RESOURCE is only required on Linux 5.10 and older.
       # The agent drops SYS_ADMIN during startup.
-      add: [BPF, PERFMON, SYS_ADMIN, NET_ADMIN, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_CHROOT, SYS_RESOURCE]
+      add: [BPF, PERFMON, SYS_ADMIN, NET_ADMIN, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SETUID, SETGID, SYS_CHROOT, SYS_RESOURCE]
     # Other SELinux types and the default AppArmor profile block access to the host.
     seLinuxOptions: {type: spc_t}
     appArmorProfile: {type: Unconfined}
