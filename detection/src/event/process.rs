@@ -282,6 +282,8 @@ pub struct Process {
     pub mount_namespace: u32,
     /// Inode number of the network namespace.
     pub net_namespace: u32,
+    /// Inode number of the user namespace, in which `capabilities` apply.
+    pub user_namespace: u32,
     /// The cgroup path.
     pub cgroup: Text,
     /// `None` for host processes.

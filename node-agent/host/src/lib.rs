@@ -2,6 +2,7 @@
 //!
 //! - [`host_files`] finds the host's files and namespaces, even from inside a container.
 //! - [`helper`] runs blocking lookups in separate processes, with a timeout.
+//! - [`credentials`] opens the files that a process names, with that process's permissions.
 //! - [`clock`] reads the system clocks, and [`time_budget`] limits the time spent on optional work.
 //! - [`ticker`] schedules periodic jobs.
 //! - [`seccomp`], [`memory`] and [`shutdown`] sandbox, tune and stop the agent process.
@@ -10,6 +11,7 @@
 //! This is the lowest layer of the agent. It knows nothing about BPF or the cluster.
 
 pub mod clock;
+pub mod credentials;
 pub mod health;
 pub mod helper;
 pub mod host_files;

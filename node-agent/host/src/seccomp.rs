@@ -43,6 +43,8 @@ const ALLOWED: &[i64] = &[
     libc::SYS_getpid, libc::SYS_getppid, libc::SYS_gettid, libc::SYS_getuid, libc::SYS_geteuid, libc::SYS_getgid,
     libc::SYS_getegid, libc::SYS_getrandom, libc::SYS_getrusage, libc::SYS_prlimit64, libc::SYS_sysinfo,
     libc::SYS_uname,
+    // Opening a file with a process's credentials. The main process lacks the capabilities for this.
+    libc::SYS_setgroups, libc::SYS_setfsgid, libc::SYS_setfsuid, libc::SYS_capget, libc::SYS_capset,
     // A rule change may require different BPF programs.
     libc::SYS_bpf,
 ];
@@ -69,7 +71,7 @@ const RESPONDER_DENIED: &[i64] = &[
 /// collectors.
 #[rustfmt::skip]
 const RESPONDER_ONLY: &[i64] = &[
-    libc::SYS_pidfd_open, libc::SYS_pidfd_send_signal, libc::SYS_capget, libc::SYS_capset, libc::SYS_setitimer,
+    libc::SYS_pidfd_open, libc::SYS_pidfd_send_signal, libc::SYS_setitimer,
 ];
 
 /// Installs the responder's filter.

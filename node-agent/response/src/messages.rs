@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tiercel_agent_host::credentials::Credentials;
 use tiercel_agent_host::helper;
 use tiercel_proto::response::{Action, Outcome, Record, Target};
 
@@ -193,7 +194,7 @@ pub(super) enum ActionScope {
         /// One line each for the subject and its ancestors.
         ancestors: String,
         script: Option<String>,
-        effective_uid: u32,
+        credentials: Credentials,
     },
     /// The selected processes.
     Processes,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tiercel_agent_host::credentials::Credentials;
 use tiercel_agent_journal::{mask_secrets, process_origin};
 use tiercel_alert::Redactor;
 use tiercel_detection::event::cgroup::{Membership, is_managed_by_user, membership};
@@ -149,7 +150,7 @@ impl Suspect<'_> {
         ActionScope::Evidence {
             ancestors,
             script,
-            effective_uid: self.process.user.id,
+            credentials: Credentials::of(self.process),
         }
     }
 

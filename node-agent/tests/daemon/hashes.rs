@@ -106,6 +106,53 @@ fn warning_includes_executable_and_script_hashes() {
 }
 
 #[test]
+fn script_is_hashed_only_if_its_process_can_open_it() {
+    const USER: &str = "setpriv --reuid=65534 --regid=65534 --clear-groups";
+    const MEMBER: &str = "setpriv --reuid=65534 --regid=65534 --groups=4242";
+    const ROOT_WITHOUT_CAPABILITIES: &str = "setpriv --bounding-set=-all";
+    const CONTAINER_ROOT: &str = "setpriv --bounding-set=-all,+dac_override";
+    const ROOT_IN_USER_NAMESPACE: &str = "unshare --map-root-user";
+    let cases = [
+        (USER, "public", true),
+        (USER, "private", false),
+        (USER, "closed/public", false),
+        (USER, "link", false),
+        (USER, "shared", false),
+        (MEMBER, "shared", true),
+        (MEMBER, "denied", false),
+        (ROOT_WITHOUT_CAPABILITIES, "private", false),
+        (CONTAINER_ROOT, "private", true),
+        (ROOT_IN_USER_NAMESPACE, "public", true),
+        (ROOT_IN_USER_NAMESPACE, "private", false),
+    ];
+
+    for deployment in deployments() {
+        let mut shell = Shell::start();
+        let agent = start(deployment, &mut shell);
+        shell.run(
+            "chmod 755 .; echo : >public; chmod 644 public
+             mkdir -m 700 closed; cp -p public closed; ln -s closed/public link
+             install -m 600 -o 4242 public private
+             install -m 640 -g 4242 public shared
+             install -m 604 -g 4242 public denied",
+        );
+
+        for (number, (launcher, script, can_open)) in cases.into_iter().enumerate() {
+            // The script exits at once. Its parent waits until the alert is written and `cat` ends.
+            let marker = format!("{number}-loud");
+            shell.run(&format!(
+                "mkfifo {number}; {launcher} sh -c 'sh {script} {marker}; cat' <{number} & exec 3>{number}"
+            ));
+            let hash = alert_fields(&agent, &marker)["proc.script.sha256"].take();
+            shell.run("exec 3>&-; wait");
+
+            let expected = can_open.then(|| sha256sum(&agent.path("public")));
+            assert_eq!(hash.as_str(), expected.as_deref(), "{launcher} sh {script}");
+        }
+    }
+}
+
+#[test]
 fn hashes_short_lived_command_that_enters_container() {
     if !can_capture() {
         return;

@@ -519,7 +519,7 @@ fn collector_handles_exited_main_thread_and_swapped_script() {
         &host.agent,
         "collect",
         "applied",
-        "script not saved: the path now points to another user's file",
+        "script not saved: Permission denied",
     );
 
     let without_main_thread = "
@@ -540,6 +540,30 @@ ctypes.CDLL(None).pthread_exit(None)";
         "applied",
         &format!("process {suspect} "),
     );
+}
+
+#[test]
+fn collector_saves_only_scripts_that_the_process_can_open() {
+    let Some(mut host) = Host::start("response-forbidden", |config| {
+        config["response"]["policies"] = policy(&["collect"], "process");
+    }) else {
+        return;
+    };
+    fs::set_permissions(host.scratch.path(), fs::Permissions::from_mode(0o777)).unwrap();
+
+    // Each script becomes a link to a world-readable file. Only the directories differ.
+    for (group, expected) in [
+        (0, "script not saved: Permission denied"),
+        (4242, "script: 7 bytes"),
+    ] {
+        let swap = format!("ln -sf $PWD/{group}/file own/{group}; : <marker; sleep 100");
+        host.spawn(&format!(
+            "umask 022; touch marker; mkdir -m 750 {group}; chgrp {group} {group}; echo secret >{group}/file
+             mkdir -p own; echo '{swap}' >own/{group}; chown 65534 own
+             exec setpriv --reuid=65534 --regid=65534 --groups=4242 dash $PWD/own/{group}"
+        ));
+        wait_for_record(&host.agent, "collect", "applied", expected);
+    }
 }
 
 #[test]

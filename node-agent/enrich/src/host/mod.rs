@@ -12,6 +12,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tiercel_agent_host::credentials::Credentials;
 use tiercel_agent_host::host_files::NamedFile;
 use tiercel_alert::Text;
 use tiercel_detection::event::{Container, ContainerSpec, KubernetesObject};
@@ -239,7 +240,12 @@ pub trait Host: Send + std::fmt::Debug {
     }
 
     /// Returns the commands whose output a shell script runs with `eval` or `source`.
-    fn evaluated_commands(&mut self, _pids: &[u32], _script: &Text) -> Vec<Text> {
+    fn evaluated_commands(
+        &mut self,
+        _pids: &[u32],
+        _credentials: Credentials,
+        _script: &Text,
+    ) -> Vec<Text> {
         Vec::new()
     }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
+use tiercel_agent_host::credentials::Credentials;
 use tiercel_agent_host::host_files::NamedFile;
 use tiercel_alert::Text;
 
@@ -163,8 +164,13 @@ impl Host for HostRecorder {
         found
     }
 
-    fn evaluated_commands(&mut self, pids: &[u32], script: &Text) -> Vec<Text> {
-        let found = self.host.evaluated_commands(pids, script);
+    fn evaluated_commands(
+        &mut self,
+        pids: &[u32],
+        credentials: Credentials,
+        script: &Text,
+    ) -> Vec<Text> {
+        let found = self.host.evaluated_commands(pids, credentials, script);
         self.responses.add(HostResponse::EvaluatedCommands(
             script.clone(),
             found.clone(),
@@ -310,7 +316,12 @@ impl Host for HostRecording {
         self.copied_programs.get_mut(path)?.pop_front()?
     }
 
-    fn evaluated_commands(&mut self, _pids: &[u32], script: &Text) -> Vec<Text> {
+    fn evaluated_commands(
+        &mut self,
+        _pids: &[u32],
+        _credentials: Credentials,
+        script: &Text,
+    ) -> Vec<Text> {
         self.evaluated_commands
             .get_mut(script)
             .and_then(VecDeque::pop_front)

@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 
 use parking_lot::Mutex;
 use rustix::fs::ResolveFlags;
+use tiercel_agent_host::credentials::Credentials;
 use tiercel_agent_host::helper::Lookup;
 use tiercel_alert::Text;
 use tiercel_detection::event::evaluated_commands;
@@ -34,22 +35,28 @@ type Listing = Vec<(u64, Text)>;
 static LISTINGS: LazyLock<Mutex<RecentMap<DirectoryVersion, Listing, 8>>> =
     LazyLock::new(Mutex::default);
 
-pub(crate) const EVALUATED_COMMANDS: Lookup<(Vec<u32>, Text), Option<Vec<Text>>> = Lookup {
-    name: "evaluated_commands",
-    run: |(pids, script)| {
-        let root = pids.into_iter().find_map(open_root)?;
-        let (code, _) = read_head(&root, &script, SCRIPT_BYTES_MAX)?;
-        Some(evaluated_commands(&String::from_utf8_lossy(&code)))
-    },
-};
+pub(crate) const EVALUATED_COMMANDS: Lookup<(Vec<u32>, Credentials, Text), Option<Vec<Text>>> =
+    Lookup {
+        name: "evaluated_commands",
+        run: |(pids, credentials, script)| {
+            let root = pids.into_iter().find_map(open_root)?;
+            let file = credentials.open(&root, &script).ok()?;
 
+            let mut code = Vec::new();
+            file.take(SCRIPT_BYTES_MAX).read_to_end(&mut code).ok()?;
+            Some(evaluated_commands(&String::from_utf8_lossy(&code)))
+        },
+    };
+
+/// Reads with the agent's permissions, or an execute-only copy would go unnoticed. The result is
+/// only ever the name of a system program.
 pub(crate) const COPIED_PROGRAM: Lookup<(Vec<u32>, Text), Option<Text>> = Lookup {
     name: "copied_program",
     run: |(pids, path)| copied_program(&pids.into_iter().find_map(open_root)?, &path),
 };
 
 fn copied_program(root: &OwnedFd, path: &str) -> Option<Text> {
-    let (head, size) = read_head(root, path, HEAD_BYTES)?;
+    let (head, size) = read_head(root, path)?;
     let sizes = [size, size_from_elf_header(&head).unwrap_or(size)];
 
     PROGRAM_DIRECTORIES.iter().find_map(|directory| {
@@ -58,8 +65,7 @@ fn copied_program(root: &OwnedFd, path: &str) -> Option<Text> {
         names.sort_by_key(|name| (&**name != "busybox", name.len()));
         names.into_iter().find(|name| {
             let original = format!("{directory}/{name}");
-            original != path
-                && read_head(root, &original, HEAD_BYTES).is_some_and(|(other, _)| other == head)
+            original != path && read_head(root, &original).is_some_and(|(other, _)| other == head)
         })
     })
 }
@@ -99,12 +105,14 @@ fn files_with_size(root: &OwnedFd, directory: &str, sizes: [u64; 2]) -> Option<V
 }
 
 /// Also returns the file's size. Files in `/proc`, where reads can have side effects, have none.
-fn read_head(root: &OwnedFd, path: &str, bytes_max: u64) -> Option<(Vec<u8>, u64)> {
+fn read_head(root: &OwnedFd, path: &str) -> Option<(Vec<u8>, u64)> {
     let located = locate(root, path)?;
     let size = located.metadata().ok().filter(fs::Metadata::is_file)?.len();
     let mut head = Vec::new();
     let file = File::open(descriptor_path(&located)).ok()?;
-    file.take(size.min(bytes_max)).read_to_end(&mut head).ok()?;
+    file.take(size.min(HEAD_BYTES))
+        .read_to_end(&mut head)
+        .ok()?;
     Some((head, size))
 }
 

@@ -22,6 +22,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tiercel_agent_capture::ProcessIter;
 use tiercel_agent_host::clock::{boot_ns, now};
+use tiercel_agent_host::credentials::Credentials;
 use tiercel_agent_host::helper::{self, Lookup, NAMED_FILES};
 use tiercel_agent_host::host_files::{
     NamedFile, NamedFilesQuery, host_namespaces, mount_namespace, own_host_pid,
@@ -318,9 +319,14 @@ impl Host for LinuxHost {
         )?
     }
 
-    fn evaluated_commands(&mut self, pids: &[u32], script: &Text) -> Vec<Text> {
+    fn evaluated_commands(
+        &mut self,
+        pids: &[u32],
+        credentials: Credentials,
+        script: &Text,
+    ) -> Vec<Text> {
         let subject = pids.last().map_or(0, |pid| mount_namespace(*pid));
-        let request = (pids.to_vec(), script.clone());
+        let request = (pids.to_vec(), credentials, script.clone());
         self.look_up(&contents::EVALUATED_COMMANDS, subject, request)
             .flatten()
             .unwrap_or_default()

@@ -2,14 +2,10 @@
 //! indicates a kernel exploit.
 
 use tiercel_agent_capture::kernel_event::TaskIdentity;
-use tiercel_agent_host::host_files::USER_NAMESPACE;
+use tiercel_agent_host::host_files::{HOST_USER_NAMESPACE, USER_NAMESPACE};
 
 /// From `linux/capability.h`. Allows a process to become root.
 const CAP_SETUID: u64 = 1 << 7;
-
-/// `PROC_USER_INIT_INO` from `linux/proc_ns.h`. A process can leave the host's user namespace but
-/// can never reenter it.
-const HOST_USER_NAMESPACE: u32 = 0xEFFF_FFFD;
 
 /// An upper bound on a process's privileges, updated on every exec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use tiercel_agent_capture::kernel_event::{Exec, KernelEvent, TaskIdentity};
-use tiercel_agent_host::host_files::{MOUNT_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE};
+use tiercel_agent_host::host_files::{
+    MOUNT_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE, USER_NAMESPACE,
+};
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::path::with_trailing_slash;
 use tiercel_detection::event::{Capabilities, Container, Process, ProcessKey, User};
@@ -106,6 +108,7 @@ pub(crate) fn from_scan(
     process.pid_namespace = scan.namespaces[PID_NAMESPACE];
     process.mount_namespace = scan.namespaces[MOUNT_NAMESPACE];
     process.net_namespace = scan.namespaces[NET_NAMESPACE];
+    process.user_namespace = scan.namespaces[USER_NAMESPACE];
     process.cgroup = scan.cgroup.clone();
     process.container = container;
 
@@ -135,6 +138,7 @@ pub(crate) fn apply_task(process: &mut Process, task: &TaskIdentity, boot_offset
     process.pid_namespace = task.namespaces[PID_NAMESPACE];
     process.mount_namespace = task.namespaces[MOUNT_NAMESPACE];
     process.net_namespace = task.namespaces[NET_NAMESPACE];
+    process.user_namespace = task.namespaces[USER_NAMESPACE];
     process.cgroup = task.cgroup.clone();
 }
 

@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 use tiercel_agent_capture::kernel_event::{
     Address, KernelEvent, KernelEventData, Network, Open, PathCall, UserPath,
 };
+use tiercel_agent_host::credentials::Credentials;
 use tiercel_detection::event::{
     CodeSource, Download, DownloadChannel, Downloader, FdKind, NEW_NAME_KINDS, Process,
     evaluated_commands, kind_for_syscall, kinds, path,
@@ -474,7 +475,7 @@ fn is_evaluated_by_parent(
         Some(script) => {
             let mut pids = pids_sharing_mounts(shell, &processes.ancestors(shell));
             pids.reverse();
-            host.evaluated_commands(&pids, script)
+            host.evaluated_commands(&pids, Credentials::of(shell), script)
         }
         None => evaluated_commands(&shell.arguments_text),
     };

@@ -24,9 +24,12 @@ use crate::{memory, seccomp};
 /// The hidden agent subcommand that calls [`serve`].
 pub const COMMAND: &str = "helper";
 
-/// The capabilities needed to read other users' files and `/proc` entries.
-pub const READ_CAPABILITIES: CapabilitySet =
-    CapabilitySet::DAC_READ_SEARCH.union(CapabilitySet::SYS_PTRACE);
+/// The capabilities needed to read other users' files and `/proc` entries, and to open files with
+/// a process's [`Credentials`](crate::credentials::Credentials).
+pub const READ_CAPABILITIES: CapabilitySet = CapabilitySet::DAC_READ_SEARCH
+    .union(CapabilitySet::SYS_PTRACE)
+    .union(CapabilitySet::SETUID)
+    .union(CapabilitySet::SETGID);
 
 /// A helper process's role, which determines its privileges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

@@ -22,8 +22,8 @@ pub use cgroup_roots::cgroup_roots;
 pub(crate) use named_files::named_files;
 pub use named_files::{NAMED_PATHS_MAX, NamedFile, NamedFilesQuery};
 pub use namespaces::{
-    MOUNT_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE, USER_NAMESPACE, host_namespaces,
-    mount_namespace, namespaces,
+    HOST_USER_NAMESPACE, MOUNT_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE, USER_NAMESPACE,
+    host_namespaces, mount_namespace, namespaces,
 };
 pub use nested::{is_agent_alone, is_nested_namespace_hidden, nested_pid_namespace, parents};
 

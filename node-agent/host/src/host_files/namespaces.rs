@@ -10,6 +10,10 @@ pub const MOUNT_NAMESPACE: usize = 1;
 pub const NET_NAMESPACE: usize = 2;
 pub const USER_NAMESPACE: usize = 3;
 
+/// `PROC_USER_INIT_INO` from `linux/proc_ns.h`. A process can leave the host's user namespace but
+/// can never reenter it.
+pub const HOST_USER_NAMESPACE: u32 = 0xEFFF_FFFD;
+
 /// Returns the inode numbers of a process's PID, mount, network and user namespaces, with 0 for any
 /// that can't be read.
 pub fn namespaces(pid: u32) -> [u32; 4] {

@@ -7,17 +7,17 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
-use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use ring::digest::{Context, SHA256};
-use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat, openat2};
+use rustix::fs::{Mode, OFlags, open, openat};
 use rustix::net::{RecvFlags, recv};
 use serde::{Deserialize, Serialize};
 use tiercel_agent_enrich::ip_sockets;
+use tiercel_agent_host::credentials::{Credentials, reopen_regular_file};
 use tiercel_agent_host::helper::{READ_CAPABILITIES, drop_capabilities_except};
 use tiercel_agent_host::host_files::host_proc;
 use tiercel_detection::event::ProcessKey;
@@ -61,7 +61,7 @@ pub(super) struct EvidenceSource {
     executable: OwnedFd,
     ancestors: String,
     script: Option<String>,
-    effective_uid: u32,
+    credentials: Credentials,
 }
 
 impl EvidenceSource {
@@ -71,7 +71,7 @@ impl EvidenceSource {
         instance: ProcessInstance,
         ancestors: &str,
         script: Option<&str>,
-        effective_uid: u32,
+        credentials: Credentials,
     ) -> Option<Self> {
         // The main thread may have exited while others are still running.
         let threads = fs::read_dir(host_proc().join(format!("{}/task", instance.pid))).ok()?;
@@ -88,7 +88,7 @@ impl EvidenceSource {
             executable,
             ancestors: ancestors.to_owned(),
             script: script.map(str::to_owned),
-            effective_uid,
+            credentials,
         })
     }
 }
@@ -234,21 +234,13 @@ impl EvidenceStore {
                 .into_bytes(),
             ),
         ];
-        let script = source.script.as_ref().map(|path| {
-            let how = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-            openat2(&root?, path, PATH_ONLY, Mode::empty(), how)
-        });
+        let script = source.script.as_ref();
+        let script = script.map(|path| source.credentials.open(&root?, path));
         messages::send(responder, &CollectorReport::Captured)?;
 
-        let mut programs = vec![("executable", open_program(&source.executable))];
-        programs.extend(script.map(|result| {
-            (
-                "script",
-                result
-                    .map_err(Into::into)
-                    .and_then(|fd| open_script(&fd, source.effective_uid)),
-            )
-        }));
+        let executable = reopen_regular_file(&source.executable);
+        let mut programs = vec![("executable", check_size(executable))];
+        programs.extend(script.map(|opened| ("script", check_size(opened))));
         let sizes = programs
             .iter()
             .filter_map(|(_, opened)| Some(opened.as_ref().ok()?.1));
@@ -354,29 +346,15 @@ fn read_details(path: &Path) -> Vec<u8> {
     bytes
 }
 
-/// Opens a regular file for reading and returns it with its size. Never opens devices or pipes.
-fn open_program(fd: &OwnedFd) -> anyhow::Result<(File, u64)> {
-    let metadata = fs::metadata(fd_path(fd))?;
-    ensure!(metadata.is_file(), "not a regular file");
+/// Returns the file with its size, unless it's too large to save.
+fn check_size(opened: io::Result<File>) -> anyhow::Result<(File, u64)> {
+    let file = opened?;
+    let size = file.metadata()?.len();
     ensure!(
-        metadata.len() <= PROGRAM_BYTES_MAX,
-        "file is too large ({} bytes)",
-        metadata.len()
+        size <= PROGRAM_BYTES_MAX,
+        "file is too large ({size} bytes)"
     );
-    Ok((File::open(fd_path(fd))?, metadata.len()))
-}
-
-/// Opens a script only if it's world-readable, or the process runs as root or as the script's
-/// owner. Otherwise the process could replace its script with a link to a secret, leaking the
-/// secret's hash into the record.
-fn open_script(fd: &OwnedFd, effective_uid: u32) -> anyhow::Result<(File, u64)> {
-    const WORLD_READABLE: u32 = 0o004;
-
-    let metadata = fs::metadata(fd_path(fd))?;
-    let may_read =
-        [0, metadata.uid()].contains(&effective_uid) || metadata.mode() & WORLD_READABLE != 0;
-    ensure!(may_read, "the path now points to another user's file");
-    open_program(fd)
+    Ok((file, size))
 }
 
 /// Creates a read-only, non-executable evidence file.

@@ -185,15 +185,10 @@ impl Executor {
                 ActionScope::Evidence {
                     ancestors,
                     script,
-                    effective_uid,
+                    credentials,
                 },
                 Some(subject),
-            ) => EvidenceSource::open(
-                subject.instance,
-                ancestors,
-                script.as_deref(),
-                *effective_uid,
-            ),
+            ) => EvidenceSource::open(subject.instance, ancestors, script.as_deref(), *credentials),
             _ => None,
         };
         let running = self.running()?;

@@ -3,13 +3,14 @@
 
 use std::fs::{self, File, Metadata};
 use std::io::Read as _;
-use std::os::fd::AsRawFd as _;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use ring::digest::{Context, SHA256};
-use rustix::fs::{Mode, OFlags, ResolveFlags, fstatfs, open, openat2};
+use rustix::fs::{Mode, OFlags, fstatfs, open};
 use serde::{Deserialize, Serialize};
+use tiercel_agent_host::credentials::{Credentials, reopen_regular_file};
 use tiercel_agent_host::helper::Lookup;
 use tiercel_agent_host::host_files::host_proc;
 
@@ -32,9 +33,6 @@ const RELIABLE_CTIME_FILESYSTEMS: [u64; 7] = [
     0xe0f5_e1e2,
 ];
 
-/// Magic numbers for procfs and sysfs, where reads can block or have side effects.
-const KERNEL_FILESYSTEMS: [u64; 2] = [0x9fa0, 0x6265_6572];
-
 /// How many file descriptors to search for a deleted script. Shells keep their script open within
 /// this range.
 const SEARCH_FDS_MAX: usize = 256;
@@ -47,6 +45,7 @@ pub(crate) const HASH_FILE: Lookup<FileRequest, Result<FileHash, HashError>> = L
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FileRequest {
     pub(super) process: Instance,
+    pub(super) credentials: Credentials,
     /// The PIDs of related processes with the same mounts. If `process` has exited, the file is
     /// opened through one of them.
     pub(super) relatives: Vec<u32>,
@@ -74,7 +73,8 @@ pub(crate) struct FileHash {
 /// The reason a file couldn't be hashed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum HashError {
-    /// The file is unreadable, or it was deleted or replaced after the process exited.
+    /// The process can't read the file, or the file was deleted or replaced after the process
+    /// exited.
     Gone,
     TooLarge,
 }
@@ -92,9 +92,6 @@ fn hash(request: FileRequest) -> Result<FileHash, HashError> {
     }
     let fs_stats = fstatfs(&found).map_err(|_| HashError::Gone)?;
     let magic = u64::try_from(fs_stats.f_type).unwrap_or_default();
-    if KERNEL_FILESYSTEMS.contains(&magic) {
-        return Err(HashError::Gone);
-    }
 
     let hex_digest = hash_contents(&found, size).map_err(|_| HashError::Gone)?;
     Ok(FileHash {
@@ -108,8 +105,8 @@ fn hash(request: FileRequest) -> Result<FileHash, HashError> {
 /// file is unchanged.
 fn find_executable(request: &FileRequest, executable: ExecutableId) -> Option<File> {
     let has_inode = |metadata: &Metadata| metadata.ino() == executable.inode;
-    let running =
-        proc_directory(request.process).and_then(|process| open_regular_file(&process.join("exe")));
+    let running = proc_directory(request.process)
+        .and_then(|process| reopen_regular_file(&locate(&process.join("exe"))?).ok());
     if let Some(file) = running.filter(|file| file.metadata().is_ok_and(|meta| has_inode(&meta))) {
         return Some(file);
     }
@@ -132,7 +129,7 @@ fn find_via_other_processes(request: &FileRequest) -> impl Iterator<Item = File>
     relatives
         .map(|pid| host_proc().join(pid.to_string()))
         .chain(fallback)
-        .filter_map(|process| open_in_root(&process, &request.path))
+        .filter_map(|process| open_in_root(&process, request))
 }
 
 /// Returns the `/proc` directory of any process in the given mount namespace.
@@ -152,14 +149,13 @@ fn find_script(request: &FileRequest) -> Option<File> {
         return find_via_other_processes(request).next();
     };
 
-    let found = open_in_root(&proc_dir, &request.path).or_else(|| {
+    let found = open_in_root(&proc_dir, request).or_else(|| {
         let deleted = format!("{} (deleted)", request.path);
         let descriptors = fs::read_dir(proc_dir.join("fd")).ok()?.flatten();
         let mut paths = descriptors.take(SEARCH_FDS_MAX).map(|entry| entry.path());
-        open_regular_file(
-            &paths
-                .find(|path| fs::read_link(path).is_ok_and(|link| link == Path::new(&deleted)))?,
-        )
+        let descriptor =
+            paths.find(|path| fs::read_link(path).is_ok_and(|link| link == Path::new(&deleted)))?;
+        request.credentials.reopen(&locate(&descriptor)?).ok()
     });
 
     // If the process's root directory is gone, the process is a zombie or just exited, so try the
@@ -170,29 +166,19 @@ fn find_script(request: &FileRequest) -> Option<File> {
     found
 }
 
-fn open_regular_file(path: &Path) -> Option<File> {
-    require_regular_file(open(path, PATH_ONLY, Mode::empty()).ok()?.into())
+fn locate(path: &Path) -> Option<OwnedFd> {
+    open(path, PATH_ONLY, Mode::empty()).ok()
 }
 
-/// Opens `path` as seen by a process, given its `/proc` directory.
-fn open_in_root(proc_dir: &Path, path: &str) -> Option<File> {
-    let root = open(proc_dir.join("root"), PATH_ONLY, Mode::empty()).ok()?;
-    let within_root = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    require_regular_file(
-        openat2(root, path, PATH_ONLY, Mode::empty(), within_root)
-            .ok()?
-            .into(),
-    )
+/// Opens the requested path in a process's root directory, given its `/proc` directory.
+fn open_in_root(proc_dir: &Path, request: &FileRequest) -> Option<File> {
+    let root = locate(&proc_dir.join("root"))?;
+    request.credentials.open(&root, &request.path).ok()
 }
 
-fn require_regular_file(file: File) -> Option<File> {
-    file.metadata().ok()?.is_file().then_some(file)
-}
-
-/// Reopens an `O_PATH` descriptor and hashes its contents. Reads only `size` bytes, in case the
-/// file is growing.
+/// Reads only `size` bytes, in case the file is growing.
 fn hash_contents(file: &File, size: u64) -> std::io::Result<String> {
-    let mut content = File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))?.take(size);
+    let mut content = file.take(size);
     let mut context = Context::new(&SHA256);
     let mut buffer = vec![0; 64 << 10];
     loop {
@@ -209,6 +195,8 @@ mod tests {
 
     use nix::sys::wait::{Id, WaitPidFlag, waitid};
     use nix::unistd::Pid;
+    use tiercel_agent_host::host_files::HOST_USER_NAMESPACE;
+    use tiercel_detection::event::Process;
 
     use super::*;
 
@@ -219,8 +207,14 @@ mod tests {
         let pid = Pid::from_raw(zombie.id().cast_signed());
         waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).unwrap();
 
+        // A privileged process's credentials aren't assumed, so this test doesn't need root.
+        let mut privileged = Process::unknown(zombie.id());
+        privileged.capabilities.effective = u64::MAX;
+        privileged.user_namespace = HOST_USER_NAMESPACE;
+
         let found = find_script(&FileRequest {
             process: (zombie.id(), 0),
+            credentials: Credentials::of(&privileged),
             relatives: vec![std::process::id(), zombie.id()],
             mount_namespace: 0,
             path: script.path().display().to_string(),

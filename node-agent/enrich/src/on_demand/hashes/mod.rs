@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
+use tiercel_agent_host::credentials::Credentials;
 use tiercel_agent_host::health::components;
 use tiercel_agent_host::helper::{self, Worker};
 use tiercel_agent_host::metrics::counter_with;
@@ -190,6 +191,7 @@ impl Hashes {
             file: FileRequest {
                 mount_namespace: process.mount_namespace,
                 process: (process.key.pid, process.key.started_boot_ns),
+                credentials: Credentials::of(process),
                 relatives: pids_sharing_mounts(process, lineage),
                 path: path.to_string(),
                 executable: (file == HashedFile::Executable).then_some(executable),
