@@ -290,7 +290,7 @@ impl SearchCondition {
                 text.len()
             );
             return Err(ParseError {
-                offset: LENGTH_MAX,
+                offset: text.floor_char_boundary(LENGTH_MAX),
                 message,
             }
             .into());

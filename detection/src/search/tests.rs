@@ -125,6 +125,7 @@ fn errors_include_kind_offset_and_suggestion() {
     // A search that is nested too deeply or is too long is rejected.
     assert_eq!(error(&"(".repeat(5_000)).0, Syntax);
     assert_eq!(error(&"x".repeat(10_000)).0, Syntax);
+    assert_eq!(error(&"€".repeat(10_000)), (Syntax, 8_190, None));
 }
 
 proptest! {
