@@ -83,6 +83,13 @@ impl fmt::Display for Author {
     }
 }
 
+/// Who created a join token, and when.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Creator {
+    pub author: Author,
+    pub at: UnixMillis,
+}
+
 /// A change recorded in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {

@@ -78,7 +78,7 @@ pub use apply::{
     Attempt, Backlog, Deliveries, Explanation, LastError, LoggedNotification, NewCluster,
     NotificationInfo, NotificationState, OpenClaim, State, direct_id,
 };
-pub use audit::{AuditEntry, Author, AuthorKind, Change};
+pub use audit::{AuditEntry, Author, AuthorKind, Change, Creator};
 pub use cluster::config::{ConfigOwner, ConfigSource, ConfigVersion, ConfigVersions, NewConfig};
 pub use cluster::expiry_clock::TimeJump;
 pub use cluster::membership::{JoiningMember, Membership, MembershipChange, MembershipError};

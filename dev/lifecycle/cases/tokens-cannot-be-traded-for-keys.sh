@@ -83,3 +83,16 @@ expect prints 'sensitive request' api_as viewer routes
 api config --cookie cookies --data "$(jq --raw-input --slurp '{file: "shared.yaml", text: .}' shared.yaml)"
 expect has_received chat 'User eve at 10.0.0.254 asked to change `history`'
 refute has_received chat unrouted
+
+step "disabling a user cancels their member tokens for good, and doctor lists their agent tokens"
+token=$(api cluster/members --cookie cookies --data "$(jq '.needs_keys = true' <<<"$member")" | jq -r .token)
+agent_token=$(api agent-tokens --cookie cookies --data '{}' | jq -r .token)
+refute doctor_reports 'agent join token'
+on 1 tiercelctl user update eve --disable
+doctor_reports 'its creator, eve, was disabled'
+create_host 3
+echo "$agent_token" | on 3 tiercel-agent join --server 10.0.0.1:2802
+refute doctor_reports 'agent join token'
+on 1 tiercelctl user update eve --enable
+expect_failure 'unknown, used or expired' fetch_keys "${token%%:*}"
+api_as viewer status | jq -e '.joining == []'

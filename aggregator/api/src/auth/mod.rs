@@ -260,6 +260,13 @@ impl Principal {
             .ok_or(ApiError::Unauthorized { message })
     }
 
+    /// Rechecks the caller's permissions against the latest state. Call this between committing a
+    /// join token and returning it, in case the caller lost access just before the commit.
+    pub(crate) async fn confirm_with_leader(&self, api: &Api) -> Result<(), ApiError> {
+        api.operations.catch_up().await?;
+        self.confirmed_author(api).map(drop)
+    }
+
     /// Returns the username. Fails unless the caller is a logged-in user.
     pub(crate) fn user(&self) -> Result<&Text, ApiError> {
         match self.author.kind {

@@ -10,7 +10,7 @@ use tiercel_alert::split_cluster;
 use tiercel_certs::is_service_account_token;
 use tiercel_rest as rest;
 use tiercel_state::{
-    AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Revocation, SecretHash,
+    AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Creator, Revocation, SecretHash,
     UnixMillis, UserAction, rfc3339,
 };
 use tiercel_tls::{Role, check_cluster_name, is_same_host};
@@ -77,7 +77,8 @@ pub(crate) async fn create(
         LIFETIME_MAX,
         hint,
     )?;
-    let expires_at = api.view.now().plus(lifetime);
+    let now = api.view.now();
+    let expires_at = now.plus(lifetime);
 
     report_sensitive_request(&api, &principal, &request, "create an agent join token").await?;
 
@@ -100,9 +101,14 @@ pub(crate) async fn create(
             cluster: cluster.unwrap_or_default().into(),
             expires_at: Some(expires_at),
             remaining_uses: Some(uses),
+            creator: Some(Creator {
+                author: principal.author.clone(),
+                at: now,
+            }),
         },
     };
     apply_user_action(&api, &principal, UserAction::ChangeAgentToken(change)).await?;
+    principal.confirm_with_leader(&api).await?;
 
     Ok(Json(rest::TokenAdded {
         token: rest::Secret(token),

@@ -13,7 +13,9 @@ use tiercel_rest::{
     MemberKeysRequest, MembershipOptions, NewMember, Replacement, Snapshot, TimeConfirmation,
     TransferTarget,
 };
-use tiercel_state::{Author, AuthorKind, Change, KeyGrant, KeyHandover, UserAction, rfc3339};
+use tiercel_state::{
+    Author, AuthorKind, Change, KeyGrant, KeyHandover, UnixMillis, UserAction, rfc3339,
+};
 use tiercel_tls::Identity;
 
 use crate::auth::Principal;
@@ -56,6 +58,8 @@ pub(crate) async fn add(
         needs_keys,
     };
     let Json(mut response) = run_operation(&principal, &api, operation).await?;
+    principal.confirm_with_leader(&api).await?;
+
     if let (Some(keys), Some(token)) = (keys, &mut response.token) {
         *token = keys
             .append_ca_to_token(token)
@@ -73,7 +77,8 @@ pub(crate) async fn keys(
 ) -> Result<Json<MemberKeys>, ApiError> {
     let rejected = || ApiError::Forbidden {
         message: "unknown, used or expired join token".to_owned(),
-        hint: "each token works once; run `tiercelctl cluster add HOST` to get a new one"
+        hint: "each token works once, and only while its creator is an admin; run `tiercelctl \
+               cluster add HOST` to get a new one"
             .to_owned(),
     };
     let token: JoinToken = body.token.0.parse().map_err(|_| rejected())?;
@@ -367,6 +372,24 @@ fn agent_release_warning(state: &tiercel_state::State) -> Option<String> {
     })
 }
 
+/// Returns a warning for each usable agent join token whose creator is no longer an admin.
+fn orphaned_token_warnings(state: &tiercel_state::State, now: UnixMillis) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (id, token) in state.agent_tokens() {
+        if let Some(creator) = &token.creator
+            && token.is_valid(now)
+            && !state.is_still_admin(creator)
+        {
+            warnings.push(format!(
+                "agent join token {id} still works, but its creator, {}, was disabled, removed, \
+                 demoted or revoked; revoke the token with `tiercelctl agents token revoke {id}`",
+                creator.author
+            ));
+        }
+    }
+    warnings
+}
+
 /// Runs a health check on every member.
 pub(crate) async fn doctor(
     State(api): State<Arc<Api>>,
@@ -417,8 +440,11 @@ pub(crate) async fn doctor(
     // Include this member's configuration notes in the warnings.
     let mut warnings = [&report.warnings[..], &api.notes].concat();
     warnings.extend(external_url_warning);
-    api.view
-        .read(&mut |state| warnings.extend(agent_release_warning(state)));
+    let now = api.view.now();
+    api.view.read(&mut |state| {
+        warnings.extend(agent_release_warning(state));
+        warnings.extend(orphaned_token_warnings(state, now));
+    });
     for receiver in &api.config.get().unused_receivers {
         warnings.push(format!(
             "receiver `{receiver}` gets no alerts because no route uses it"

@@ -561,6 +561,13 @@ impl Accounts {
         self.0.values_mut().for_each(|user| user.sessions.clear());
     }
 
+    /// Clamps the creation times, which tell a join token's creator from a newer namesake.
+    pub(super) fn set_clock_back(&mut self, now: UnixMillis) {
+        for user in self.0.values_mut() {
+            user.created_at = user.created_at.min(now);
+        }
+    }
+
     fn add(&mut self, name: Text, user: User) -> Result<Change, UserActionError> {
         if self.0.contains_key(&name) {
             return Err(UserActionError::Exists);

@@ -10,6 +10,7 @@ mod delivery;
 pub(crate) mod delivery_log;
 mod exec_users;
 mod explain;
+mod join_tokens;
 mod messages;
 mod notify;
 #[cfg(test)]

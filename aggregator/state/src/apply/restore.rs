@@ -82,6 +82,7 @@ impl State {
         self.last_expiry_at = now;
         self.expiry_clock = ExpiryClock::default();
 
+        self.accounts.set_clock_back(now);
         self.incidents.set_clock_back(now);
         self.conversations.set_clock_back(now);
         self.agents.set_clock_back(now);
@@ -126,7 +127,7 @@ impl State {
         author: Author,
         change: MembershipChange,
     ) -> Result<u64, MembershipError> {
-        let (id_or_format, change) = self.membership.apply(self.now, change)?;
+        let (id_or_format, change) = self.membership.apply(self.now, &author, change)?;
         if let Some(change) = change {
             self.record_change(author, change);
         }

@@ -140,7 +140,8 @@ impl State {
             }
         };
 
-        self.record_change(author, change);
+        self.record_change(author.clone(), change);
+        self.cancel_orphaned_member_tokens(&author);
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use tiercel_alert::Text;
 use uuid::Uuid;
 
 use crate::format::FORMAT;
-use crate::{Change, UnixMillis, UserActionError};
+use crate::{Author, Change, Creator, UnixMillis, UserActionError};
 
 /// The maximum number of joining members, and therefore of unused join tokens. A cluster has only a
 /// few members.
@@ -50,8 +50,13 @@ pub struct JoiningMember {
     /// The disk ID of the member that redeemed the token. Only that member can retry the join
     /// request.
     pub disk: Option<Uuid>,
-    /// When the token was created.
-    pub at: UnixMillis,
+    pub creator: Creator,
+}
+
+impl JoiningMember {
+    fn has_expired(&self, now: UnixMillis) -> bool {
+        now.since_ms(self.creator.at) >= JOIN_TOKEN_TTL_MS
+    }
 }
 
 /// A membership or format change. Every change is recorded in the audit log.
@@ -128,7 +133,7 @@ impl Membership {
         now: UnixMillis,
     ) -> Option<&JoiningMember> {
         let member = self.joining_member(id)?;
-        let is_usable = member.disk.is_none() && now.since_ms(member.at) < JOIN_TOKEN_TTL_MS;
+        let is_usable = member.disk.is_none() && !member.has_expired(now);
         (is_usable && member.needs_keys && member.token_hash == token_hash).then_some(member)
     }
 
@@ -203,10 +208,10 @@ impl Membership {
     pub(crate) fn apply(
         &mut self,
         at: UnixMillis,
+        author: &Author,
         change: MembershipChange,
     ) -> Result<(u64, Option<Change>), MembershipError> {
-        self.joining
-            .retain(|_, joining_member| at.since_ms(joining_member.at) < JOIN_TOKEN_TTL_MS);
+        self.joining.retain(|_, member| !member.has_expired(at));
 
         match change {
             MembershipChange::Add {
@@ -238,7 +243,10 @@ impl Membership {
                         token_hash,
                         needs_keys,
                         disk: None,
-                        at,
+                        creator: Creator {
+                            author: author.clone(),
+                            at,
+                        },
                     },
                 );
                 Ok((member_id, Some(change)))
@@ -299,6 +307,7 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::ada;
 
     const HOUR_MS: u64 = 3_600_000;
 
@@ -315,7 +324,7 @@ mod tests {
             token_hash: [7; 32],
             needs_keys: true,
         };
-        membership.apply(UnixMillis(at), change).unwrap().0
+        membership.apply(UnixMillis(at), &ada(), change).unwrap().0
     }
 
     fn join(
@@ -333,7 +342,7 @@ mod tests {
             disk: Uuid::from_u128(disk),
         };
         membership
-            .apply(UnixMillis(at), change)
+            .apply(UnixMillis(at), &ada(), change)
             .map(|(member_id, change)| (member_id, change.is_some()))
     }
 
@@ -375,7 +384,7 @@ mod tests {
             name,
             disk,
         };
-        membership.apply(UnixMillis(0), join).unwrap();
+        membership.apply(UnixMillis(0), &ada(), join).unwrap();
         assert!(
             membership
                 .verify_token(member_id, token_hash, UnixMillis(0))
@@ -420,7 +429,11 @@ mod tests {
         membership.set_members([1, 2, 3].into());
         assert_eq!(add_member(&mut membership, 0), 4);
         membership
-            .apply(UnixMillis(0), MembershipChange::CancelJoin { member_id: 4 })
+            .apply(
+                UnixMillis(0),
+                &ada(),
+                MembershipChange::CancelJoin { member_id: 4 },
+            )
             .unwrap();
         assert_eq!(add_member(&mut membership, 0), 5, "IDs are not reused");
         membership.set_members([1, 2, 3, 5].into());
@@ -494,7 +507,7 @@ mod tests {
             needs_keys: false,
         };
         assert_eq!(
-            membership.apply(UnixMillis(0), change),
+            membership.apply(UnixMillis(0), &ada(), change),
             Err(MembershipError::TooManyTokens)
         );
     }

@@ -146,6 +146,7 @@ fn commands() -> Vec<Command> {
         cluster: "prod".into(),
         expires_at: Some(UnixMillis(u64::MAX)),
         remaining_uses: Some(2),
+        creator: Some(Creator { author: ada(), at }),
     };
     let token = UserAction::ChangeAgentToken(AgentTokenChange::Create {
         id: "1a2b3c4d".into(),

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use tiercel_config::pluralize;
 
-use crate::{Change, SecretHash, UnixMillis, UserActionError};
+use crate::{Change, Creator, SecretHash, UnixMillis, UserActionError};
 
 /// Maximum number of valid tokens, assuming one per group of hosts being provisioned.
 const TOKENS_MAX: usize = 1_000;
@@ -33,6 +33,8 @@ pub struct AgentToken {
     pub expires_at: Option<UnixMillis>,
     /// `None` if the number of uses is unlimited.
     pub remaining_uses: Option<u32>,
+    /// `None` for the preloaded token.
+    pub creator: Option<Creator>,
 }
 
 impl AgentToken {
@@ -119,6 +121,7 @@ impl AgentTokens {
                     cluster: Text::default(),
                     expires_at: None,
                     remaining_uses: None,
+                    creator: None,
                 };
                 let change = Change::new("preload agent token", PRELOADED_ID, "", &token);
                 let replaced = self.by_id.insert(PRELOADED_ID.into(), token);
@@ -179,6 +182,7 @@ mod tests {
                 cluster: Text::default(),
                 expires_at: Some(NOW.plus_ms(10)),
                 remaining_uses: Some(2),
+                creator: None,
             };
             tokens
                 .apply(AgentTokenChange::Create { id, token }, NOW)
