@@ -21,6 +21,8 @@ inhibit_rules:                      # an active source alert mutes target alerts
 
 # external_url: https://tiercel.example.org    # web UI URL, used for links in notifications
 
+# http_input: {token_file: /etc/tiercel/secrets/falco-token}    # accepts alerts from Falco; disabled by default
+
 receivers:
   - {name: default, mode: notify, file: {path: /var/log/tiercel/aggregator/notifications.jsonl}}
   # An archive bypasses routing and gets every accepted alert. `file` receivers are archives by default.

@@ -55,6 +55,7 @@ cluster:
   config_file: $demo/shared.yaml
 YAML
   cat >"$demo/shared.yaml" <<YAML
+http_input: {allow_unauthenticated: true}    # for tiercel-loadtest
 route: {receiver: pager}
 receivers: [{name: pager, mode: notify, file: {path: $demo/log/notifications.jsonl}}]
 YAML

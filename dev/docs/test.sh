@@ -28,6 +28,10 @@ END
   export TIERCEL_SERVER=https://localhost:2802 TIERCEL_CA=$ca/ca.pem XDG_CONFIG_HOME=$PWD
   export TIERCEL_CERT=$ca/client-admin.pem TIERCEL_KEY=$ca/client-admin.key
   wait_until 60 curl --silent --show-error --fail-with-body http://127.0.0.1:2801/readyz
+
+  # The migration tutorial applies this setting in a block that isn't run.
+  wait_until 60 tiercelctl config show
+  { tiercelctl config show && echo 'http_input: {allow_unauthenticated: true}'; } | tiercelctl config apply -
 }
 
 # Creates the files that the manual assumes the reader already has.
@@ -37,6 +41,7 @@ create_files() {
   cp "$root/tests/operations/import/falcosidekick.yaml" config.yaml
   cp "$root/tests/operations/import/alertmanager.yml" .
   cp "$root/dev/demo/demo.tcap" work.tcap
+  openssl rand -hex 16 >falco-token
   mkdir rules.d gpu.d
   echo '- {rule: Netcat, desc: x, condition: evt.type = execve and proc.name = nc, output: x, priority: NOTICE}' >rules.d/own.yaml
   echo '- {rule: Netcat, enabled: false, override: {enabled: replace}}' >gpu.d/pool.yaml

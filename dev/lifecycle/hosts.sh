@@ -162,6 +162,9 @@ add_config() { # add_config NUMBER YAML
   { on "$1" tiercelctl config show && echo "$2"; } | on "$1" tiercelctl config apply -
 }
 
+# Lets `post_alert` send alerts without a token.
+open_http_input() { add_config 1 'http_input: {allow_unauthenticated: true}'; }
+
 add_webhook() { # add_webhook NUMBER URL NAME [ARGUMENT...]
   echo "$2" | on "$1" tiercelctl receiver add "$3" webhook --secret url "${@:4}"
 }

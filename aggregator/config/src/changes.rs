@@ -21,11 +21,15 @@ const PROTECTED_SECTIONS: [&str; 6] = [
 ];
 
 /// Keys that turn off a feature when they are omitted, and that feature's description.
-const FEATURES: [(&str, &str); 8] = [
+const FEATURES: [(&str, &str); 9] = [
     ("backup.directory", "scheduled backups"),
     ("backup.include_history", "history backups"),
     ("external_url", "links in notifications (`external_url`)"),
     ("history.backend", "the search backend"),
+    (
+        "http_input.allow_unauthenticated",
+        "unauthenticated HTTP input",
+    ),
     ("http_input.redaction.patterns", "custom redaction patterns"),
     ("http_input.token_file", "HTTP input authentication"),
     ("oidc.issuer_url", "single sign-on"),

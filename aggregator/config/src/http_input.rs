@@ -28,7 +28,7 @@ pub struct HttpInputSettings {
 impl Default for HttpInputSettings {
     fn default() -> Self {
         Self {
-            auth: InputAuth::Open,
+            auth: InputAuth::Unconfigured,
             redactor: Some(Redactor::default()),
             custom_data: CustomData::default(),
         }
@@ -38,6 +38,9 @@ impl Default for HttpInputSettings {
 /// Who may post alerts.
 #[derive(Debug, Clone, Copy)]
 pub enum InputAuth {
+    /// Nobody, unless the member's listener requires client certificates.
+    Unconfigured,
+    /// Anyone who can connect.
     Open,
     /// Senders that present the token with this hash.
     Token(Digest),
@@ -56,7 +59,7 @@ impl InputAuth {
             Self::Open => true,
             Self::Token(hash) => presented
                 .is_some_and(|token| digest(&SHA256, token.as_bytes()).as_ref() == hash.as_ref()),
-            Self::Closed => false,
+            Self::Unconfigured | Self::Closed => false,
         }
     }
 }
@@ -73,10 +76,14 @@ pub(crate) fn validate(raw: RawHttpInput, document: &mut Document) -> HttpInputS
     };
     let patterns = raw.redaction.compile_patterns(SecretPattern::new, document);
 
+    let auth = match raw.token_file {
+        Some(path) => read_token(&path, document),
+        None if raw.allow_unauthenticated => InputAuth::Open,
+        None => InputAuth::Unconfigured,
+    };
+
     HttpInputSettings {
-        auth: raw
-            .token_file
-            .map_or(InputAuth::Open, |path| read_token(&path, document)),
+        auth,
         redactor: patterns.map(|user_patterns| Redactor { user_patterns }),
         custom_data,
     }

@@ -147,6 +147,11 @@ pub(super) struct RawHttpInput {
     /// or as the password in Falco's `http_output.url` (`http://falco:TOKEN@host:2801`). Default:
     /// no token.
     pub(super) token_file: Option<Located<PathBuf>>,
+    /// Whether to accept alerts from anyone who can reach the port, including every local user. Has
+    /// no effect if `token_file` or `http_input_tls.client_ca_file` is set. Without one of these
+    /// three keys, all alerts are rejected. Default: false.
+    #[serde(default)]
+    pub(super) allow_unauthenticated: bool,
     #[serde(default)]
     pub(super) redaction: tiercel_config::Redaction,
 }

@@ -274,6 +274,28 @@ fn misplaced_keys_say_where_they_belong() {
 }
 
 #[test]
+fn http_input_is_open_only_on_request() {
+    for (section, is_open) in [
+        ("", false),
+        ("http_input: {custom_tags: [a]}", false),
+        ("http_input: {allow_unauthenticated: false}", false),
+        ("http_input: {allow_unauthenticated: true}", true),
+        (
+            "http_input: {allow_unauthenticated: true, token_file: /missing}",
+            false,
+        ),
+    ] {
+        let text = format!("{SHARED}{section}");
+        let (config, _) = read_shared("shared.yaml", &text, &any_directory());
+        assert_eq!(
+            config.unwrap().http_input.auth.allows(None),
+            is_open,
+            "{section}"
+        );
+    }
+}
+
+#[test]
 fn http_input_is_closed_while_its_token_is_unusable() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("token");

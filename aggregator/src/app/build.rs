@@ -113,7 +113,7 @@ pub(super) async fn start(
     let archives = in_runtime(&runtimes.ingest, || core.start_archives());
 
     let spool = MemorySpool::start(core.submitter.clone());
-    let input = core.http_input(&spool, &credentials);
+    let input = core.http_input(config, &spool, &credentials);
     let api = core.api(config, &name, &input, auth, agent_ca);
     let streams = api.streams.clone();
 
@@ -337,7 +337,12 @@ impl Core {
         self.history.replica(history::Peers(self.cluster.clone()))
     }
 
-    fn http_input(&self, spool: &MemorySpool, credentials: &Credentials) -> HttpInput {
+    fn http_input(
+        &self,
+        config: &Config,
+        spool: &MemorySpool,
+        credentials: &Credentials,
+    ) -> HttpInput {
         let metrics = Metrics {
             recorder: self.recorder.clone(),
             view: Arc::new(self.cluster.clone()),
@@ -349,10 +354,12 @@ impl Core {
             cluster: Some(self.cluster.clone()),
             scrape_lock: Arc::default(),
         };
+        let tls = config.http_input_tls.as_ref();
         HttpInput {
             spool: Arc::new(spool.clone()),
             parser: self.parser(),
             metrics,
+            requires_client_certificate: tls.is_some_and(|tls| tls.client_ca_file.is_some()),
         }
     }
 

@@ -11,6 +11,7 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
+use tiercel_aggregator_config::InputAuth;
 use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
 use tiercel_api::{Rejection, RejectionReason};
 use tiercel_http_server::remote_address;
@@ -41,8 +42,8 @@ pub(super) async fn alerts(
     request: Parts,
     body: Body,
 ) -> Response {
-    if !is_authorized(&request, &input) {
-        return unauthorized(&request, &input);
+    if let Some(response) = reject_unauthorized(&request, &input) {
+        return response;
     }
 
     // The body is dropped at the end of the `match`, so it isn't held while we wait on the cluster.
@@ -96,8 +97,8 @@ pub(super) async fn wrong_method(request: Parts, State(input): State<Arc<HttpInp
 
 /// Generates a test alert and handles it like a real one.
 pub(super) async fn test(request: Parts, State(input): State<Arc<HttpInput>>) -> Response {
-    if !is_authorized(&request, &input) {
-        return unauthorized(&request, &input);
+    if let Some(response) = reject_unauthorized(&request, &input) {
+        return response;
     }
     let alert = input
         .parser
@@ -105,9 +106,32 @@ pub(super) async fn test(request: Parts, State(input): State<Arc<HttpInput>>) ->
     respond(&request, &input, alert.into_iter().collect(), Vec::new()).await
 }
 
-fn is_authorized(request: &Parts, input: &HttpInput) -> bool {
+/// Returns an error response unless the sender may post alerts.
+fn reject_unauthorized(request: &Parts, input: &HttpInput) -> Option<Response> {
     let auth = input.parser.config().get().http_input.auth;
-    auth.allows(presented_token(request).as_deref())
+    if auth.allows(presented_token(request).as_deref()) {
+        return None;
+    }
+
+    let (status, message) = match auth {
+        InputAuth::Unconfigured if input.requires_client_certificate => return None,
+        InputAuth::Unconfigured => (
+            StatusCode::FORBIDDEN,
+            "the HTTP input is disabled; to enable it, set `http_input.token_file` or \
+             `http_input.allow_unauthenticated` in the shared configuration",
+        ),
+        InputAuth::Open | InputAuth::Token(_) | InputAuth::Closed => (
+            StatusCode::UNAUTHORIZED,
+            "missing or invalid token; use the token in `http_input.token_file`",
+        ),
+    };
+    report_rejections(
+        request,
+        input,
+        vec![rejection(RejectionReason::Token, message, &Value::Null)],
+    );
+    input.metrics.inputs.count_request(false);
+    Some(text_response(status, format!("{message}\n")))
 }
 
 /// Returns the bearer token or basic auth password. Falco needs the latter because it only supports
@@ -124,17 +148,6 @@ fn presented_token(request: &Parts) -> Option<String> {
     scheme
         .eq_ignore_ascii_case("basic")
         .then(|| password.to_owned())
-}
-
-fn unauthorized(request: &Parts, input: &HttpInput) -> Response {
-    let message = "missing or invalid token; use the token in `http_input.token_file`";
-    report_rejections(
-        request,
-        input,
-        vec![rejection(RejectionReason::Token, message, &Value::Null)],
-    );
-    input.metrics.inputs.count_request(false);
-    text_response(StatusCode::UNAUTHORIZED, format!("{message}\n"))
 }
 
 /// Stores the valid alerts, reports the rejected ones, and builds the response.

@@ -3,8 +3,8 @@
 //!
 //! Falco ignores the response and never retries, so we store every alert that we can parse, hold
 //! requests during elections, and report rejected alerts to the operator. A 200 response means that
-//! a quorum has stored every alert in the request. Without a token or client certificates, anyone
-//! can send alerts, so the listener binds to loopback by default.
+//! a quorum has stored every alert in the request. Even on loopback, any local user could forge
+//! alerts, so the listener serves only probes and metrics until the input is configured.
 
 mod body;
 mod handlers;
@@ -59,6 +59,8 @@ pub struct HttpInput {
     pub parser: Parser,
     /// Serves `/metrics` and counts requests.
     pub metrics: Metrics,
+    /// Whether the TLS handshake has already authenticated every sender.
+    pub requires_client_certificate: bool,
 }
 
 impl std::fmt::Debug for HttpInput {

@@ -36,11 +36,11 @@ struct TestServer {
 
 impl TestServer {
     fn start() -> Self {
-        Self::start_with(None, CustomData::default(), None)
+        Self::start_with(None, CustomData::default(), InputAuth::Open)
     }
 
     /// Starts the HTTP input on a free port, backed by a fake cluster that records the alerts.
-    fn start_with(tls: Option<ServerConfig>, custom: CustomData, token: Option<&str>) -> Self {
+    fn start_with(tls: Option<ServerConfig>, custom: CustomData, auth: InputAuth) -> Self {
         let cluster = FakeCluster::new();
         let (directory, history) = testing::history(0);
         let metrics = Metrics::fake(&cluster, history, Receivers::default());
@@ -49,7 +49,7 @@ impl TestServer {
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
         let mut config = SharedConfig::from(Route::root("audit".into(), Vec::new()));
         config.http_input.custom_data = custom;
-        config.http_input.auth = token.map_or(InputAuth::Open, InputAuth::with_token);
+        config.http_input.auth = auth;
         let parser = Parser::new(config);
         let inputs = metrics.inputs.clone();
         let recorder = metrics.recorder.clone();
@@ -57,6 +57,7 @@ impl TestServer {
             spool: cluster.clone(),
             parser,
             metrics,
+            requires_client_certificate: false,
         };
         serve(listener, tls, Rejections::default(), input).unwrap();
 
@@ -153,7 +154,7 @@ async fn custom_fields_and_tags_are_added_to_each_alert() {
         tags: vec!["team-a".into(), "host".into()],
         bracket_replacer: Some("_".to_owned()),
     };
-    let server = TestServer::start_with(None, custom, None);
+    let server = TestServer::start_with(None, custom, InputAuth::Open);
     let alert = r#"{"rule": "r", "priority": "Error", "time": "2026-01-02T03:04:05Z", "output_fields": {"proc.name": "sh", "proc.aname[2]": "init"}, "tags": ["z", "host"]}"#;
     assert_eq!(server.post(alert).await.status(), StatusCode::OK);
     assert_eq!(server.get("/test").await.0, StatusCode::OK);
@@ -176,7 +177,7 @@ async fn custom_fields_and_tags_are_added_to_each_alert() {
 #[tokio::test]
 async fn requires_token() {
     let secret = "0123456789abcdef";
-    let server = TestServer::start_with(None, CustomData::default(), Some(secret));
+    let server = TestServer::start_with(None, CustomData::default(), InputAuth::with_token(secret));
     let post = |url: &str| {
         server
             .client
@@ -209,6 +210,36 @@ async fn requires_token() {
     // Three POSTs and the `/test` request failed authentication. The other two POSTs were stored.
     assert_eq!(server.rejected_alerts("token"), 4);
     assert_eq!(server.cluster.stored_alerts.lock().unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn unconfigured_input_serves_only_probes_and_metrics() {
+    let server = TestServer::start_with(None, CustomData::default(), InputAuth::Unconfigured);
+
+    for path in [
+        "/", "/other", "/test", "/ping", "/healthz", "/readyz", "/metrics",
+    ] {
+        let request = server.client.post(format!("{}{path}", server.url));
+        let response = request
+            .body(testing::falco_json(1, "web-1"))
+            .send()
+            .await
+            .unwrap();
+        assert_eq!(response.status(), StatusCode::FORBIDDEN, "{path}");
+        assert!(
+            response
+                .text()
+                .await
+                .unwrap()
+                .contains("set `http_input.token_file`")
+        );
+    }
+    assert_eq!(server.get("/test").await.0, StatusCode::FORBIDDEN);
+    assert!(server.cluster.stored_alerts.lock().unwrap().is_empty());
+
+    for path in ["/ping", "/healthz", "/readyz", "/metrics"] {
+        assert_eq!(server.get(path).await.0, StatusCode::OK, "{path}");
+    }
 }
 
 #[tokio::test]
@@ -270,7 +301,7 @@ async fn serves_tls_with_optional_client_auth() {
     for client_ca in [None, Some(&*ca)] {
         let tls =
             HttpsFiles::new(&server_files.certificate, &server_files.key, client_ca).into_config();
-        let server = TestServer::start_with(Some(tls), CustomData::default(), None);
+        let server = TestServer::start_with(Some(tls), CustomData::default(), InputAuth::Open);
         let post = |client: Client| {
             client
                 .post(&server.url)

@@ -99,7 +99,13 @@ pub(super) fn convert(input: Input, converter: &mut Converter) -> anyhow::Result
     expect_one_of(&source, settings.chain(CHART_CONFIG_PATHS), "falcosidekick")?;
 
     let config = converter.unwrap_chart(Section::root(&source), &CHART_CONFIG_PATHS);
-    Ok(convert_section(&config, converter))
+    let mut target = convert_section(&config, converter);
+
+    // Existing senders have no token, because falcosidekick supports only client certificates.
+    if target["http_input_tls"]["client_ca_file"].is_null() {
+        set(&mut target, "http_input.allow_unauthenticated", true.into());
+    }
+    Ok(target)
 }
 
 /// Converts the section of the input that holds the falcosidekick configuration.

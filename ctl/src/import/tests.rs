@@ -245,6 +245,8 @@ webhook: {address: 'http://soar:8080/falco', customHeaders: {X-Team: security, X
                 mode: notify
                 file:
                   path: /dev/null
+            http_input:
+              allow_unauthenticated: true
             ---
             Create these files, readable only by the aggregator:
               /secrets/slack-webhookurl: value of slack.webhookurl
@@ -285,6 +287,7 @@ HOME=/root
               templated_fields:
                 team: "{{ (output_fields[\"team\"] or \"none\") }}"
                 page: "{% if output_fields[\"a\"] %}b{% endif %}"
+              allow_unauthenticated: true
             listen:
               http_input: 0.0.0.0:2805
             route:
@@ -337,6 +340,7 @@ falcosidekick:
               custom_tags:
                 - a
                 - b
+              allow_unauthenticated: true
             route:
               receiver: discard
               routes:
@@ -613,6 +617,8 @@ mqtt: {broker: 'ws://broker:8083/mqtt', topic: falco}
                 mode: notify
                 file:
                   path: /dev/null
+            http_input:
+              allow_unauthenticated: true
             ---
             Not imported:
               rabbitmq.url: URL query parameters are ignored
@@ -699,6 +705,8 @@ syslog: {host: siem, port: 514, protocol: tcp}
                 s3:
                   bucket: alerts
                   region: eu-west-1
+            http_input:
+              allow_unauthenticated: true
             ---
             Not imported:
               alertmanager.expiresafter: alerts resolve an hour after their last notification; see `resolve_timeout`
@@ -916,6 +924,7 @@ aws:
             http_input:
               custom_fields:
                 cluster: prod0123456789abcdef0123
+              allow_unauthenticated: true
             route:
               receiver: slack
               routes:

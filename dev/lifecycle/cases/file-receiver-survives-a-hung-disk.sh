@@ -22,6 +22,7 @@ C
 has_failed_twice() { (($(grep -c 'failed to archive' 1.log) >= 2)); }
 
 create_cluster 1
+open_http_input
 stop 1
 start 1 "LD_PRELOAD=$tmp_dir/stall.so"
 on 1 install -d -o tiercel "$(dirname "$output")"

@@ -11,6 +11,7 @@ for number in 1 2 3; do
   on $number sh -c 'echo http://10.0.0.254/filed >/etc/tiercel/secrets/url; chmod 640 /etc/tiercel/secrets/url'
 done
 cat >shared.yaml <<'YAML'
+http_input: {allow_unauthenticated: true}
 route: {receiver: log, routes: [{receiver: chat, continue: true}, {receiver: filed}]}
 watchdog: {receiver: deadman, interval: 10s}
 receivers:

@@ -9,6 +9,7 @@ readonly reason='the other members lack committed log entries that member 1 has'
 as_service() { on 1 setpriv --reuid tiercel --regid tiercel --init-groups "$@"; }
 
 create_cluster 3
+open_http_input
 stop 3
 on 3 cp -a $data $data.copy
 start 3

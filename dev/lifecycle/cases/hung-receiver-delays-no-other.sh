@@ -9,6 +9,7 @@ is_connected() { ss --tcp --no-header state established 'sport = 81' | grep .; }
 
 python3 -c 'import signal, socket; listener = socket.create_server(("10.0.0.254", 81)); signal.pause()' &
 create_cluster 1
+open_http_input
 add_webhook 1 http://10.0.0.254:81/ hung --no-test
 add_webhook 1 http://10.0.0.254:81/ hung-archive --no-test --archive
 add_webhook 1 http://10.0.0.254/chat chat

@@ -7,6 +7,7 @@ blocked=$(leader 1)
 
 # With this timeout, one failed connection leaves a follower too little time under the same claim.
 cat >shared.yaml <<'YAML'
+http_input: {allow_unauthenticated: true}
 route: {receiver: chat}
 receivers: [{name: chat, webhook: {url: "http://10.0.0.254/chat", timeout: 30s}}]
 YAML

@@ -20,6 +20,7 @@ C
 is_not_ready() { prints 'error: 503' on 3 curl --silent --show-error --fail http://127.0.0.1:2801/readyz; }
 
 create_cluster 2
+open_http_input
 create_host 3
 add_member 3 1 "LD_PRELOAD=$tmp_dir/stall.so"
 expect on 1 tiercelctl cluster transfer-leadership 1

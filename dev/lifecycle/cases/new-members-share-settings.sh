@@ -32,6 +32,7 @@ has_backup_since() {
 
 echo +0 >clock
 create_cluster 1
+open_http_input
 stop 1
 start 1 "${clock[@]}"
 expect ctl 1 cluster wait
@@ -40,6 +41,7 @@ for number in {1..30}; do post_alert 1 Old "web-$number"; done
 for id in $(ctl 1 incidents list --condition 'rule = Old' --limit 100 --output json | jq -r .id); do
   ctl 1 incidents resolve --classification benign "$id"
 done
+ctl 1 config show | sed '/^http_input:/d' | ctl 1 config apply --yes -
 add_config 1 "history: {retention_time: 365days}
 backup: {interval: 1m, directory: /var/backups/tiercel, keep: 14, include_history: true}
 http_input: {token_file: $(echo 0123456789abcdef | ctl 1 config add-secret)}"

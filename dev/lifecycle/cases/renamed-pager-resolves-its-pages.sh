@@ -14,6 +14,7 @@ has_no_warning() { ! doctor_reports removed_receivers; }
 create_cluster 1
 on 1 sh -c 'echo routing-key >/etc/tiercel/secrets/key; chmod 640 /etc/tiercel/secrets/key'
 cat >shared.yaml <<'YAML'
+http_input: {allow_unauthenticated: true}
 route: {receiver: chat, routes: [{receiver: old-name, matchers: ["priority <= critical"]}]}
 receivers:
   - {name: log, stdout: {}}

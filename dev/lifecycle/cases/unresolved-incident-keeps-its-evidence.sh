@@ -40,6 +40,7 @@ has_evidence() { # has_evidence NUMBER
 }
 
 create_cluster 1
+open_http_input
 on 1 "$root/.tools/bin/python3" "$root/aggregator/history/src/clickhouse/server.py" 8123 2>clickhouse.log &
 expect clickhouse 'SELECT 1'
 clickhouse "$(sed -n '/^CREATE TABLE falco (/,/;$/p' "$root/docs/tasks/history.md")"

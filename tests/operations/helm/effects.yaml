@@ -171,13 +171,13 @@
   Service/falco-falcosidekick: ["port: 2801", "targetPort: http-input", "team: a", not prometheus.io]
   StatefulSet/falco-aggregator: ["app.kubernetes.io/name: tiercel"]
   agent: ["stdout: {enabled: true, format: json}"]
-  aggregator: [not stdout, not token_file]
+  aggregator: [not stdout, not token_file, "allow_unauthenticated: true"]
 - values: {nameOverride: ids, falcosidekick: {enabled: true, fullnameOverride: sidekick, service: {type: NodePort, port: 80}, webui: {enabled: true}}}
   DaemonSet/falco-agent: ["app.kubernetes.io/name: ids", "name: falco, ports:"]
   Service/sidekick: ["port: 80", "type: NodePort"]
   Service/sidekick-ui: ["port: 2802"]
 - {values: {tty: true}, release: security, DaemonSet/security-agent: ["app.kubernetes.io/name: falco"], aggregator: [not stdout, http-input-token]}
-- {values: {}, release: tiercel, DaemonSet/tiercel-agent: ["app.kubernetes.io/name: tiercel", "name: agent, ports:"], aggregator: [stdout, http-input-token]}
+- {values: {}, release: tiercel, DaemonSet/tiercel-agent: ["app.kubernetes.io/name: tiercel", "name: agent, ports:"], aggregator: [stdout, http-input-token, not allow_unauthenticated]}
 # The HTTP input is never more exposed than falcosidekick's was.
 - {values: {falcosidekick: {enabled: true, config: {tlsserver: {deploy: true}}}}, aggregator: [http-input-token]}
 - {values: {falcosidekick: {enabled: true}, aggregator: {service: {type: LoadBalancer}}}, aggregator: [http-input-token]}

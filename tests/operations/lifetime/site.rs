@@ -151,6 +151,7 @@ impl Site {
                 "key_file": file(&format!("aggregator-{name}.key")),
             },
             "agent_ca": {"cert_file": file("agent-ca.pem"), "key_file": file("agent-ca.key")},
+            "http_input": {"allow_unauthenticated": true},
             "route": {"receiver": "hook"},
             "receivers": [{"name": "hook", "webhook": {"url": self.receiver.url()}}],
         });

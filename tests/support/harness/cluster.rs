@@ -373,6 +373,7 @@ impl Member {
             "listen": own_addresses.listen_section(),
             "tls": tls_section(&pki.issue_for_ip(Role::Aggregator, &name, host.address)?),
             "cluster": { "bootstrap": true, "members": members.collect::<Vec<_>>() },
+            "http_input": { "allow_unauthenticated": true },
             "rate_limit": { "per_minute": setup.rate_per_minute, "burst": setup.rate_per_minute },
             "route": { "receiver": "hook" },
             "receivers": [{ "name": "hook", "webhook": { "url": setup.webhook_url } }],

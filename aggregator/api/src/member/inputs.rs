@@ -29,7 +29,7 @@ pub struct InputStats {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum RejectionReason {
-    /// The request has no valid token.
+    /// The request has no valid token, or the input is disabled.
     Token,
     /// The method is not POST.
     Method,

@@ -282,7 +282,9 @@ spec:
 {{- define "tiercel.aggregatorConfig" -}}
 {{- $name := include "tiercel.name" . -}}
 listen: {ingest: "[::]:5050", raft: "[::]:5051", http_input: "[::]:2801", api: "[::]:2802", metrics: "[::]:2804"{{ if include "tiercel.hasProxy" . }}, api_http: "[::]:2803"{{ end }}}
-{{- if not (include "tiercel.hasOpenInput" .) }}
+{{- if include "tiercel.hasOpenInput" . }}
+http_input: {allow_unauthenticated: true}
+{{- else }}
 http_input: {token_file: /etc/tiercel/certs/http-input-token}
 {{- end }}
 tls: {ca_file: /etc/tiercel/certs/ca.crt, cert_file: /etc/tiercel/certs/tls.crt, key_file: /etc/tiercel/certs/tls.key}
