@@ -11,7 +11,6 @@ mod backups;
 mod config;
 mod delivery;
 mod earlier_run;
-mod echoed_secrets;
 mod elections;
 mod harness;
 mod hostile_agent;

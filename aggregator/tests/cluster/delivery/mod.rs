@@ -1,6 +1,8 @@
 //! Checks that each notification is delivered once, and that a retry after an unknown result is
 //! flagged as a possible duplicate.
 
+mod echoed_secrets;
+
 use std::time::{Duration, Instant};
 
 use tiercel_aggregator_config::SharedConfig;
