@@ -14,8 +14,10 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
+use rustix::thread::{CapabilitySet, capabilities};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tracing::warn;
 
 use super::lookup::{AnyLookup, Lookup};
 use super::serve::Role;
@@ -79,6 +81,11 @@ struct StuckWorker {
 /// Registers the lookups and starts the supervisor. Must be called before the agent drops
 /// privileges.
 pub fn start(lookups: &'static [&dyn AnyLookup]) -> std::io::Result<()> {
+    let to_switch_users = CapabilitySet::SETUID | CapabilitySet::SETGID;
+    if !capabilities(None)?.permitted.contains(to_switch_users) {
+        warn!("unprivileged users' scripts will not be read; grant CAP_SETUID and CAP_SETGID");
+    }
+
     LOOKUPS.get_or_init(|| lookups);
     Supervisor::start()
 }
