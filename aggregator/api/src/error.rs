@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use axum::Json;
 use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use tiercel_history::HistoryError;
+use tiercel_http_server::Json;
 use tiercel_proto::error::Chain;
 use tiercel_raft::ProposeError;
 use tiercel_rest::{ErrorCode, ErrorDetails, ErrorResponse};

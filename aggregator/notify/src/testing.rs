@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use axum::Json;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::IntoResponse as _;
@@ -19,6 +18,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tiercel_config::{Document, Section};
 use tiercel_http_client::{HttpOptions, RequestError, read_text};
+use tiercel_http_server::Json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::TlsAcceptor;
 

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use super::{Alert, FieldValue, Priority, Text, Timestamp};
@@ -53,51 +54,80 @@ impl Default for JsonKeys {
     }
 }
 
+/// An alert in Falco's JSON format, with sorted keys and an optional `tiercel` object at the end.
+#[derive(Debug, Serialize)]
+pub struct FalcoDocument<'a, T = ()> {
+    hostname: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    output: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    output_fields: Option<OutputFields<'a>>,
+    priority: &'static str,
+    rule: &'a str,
+    source: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tags: Option<&'a [Text]>,
+    time: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tiercel: Option<T>,
+}
+
+#[derive(Debug)]
+struct OutputFields<'a>(&'a [(Text, FieldValue)]);
+
+impl Serialize for OutputFields<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|(name, value)| (name, value)))
+    }
+}
+
+impl<T: Serialize> FalcoDocument<'_, T> {
+    /// Returns one compact line.
+    pub fn to_line(&self) -> String {
+        serde_json::to_string(self).expect("all object keys are strings")
+    }
+
+    pub fn to_value(&self) -> Value {
+        serde_json::to_value(self).expect("all object keys are strings")
+    }
+}
+
 impl Alert {
-    /// Formats the alert like Falco's `json_output`: one compact line with sorted keys.
+    /// Formats the alert like Falco's `json_output`.
     pub fn to_falco_json(&self) -> String {
         self.to_json(JsonKeys::default())
     }
 
-    /// Like [`Alert::to_falco_json`], but appends a `tiercel` object.
-    pub fn to_json_with(&self, tiercel: &impl serde::Serialize) -> String {
-        let line = self.to_falco_json();
-        let tiercel = serde_json::to_string(tiercel).expect("all object keys are strings");
-        format!(
-            "{},\"tiercel\":{tiercel}}}",
-            line.strip_suffix('}').expect("an alert is a JSON object")
-        )
-    }
-
     /// Like [`Alert::to_falco_json`], but includes only the selected optional keys.
     pub fn to_json(&self, keys: JsonKeys) -> String {
-        let mut line = String::with_capacity(512 + self.output.len());
-        line.push_str("{\"hostname\":");
-        push_string(&mut line, &self.hostname);
-        if keys.message {
-            line.push_str(",\"message\":");
-            push_string(&mut line, self.message());
+        self.document::<()>(keys, None).to_line()
+    }
+
+    /// Like [`Alert::to_falco_json`], as a JSON value.
+    pub fn to_falco_value(&self) -> Value {
+        self.document::<()>(JsonKeys::default(), None).to_value()
+    }
+
+    /// Returns the alert's JSON document with an added `tiercel` object.
+    pub fn document_with<T>(&self, tiercel: T) -> FalcoDocument<'_, T> {
+        self.document(JsonKeys::default(), Some(tiercel))
+    }
+
+    fn document<T>(&self, keys: JsonKeys, tiercel: Option<T>) -> FalcoDocument<'_, T> {
+        FalcoDocument {
+            hostname: &self.hostname,
+            message: keys.message.then(|| self.message()),
+            output: keys.output.then_some(&self.output),
+            output_fields: keys.output_fields.then_some(OutputFields(&self.fields)),
+            priority: self.priority.name(),
+            rule: &self.rule,
+            source: &self.source,
+            tags: keys.tags.then_some(&self.tags),
+            time: rfc3339(self.time),
+            tiercel,
         }
-        if keys.output {
-            line.push_str(",\"output\":");
-            push_string(&mut line, &self.output);
-        }
-        if keys.output_fields {
-            push_fields(&mut line, &self.fields);
-        }
-        line.push_str(",\"priority\":");
-        push_string(&mut line, self.priority.name());
-        line.push_str(",\"rule\":");
-        push_string(&mut line, &self.rule);
-        line.push_str(",\"source\":");
-        push_string(&mut line, &self.source);
-        if keys.tags {
-            push_tags(&mut line, &self.tags);
-        }
-        line.push_str(",\"time\":");
-        push_string(&mut line, &rfc3339(self.time));
-        line.push('}');
-        line
     }
 
     /// Returns the output without the timestamp and priority.
@@ -242,57 +272,6 @@ fn parse_time(text: &str) -> Timestamp {
     Timestamp(nanoseconds.unwrap_or_default())
 }
 
-fn push_separator(line: &mut String, index: usize) {
-    if index > 0 {
-        line.push(',');
-    }
-}
-
-fn push_fields(line: &mut String, fields: &[(Text, FieldValue)]) {
-    line.push_str(",\"output_fields\":{");
-    for (index, (name, value)) in fields.iter().enumerate() {
-        push_separator(line, index);
-        push_string(line, name);
-        line.push(':');
-        push_value(line, value);
-    }
-    line.push('}');
-}
-
-fn push_tags(line: &mut String, tags: &[Text]) {
-    line.push_str(",\"tags\":[");
-    for (index, tag) in tags.iter().enumerate() {
-        push_separator(line, index);
-        push_string(line, tag);
-    }
-    line.push(']');
-}
-
-fn push_value(line: &mut String, value: &FieldValue) {
-    match value {
-        FieldValue::Missing => line.push_str("null"),
-        FieldValue::Bool(value) => line.push_str(if *value { "true" } else { "false" }),
-        FieldValue::Signed(value) => line.push_str(&value.to_string()),
-        FieldValue::Unsigned(value) => line.push_str(&value.to_string()),
-        FieldValue::Float(value) => line.push_str(
-            &serde_json::Number::from_f64(*value).map_or("null".into(), |n| n.to_string()),
-        ),
-        FieldValue::Text(text) => push_string(line, text),
-        FieldValue::List(items) => {
-            line.push('[');
-            for (index, item) in items.iter().enumerate() {
-                push_separator(line, index);
-                push_value(line, item);
-            }
-            line.push(']');
-        }
-    }
-}
-
-fn push_string(line: &mut String, text: &str) {
-    line.push_str(&serde_json::to_string(text).expect("serializing a string can't fail"));
-}
-
 /// Formats a timestamp in UTC with nanosecond precision.
 fn rfc3339(time: Timestamp) -> String {
     let time = jiff::Timestamp::from_nanosecond(i128::from(time.0)).unwrap_or(jiff::Timestamp::MAX);
@@ -313,6 +292,16 @@ mod tests {
                 .to_falco_json(),
             SAMPLE_ALERT
         );
+    }
+
+    /// With its `raw_value` feature, serde_json would parse this key's value as nested JSON.
+    #[test]
+    fn no_field_name_is_special() {
+        let text = SAMPLE_ALERT.replace("container.id", "$serde_json::private::RawValue");
+        let alert = Alert::from_falco_json(&text).unwrap();
+
+        assert_eq!(alert.to_falco_json(), text);
+        assert_eq!(alert.to_falco_value().to_string(), text);
     }
 
     #[test]

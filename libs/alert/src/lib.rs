@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 
 pub use cluster::{CLUSTER_FIELD, split_cluster, with_cluster};
 pub use fingerprint::{Fingerprint, Identity, IncidentGroupKey, SpreadKey};
-pub use json::{AlertParseError, JsonKeys, LIST_DEPTH_MAX};
+pub use json::{AlertParseError, FalcoDocument, JsonKeys, LIST_DEPTH_MAX};
 pub use origin::{
     CLOUD_ID_FIELDS, CLOUD_USER_FIELDS, KUBERNETES_USER_BYTES_MAX, Origin, OriginKey, OriginKind,
 };
@@ -194,7 +194,8 @@ impl Priority {
 }
 
 /// A value in `output_fields`.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(untagged)]
 pub enum FieldValue {
     /// The event does not have the field; `null` in JSON, `<NA>` in text.
     Missing,

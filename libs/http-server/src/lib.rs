@@ -14,6 +14,7 @@
 
 mod body;
 mod connection;
+mod json;
 mod ledger;
 mod limits;
 mod listener;
@@ -22,6 +23,7 @@ mod unread;
 
 pub use body::{BodyError, read_body};
 pub use connection::{CloseWatcher, mark_authenticated, remote_address};
+pub use json::Json;
 pub use limits::{Limits, Protocol};
 pub use listener::{Listener, bind};
 pub use server::{RunningServer, Server};

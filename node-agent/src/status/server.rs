@@ -8,20 +8,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Json, Router};
 use metrics_exporter_prometheus::PrometheusHandle;
 use rustls::ServerConfig;
 use serde_json::{Value, json};
 use tiercel_agent_host::health::components;
 use tiercel_agent_host::ticker;
 use tiercel_health::Component;
-use tiercel_http_server::{Limits, Protocol, RunningServer, remote_address};
+use tiercel_http_server::{Json, Limits, Protocol, RunningServer, remote_address};
 use tokio::sync::Mutex;
 use tracing::{error, info};
 

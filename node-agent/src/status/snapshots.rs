@@ -219,7 +219,7 @@ fn to_falco_field(key: &str, value: f64, config: &SnapshotConfig) -> (Text, Fiel
 }
 
 fn append(file: &Path, sample: u64, alert: &Alert) -> anyhow::Result<()> {
-    let document: serde_json::Value = serde_json::from_str(&alert.to_falco_json())?;
+    let document = alert.to_falco_value();
     let line = serde_json::json!({"sample": sample, "output_fields": document["output_fields"]});
 
     let mut file = open_or_create(file, Access::Append, OUTPUT_FILE_MODE)?;

@@ -97,28 +97,19 @@ pub(crate) fn columns_json(alert: &HistoryAlert, columns: Option<&[String]>) -> 
 
 /// Returns the alert as a JSON object.
 pub(crate) fn alert_map(alert: &HistoryAlert) -> Map<String, Value> {
-    serde_json::from_str(&alert_json(alert)).expect("an alert is a JSON object")
+    let stored: Map<String, Value> = serde_json::from_str(&alert.alert_json).unwrap_or_default();
+    let mut object = metadata(alert);
+    object.extend(stored);
+    object
 }
 
 pub(crate) fn describe(alert: &HistoryAlert) -> rest::Alert {
-    serde_json::from_str(&alert_json(alert)).unwrap_or_default()
+    serde_json::from_value(alert_map(alert).into()).unwrap_or_default()
 }
 
 /// Serializes an alert as Tiercel's own keys followed by the stored Falco-format JSON.
 pub(crate) fn alert_json(alert: &HistoryAlert) -> String {
-    let mut metadata = json!({
-        "id": alert.alert_id.to_string(),
-        "received_at": rfc3339(alert.cursor.received_at),
-        "fingerprint": alert.fingerprint.to_string(),
-        "sender": sender(&alert.sender),
-        "duplicates": alert.seen.saturating_sub(1),
-        "outcome": outcome(&alert.outcome),
-    });
-    if let Some(id) = alert.incident {
-        metadata["incident"] = id.to_string().into();
-    }
-
-    let metadata = metadata.to_string();
+    let metadata = Value::from(metadata(alert)).to_string();
     let head = metadata
         .strip_suffix('}')
         .expect("the metadata is a JSON object");
@@ -127,6 +118,23 @@ pub(crate) fn alert_json(alert: &HistoryAlert) -> String {
         .strip_prefix('{')
         .expect("an alert is a JSON object");
     format!("{head},{tail}")
+}
+
+fn metadata(alert: &HistoryAlert) -> Map<String, Value> {
+    let always = [
+        ("id", alert.alert_id.to_string().into()),
+        ("received_at", rfc3339(alert.cursor.received_at).into()),
+        ("fingerprint", alert.fingerprint.to_string().into()),
+        ("sender", json!(sender(&alert.sender))),
+        ("duplicates", alert.seen.saturating_sub(1).into()),
+        ("outcome", json!(outcome(&alert.outcome))),
+    ];
+    let incident = alert.incident.map(|id| ("incident", id.to_string().into()));
+
+    let entries = always.into_iter().chain(incident);
+    entries
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect()
 }
 
 pub(crate) fn sender(sender: &Sender) -> rest::Sender {

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::{self, Request};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use serde_json::{Value, json};
 use tiercel_health::Component;
+use tiercel_http_server::Json;
 use tiercel_raft::describe_component;
 
 use crate::{Api, ApiError, ClusterView};

@@ -117,7 +117,8 @@ pub(crate) async fn test_stored_alert(
     })?;
     let hint = "search with GET /api/v1/alerts, or post the alert itself";
     let alert = alerts::find(&api, &principal, id, hint).await?;
-    explain(&api, &alert.alert_json, alert.sender)
+    let parsed = Alert::from_falco_json(&alert.alert_json).map_err(invalid_alert)?;
+    explain(&api, &parsed, alert.sender)
 }
 
 /// Tests the routes against an alert in Falco's JSON format, as if it had arrived through the HTTP
@@ -127,11 +128,11 @@ pub(crate) async fn test_posted_alert(
     principal: Principal,
     Json(body): Json<Map<String, Value>>,
 ) -> Result<Json<rest::RouteTest>, ApiError> {
-    let alert_json = Value::Object(body).to_string();
+    let alert = Alert::from_falco_value(&body.into()).map_err(invalid_alert)?;
 
     // Enforce the user's scope because the response reveals who acknowledged the alert's incident.
     if let Some(scope) = principal.scope()?
-        && !Alert::from_falco_json(&alert_json).is_ok_and(|alert| scope.matches_alert(&alert))
+        && !scope.matches_alert(&alert)
     {
         return Err(ApiError::invalid_parameter(
             "body",
@@ -144,21 +145,21 @@ pub(crate) async fn test_posted_alert(
         kind: SenderKind::HttpInput,
         name: "".into(),
     };
-    explain(&api, &alert_json, sender)
+    explain(&api, &alert, sender)
+}
+
+fn invalid_alert(error: impl std::fmt::Display) -> ApiError {
+    ApiError::invalid_parameter("body", error, "expected an alert in Falco's JSON format")
 }
 
 /// Predicts an alert's outcome by processing it against a copy of the current state.
-fn explain(api: &Api, alert_json: &str, sender: Sender) -> Result<Json<rest::RouteTest>, ApiError> {
-    let invalid_alert = |error: &dyn std::fmt::Display| {
-        ApiError::invalid_parameter("body", error, "expected an alert in Falco's JSON format")
-    };
-    let alert = Alert::from_falco_json(alert_json).map_err(|error| invalid_alert(&error))?;
+fn explain(api: &Api, alert: &Alert, sender: Sender) -> Result<Json<rest::RouteTest>, ApiError> {
     let stored = api
         .config
         .get()
         .router
-        .route((&alert).into(), sender, api.view.now())
-        .map_err(|error| invalid_alert(&error))?;
+        .route(alert.into(), sender, api.view.now())
+        .map_err(invalid_alert)?;
 
     let now = api.view.now();
     let mut state = tiercel_state::State::default();
@@ -175,7 +176,7 @@ fn explain(api: &Api, alert_json: &str, sender: Sender) -> Result<Json<rest::Rou
 
     let mut routes = Vec::new();
     let mut skipped_routes = Vec::new();
-    for (path, receiver, result) in api.config.get().router.root.explain(&alert, now) {
+    for (path, receiver, result) in api.config.get().router.root.explain(alert, now) {
         let reason = match result {
             RouteResult::Selected(target) => {
                 routes.push(describe_matched_route(path, &target, &explanation));

@@ -135,7 +135,13 @@ pub(crate) fn key(notification: &Notification) -> String {
 
 /// Renders the document as one line.
 pub(crate) fn render(notification: &Notification) -> String {
-    as_alert(notification).to_json_with(&envelope(notification))
+    let alert = as_alert(notification);
+    alert.document_with(envelope(notification)).to_line()
+}
+
+pub(crate) fn to_value(notification: &Notification) -> Value {
+    let alert = as_alert(notification);
+    alert.document_with(envelope(notification)).to_value()
 }
 
 /// Returns a finding's alert, or a synthetic alert for a group or summary.
@@ -286,8 +292,7 @@ fn example(finding: &Finding) -> Example {
         duplicates: finding.duplicates,
         suppressed_before: finding.suppressed_before,
         sender: sender_json(&finding.sender),
-        alert: serde_json::from_str(&finding.alert.to_falco_json())
-            .expect("alerts serialize to valid JSON"),
+        alert: finding.alert.to_falco_value(),
     }
 }
 

@@ -101,7 +101,7 @@ impl Message {
     /// Renders a notification without templates.
     pub(crate) fn new(notification: &Notification, external_url: Option<&str>) -> Self {
         let alert = document::as_alert(notification);
-        let document = parse_document(&document::render(notification));
+        let document = document::to_value(notification);
         let subject = wording::title(notification, &alert);
 
         // A reply in an incident thread can cover multiple findings. One of them, the headline,
@@ -179,10 +179,6 @@ impl Message {
             }
         }
     }
-}
-
-pub(crate) fn parse_document(document: &str) -> serde_json::Value {
-    serde_json::from_str(document).expect("the document is valid JSON")
 }
 
 /// Builds the `alerts` variable: one document per rule and resource for a group, or just `document`
@@ -378,10 +374,7 @@ pub(crate) struct BatchContext {
 impl BatchContext {
     pub(crate) fn new(alerts: &[ArchiveAlert]) -> Self {
         Self {
-            alerts: alerts
-                .iter()
-                .map(|alert| parse_document(&alert.to_json()))
-                .collect(),
+            alerts: alerts.iter().map(ArchiveAlert::to_value).collect(),
         }
     }
 }

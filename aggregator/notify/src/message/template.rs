@@ -350,7 +350,7 @@ impl AlertTemplate {
             PLAIN_TEXT,
             source,
             &Globals::default(),
-            &[to_document(&examples::archived(1).alert)],
+            &[examples::archived(1).alert.to_falco_value()],
         )
         .map(Self)
     }
@@ -359,7 +359,7 @@ impl AlertTemplate {
     /// records a warning that refers to the template as `name`.
     pub fn render(&self, name: &str, alert: &Alert) -> Option<String> {
         self.0
-            .render_or_warn(name, &to_document(alert))
+            .render_or_warn(name, &alert.to_falco_value())
             .map(|text| text.trim().to_owned())
     }
 
@@ -367,10 +367,6 @@ impl AlertTemplate {
     pub fn take_warning(&self) -> Option<String> {
         self.0.take_warning()
     }
-}
-
-fn to_document(alert: &Alert) -> serde_json::Value {
-    super::parse_document(&alert.to_falco_json())
 }
 
 /// Returns the field names that a template references as `output_fields['name']` or

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use axum::Json;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::IntoResponse as _;
 use serde_json::Value;
 use tiercel_alert::{Alert, Fingerprint};
+use tiercel_http_server::Json;
 use tiercel_state::{ArchiveAlert, Content, Finding, LinkKey, Notification, NotificationEvent};
 
 use super::*;

@@ -45,6 +45,8 @@ pub(crate) struct Item {
     pub(crate) at: UnixMillis,
     pub(crate) json: String,
     pub(crate) alert: Arc<Alert>,
+    /// `None` for a notification.
+    pub(crate) archived: Option<ArchiveAlert>,
     /// The finding's fingerprint for an alert, or [`document::key`] for a notification.
     pub(crate) key: String,
     /// Whether the item comes from [`Archive::store_out_of_order`].
@@ -58,6 +60,7 @@ impl Item {
             at: alert.received_at,
             json: alert.to_json(),
             alert: alert.alert.clone(),
+            archived: Some(alert.clone()),
             key: alert.fingerprint.to_string(),
             is_out_of_order: false,
         }
@@ -69,6 +72,7 @@ impl Item {
             at: notification.created_at,
             json: document::render(notification),
             alert: document::as_alert(notification).into_owned().into(),
+            archived: None,
             key: document::key(notification),
             is_out_of_order: false,
         }

@@ -14,7 +14,7 @@ use tiercel_http_client::{OptionError, TlsOptions, read_secret};
 use tokio_rustls::rustls::ClientConfig;
 
 use super::endpoint::Endpoint;
-use crate::message::{Template, TemplateError, parse_document};
+use crate::message::{Template, TemplateError};
 use crate::options::BuiltReceiver;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 use tiercel_state::{ArchiveAlert, UnixMillis};
@@ -164,7 +164,7 @@ impl Message {
     fn new(alert: &ArchiveAlert, subject: &Template) -> Result<Self, TemplateError> {
         let document = alert.to_json();
 
-        let mut subject = subject.render(&parse_document(&document))?;
+        let mut subject = subject.render(&alert.to_value())?;
         let kept = tiercel_alert::truncate(&subject, SUBJECT_BYTES_MAX);
         // Truncation can leave a trailing dot, which NATS rejects.
         subject.truncate(kept.trim_end_matches('.').len());

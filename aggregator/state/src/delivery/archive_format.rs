@@ -3,7 +3,7 @@
 use anyhow::{Context as _, anyhow};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tiercel_alert::{Alert, ProcessSummary, Text};
+use tiercel_alert::{Alert, FalcoDocument, ProcessSummary, Text};
 
 use crate::{AlertOutcome, ArchiveAlert, Sender, SenderKind, UnixMillis, rfc3339};
 
@@ -34,6 +34,15 @@ struct ArchivedSender {
 impl ArchiveAlert {
     /// Returns a single line of JSON with Falco's keys plus the `tiercel` object.
     pub fn to_json(&self) -> String {
+        self.document().to_line()
+    }
+
+    /// Like [`Self::to_json`], as a JSON value.
+    pub fn to_value(&self) -> Value {
+        self.document().to_value()
+    }
+
+    fn document(&self) -> FalcoDocument<'_, ArchiveEnvelope> {
         let envelope = ArchiveEnvelope {
             alert_id: self.alert_id.to_string(),
             fingerprint: self.fingerprint.to_string(),
@@ -49,7 +58,7 @@ impl ArchiveAlert {
             },
             processes: self.alert.processes.clone(),
         };
-        self.alert.to_json_with(&envelope)
+        self.alert.document_with(envelope)
     }
 
     /// Parses the output of [`Self::to_json`]: a Falco alert with cluster metadata in an extra

@@ -5,7 +5,6 @@ use std::io::Read as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use axum::Json;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use base64::Engine as _;
@@ -17,6 +16,7 @@ use reqsign_aws_v4::Credential;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tiercel_http_client::{HttpOptions, Method};
+use tiercel_http_server::Json;
 use tiercel_state::{ArchiveAlert, UnixMillis};
 
 use super::client::{AwsClient, AwsOptions};

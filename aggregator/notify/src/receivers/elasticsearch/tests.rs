@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use axum::Json;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::IntoResponse as _;
 use serde_json::{Value, json};
 use tiercel_alert::{Alert, FieldValue, Timestamp};
+use tiercel_http_server::Json;
 use tiercel_state::ArchiveAlert;
 
 use crate::testing::{Server, archive, free_port};

@@ -5,7 +5,6 @@ use std::io::Read as _;
 use std::path::Path;
 use std::process::Command;
 
-use axum::Json;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use base64::Engine as _;
@@ -14,6 +13,7 @@ use flate2::read::GzDecoder;
 use ring::signature::{KeyPair as _, RSA_PKCS1_2048_8192_SHA256, RsaKeyPair, UnparsedPublicKey};
 use serde_json::{Value, json};
 use tiercel_http_client::{HttpClient, HttpOptions, Method};
+use tiercel_http_server::Json;
 
 use super::client::TokenSource;
 use crate::message::percent_encode;

@@ -56,8 +56,7 @@ impl Archive for SplunkArchive {
 
 impl SplunkArchive {
     fn event_line(&self, archived: &ArchiveAlert) -> String {
-        let event: Value =
-            serde_json::from_str(&archived.to_json()).expect("alert should be valid JSON");
+        let event = archived.to_value();
         let seconds = (archived.alert.time.0 / 1_000_000) as f64 / 1_000.0;
         let mut line = json!({"time": seconds, "source": "tiercel", "sourcetype": "falcosidekick", "event": event});
         for (key, value) in [

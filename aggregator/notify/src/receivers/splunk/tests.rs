@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use axum::Json;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use serde_json::{Value, json};
+use tiercel_http_server::Json;
 
 use crate::testing::{archive, serve, store_examples};
 

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use super::destination::Destination;
 use super::message::{Request, Signer};
 use crate::DeliveryError;
-use crate::message::{Template, parse_document};
+use crate::message::Template;
 use crate::receivers::batches::{Item, ItemError, Service, join_documents, stable_uuid};
 
 #[derive(Debug)]
@@ -41,8 +41,8 @@ impl Service for AlertWebhook {
         items: &'a [Item],
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
-            let render = |item: &Item| match &self.body {
-                Some(body) => body.render(&parse_document(&item.json)),
+            let render = |item: &Item| match self.body.as_ref().zip(item.archived.as_ref()) {
+                Some((body, alert)) => body.render(&alert.to_value()),
                 None => Ok(item.json_with_uuid()),
             };
             let bodies = items.iter().map(render).collect::<Result<Vec<_>, _>>();

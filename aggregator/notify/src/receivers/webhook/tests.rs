@@ -218,7 +218,7 @@ async fn only_a_subscriber_gets_incident_changes() {
     subscriber.deliver(&notification).await.unwrap();
 
     let (_, body) = requests.lock().unwrap().pop().unwrap();
-    let envelope = &crate::message::parse_document(&body)["tiercel"];
+    let envelope = &serde_json::from_str::<serde_json::Value>(&body).unwrap()["tiercel"];
     assert_eq!(envelope["kind"], "incident_change");
     assert_eq!(envelope["incident"], "5Dw8mHX2wYZfADG6WaEB0l-3-1-1");
     assert_eq!(
