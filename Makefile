@@ -136,6 +136,11 @@ test-release: ## publish the `make release` artifacts to a local registry and ve
 	@dev/setup.sh release
 	@dev/packages/test-release.sh
 
+test-crashes: ## test panic containment with the release profile, in target/planted
+	@dev/setup.sh test
+	$(CARGO) build --release --locked --target-dir target/planted $(BINARIES) -p tiercel-panic --features planted
+	TIERCEL_BIN_DIR=$(CURDIR)/target/planted/release dev/test.sh default crashes::
+
 test-kernels: ## test the agent on Debian kernels in QEMU; see dev/kernels/test.sh for KERNELS, SCENARIOS and other options (uses sudo)
 	@dev/setup.sh kernels
 	@dev/as-root.sh dev/kernels/test.sh

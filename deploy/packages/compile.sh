@@ -37,6 +37,8 @@ dev/cross.sh "$architecture" \
   "${CARGO:-cargo}" auditable build --release --locked --target "$target" "${binaries[@]/#/--package=}"
 
 for binary in "${binaries[@]}"; do
+  ! grep --quiet TIERCEL_PLANTED_CRASHES "target/$target/release/$binary" ||
+    fail "$binary was built with the test-only \`planted\` feature"
   required=$(required_glibc "target/$target/release/$binary")
   dpkg --compare-versions "$required" le $oldest_supported_glibc ||
     fail "$binary requires glibc $required but must run on $oldest_supported_glibc"

@@ -179,15 +179,18 @@ impl ListFile {
             .list
             .as_ref()
             .is_some_and(|list| list.entry_count() > 0);
-        let result = read_list(path).and_then(|(list, problem)| {
-            let became_empty = had_entries && list.entry_count() == 0;
-            ensure!(
-                !became_empty,
-                "{} has no entries; delete the file to remove the list",
-                path.display()
-            );
-            Ok((list, problem))
-        });
+        let read = tiercel_panic::contain(path.display(), || read_list(path));
+        let result = read
+            .unwrap_or_else(|panicked| Err(panicked.into()))
+            .and_then(|(list, problem)| {
+                let became_empty = had_entries && list.entry_count() == 0;
+                ensure!(
+                    !became_empty,
+                    "{} has no entries; delete the file to remove the list",
+                    path.display()
+                );
+                Ok((list, problem))
+            });
 
         match result {
             Ok((list, problem)) => {

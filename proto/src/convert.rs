@@ -16,6 +16,8 @@ pub enum ConvertError {
     },
     #[error("alert has no rule name")]
     EmptyRule,
+    #[error("alert caused an internal error; check the log")]
+    Internal,
 }
 
 impl From<&Alert> for v1::Alert {

@@ -4,6 +4,7 @@
 mod audit_log;
 mod chaos;
 mod corrupt_spool;
+mod crashes;
 mod exactly_once;
 mod failover;
 mod fallback;

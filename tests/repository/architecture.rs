@@ -332,82 +332,89 @@ fn dependencies_follow_the_architecture() {
 /// dev-dependencies. Names omit the `tiercel-` prefix.
 const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("ebpf", ""),
-    ("libs/alert", ""),
+    ("libs/alert", "panic"),
     ("libs/cli", ""),
     ("libs/codec", ""),
     ("libs/config", ""),
     ("libs/disk", ""),
-    ("libs/health", ""),
+    ("libs/health", "disk panic"),
+    ("libs/panic", ""),
     ("libs/read-buffer", ""),
     ("libs/tls", "disk"),
     ("libs/http-client", "disk tls"),
-    ("libs/http-server", "disk tls"),
+    ("libs/http-server", "disk panic tls"),
     ("libs/oci", "disk http-client tls"),
-    ("proto", "alert"),
+    ("proto", "alert panic"),
     ("proto/rest", ""),
-    ("detection", "alert config"),
-    ("certs", "alert cli disk http-client proto tls"),
+    ("detection", "alert config panic"),
+    ("certs", "alert cli disk http-client panic proto tls"),
     (
         "ctl",
-        "alert cli config disk http-client oci proto rest tls",
+        "alert cli config disk http-client oci panic proto rest tls",
     ),
     (
         "node-agent",
-        "agent-capture agent-enrich agent-host agent-journal agent-response agent-uplink alert certs cli config detection disk ebpf health http-client http-server oci proto read-buffer rest scap tls",
+        "agent-capture agent-enrich agent-host agent-journal agent-response agent-uplink alert certs cli config detection disk ebpf health http-client http-server oci panic proto read-buffer rest scap tls",
     ),
-    ("node-agent/host", "alert config detection health"),
+    (
+        "node-agent/host",
+        "alert config detection disk health panic",
+    ),
     (
         "node-agent/capture",
-        "agent-host alert config detection ebpf health",
+        "agent-host alert config detection disk ebpf health panic",
     ),
     (
         "node-agent/enrich",
-        "agent-capture agent-host alert config detection disk ebpf health http-client tls",
+        "agent-capture agent-host alert config detection disk ebpf health http-client panic tls",
     ),
     (
         "node-agent/uplink",
-        "agent-host alert certs cli config detection disk health http-client proto rest tls",
+        "agent-host alert certs cli config detection disk health http-client panic proto rest tls",
     ),
     (
         "node-agent/journal",
-        "agent-capture agent-enrich agent-host agent-uplink alert certs cli config detection disk ebpf health http-client proto rest tls",
+        "agent-capture agent-enrich agent-host agent-uplink alert certs cli config detection disk ebpf health http-client panic proto rest tls",
     ),
     (
         "node-agent/response",
-        "agent-capture agent-enrich agent-host agent-journal agent-uplink alert certs cli config detection disk ebpf health http-client proto rest tls",
+        "agent-capture agent-enrich agent-host agent-journal agent-uplink alert certs cli config detection disk ebpf health http-client panic proto rest tls",
     ),
-    ("node-agent/scap", "alert config detection read-buffer"),
+    (
+        "node-agent/scap",
+        "alert config detection panic read-buffer",
+    ),
     (
         "aggregator/state",
-        "alert codec config detection disk health proto tls",
+        "alert codec config detection disk health panic proto tls",
     ),
     (
         "aggregator/notify",
-        "alert codec config detection disk health http-client proto state tls",
+        "alert codec config detection disk health http-client panic proto state tls",
     ),
     (
         "aggregator/raft",
-        "alert codec config detection disk health http-server proto state tls",
+        "alert codec config detection disk health http-server panic proto state tls",
     ),
     (
         "aggregator/history",
-        "alert codec config detection disk health http-client proto rest state tls",
+        "alert codec config detection disk health http-client panic proto rest state tls",
     ),
     (
         "aggregator/config",
-        "alert certs cli codec config detection disk health history http-client http-server notify proto raft rest state tls",
+        "alert certs cli codec config detection disk health history http-client http-server notify panic proto raft rest state tls",
     ),
     (
         "aggregator/api",
-        "aggregator-config alert certs cli codec config detection disk health history http-client http-server notify proto raft rest state tls",
+        "aggregator-config alert certs cli codec config detection disk health history http-client http-server notify panic proto raft rest state tls",
     ),
     (
         "aggregator",
-        "aggregator-config alert api certs cli codec config detection disk health history http-client http-server notify proto raft rest state tls",
+        "aggregator-config alert api certs cli codec config detection disk health history http-client http-server notify panic proto raft rest state tls",
     ),
     (
         "tests",
-        "alert certs cli disk http-client ports proto skip tls",
+        "alert certs cli disk http-client panic ports proto skip tls",
     ),
     ("tests/support/golden", ""),
     ("tests/support/interpose", ""),
@@ -415,7 +422,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("tests/support/skip", ""),
     (
         "loadtest",
-        "alert certs cli disk http-client ports proto skip tests tls",
+        "alert certs cli disk http-client panic ports proto skip tests tls",
     ),
 ];
 

@@ -29,6 +29,7 @@
 //! - `member` defines the API's interface to the rest of the aggregator.
 
 mod auth;
+mod blocking;
 mod compat;
 mod content_type;
 mod error;

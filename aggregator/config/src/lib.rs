@@ -359,6 +359,20 @@ pub fn read_shared(
     text: &str,
     directories: &Directories,
 ) -> (Option<SharedConfig>, ConfigErrors) {
+    let parse = || parse_shared(file, text, directories);
+    tiercel_panic::contain(file, parse).unwrap_or_else(|panicked| {
+        let mut document = Document::parse(file, "", "", []);
+        document.error_in(&document.root(), "", panicked.to_string());
+        (None, document.into_errors())
+    })
+}
+
+fn parse_shared(
+    file: &str,
+    text: &str,
+    directories: &Directories,
+) -> (Option<SharedConfig>, ConfigErrors) {
+    tiercel_panic::plant("config", &text);
     let mut document = Document::parse(file, text, "", []);
 
     let place = "aggregator.yaml";

@@ -32,6 +32,8 @@ pub enum HistoryError {
     /// The requested alerts may be on an unreachable member.
     #[error("{reason}")]
     Unavailable { reason: String },
+    #[error(transparent)]
+    Panicked(#[from] tiercel_panic::Panicked),
 }
 
 impl HistoryError {

@@ -299,7 +299,8 @@ pub struct HistoryAlert {
 impl HistoryAlert {
     /// Converts the alert for archiving. Returns `None` if its JSON is corrupt.
     pub fn into_archive_alert(self) -> Option<ArchiveAlert> {
-        let alert = Alert::from_falco_json(&self.alert_json).ok()?;
+        let parse = || Alert::from_falco_json(&self.alert_json).ok();
+        let alert = tiercel_panic::contain(self.alert_id, parse).ok()??;
         Some(ArchiveAlert {
             alert_id: self.alert_id,
             received_at: self.cursor.received_at,

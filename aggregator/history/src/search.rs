@@ -10,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashSet;
+use tiercel_panic::{contain, plant};
 use tiercel_proto::AlertId;
 use tiercel_state::{UnixMillis, rfc3339};
 use tokio::sync::Semaphore;
@@ -310,19 +311,26 @@ fn search(
         Ok(Some((rows, reader.add_columns(part, columns)?)))
     };
 
+    let read = |block: &Block| {
+        contain("search", || {
+            plant("search", &query.filter);
+            block.read(select)
+        })?
+    };
+
     thread::scope(|scope| {
         // Assign blocks to threads round-robin. A thread exits when its channel closes.
         let mut channels = Vec::new();
         for first in 0..THREADS.min(candidates.len()) {
             let (sender, results) = sync_channel(1);
             let mut blocks = candidates.iter().skip(first).step_by(THREADS);
-            scope.spawn(move || blocks.all(|(block, _)| sender.send(block.read(select)).is_ok()));
+            scope.spawn(move || blocks.all(|(block, _)| sender.send(read(block)).is_ok()));
             channels.push(results);
         }
 
         // Receive in the same round-robin order to keep the blocks sorted.
         for ((block, last_position), results) in candidates.iter().zip(channels.iter().cycle()) {
-            // `recv` only fails after a panic, which aborts the process (see `profile.release`).
+            // `recv` only fails after an uncontained panic, which aborts the process.
             let matching = results.recv().unwrap_or(Ok(None))?.flatten();
             if let Some((rows, part)) = matching
                 && visit(block, part, rows)?.is_break()

@@ -50,16 +50,7 @@ pub async fn store_or_skip(
     let Some(first) = rejected.first() else {
         return Ok(rejected);
     };
-
-    // If the archive rejects the test alert too, the alerts aren't the problem.
-    let probe = test_alert(&alerts[0], &first.alert_id);
-    if store_out_of_order(archive, &probe).await?.is_some() {
-        let error = SummarizedError {
-            summary: first.summary.clone(),
-            message: first.reason.clone(),
-        };
-        return Err(DeliveryError::retryable(false, error));
-    }
+    store_test_alert(archive, &alerts[0], first).await?;
 
     // The archive is healthy, so retry the rejected alerts before giving up on them.
     let mut rejected = rejected;
@@ -69,6 +60,28 @@ pub async fn store_or_skip(
         rejected = store_once(archive, &alerts, distrust_server_errors).await?;
     }
     Ok(rejected)
+}
+
+/// Stores a test alert that names `rejected`, with an ID derived from that of `template`.
+///
+/// # Errors
+///
+/// Returns [`DeliveryError::Retryable`] unless the archive accepts the test alert. In that case,
+/// the rejected alert isn't the problem.
+pub async fn store_test_alert(
+    archive: &dyn Archive,
+    template: &ArchiveAlert,
+    rejected: &RejectedAlert,
+) -> Result<(), DeliveryError> {
+    let probe = test_alert(template, &rejected.alert_id);
+    if store_out_of_order(archive, &probe).await?.is_some() {
+        let error = SummarizedError {
+            summary: rejected.summary.clone(),
+            message: rejected.reason.clone(),
+        };
+        return Err(DeliveryError::retryable(false, error));
+    }
+    Ok(())
 }
 
 /// Makes one attempt to store an alert outside the normal batch order. Returns the rejection, if
@@ -135,7 +148,7 @@ async fn run_attempt(
 /// `rejected_id` so that anyone reading the archive knows about the gap.
 fn test_alert(id_template: &ArchiveAlert, rejected_id: &str) -> ArchiveAlert {
     let message = format!(
-        "This archive rejected alert {rejected_id}. If it is missing here, you can find it in the \
+        "Failed to archive alert {rejected_id}. If it is missing here, you can find it in the \
          alert history."
     );
 

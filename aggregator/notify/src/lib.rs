@@ -68,13 +68,13 @@ use futures::future::BoxFuture;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
-pub use archiving::{store_or_skip, store_out_of_order};
+pub use archiving::{store_or_skip, store_out_of_order, store_test_alert};
 pub use filter::{check_label, read_matchers};
 pub use message::{AlertTemplate, TemplateError};
 
 pub use attempts::{AttemptStats, LATENCY_BUCKETS_SECONDS};
 pub use message::links::{ActionLink, LinkAction, LinkError};
-pub use message::{SHELLS, escape_html, escape_markdown, summarize};
+pub use message::{SHELLS, dry_run, escape_html, escape_markdown, summarize};
 pub use options::DeliveryGuarantee;
 pub use receivers::{InstrumentedNotifier, Receivers};
 pub use registry::{build, schema};
@@ -285,7 +285,7 @@ impl DeliveryError {
     }
 
     /// Creates a retryable error with no requested delay.
-    pub(crate) fn retryable(may_have_arrived: bool, source: impl Into<anyhow::Error>) -> Self {
+    pub fn retryable(may_have_arrived: bool, source: impl Into<anyhow::Error>) -> Self {
         Self::Retryable {
             after: None,
             may_have_arrived,

@@ -11,13 +11,14 @@ use tiercel_api::{
     AgentCa, Api, Authenticator, ClusterKeys, FirstUser, StreamPermits, add_first_user,
     preload_agent_token,
 };
+use tiercel_health::RestartLog;
 use tiercel_history::{History, Replica};
 use tiercel_raft::{Cluster, ClusterConfig, Member, PeerHandlers, SnapshotTriggers};
 use tiercel_tls::{Credentials, HttpsFiles};
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use super::credentials::Secrets;
 use super::data_dir::{MemberIdentity, open_history};
@@ -26,7 +27,7 @@ use super::running::Aggregator;
 use super::runtimes::Runtimes;
 use crate::agents::{self, RULE_DRIFT_GRACE};
 use crate::dispatch::archives::{self, Archives};
-use crate::dispatch::{Offloaded, Relay, RelayService};
+use crate::dispatch::{CrashGuard, Offloaded, Relay, RelayService};
 use crate::http_input::{self, HttpInput};
 use crate::ingest::{self, AlertSubmitter, MemorySpool, Parser};
 use crate::memory::{self, Budget};
@@ -53,6 +54,7 @@ pub(super) async fn start(
     secrets: Secrets,
     listeners: Listeners,
     identity: MemberIdentity,
+    restarts: &RestartLog,
     runtimes: &Runtimes,
 ) -> anyhow::Result<Aggregator> {
     let Secrets {
@@ -73,7 +75,7 @@ pub(super) async fn start(
     let must_wait_for_version = initial.is_none();
     let initial = Arc::new(initial.unwrap_or_else(SharedConfig::built_in));
     let shared = CurrentConfig::new(initial, config.directories.clone());
-    let core = Core::start(config, shared, settings, &credentials, runtimes).await?;
+    let core = Core::start(config, shared, settings, &credentials, restarts, runtimes).await?;
     errors
         .iter()
         .for_each(|error| core.report_startup_error(error));
@@ -177,6 +179,7 @@ impl Core {
         shared: CurrentConfig,
         settings: ClusterConfig,
         credentials: &Credentials,
+        restarts: &RestartLog,
         runtimes: &Runtimes,
     ) -> anyhow::Result<Self> {
         // The recorder must exist before any component registers its metrics.
@@ -188,6 +191,11 @@ impl Core {
             start_cluster(settings, credentials, &history, runtimes.consensus.handle()).await?;
         history.set_time(cluster.expiry_time());
 
+        restarts.report(cluster.components());
+        let guard = CrashGuard::open(&config.data_dir, restarts.follows_crash())
+            .inspect_err(|error| warn!(%error, "failed to open the record of deliveries"))
+            .unwrap_or_default();
+
         let secrets = SecretFiles::new(&config.data_dir);
         let is_reload = false;
         sync::activate_current_version(&cluster, &shared, is_reload).await;
@@ -195,7 +203,7 @@ impl Core {
         let parser = Parser::new(shared.clone());
         let submitter = ingest::start(cluster.clone(), parser, Some(history.clone()), budget);
         Ok(Self {
-            relay: Relay::new(cluster.clone(), shared.clone()),
+            relay: Relay::new(cluster.clone(), shared.clone(), guard),
             recorder,
             cluster,
             history,

@@ -11,6 +11,7 @@ use std::path::Path;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tiercel_aggregator_config::{Config, SharedConfig};
+use tiercel_health::RestartLog;
 use tiercel_raft::{JoinToken, MemberId};
 use tracing::{error, info, warn};
 
@@ -50,9 +51,21 @@ async fn serve(config: &Config, config_file: &Path, runtimes: &Runtimes) -> anyh
 
     let listeners = Listeners::bind(&config.listen)?;
     let identity = resolve_identity(config, &secrets.credentials).await?;
-    let aggregator =
-        build::start(config, config_file, secrets, listeners, identity, runtimes).await?;
-    aggregator.run(runtimes.consensus.handle()).await
+    let restarts = RestartLog::open(&config.data_dir);
+    let aggregator = build::start(
+        config,
+        config_file,
+        secrets,
+        listeners,
+        identity,
+        &restarts,
+        runtimes,
+    )
+    .await?;
+
+    aggregator.run(runtimes.consensus.handle()).await?;
+    restarts.close();
+    Ok(())
 }
 
 /// Fails if this member could end up bootstrapping a cluster from an invalid file. A joining member

@@ -156,6 +156,7 @@ struct RecoverArguments {
 pub(crate) fn main() -> ExitCode {
     // Everything that a member writes is private, unless it is given another mode explicitly.
     tiercel_disk::restrict_umask(0o077);
+    tiercel_panic::abort_by_default();
 
     let cli = Cli::parse();
     if let Err(error) = logging::start(cli.log_format, &cli.log_level) {

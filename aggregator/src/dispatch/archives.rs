@@ -471,7 +471,8 @@ impl Job for StoreJob<'_> {
             .feed
             .archive(&config.receivers, self.receiver)
             .ok_or(Declined::Unusable)?;
-        Ok(attempt::store(&*archive, self.alerts, self.suspect_content).await)
+        let (guard, name) = (&self.relay.guard, self.feed.cursor_name(self.receiver));
+        Ok(attempt::store(guard, name, &*archive, self.alerts, self.suspect_content).await)
     }
 
     fn feed(&self) -> Feed {

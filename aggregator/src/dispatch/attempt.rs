@@ -11,11 +11,13 @@ use tiercel_aggregator_config::SharedConfig;
 use tiercel_alert::Text;
 use tiercel_notify::{
     Archive, Batching, DeliveryError, InstrumentedNotifier, Notifier as _, Receiver as _,
-    RejectedAlert, store_or_skip,
+    RejectedAlert, store_or_skip, store_test_alert,
 };
+use tiercel_panic::contain_future;
 use tiercel_state::{ArchiveAlert, Notification, NotificationEvent};
 use tracing::warn;
 
+use super::crash_guard::{Crash, CrashGuard, Work};
 use super::failover::Contact;
 use super::feed::Feed;
 use super::minimal_fallback::{Delivery, deliver};
@@ -69,7 +71,7 @@ pub(super) struct Outcome<T> {
 pub(super) struct Delivered {
     /// The receiver's reference for the message.
     pub(super) reference: Option<Text>,
-    /// Set if the receiver rejected the full notification but accepted the minimal one.
+    /// Why the receiver got less than the full notification.
     pub(super) content_rejection: Option<String>,
 }
 
@@ -128,6 +130,7 @@ impl<T> Outcome<T> {
 }
 
 pub(super) async fn notify(
+    guard: &CrashGuard,
     notifier: &InstrumentedNotifier,
     notification: &Notification,
     deadline: Instant,
@@ -136,7 +139,7 @@ pub(super) async fn notify(
     let Delivery {
         result,
         content_rejection,
-    } = deliver(notifier, notification, deadline, suspect_content).await;
+    } = deliver(guard, notifier, notification, deadline, suspect_content).await;
 
     // If even the minimal form of an alert is rejected, the cause may be this member's proxy or its
     // copy of a secret, so another member should make the next attempt.
@@ -158,20 +161,60 @@ pub(super) async fn notify(
     }
 }
 
-/// Stores a batch. A permanent failure means that the archive rejected the batch as a whole.
+/// Stores a batch in the archive called `name`. A permanent failure means that the batch as a whole
+/// was rejected or caused a crash.
 pub(super) async fn store(
+    guard: &CrashGuard,
+    name: Text,
     archive: &dyn Archive,
     alerts: &[ArchiveAlert],
     suspect_content: bool,
 ) -> Outcome<Vec<RejectedAlert>> {
-    let result = store_or_skip(archive, alerts, suspect_content).await;
-    let was_sent = alerts.iter().any(|alert| archive.selects(alert));
+    let work = match alerts {
+        [] => return Outcome::unsent(Ok(Vec::new())),
+        [alert] => Work::Store {
+            archive: name,
+            alert: alert.alert_id,
+        },
+        [first, .., last] => Work::StoreBatch {
+            archive: name,
+            entries: first.log_index..=last.log_index,
+        },
+    };
+    let attempt = async {
+        let was_sent = alerts.iter().any(|alert| archive.selects(alert));
+        let result = store_or_skip(archive, alerts, suspect_content).await;
+        (result, was_sent)
+    };
+    let (result, was_sent) = match (guard.run(work, attempt).await, alerts) {
+        (Ok(finished), _) => finished,
+        (Err(crash), [alert]) => (skip(archive, alert, &crash).await, true),
+        (Err(crash), _) => return Outcome::unsent(Err(Failure::permanent(crash.to_string()))),
+    };
 
     Outcome {
         contact: Contact::from_result(&result, was_sent),
         warning: result.as_ref().ok().and_then(|_| archive.take_warning()),
         result: result.map_err(|error| Failure::summarize(&archive.target(), &error)),
     }
+}
+
+/// Gives up on an alert that causes a crash, provided that the archive works without it.
+async fn skip(
+    archive: &dyn Archive,
+    alert: &ArchiveAlert,
+    crash: &Crash,
+) -> Result<Vec<RejectedAlert>, DeliveryError> {
+    let rejected = RejectedAlert {
+        alert_id: alert.alert_id.to_string(),
+        reason: crash.to_string(),
+        summary: crash.to_string(),
+    };
+    let attempt = contain_future("test alert", store_test_alert(archive, alert, &rejected));
+    attempt
+        .await
+        .map_err(|panicked| DeliveryError::retryable(false, panicked))??;
+    Ok(vec![rejected])
 }
 
 #[cfg(test)]
@@ -235,7 +278,14 @@ mod tests {
         ] {
             notification.event = event;
             let now = Instant::now();
-            let outcome = notify(notifier, &notification, now + TIMEOUT, false).await;
+            let outcome = notify(
+                &CrashGuard::default(),
+                notifier,
+                &notification,
+                now + TIMEOUT,
+                false,
+            )
+            .await;
             assert!(outcome.result.unwrap_err().is_permanent);
 
             let mut failover = Failover::new(leader);

@@ -5,9 +5,10 @@
 use std::time::Duration;
 
 use tiercel_alert::Text;
+use tiercel_panic::contain;
 use tiercel_raft::Cluster;
 use tiercel_state::{
-    Command, Completion, DecodeAlertError, Notification, NotificationId, Owner, Reply, UnixMillis,
+    Command, Completion, Notification, NotificationId, Owner, Reply, State, UnixMillis,
 };
 use tracing::warn;
 
@@ -78,12 +79,16 @@ impl ClaimStore {
         owner: Owner,
         id: NotificationId,
         attempt: u32,
-    ) -> Option<Result<Notification, DecodeAlertError>> {
-        let notification = self.cluster.read(|state| {
-            state
-                .is_claimed(id, attempt, owner)
-                .then(|| state.notification(id))
-        })??;
+    ) -> Option<anyhow::Result<Notification>> {
+        let build = |state: &State| {
+            let is_claimed = state.is_claimed(id, attempt, owner);
+            let notification = is_claimed.then(|| state.notification(id))??;
+            Some(notification.map_err(anyhow::Error::new))
+        };
+        let notification = contain(format_args!("notification {id}"), || {
+            self.cluster.read(build)
+        })
+        .unwrap_or_else(|panicked| Some(Err(panicked.into())))?;
         Some(notification.map(|notification| self.with_advice(notification)))
     }
 
@@ -94,8 +99,9 @@ impl ClaimStore {
         let rules = self
             .cluster
             .read(|state| advice::sender_rules(state, content));
+        let look_up = || self.advice.get(&rules?, content.rule());
         Notification {
-            advice: rules.and_then(|rules| self.advice.get(&rules, content.rule())),
+            advice: contain("rule description", look_up).unwrap_or_default(),
             ..notification
         }
     }

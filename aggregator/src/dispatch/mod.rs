@@ -9,6 +9,7 @@ pub mod archives;
 mod attempt;
 mod circuit_breaker;
 mod claim_store;
+mod crash_guard;
 mod dispatcher;
 mod expired_claims;
 mod failover;
@@ -21,6 +22,7 @@ mod relay_service;
 mod removed_receivers;
 mod window;
 
+pub use crash_guard::CrashGuard;
 pub use dispatcher::{Dispatch, start};
 pub use relay::{Relay, RelayTransport};
 pub(crate) use relay_service::Offloaded;

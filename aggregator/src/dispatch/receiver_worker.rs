@@ -333,8 +333,7 @@ impl ReceiverWorker {
 
                 let error = truncate_error(content_error);
                 let receiver = &*self.receiver;
-                warn!(receiver, %id, attempt, %error, "notification rejected; dead-lettered it and sent a minimal notification \
-                     instead");
+                warn!(receiver, %id, attempt, %error, "dead-lettered notification and sent a reduced form instead");
                 return AttemptResult::DeliveredMinimal { reference, error };
             }
             Err(failure) => failure,
@@ -537,6 +536,7 @@ impl Handler<Wake> for ReceiverWorker {
     type Result = ();
 
     fn handle(&mut self, _: Wake, ctx: &mut Self::Context) {
+        tiercel_panic::plant("actor", &self.receiver);
         self.poll(ctx);
     }
 }
@@ -574,7 +574,7 @@ async fn attempt(
     let notification = match claim_store.notification(claim.owner, claim.id, claim.attempt)? {
         Ok(notification) => notification,
         Err(error) => {
-            let message = format!("{:#}", anyhow::Error::new(error));
+            let message = format!("{error:#}");
             return Some(AttemptOutcome {
                 delivery: Outcome::unsent(Err(Failure::permanent(message))),
                 is_alert: false,

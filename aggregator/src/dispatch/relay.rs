@@ -24,6 +24,7 @@ use tiercel_state::{ArchiveCursor, Notification, NotificationId, Owner};
 use tracing::{debug, warn};
 
 use super::attempt::{self, Declined, Delivered, Failure, Outcome, ReceiverSettings};
+use super::crash_guard::CrashGuard;
 use super::failover::{Contact, Failover};
 use super::feed::Feed;
 use super::removed_receivers::{self, RemovedReceivers};
@@ -119,6 +120,7 @@ pub(super) trait Job {
 pub struct Relay {
     pub(super) cluster: Cluster,
     pub(super) config: CurrentConfig,
+    pub(super) guard: CrashGuard,
     transport: Arc<dyn RelayTransport>,
     failovers: Arc<Mutex<BTreeMap<(Text, Feed), Failover>>>,
     removed: Arc<RemovedReceivers>,
@@ -131,19 +133,25 @@ impl std::fmt::Debug for Relay {
 }
 
 impl Relay {
-    pub fn new(cluster: Cluster, config: CurrentConfig) -> Self {
-        Self::with_transport(cluster.clone(), config, cluster)
+    pub fn new(cluster: Cluster, config: CurrentConfig, guard: CrashGuard) -> Self {
+        Self::with_transport(cluster.clone(), config, guard, cluster)
     }
 
     pub fn with_transport(
         cluster: Cluster,
         config: CurrentConfig,
+        guard: CrashGuard,
         transport: impl RelayTransport,
     ) -> Self {
         Self {
-            removed: Arc::new(RemovedReceivers::new(cluster.clone(), config.clone())),
+            removed: Arc::new(RemovedReceivers::new(
+                cluster.clone(),
+                config.clone(),
+                guard.clone(),
+            )),
             cluster,
             config,
+            guard,
             transport: Arc::new(transport),
             failovers: Arc::default(),
         }
@@ -296,7 +304,14 @@ impl Relay {
                 .notify(notifier, notification, deadline, suspect_content);
             return Ok(outcome.await);
         }
-        Ok(attempt::notify(notifier, notification, deadline, suspect_content).await)
+        Ok(attempt::notify(
+            &self.guard,
+            notifier,
+            notification,
+            deadline,
+            suspect_content,
+        )
+        .await)
     }
 
     pub(super) async fn test_locally(&self, test: &TestNotification) -> MemberTest {

@@ -114,7 +114,8 @@ impl<M: Members> RelayService<M> {
         let Ok(Some(alerts)) = timeout(HISTORY_TIMEOUT, self.read_batch(task)).await else {
             return Err(Declined::OutOfSync);
         };
-        Ok(attempt::store(&*archive, &alerts, task.suspect_content).await)
+        let (guard, name) = (&self.relay.guard, task.feed.cursor_name(receiver));
+        Ok(attempt::store(guard, name, &*archive, &alerts, task.suspect_content).await)
     }
 
     /// Reads the leader's batch. Returns `None` if this member's history has different alerts.

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::attempt::{self, Delivered, Failure, Outcome};
+use super::crash_guard::CrashGuard;
 use super::failover::Contact;
 use crate::ingest::Parser;
 
@@ -140,15 +141,17 @@ fn is_page(reference: Option<&str>) -> bool {
 pub(super) struct RemovedReceivers {
     cluster: Cluster,
     config: CurrentConfig,
+    guard: CrashGuard,
     /// The stored configuration versions that have been parsed, by number.
     parsed: Mutex<BTreeMap<u64, Arc<SharedConfig>>>,
 }
 
 impl RemovedReceivers {
-    pub(super) fn new(cluster: Cluster, config: CurrentConfig) -> Self {
+    pub(super) fn new(cluster: Cluster, config: CurrentConfig, guard: CrashGuard) -> Self {
         Self {
             cluster,
             config,
+            guard,
             parsed: Mutex::default(),
         }
     }
@@ -174,7 +177,14 @@ impl RemovedReceivers {
                     thread: None,
                     ..notification.clone()
                 };
-                return attempt::notify(substitute, &message, deadline, suspect_content).await;
+                return attempt::notify(
+                    &self.guard,
+                    substitute,
+                    &message,
+                    deadline,
+                    suspect_content,
+                )
+                .await;
             }
             Open | Expired | Changed(_) | Acknowledged { .. } | Resolved { .. } => {
                 return Outcome::unsent(Ok(Delivered::default()));
@@ -195,7 +205,9 @@ impl RemovedReceivers {
         };
 
         match config.receivers.notifier(receiver) {
-            Some(notifier) => send_without_opening_page(notifier, notification, deadline).await,
+            Some(notifier) => {
+                send_without_opening_page(&self.guard, notifier, notification, deadline).await
+            }
             None if config.receivers.is_unavailable(receiver) => Outcome {
                 result: Err(Failure {
                     message: "the receiver was removed, and its files can no longer be read"
@@ -247,12 +259,13 @@ impl RemovedReceivers {
 
 /// Sends a notification. If that triggers a page, resolves the page, because nothing else would.
 async fn send_without_opening_page(
+    guard: &CrashGuard,
     notifier: &InstrumentedNotifier,
     notification: &Notification,
     deadline: Instant,
 ) -> Outcome<Delivered> {
     let suspect_content = false;
-    let outcome = attempt::notify(notifier, notification, deadline, suspect_content).await;
+    let outcome = attempt::notify(guard, notifier, notification, deadline, suspect_content).await;
     let delivered = outcome.result.as_ref().ok();
     let reference = delivered.and_then(|delivered| delivered.reference.clone());
     if notification.event != NotificationEvent::Alert || !is_page(reference.as_deref()) {
@@ -269,5 +282,5 @@ async fn send_without_opening_page(
         reference,
         ..notification.clone()
     };
-    attempt::notify(notifier, &resolution, deadline, suspect_content).await
+    attempt::notify(guard, notifier, &resolution, deadline, suspect_content).await
 }

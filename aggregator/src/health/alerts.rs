@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use tiercel_alert::{Alert, FieldValue, Origin, OriginKind, Priority, Text};
-use tiercel_health::{Component, State};
+use tiercel_health::{Component, RESTARTS_COMPONENT, State};
 use tiercel_raft::{MEMBERS_COMPONENT, MemberId, describe_component};
 use tiercel_state::{AgentState, Agents, COMPONENT_STATE_FIELD, UnixMillis, internal_alert};
 
@@ -98,10 +98,11 @@ impl Outage {
 }
 
 fn rounds_min(component: &Component) -> u32 {
-    if component.name == MEMBERS_COMPONENT {
-        MEMBERS_ROUNDS_MIN
-    } else {
-        ROUNDS_MIN
+    match component.name.as_str() {
+        MEMBERS_COMPONENT => MEMBERS_ROUNDS_MIN,
+        // A process in a crash loop doesn't stay up for long.
+        RESTARTS_COMPONENT => 1,
+        _ => ROUNDS_MIN,
     }
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use metrics::counter;
 use tiercel_health::{Component, LOSS_WARNING_DURATION, State};
 use tiercel_history::History;
 use tiercel_raft::{Cluster, Health};
@@ -85,6 +86,11 @@ impl Monitor {
     async fn run_round(&mut self) {
         let health = self.cluster.health();
 
+        counter!(
+            description: "Panics that failed a single request, alert or other input.",
+            "tiercel_aggregator_panics_total",
+        )
+        .increment(self.cluster.components().report_panics());
         self.update_history();
         self.update_agents();
         if let Some(warning) = self

@@ -22,6 +22,7 @@ use tiercel_state::{Batch, Item, Numbering, Sender, SenderKind, StoredAlert};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::parse::Parser;
 use super::submit::AlertSubmitter;
 
 /// The maximum number of activity messages that a member proposes concurrently. This bounds how
@@ -58,7 +59,9 @@ pub(super) async fn store(
         () = sleep(WAIT_MAX) => return Outcome::Deferred,
     };
 
-    let Some(alert) = wrap_in_alert(submitter, agent, activity) else {
+    let wrap = || wrap_in_alert(&submitter.parser, agent, activity);
+    let Ok(Some(alert)) = tiercel_panic::contain(format_args!("activity from {agent}"), wrap)
+    else {
         return Outcome::NoIncident;
     };
 
@@ -87,8 +90,8 @@ pub(super) async fn store(
 
 /// Wraps activity in an alert, since history blocks hold only alerts. The parser derives the origin
 /// the same way as for the agent's real alerts.
-fn wrap_in_alert(
-    submitter: &AlertSubmitter,
+pub(super) fn wrap_in_alert(
+    parser: &Parser,
     agent: &Text,
     mut activity: v1::Activity,
 ) -> Option<StoredAlert> {
@@ -112,7 +115,7 @@ fn wrap_in_alert(
     Some(StoredAlert {
         targets: Arc::default(),
         inhibitions: Arc::default(),
-        ..submitter.parser.parse_alert(&alert, sender).ok()?
+        ..parser.parse_alert(&alert, sender).ok()?
     })
 }
 

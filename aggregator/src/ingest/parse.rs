@@ -3,7 +3,10 @@
 
 use metrics::{Counter, counter};
 use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
-use tiercel_alert::{Alert, CLUSTER_FIELD, FieldValue, Text, split_cluster, with_cluster};
+use tiercel_alert::{
+    Alert, CLUSTER_FIELD, FieldValue, OMITTED_CONTENT, Text, split_cluster, with_cluster,
+};
+use tiercel_panic::{contain, plant};
 use tiercel_proto::convert::ConvertError;
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::error::{ErrorCode, WireError};
@@ -170,12 +173,38 @@ impl Parser {
         }
     }
 
+    /// If the alert causes a panic, stores it without the details of its event.
     fn to_stored(
+        &self,
+        message: v1::Alert,
+        sender: Sender,
+        config: &SharedConfig,
+    ) -> Result<StoredAlert, ConvertError> {
+        let minimal = v1::Alert {
+            time_unix_nanos: message.time_unix_nanos,
+            rule: message.rule.clone(),
+            priority: message.priority,
+            ..v1::Alert::default()
+        };
+        let route = |message| {
+            let item = format_args!("alert from {}", sender.name);
+            contain(item, || self.route(message, sender.clone(), config))
+        };
+
+        route(message).unwrap_or_else(|_| {
+            let output = OMITTED_CONTENT.to_owned();
+            route(v1::Alert { output, ..minimal }).unwrap_or(Err(ConvertError::Internal))
+        })
+    }
+
+    fn route(
         &self,
         mut message: v1::Alert,
         sender: Sender,
         config: &SharedConfig,
     ) -> Result<StoredAlert, ConvertError> {
+        plant("ingest", &message);
+
         if sender.kind == SenderKind::Agent {
             if config.honor_hostnames.contains(&sender.name) {
                 let (node, _) = split_cluster(&message.hostname);

@@ -46,7 +46,7 @@ impl ParseQueue {
             &self.normal
         };
 
-        // If the thread has panicked, dropping the job closes the channel.
+        // If the thread has exited, dropping the job closes the channel.
         let (sender, result) = oneshot::channel();
         drop(jobs.send(Box::new(move || drop(sender.send(job())))));
         result

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_history::{Lookup, Replica};
 use tiercel_http_server::CloseWatcher;
+use tiercel_panic::{contain, plant};
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::error::Chain;
 use tiercel_proto::{SendWindow, v1};
@@ -253,7 +254,7 @@ impl Session {
                 Ok(()) = membership.changed() => self.send_members(),
                 request = requests.next(), if !ended && self.in_flight.len() < IN_FLIGHT_BATCHES_MAX => {
                     match request {
-                        Ok(Some(request)) => self.handle(request)?,
+                        Ok(Some(request)) => self.handle_contained(request)?,
                         Err(status) => {
                             debug!(agent = &*self.agent, error = %Chain(&status), "connection to agent failed");
                             ended = true;
@@ -275,6 +276,15 @@ impl Session {
             ));
         }
         Ok(())
+    }
+
+    /// A panic closes only this agent's stream.
+    fn handle_contained(&mut self, encoded: Bytes) -> Result<(), Status> {
+        let agent = self.agent.clone();
+        contain(format_args!("message from {agent}"), || {
+            self.handle(encoded)
+        })
+        .map_err(|panicked| Status::internal(panicked.to_string()))?
     }
 
     fn handle(&mut self, encoded: Bytes) -> Result<(), Status> {
@@ -459,6 +469,8 @@ impl Session {
     }
 
     fn handle_hello(&mut self, hello: v1::Hello) -> Result<(), Status> {
+        plant("session", &self.agent);
+
         let spool = SpoolId::from_slice(&hello.spool_id)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let version = &hello.agent_version;

@@ -223,7 +223,7 @@ impl Notification {
             .filter(|finding| finding.sender.is_agent())
             .map(|finding| finding.sender.name.clone());
 
-        let message = "This receiver rejected an alert's content. View the alert in the web UI.";
+        let message = "An alert's content could not be sent here. View the alert in the web UI.";
         let priority = self.thread_priority();
         let alert = Alert {
             hostname: agent.unwrap_or_default(),
@@ -251,9 +251,7 @@ impl Notification {
         };
 
         Self {
-            // Use a different key so that a deduplicating receiver still accepts the full
-            // notification later.
-            key: Uuid::from_u128(!self.key.as_u128()),
+            key: self.substitute_key(),
             // Omit the action links, which would contain the sender-controlled rule name.
             link_key: None,
             incident: None,
@@ -261,6 +259,12 @@ impl Notification {
             content: Content::Finding(finding),
             ..self.clone()
         }
+    }
+
+    /// Returns the key for a reduced form of this notification. It differs from `key` so that a
+    /// deduplicating receiver still accepts the full notification later.
+    pub fn substitute_key(&self) -> Uuid {
+        Uuid::from_u128(!self.key.as_u128())
     }
 
     /// Returns `created_at` or the time of the notification's latest alert, whichever is later. The

@@ -259,7 +259,7 @@ impl Harness {
             None,
             Budget::default(),
         );
-        let relay = dispatch::Relay::new(cluster.clone(), current);
+        let relay = dispatch::Relay::new(cluster.clone(), current, Default::default());
         let stop = CancellationToken::new();
         {
             let _entered = runtime.enter();

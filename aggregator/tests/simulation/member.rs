@@ -209,7 +209,7 @@ impl SimulatedMember {
             lan: setup.lan.clone(),
             run,
         };
-        let relay = Relay::with_transport(cluster.clone(), config, transport);
+        let relay = Relay::with_transport(cluster.clone(), config, Default::default(), transport);
         let host = Host {
             run,
             raft: raft.clone(),

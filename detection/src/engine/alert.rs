@@ -1,6 +1,7 @@
 //! Builds alerts for matching events.
 
-use tiercel_alert::{Alert, FieldValue, Text};
+use tiercel_alert::{Alert, FieldValue, OMITTED_CONTENT, Text};
+use tiercel_panic::{contain, plant};
 
 use crate::event::{Container, Event};
 use crate::field::{FieldId, Fields, origin_value};
@@ -37,15 +38,21 @@ pub(super) fn build_alert<F: Fields>(
 
     // Constant fields, such as a Sigma rule's ID.
     values.extend_from_slice(&rule.constants);
-    let rendered = rule
-        .format()
-        .render_with(fields, &values)
-        .expect("rule formats should tolerate missing fields");
+    let render = || {
+        let mut rendered = rule
+            .format()
+            .render_with(fields, &values)
+            .expect("rule formats should tolerate missing fields");
+        plant("output", &rendered.text);
+        rendered.fields.extend(rule.render_extra_fields(fields));
+        (rendered.text, rendered.fields)
+    };
+    let (text, output_fields) = contain(format_args!("alert for rule {}", rule.name), render)
+        .unwrap_or_else(|_| (format!("{} {OMITTED_CONTENT}", rule.name), Vec::new()));
 
     // Add the output fields, any configured extra fields and the time. The sort is stable, so the
     // first value wins if a field is added twice.
-    values.extend(rendered.fields);
-    values.extend(rule.render_extra_fields(fields));
+    values.extend(output_fields);
     values.push((
         Text::from(context.time_format.field()),
         FieldValue::Unsigned(time.0),
@@ -60,10 +67,9 @@ pub(super) fn build_alert<F: Fields>(
         source: rule.source.clone(),
         hostname: context.hostname.clone(),
         output: format!(
-            "{}: {} {}",
+            "{}: {} {text}",
             context.format_timestamp(time),
-            rule.priority.name(),
-            rendered.text
+            rule.priority.name()
         )
         .into(),
         fields: values,

@@ -63,6 +63,10 @@ impl DnsPacket<'_> {
     /// Parses a standard single-question query or its answer, and returns `None` for anything else.
     /// A truncated answer yields the addresses from its complete records.
     pub fn parse(&self) -> Option<DnsMessage> {
+        tiercel_panic::contain("DNS packet", || self.parse_framed()).ok()?
+    }
+
+    fn parse_framed(&self) -> Option<DnsMessage> {
         if self.is_over_tcp
             && let Some(message) = self.parse_message(self.data.get(TCP_PREFIX_BYTES..)?)
         {

@@ -22,7 +22,10 @@ mod set;
 mod unreachable_rules;
 mod value_filters;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use tiercel_panic::{Panicked, contain};
 
 pub use file::requirement::ENGINE_VERSION;
 pub use options::{AdditionalField, LoadOptions, Matching, OutputAddition, RuleOverride, Selector};
@@ -89,11 +92,39 @@ impl RuleSet {
     }
 
     /// Merges the files in order and compiles the rules. Also lints each item if `run_lints` is
-    /// set.
+    /// set. A file that causes a panic is reported and skipped, like a file with invalid YAML.
     fn load_and_lint(files: &[RuleFile], options: &LoadOptions, run_lints: bool) -> LoadResult {
+        let mut skipped = BTreeMap::new();
+        loop {
+            let load = |files| {
+                let build = || Self::build(files, &skipped, options, run_lints);
+                contain("rule files", build)
+            };
+            let panicked = match load(files) {
+                Ok(result) => return result,
+                Err(panicked) => panicked,
+            };
+
+            // Files depend on earlier ones, so find the shortest prefix that fails to load.
+            let suspects = Vec::from_iter((0..files.len()).filter(|at| !skipped.contains_key(at)));
+            let loadable = suspects.partition_point(|last| load(&files[..=*last]).is_ok());
+            let culprit = suspects.get(loadable).or(suspects.last());
+            skipped.insert(*culprit.expect("loading no rules can't panic"), panicked);
+        }
+    }
+
+    fn build(
+        files: &[RuleFile],
+        skipped: &BTreeMap<usize, Panicked>,
+        options: &LoadOptions,
+        run_lints: bool,
+    ) -> LoadResult {
         let mut merged = file::merge::MergedItems::new(options.plugins_missing);
-        for file in files {
-            merged.add_file(&file.name, &file.text);
+        for (index, file) in files.iter().enumerate() {
+            match skipped.get(&index) {
+                Some(panicked) => merged.skip_file(&file.name, panicked),
+                None => merged.add_file(&file.name, &file.text),
+            }
         }
         merged.resolve_sigma_correlations();
 

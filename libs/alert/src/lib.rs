@@ -8,7 +8,8 @@
 //! [`Origin`] shared by all alerts in an incident and the [`Fingerprint`] shared by all alerts in a
 //! finding.
 //!
-//! This crate must not perform I/O, read the clock or depend on other workspace crates.
+//! This crate must not perform I/O or read the clock. The only workspace crate that it may depend
+//! on is `tiercel-panic`.
 
 mod activity;
 mod cluster;
@@ -40,6 +41,9 @@ pub use redaction::{MASK, Redactor, SecretPattern};
 pub use tactics::Tactics;
 pub use text::{split_at_boundary, truncate};
 pub use token_bucket::TokenBucket;
+
+/// Replaces content that caused a panic.
+pub const OMITTED_CONTENT: &str = "(omitted because of an internal error in Tiercel)";
 
 /// A string shared between the process table, events and alerts.
 pub type Text = Arc<str>;
@@ -231,6 +235,18 @@ pub struct Alert {
 }
 
 impl Alert {
+    /// Returns the alert without anything that describes its event. This is what gets sent if
+    /// processing the full alert panics.
+    #[must_use]
+    pub fn minimal(&self) -> Self {
+        Self {
+            output: format!("{} {OMITTED_CONTENT}", self.rule).into(),
+            fields: Vec::new(),
+            processes: Vec::new(),
+            ..self.clone()
+        }
+    }
+
     /// Adds an output field, unless the alert already has a field with this name.
     pub fn add_field(&mut self, name: &str, value: FieldValue) {
         let position = self.fields.binary_search_by(|(key, _)| (**key).cmp(name));

@@ -13,8 +13,9 @@ use std::ops::Range;
 use std::sync::LazyLock;
 
 use regex::bytes::{Regex, RegexBuilder};
+use tiercel_panic::{contain, plant};
 
-use crate::{Alert, FieldValue, Text};
+use crate::{Alert, FieldValue, OMITTED_CONTENT, Text};
 
 /// The placeholder that replaces a secret.
 pub const MASK: &str = "***";
@@ -254,6 +255,19 @@ pub struct Redactor {
 impl Redactor {
     /// Masks secrets in an alert's output, fields and command lines.
     pub fn redact(&self, alert: &mut Alert) {
+        let rule = alert.rule.clone();
+        if contain(format_args!("alert for rule {rule}"), || {
+            self.mask_alert(alert)
+        })
+        .is_err()
+        {
+            *alert = alert.minimal();
+        }
+    }
+
+    fn mask_alert(&self, alert: &mut Alert) {
+        plant("redaction", &alert.output);
+
         // An output format such as `secret=%ka.target.name` produces what looks like a secret, but
         // `secret` is only a field label there, so don't mask the value.
         let output = &*alert.output;
@@ -301,13 +315,15 @@ impl Redactor {
 
     /// Returns `text` with its secrets masked, or `None` if there are no secrets.
     pub fn mask(&self, text: &str) -> Option<String> {
-        mask_ranges(text, self.find(text))
+        contain("command line", || mask_ranges(text, self.find(text)))
+            .unwrap_or_else(|_| Some(OMITTED_CONTENT.to_owned()))
     }
 
     /// Like [`Self::mask`], for a file path or hostname. Only user-defined patterns apply, because
     /// an attacker can choose a name that looks like a secret.
     pub fn mask_path(&self, path: &str) -> Option<String> {
-        mask_ranges(path, self.find_user_defined(path))
+        contain("path", || mask_ranges(path, self.find_user_defined(path)))
+            .unwrap_or_else(|_| Some(OMITTED_CONTENT.to_owned()))
     }
 
     /// Like [`Self::find`], but also uses the field name and the alert's program names as context.

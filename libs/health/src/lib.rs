@@ -4,7 +4,9 @@
 //! A [`Component`] is a part of a daemon, such as the history or a receiver, along with its
 //! [`State`]. Start with [`Components`], the per-process registry that all components report to.
 //!
-//! This crate must not depend on other workspace crates.
+//! The only workspace crates that this crate may depend on are `tiercel-disk` and `tiercel-panic`.
+
+mod crashes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,6 +14,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+
+pub use crashes::{RESTARTS_COMPONENT, RestartLog};
 
 /// How long a component remains degraded after data loss: long enough for the on-call engineer to
 /// see it.

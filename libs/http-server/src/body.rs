@@ -316,7 +316,9 @@ impl HttpBody for ResponseBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        let frame = ready!(Pin::new(&mut self.inner).poll_frame(context)?);
+        let poll = || Pin::new(&mut self.inner).poll_frame(context);
+        let poll = tiercel_panic::contain("response body", poll).map_err(axum::Error::new)?;
+        let frame = ready!(poll?);
         Poll::Ready(frame.map(|frame| Ok(frame.map_data(|bytes| self.charge(bytes)))))
     }
 

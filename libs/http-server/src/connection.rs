@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::error::Error;
+use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
@@ -11,7 +12,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::request::Parts;
-use axum::http::{Request, Response, Version};
+use axum::http::{Request, Response, StatusCode, Version};
+use axum::response::IntoResponse as _;
 use axum::{BoxError, Router};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -19,6 +21,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::net::sockopt::set_tcp_user_timeout;
+use tiercel_panic::{contain_future, plant};
 use tiercel_tls::{Handshaker, Peer, PendingPeer, PendingPeers, Rejections};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -490,10 +493,8 @@ impl Connection {
             let discards_rest =
                 head.version == Version::HTTP_2 && matches!(limits.protocol, Protocol::Http { .. });
 
-            let response = router
-                .clone()
-                .oneshot(Request::from_parts(head, Body::new(body)))
-                .await?;
+            let request = Request::from_parts(head, Body::new(body));
+            let response = handle(router, request, self.address).await;
             drop(body_charge);
             if discards_rest && let Some(rest) = Arc::into_inner(incoming) {
                 discard(rest.into_inner()).await;
@@ -524,6 +525,24 @@ impl Connection {
             Some(Violation::LargeHeaders)
         } else {
             None
+        }
+    }
+}
+
+/// Runs a request's handler, and responds with an error if it panics.
+async fn handle(router: &Router, request: Request<Body>, client: SocketAddr) -> Response<Body> {
+    let handler = async {
+        plant("request", request.uri());
+        router.clone().oneshot(request).await
+    };
+
+    // Don't log the URL, which may contain a token.
+    let item = fmt::from_fn(|formatter| write!(formatter, "request from {client}"));
+    match contain_future(item, handler).await {
+        Ok(Ok(response)) => response,
+        Err(_) => {
+            let message = "internal error; check the server's log\n";
+            (StatusCode::INTERNAL_SERVER_ERROR, message).into_response()
         }
     }
 }

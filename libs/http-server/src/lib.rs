@@ -10,7 +10,7 @@
 //! connections, and `connection.rs` serves each one with hyper. `ledger.rs` tracks per-client
 //! usage, and `body.rs` and `unread.rs` charge request and response bodies to the ledger.
 //!
-//! The only workspace crate that this crate may depend on is `tiercel-tls`.
+//! The only workspace crates that this crate may depend on are `tiercel-panic` and `tiercel-tls`.
 
 mod body;
 mod connection;

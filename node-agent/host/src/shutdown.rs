@@ -1,5 +1,5 @@
 //! Shutdown handling. The agent stops gracefully on a signal or on a failure that a restart may
-//! fix, and aborts immediately on a panic.
+//! fix.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -146,17 +146,6 @@ pub async fn step<T>(
             None
         }
     }
-}
-
-/// Aborts the process on any panic, even in unwinding builds. Otherwise a stage could die while the
-/// process still looks healthy.
-pub fn abort_on_panic() {
-    let default_hook = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        error!(%panic, "aborting after a panic");
-        default_hook(panic);
-        std::process::abort();
-    }));
 }
 
 #[cfg(test)]

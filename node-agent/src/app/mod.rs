@@ -10,8 +10,10 @@ use std::time::{Duration, Instant};
 use actix::System;
 use anyhow::Context as _;
 use tiercel_agent_enrich::NameService;
-use tiercel_agent_host::shutdown::{self, ShutdownSignal, StopReason};
+use tiercel_agent_host::health::components;
+use tiercel_agent_host::shutdown::{ShutdownSignal, StopReason};
 use tiercel_agent_host::{helper, host_files, memory, seccomp};
+use tiercel_health::RestartLog;
 use tokio::runtime::{self, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
@@ -35,8 +37,12 @@ const HEAP_TRIM_INTERVAL: Duration = Duration::from_secs(60);
 /// Returns an error if a stage fails to start, or fails in a way that stops detection.
 pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Result<Statistics> {
     let started = Instant::now();
-    shutdown::abort_on_panic();
     memory::configure_allocator();
+
+    let restarts = config.state_directory().as_deref().map(RestartLog::open);
+    if let Some(restarts) = &restarts {
+        restarts.report(components());
+    }
 
     let privileged = drop_privileges(config, &*config_source)?;
 
@@ -79,7 +85,10 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
         let stop_reason = signals.wait(config.time_limit).await;
         let statistics = running.stop(config, &stop_reason, &server.unwrap_or_default()).await;
         match stop_reason {
-            StopReason::Signal(_) | StopReason::TimeLimit => Ok(statistics),
+            StopReason::Signal(_) | StopReason::TimeLimit => {
+                restarts.into_iter().for_each(RestartLog::close);
+                Ok(statistics)
+            }
             StopReason::Failure(reason) => Err(anyhow::anyhow!(reason)),
         }
     })

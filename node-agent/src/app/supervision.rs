@@ -13,7 +13,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_agent_capture::{CapabilityMatrix, SharedCapabilities, Verdict};
 use tiercel_agent_host::health::{PROGRESS_TIMEOUT, Stage, components};
 use tiercel_agent_host::host_files::is_agent_alone;
-use tiercel_agent_host::metrics::gauge_with;
+use tiercel_agent_host::metrics::{counter, gauge_with};
 use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
 use tiercel_agent_host::ticker;
 use tiercel_agent_uplink::{ConnectionState, UPLINK_COMPONENT, UplinkHandle, UplinkMetrics};
@@ -133,9 +133,14 @@ impl Supervision {
 async fn run_health_checks(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<AtomicBool>) {
     let mut previous_states = BTreeMap::new();
     let mut stalled_checks = 0;
+    let panics = counter(
+        "tiercel_agent_panics_total",
+        "Panics that failed a single request, alert or other input.",
+    );
     let ticks = ticker::every(HEALTH_CHECK_INTERVAL);
     loop {
         probe();
+        panics.increment(components().report_panics());
         let snapshot = components().all();
         for component in &snapshot {
             let previous = previous_states.insert(component.name.clone(), component.state);

@@ -13,7 +13,7 @@ use tiercel_agent_capture::{
 use tiercel_agent_enrich::containers::{ContainerOptions, Runtime, Socket, probe_runtimes};
 use tiercel_config::pluralize;
 use tiercel_detection::{LoadReport, RuleSet};
-use tiercel_health::State;
+use tiercel_health::{RestartLog, State};
 
 use super::shared::{ConfigArguments, load_rules, stdout};
 
@@ -56,6 +56,11 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
             Status::Limited,
             format!("{error:#}"),
         ));
+    }
+    if let Some(directory) = config.state_directory()
+        && let Some(warning) = RestartLog::read_warning(&directory)
+    {
+        checks.push(check("restarts", Status::Limited, warning));
     }
     checks.extend(check_indicators(&config));
     checks.extend(check_container_runtimes(&config.containers));

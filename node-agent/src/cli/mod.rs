@@ -113,6 +113,7 @@ pub(crate) fn main() -> ExitCode {
 
     // Our own files get explicit modes. This covers sockets and the `outputs.program` command.
     tiercel_disk::restrict_umask(0o007);
+    tiercel_panic::abort_by_default();
 
     // `Ok(false)` means that the command failed and already printed the reason.
     let result = match cli.command {

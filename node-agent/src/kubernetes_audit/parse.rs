@@ -48,9 +48,18 @@ pub(super) fn parse(document: &[u8], now: Timestamp, emit: Emit<'_>) {
         is_ignored: false,
         is_oversized: document.len() > DOCUMENT_BYTES_MAX,
     };
-    let (head, appended) = document.split_at(find_appended_object(document).unwrap_or(0));
-    envelope.parse_text(head, emit);
-    envelope.parse_text(appended, emit);
+    contain(emit, |emit| {
+        let (head, appended) = document.split_at(find_appended_object(document).unwrap_or(0));
+        envelope.parse_text(head, emit);
+        envelope.parse_text(appended, emit);
+    });
+}
+
+/// Runs `parse`, and emits an invalid record if it panics.
+fn contain(emit: Emit<'_>, parse: impl FnOnce(Emit<'_>)) {
+    if tiercel_panic::contain("audit record", || parse(emit)).is_err() {
+        emit(Record::Invalid("internal error"));
+    }
 }
 
 /// What the enclosing values say about a record.
@@ -83,7 +92,11 @@ impl Envelope {
         }
     }
 
-    fn parse_value(mut self, value: RawJson<'_>, emit: Emit<'_>) {
+    fn parse_value(self, value: RawJson<'_>, emit: Emit<'_>) {
+        contain(emit, |emit| self.unwrap_value(value, emit));
+    }
+
+    fn unwrap_value(mut self, value: RawJson<'_>, emit: Emit<'_>) {
         self.depth += 1;
         if self.depth > ENVELOPE_DEPTH_MAX {
             return emit(TOO_DEEP);
@@ -96,7 +109,11 @@ impl Envelope {
             // Go encodes an empty list as null.
             Some(Content::List(list)) if list.text == b"null" => {}
             Some(Content::List(list)) => self.parse_value(list, emit),
-            Some(Content::Event) => emit(self.event(value, value.to_tree())),
+            Some(Content::Event) => {
+                let tree = value.to_tree();
+                tiercel_panic::plant("audit", &tree.value);
+                emit(self.event(value, tree));
+            }
             Some(Content::GkeEntry) => {
                 let tree = value.to_tree();
                 emit(match gke::to_event(tree.value) {

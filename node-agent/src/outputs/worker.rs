@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use tiercel_agent_host::ticker;
 use tiercel_alert::Alert;
 use tiercel_http_client::RequestError;
+use tiercel_panic::contain;
 use tiercel_proto::Lane;
 use tokio::runtime::Builder;
 use tracing::{debug, warn};
@@ -199,7 +200,11 @@ impl<W: LineWriter> Delivery<W> {
                 return self.writer.finish().await;
             };
 
-            let line = format(&queued.alert);
+            let alert = &*queued.alert;
+            let line = contain(format_args!("alert for rule {}", alert.rule), || {
+                format(alert)
+            })
+            .unwrap_or_else(|_| format(&alert.minimal()));
             if self.deliver(&line, queued).await.is_break() {
                 let output = self.stats.output();
                 let alerts = self.shared.queue.len() + 1;

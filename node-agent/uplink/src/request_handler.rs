@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use tiercel_panic::{contain, plant};
 use tiercel_proto::v1::{self, agent_request, agent_response, forward_request};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -70,7 +71,13 @@ impl SharedHandler {
         // A weak sender does not keep the stream open.
         let stream = stream.downgrade();
         tokio::task::spawn_blocking(move || {
-            let response = message(handler.handle(kind, deadline));
+            let handle = || {
+                plant("agent-request", &kind);
+                handler.handle(kind, deadline)
+            };
+            let response = contain("request from the cluster", handle)
+                .unwrap_or_else(|panicked| agent_response::Kind::Error(panicked.to_string()));
+            let response = message(response);
             if let Some(stream) = stream.upgrade() {
                 drop(stream.blocking_send(response));
             }

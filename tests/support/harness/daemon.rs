@@ -4,6 +4,7 @@ use std::fs::{File, OpenOptions};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -57,7 +58,15 @@ pub struct Daemon {
     output_file: PathBuf,
 }
 
+static PLANTS_CRASHES: AtomicBool = AtomicBool::new(false);
+
 impl Daemon {
+    /// Lets inputs trigger crashes in the daemons that start from now on. See
+    /// `tiercel_panic::plant`.
+    pub fn enable_planted_crashes() {
+        PLANTS_CRASHES.store(true, Ordering::Relaxed);
+    }
+
     /// Starts a program and appends standard error to `NAME.log` and standard output to `NAME.out`
     /// in `directory`. The kernel kills the program if this process is killed.
     ///
@@ -95,6 +104,10 @@ impl Daemon {
                 .arg("nsenter")
                 .arg(format!("--net={}", namespace.display()))
                 .arg("--");
+        }
+
+        if PLANTS_CRASHES.load(Ordering::Relaxed) {
+            command.env("TIERCEL_PLANTED_CRASHES", "1");
         }
 
         let child = command

@@ -10,9 +10,9 @@ use argon2::{Argon2, PasswordHasher as _, PasswordVerifier as _};
 use tiercel_rest::Secret;
 use tiercel_state::PasswordHash;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 
 use crate::ApiError;
+use crate::blocking::run_blocking;
 
 /// Minimum password length. Shorter passwords are vulnerable to offline cracking.
 const CHARACTERS_MIN: usize = 12;
@@ -113,11 +113,11 @@ impl Passwords {
             .map_err(|_| HASH_ERROR)?;
 
         // Move the permit into the thread, which keeps running even if the client disconnects.
-        let task = spawn_blocking(move || {
+        let task = run_blocking(move || {
             let _running = running;
             compute()
         });
-        task.await.map_err(|_| HASH_ERROR)
+        task.await
     }
 }
 

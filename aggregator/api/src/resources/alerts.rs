@@ -6,10 +6,10 @@ use tiercel_history::{HistoryAlert, Query};
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
 use tiercel_state::{AlertOutcome, Sender, rfc3339};
-use tokio::task::spawn_blocking;
 
-use super::search::{SHUTTING_DOWN, stale_since};
+use super::search::stale_since;
 use crate::auth::Principal;
+use crate::blocking::run_blocking;
 use crate::resources::to_rest;
 use crate::{Api, ApiError};
 
@@ -74,7 +74,7 @@ pub(crate) async fn find(
             },
         })
     };
-    spawn_blocking(search).await.map_err(|_| SHUTTING_DOWN)?
+    run_blocking(search).await?
 }
 
 /// Serializes the alert's ID and the given columns, or all columns if `columns` is `None`.

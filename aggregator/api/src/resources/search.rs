@@ -5,13 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tiercel_history::{Backend, HistoryError, IncidentState, IncidentStates, Query};
 use tiercel_state::UnixMillis;
-use tokio::task::spawn_blocking;
 
+use crate::blocking::{SHUTTING_DOWN, run_blocking};
 use crate::{Api, ApiError};
-
-pub(crate) const SHUTTING_DOWN: ApiError = ApiError::Internal {
-    message: "this member is shutting down",
-};
 
 /// Cancels a search when the client disconnects and its request is dropped.
 struct CancelOnDrop(Arc<AtomicBool>);
@@ -92,7 +88,7 @@ pub(crate) async fn run_with_backend<T: Send + 'static>(
         backend.catch_up();
         search(&*backend, &query)
     };
-    Ok(spawn_blocking(search).await.map_err(|_| SHUTTING_DOWN)??)
+    Ok(run_blocking(search).await??)
 }
 
 /// Returns the end of the query's time range.

@@ -7,6 +7,8 @@ use axum::extract::State;
 use axum::http::Uri;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
+use tiercel_config::pluralize;
+use tiercel_health::RESTARTS_COMPONENT;
 use tiercel_raft::{Backup, JoinToken, Member, MemberId, Operation, OperationError};
 use tiercel_rest::{
     BACKUP_WARNING_HEADER, ClusterChange, ConfirmedTime, MemberAddresses, MemberHealth, MemberKeys,
@@ -19,8 +21,8 @@ use tiercel_state::{
 use tiercel_tls::Identity;
 
 use crate::auth::Principal;
+use crate::blocking::run_blocking;
 use crate::resources::audit;
-use crate::resources::search::SHUTTING_DOWN;
 use crate::resources::sensitive_requests::report_sensitive_request;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
@@ -341,16 +343,31 @@ pub(crate) async fn backup(
 
 async fn create_backup(api: Arc<Api>) -> Result<BackupFile, ApiError> {
     let state = api.operations.backup().await?;
-    let task = tokio::task::spawn_blocking(move || {
+    let task = run_blocking(move || {
         let keys = api.cluster_keys.as_deref();
         BackupFile::create(state, &*api.view, &api.config.directories(), keys)
     });
 
-    let result = task.await.map_err(|_| SHUTTING_DOWN)?;
+    let result = task.await?;
     result.map_err(|error| ApiError::Rejected {
         message: format!("failed to create the backup: {error:#}"),
         hint: "try another member, and run `tiercelctl cluster doctor`".to_owned(),
     })
+}
+
+/// Returns a warning if any agent was in a crash loop at its last heartbeat.
+fn agent_restart_warning(state: &tiercel_state::State) -> Option<String> {
+    let mut restarting = state.agents().iter().filter(|(_, agent)| {
+        let mut components = agent.report.components.iter();
+        components.any(|component| component.name == RESTARTS_COMPONENT)
+    });
+
+    let (name, _) = restarting.next()?;
+    Some(format!(
+        "repeated crashes on {}, including {name}; see `tiercelctl agents list`, and check the \
+         agent's log",
+        pluralize(1 + restarting.count(), "agent")
+    ))
 }
 
 /// Returns a warning if any connected agent runs a different release than this member.
@@ -443,6 +460,7 @@ pub(crate) async fn doctor(
     let now = api.view.now();
     api.view.read(&mut |state| {
         warnings.extend(agent_release_warning(state));
+        warnings.extend(agent_restart_warning(state));
         warnings.extend(orphaned_token_warnings(state, now));
     });
     for receiver in &api.config.get().unused_receivers {

@@ -7,11 +7,10 @@ use axum::http::request::Parts;
 use tiercel_aggregator_config::{Changes, Directories, SharedConfig, read_shared};
 use tiercel_rest as rest;
 use tiercel_state::{Change, ConfigOwner, ConfigSource, ConfigVersion, rfc3339};
-use tokio::task::spawn_blocking;
 
 use crate::auth::Principal;
+use crate::blocking::run_blocking;
 use crate::resources::audit::{self, apply_user_action};
-use crate::resources::search::SHUTTING_DOWN;
 use crate::resources::sensitive_requests::report_sensitive_request;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, UrlQuery};
@@ -276,9 +275,7 @@ async fn parse(
     parser: impl FnOnce(&Directories) -> anyhow::Result<SharedConfig> + Send + 'static,
 ) -> Result<SharedConfig, ApiError> {
     let directories = api.config.directories();
-    let result = spawn_blocking(move || parser(&directories))
-        .await
-        .map_err(|_| SHUTTING_DOWN)?;
+    let result = run_blocking(move || parser(&directories)).await?;
     result.map_err(|error| ApiError::InvalidParameter {
         message: format!("{error:#}"),
         hint: "the cluster configuration was not changed".to_owned(),
@@ -301,13 +298,11 @@ pub(crate) async fn store_secret(
     let author = principal.confirmed_author(&api)?;
 
     let secrets = api.secrets.clone();
-    let stored = spawn_blocking(move || secrets.store(&secret.0)).await;
-    let file = stored
-        .map_err(|_| SHUTTING_DOWN)?
-        .map_err(|error| ApiError::Rejected {
-            message: format!("failed to store the secret in `data_dir`: {error}"),
-            hint: "run `tiercelctl cluster doctor` to check disk health".to_owned(),
-        })?;
+    let stored = run_blocking(move || secrets.store(&secret.0)).await;
+    let file = stored?.map_err(|error| ApiError::Rejected {
+        message: format!("failed to store the secret in `data_dir`: {error}"),
+        hint: "run `tiercelctl cluster doctor` to check disk health".to_owned(),
+    })?;
 
     let file = file.display().to_string();
     audit::record(&api, &author, Change::new("store secret", &file, "", "")).await;

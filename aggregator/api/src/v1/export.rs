@@ -13,8 +13,10 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
+use tiercel_alert::OMITTED_CONTENT;
 use tiercel_history::{HistoryAlert, HistoryError, Query};
+use tiercel_panic::{contain, plant};
 
 use crate::auth::Principal;
 use crate::resources::alerts::{alert_map, columns_json, parse_columns};
@@ -87,11 +89,17 @@ pub(crate) async fn export(
 
     let format = parameters.format.unwrap_or_default();
     let is_compressed = accepts_gzip(&request);
+    let mut columns = parameters.columns.as_deref().and_then(parse_columns);
+    let mut header = None;
+    if let Format::Csv = format {
+        columns = columns.or_else(|| parse_columns(DEFAULT_CSV_COLUMNS));
+        header = Some(csv_row(columns.iter().flatten().cloned()));
+    }
     let encoder = PageEncoder {
         format,
-        columns: parameters.columns.as_deref().and_then(parse_columns),
+        columns,
         gzip: is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast())),
-        wrote_csv_header: false,
+        header,
     };
 
     // Check for gaps in the history up front, because they must be reported in the response
@@ -188,33 +196,17 @@ struct PageEncoder {
     format: Format,
     columns: Option<Vec<String>>,
     gzip: Option<GzEncoder<Vec<u8>>>,
-    wrote_csv_header: bool,
+    /// The CSV header row, until it is written.
+    header: Option<String>,
 }
 
 impl PageEncoder {
     /// Encodes one page of alerts. The last page also finishes the gzip stream, if any.
     fn encode(&mut self, alerts: &[HistoryAlert], is_last: bool) -> Vec<u8> {
-        let mut text = String::new();
-        match self.format {
-            Format::Ndjson => {
-                for alert in alerts {
-                    text.push_str(&columns_json(alert, self.columns.as_deref()));
-                    text.push('\n');
-                }
-            }
-            Format::Csv => {
-                let columns = self
-                    .columns
-                    .get_or_insert_with(|| parse_columns(DEFAULT_CSV_COLUMNS).unwrap_or_default());
-                if !self.wrote_csv_header {
-                    self.wrote_csv_header = true;
-                    text.push_str(&csv_row(columns.iter().cloned()));
-                }
-                for alert in alerts {
-                    let alert = alert_map(alert);
-                    text.push_str(&csv_row(columns.iter().map(|name| csv_cell(&alert, name))));
-                }
-            }
+        let mut text = self.header.take().unwrap_or_default();
+        for alert in alerts {
+            let line = contain(alert.alert_id, || self.line(alert));
+            text.push_str(&line.unwrap_or_else(|_| self.line(&minimal(alert))));
         }
 
         let Some(gzip) = &mut self.gzip else {
@@ -226,6 +218,29 @@ impl PageEncoder {
             .and_then(|()| if is_last { gzip.try_finish() } else { Ok(()) })
             .expect("writing to a Vec cannot fail");
         std::mem::take(gzip.get_mut())
+    }
+
+    fn line(&self, alert: &HistoryAlert) -> String {
+        plant("export", &alert.alert_json);
+
+        match self.format {
+            Format::Ndjson => columns_json(alert, self.columns.as_deref()) + "\n",
+            Format::Csv => {
+                let alert = alert_map(alert);
+                let columns = self.columns.iter().flatten();
+                csv_row(columns.map(|name| csv_cell(&alert, name)))
+            }
+        }
+    }
+}
+
+/// Returns the substitute for an alert that can't be encoded.
+fn minimal(alert: &HistoryAlert) -> HistoryAlert {
+    let priority = alert.priority.name();
+    let document = json!({"output": OMITTED_CONTENT, "priority": priority, "rule": alert.rule});
+    HistoryAlert {
+        alert_json: document.to_string(),
+        ..alert.clone()
     }
 }
 

@@ -14,12 +14,11 @@ use tiercel_proto::AlertId;
 use tiercel_proto::error::Chain;
 use tiercel_rest as rest;
 use tiercel_state::{Contributor, Incident, IncidentStatus, Sender, UnixMillis, rfc3339};
-use tokio::task::spawn_blocking;
 
 use crate::auth::Principal;
+use crate::blocking::run_blocking;
 use crate::resources::fair_share::truncate;
 use crate::resources::incidents::{self, SearchResult, Urgency};
-use crate::resources::search::SHUTTING_DOWN;
 use crate::resources::{alerts, to_rest};
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, UrlQuery};
@@ -90,8 +89,8 @@ pub(crate) async fn show(
     let found = incidents::find(&api, &principal, &query, needs_triage).await?;
 
     let scope_filter = principal.filter()?;
-    let queue = spawn_blocking(move || describe_queue(&api, &found, groups_max, &scope_filter));
-    Ok(Json(queue.await.map_err(|_| SHUTTING_DOWN)?))
+    let queue = run_blocking(move || describe_queue(&api, &found, groups_max, &scope_filter));
+    Ok(Json(queue.await?))
 }
 
 /// Groups the incidents and, for each group, loads an example alert that matches `scope_filter`.

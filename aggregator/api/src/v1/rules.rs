@@ -8,11 +8,10 @@ use tiercel_alert::Priority;
 use tiercel_history::History;
 use tiercel_rest as rest;
 use tiercel_state::{Classification, Incident, UnixMillis, rfc3339};
-use tokio::task::spawn_blocking;
 
+use crate::blocking::run_blocking;
 use crate::resources::fleet_rules::{ActiveRuleSet, FleetRules, MacroDescription, RuleDescription};
 use crate::resources::incidents;
-use crate::resources::search::SHUTTING_DOWN;
 use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
@@ -44,7 +43,7 @@ pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Rules
             complete,
         }
     };
-    Ok(Json(spawn_blocking(list).await.map_err(|_| SHUTTING_DOWN)?))
+    Ok(Json(run_blocking(list).await?))
 }
 
 /// Shows a rule with all of its definitions.
@@ -63,7 +62,7 @@ pub(crate) async fn show(
             definitions,
         }
     };
-    let details = spawn_blocking(show).await.map_err(|_| SHUTTING_DOWN)?;
+    let details = run_blocking(show).await?;
 
     if details.definitions.is_empty() {
         return Err(ApiError::NotFound {

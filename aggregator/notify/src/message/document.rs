@@ -154,6 +154,8 @@ pub(crate) fn as_alert(notification: &Notification) -> Cow<'_, Alert> {
 }
 
 fn envelope(notification: &Notification) -> Envelope<'_> {
+    tiercel_panic::plant("rendering", notification);
+
     let mut parts = match &notification.content {
         Content::Finding(finding) => finding_content(finding),
         Content::RateLimitSummary(summary) => summary_content(summary),

@@ -181,6 +181,12 @@ impl Message {
     }
 }
 
+/// Renders everything about a notification that doesn't depend on the receiver, and discards it.
+/// This shows whether rendering crashes, without sending anything.
+pub fn dry_run(notification: &Notification) {
+    std::hint::black_box(Message::new(notification, Some("https://localhost")));
+}
+
 /// Builds the `alerts` variable: one document per rule and resource for a group, or just `document`
 /// otherwise.
 fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {

@@ -123,6 +123,8 @@ pub struct State {
 impl State {
     /// Applies a committed command.
     pub fn apply(&mut self, command: Command) -> ApplyResult {
+        tiercel_panic::plant("state", &command);
+
         let mut effects = Vec::new();
         let reply = match command {
             Command::InitCluster {

@@ -43,6 +43,8 @@ impl ArchiveAlert {
     }
 
     fn document(&self) -> FalcoDocument<'_, ArchiveEnvelope> {
+        tiercel_panic::plant("rendering", &self.alert.output);
+
         let envelope = ArchiveEnvelope {
             alert_id: self.alert_id.to_string(),
             fingerprint: self.fingerprint.to_string(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
+use tiercel_panic::{Panicked, plant};
 
 use super::decode::{
     ItemError, decode_bool, decode_list_items, decode_string, optional, required, unknown_keys,
@@ -70,13 +71,11 @@ impl MergedItems {
 
     /// Adds a file's items and Sigma documents, recording any problems in the file's report.
     pub(crate) fn add_file(&mut self, name: &str, text: &str) {
+        plant("rules", &text);
+
         // An unmet plugin requirement only affects the file that declares it.
         self.file_plugins_missing = self.plugins_missing;
-        let file = Arc::new(File::new(name, text, self.reports.len()));
-        self.reports.push(FileReport {
-            name: name.to_owned(),
-            ..FileReport::default()
-        });
+        let file = self.start_report(name, text);
 
         let documents = match yaml::parse(text) {
             Ok(documents) => documents,
@@ -112,6 +111,24 @@ impl MergedItems {
                 }
             }
         }
+    }
+
+    /// Reports an error instead of adding a file's items.
+    pub(crate) fn skip_file(&mut self, name: &str, panicked: &Panicked) {
+        let file = self.start_report(name, "");
+        let message = format!("Failed to load the file: {panicked}");
+        let hint =
+            "please report this bug; remove rules from the file to find the cause".to_owned();
+        self.report(&file, 0, Code::Validate, message, Some(hint), Vec::new());
+    }
+
+    fn start_report(&mut self, name: &str, text: &str) -> Arc<File> {
+        let file = File::new(name, text, self.reports.len());
+        self.reports.push(FileReport {
+            name: name.to_owned(),
+            ..FileReport::default()
+        });
+        Arc::new(file)
     }
 
     /// Adds a diagnostic to its file's report. `enclosing` lists the items that contain the

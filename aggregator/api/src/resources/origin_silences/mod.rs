@@ -23,10 +23,10 @@ use tiercel_detection::search::matcher::Matcher;
 use tiercel_history::{Filter, Variant};
 use tiercel_rest as rest;
 use tiercel_state::Incident;
-use tokio::task::spawn_blocking;
 
 pub(crate) use self::sentence::describe;
 use super::{incidents, search};
+use crate::blocking::run_blocking;
 use crate::server::body::TEXT_BYTES_MAX;
 use crate::{Api, ApiError};
 
@@ -155,9 +155,7 @@ pub(crate) async fn propose(
     // Use a blocking thread, because senders control the number of variants and can make
     // `derive_proposal` slow.
     let incidents = incidents.to_vec();
-    spawn_blocking(move || derive_proposal(&incidents, variants, &correlations, &request))
-        .await
-        .map_err(|_| search::SHUTTING_DOWN)?
+    run_blocking(move || derive_proposal(&incidents, variants, &correlations, &request)).await?
 }
 
 /// Returns one matcher list for each silence needed to cover the incident's alerts that match
@@ -185,9 +183,7 @@ pub(crate) async fn covering_matchers(
             })
             .collect()
     };
-    spawn_blocking(derive_all)
-        .await
-        .map_err(|_| search::SHUTTING_DOWN)?
+    run_blocking(derive_all).await?
 }
 
 /// Returns matchers for alerts with the same origin fields as `example`, regardless of rule.

@@ -15,11 +15,10 @@ use tiercel_state::{
     Bundle, BundleChange, BundleReport, BundleResult, Matchers, Rollout, RuleBundles, Stage,
     UnixMillis, UserAction, UserActionError, rfc3339,
 };
-use tokio::task::spawn_blocking;
 
 use self::removals::Removals;
 use crate::auth::Principal;
-use crate::resources::search::SHUTTING_DOWN;
+use crate::blocking::run_blocking;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
@@ -70,10 +69,7 @@ pub(crate) async fn diff(
             diff: content::diff(&before.unwrap_or_default(), &bundle),
         })
     };
-    spawn_blocking(compare)
-        .await
-        .map_err(|_| SHUTTING_DOWN)?
-        .map(Json)
+    run_blocking(compare).await?.map(Json)
 }
 
 /// Validates a bundle and starts its rollout. The agents decide whether to trust the signer,
@@ -87,9 +83,7 @@ pub(crate) async fn push(
 
     let dry_run = body.dry_run;
     let task_api = api.clone();
-    let (bundle, response) = spawn_blocking(move || validate(&task_api, &body))
-        .await
-        .map_err(|_| SHUTTING_DOWN)??;
+    let (bundle, response) = run_blocking(move || validate(&task_api, &body)).await??;
 
     if !dry_run && !response.unchanged {
         let conflict_message = "another bundle was pushed concurrently; try again";

@@ -16,11 +16,11 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{JournalEntry, Relation};
 use tiercel_rest as rest;
 use tiercel_state::{Incident, SenderKind, UnixMillis, rfc3339};
-use tokio::task::spawn_blocking;
 
 use super::commands::{self, IncidentAlert, JournalRecord};
 use super::{cleanup, indicators};
 use crate::auth::Principal;
+use crate::blocking::run_blocking;
 use crate::resources::activity::{describe_downtime, format_time, scope_error};
 use crate::resources::{incidents, search};
 use crate::{Api, ApiError};
@@ -83,9 +83,7 @@ pub(super) async fn read(
             gaps,
         }
     };
-    spawn_blocking(build_activity)
-        .await
-        .map_err(|_| search::SHUTTING_DOWN)
+    run_blocking(build_activity).await
 }
 
 /// Counts what a process did after it alerted as part of the attack, even if it is the server.

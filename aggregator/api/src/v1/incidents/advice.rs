@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use tiercel_alert::Text;
 use tiercel_rest as rest;
 use tiercel_state::{Incident, RuleSet, SenderKind};
-use tokio::task::spawn_blocking;
 
+use crate::blocking::run_blocking;
 use crate::resources::rule_sets::advice_by_rule;
-use crate::resources::search::SHUTTING_DOWN;
 use crate::{Api, ApiError};
 
 /// Returns the advice for each of the incident's rules that has any, highest priority first. Advice
@@ -30,9 +29,7 @@ pub(super) async fn find(api: &Api, incident: &Incident) -> Result<Vec<rest::Adv
             rules.extend(set.map(|set| (rule.name.clone(), set.clone())));
         }
     });
-    spawn_blocking(move || look_up_advice(&rules))
-        .await
-        .map_err(|_| SHUTTING_DOWN)
+    run_blocking(move || look_up_advice(&rules)).await
 }
 
 fn look_up_advice(rules: &[(Text, RuleSet)]) -> Vec<rest::Advice> {

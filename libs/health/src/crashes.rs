@@ -1,0 +1,159 @@
+//! Reports contained panics and repeated restarts as components.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tiercel_disk::{Access, PRIVATE_FILE_MODE, create_private_directory, open_or_create};
+use tracing::warn;
+
+use crate::{Components, LOSS_WARNING_DURATION, now_ms};
+
+pub const RESTARTS_COMPONENT: &str = "restarts";
+const PANICS_COMPONENT: &str = "panics";
+
+const FILE_NAME: &str = "restarts.json";
+
+/// This many crashes within [`CRASH_WINDOW`] are a crash loop. The window covers three restarts at
+/// Kubernetes' longest backoff, which is five minutes.
+const CRASHES_MIN: usize = 3;
+const CRASH_WINDOW: Duration = Duration::from_mins(15);
+
+/// A file that exists until the process exits successfully. It holds a JSON list of the recent
+/// times, in Unix milliseconds, at which the process started and found the file.
+#[derive(Debug)]
+pub struct RestartLog {
+    path: PathBuf,
+    crashes: Vec<u64>,
+    /// Holds the lock. `None` if the start couldn't be recorded.
+    file: Option<File>,
+}
+
+impl RestartLog {
+    /// Records that the process has started. A failure is only logged, because a full disk must
+    /// not keep the process from starting.
+    pub fn open(directory: &Path) -> Self {
+        let mut log = Self {
+            path: directory.join(FILE_NAME),
+            crashes: Vec::new(),
+            file: None,
+        };
+        if let Err(error) = create_private_directory(directory).and_then(|()| log.record_start()) {
+            let path = log.path.display();
+            warn!(%error, %path, "failed to record the start: a crash loop will not be reported");
+        }
+        log
+    }
+
+    fn record_start(&mut self) -> io::Result<()> {
+        let mut file = open_or_create(&self.path, Access::ReadWrite, PRIVATE_FILE_MODE)?;
+        file.try_lock()?;
+
+        let mut previous = Vec::new();
+        file.read_to_end(&mut previous)?;
+        self.crashes = recent_crashes(&previous);
+        if !previous.is_empty() {
+            self.crashes.push(now_ms());
+        }
+
+        let json = serde_json::to_vec(&self.crashes)?;
+        file.write_all_at(&json, 0)?;
+        file.set_len(json.len() as u64)?;
+        self.file = Some(file);
+        Ok(())
+    }
+
+    /// Returns a warning if the process that uses `directory` keeps crashing.
+    pub fn read_warning(directory: &Path) -> Option<String> {
+        let json = tiercel_disk::read(&directory.join(FILE_NAME)).ok()?;
+        describe_crash_loop(&recent_crashes(&json))
+    }
+
+    /// Whether the previous run crashed, was killed or exited with an error.
+    pub fn follows_crash(&self) -> bool {
+        !self.crashes.is_empty()
+    }
+
+    /// Degrades the [`RESTARTS_COMPONENT`] if the process keeps crashing.
+    pub fn report(&self, components: &Components) {
+        if let Some(reason) = describe_crash_loop(&self.crashes) {
+            components.warn(RESTARTS_COMPONENT, &reason, CRASH_WINDOW);
+        }
+    }
+
+    /// Records a successful exit.
+    pub fn close(self) {
+        if self.file.is_some() {
+            // If the file stays, the next run counts one crash, which isn't enough for a warning.
+            drop(fs::remove_file(self.path));
+        }
+    }
+}
+
+fn recent_crashes(json: &[u8]) -> Vec<u64> {
+    let now = now_ms();
+    let mut crashes: Vec<u64> = serde_json::from_slice(json).unwrap_or_default();
+    crashes.retain(|at| Duration::from_millis(now.abs_diff(*at)) < CRASH_WINDOW);
+    crashes
+}
+
+fn describe_crash_loop(crashes: &[u64]) -> Option<String> {
+    let (count, minutes) = (crashes.len(), CRASH_WINDOW.as_secs() / 60);
+    (count >= CRASHES_MIN).then(|| {
+        format!(
+            "crashed or was killed {count} times in {minutes} minutes; check the log for the cause"
+        )
+    })
+}
+
+impl Components {
+    /// Degrades the `panics` component if any panics were contained since the last call, and
+    /// returns their number.
+    pub fn report_panics(&self) -> u64 {
+        let contained = tiercel_panic::take_contained();
+        if let Some(panicked) = contained.latest {
+            let reason = format!(
+                "an input caused an {panicked}; the log names the input; please report this bug"
+            );
+            self.warn(PANICS_COMPONENT, &reason, LOSS_WARNING_DURATION);
+        }
+        contained.count
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn third_recent_crash_warns_until_a_clean_exit() {
+        let directory = tempfile::tempdir().unwrap();
+        let start = || RestartLog::open(directory.path());
+        let warning = || RestartLog::read_warning(directory.path());
+
+        assert!(!start().follows_crash());
+        assert!(start().follows_crash());
+        drop(start());
+        assert_eq!(warning(), None);
+
+        let log = start();
+        // A second process that is started by mistake changes nothing.
+        start().close();
+        assert!(warning().unwrap().contains("3 times in 15 minutes"));
+
+        log.close();
+        assert!(!start().follows_crash());
+    }
+
+    #[test]
+    fn old_and_unreadable_crashes_are_forgotten() {
+        for previous in ["[1000,2000,3000]", "\0\0\0"] {
+            let directory = tempfile::tempdir().unwrap();
+            fs::write(directory.path().join(FILE_NAME), previous).unwrap();
+
+            assert_eq!(RestartLog::open(directory.path()).crashes.len(), 1);
+        }
+    }
+}
