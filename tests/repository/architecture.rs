@@ -416,6 +416,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
         "tests",
         "alert certs cli disk http-client panic ports proto skip tls",
     ),
+    ("tests/support/generate", "alert config detection panic"),
     ("tests/support/golden", ""),
     ("tests/support/interpose", ""),
     ("tests/support/ports", ""),

@@ -1018,3 +1018,29 @@ fn check_locations(
     assert!(problems.is_empty(), "{}", problems.join("\n"));
     key_count
 }
+
+#[test]
+fn generated_configuration_errors_have_locations() {
+    let generate = |g: &mut tiercel_generate::Generator| {
+        let example = g.pick(&[SHARED_EXAMPLE, LOCAL_EXAMPLE, CLICKHOUSE]);
+        let mut value = tiercel_config::yaml::parse(example).unwrap()[0].to_json();
+        g.mutate_json(90, &mut value);
+        let text = if g.chance(30) {
+            example
+        } else {
+            &format!("{value:#}")
+        };
+        g.mutate_text(40, text)
+    };
+    tiercel_generate::run(300, generate, |text| {
+        let local = Config::parse(Path::new("generated.yaml"), text, []).err();
+        let shared = SharedConfig::parse("generated.yaml", text, &Directories::default()).err();
+
+        for errors in local.into_iter().chain(shared) {
+            let lines = errors.lines();
+            let have_locations = lines.iter().all(|line| line.starts_with("generated.yaml:"));
+            assert!(!lines.is_empty() && have_locations, "{errors}");
+        }
+        tiercel_config::yaml::parse(text).is_ok()
+    });
+}

@@ -19,6 +19,8 @@ mod session;
 mod settings;
 mod shared_certificates;
 mod submit;
+#[cfg(test)]
+mod tests;
 mod windows;
 
 pub(crate) use admission::REVOCATION_COMPONENT;

@@ -692,15 +692,6 @@ fn error_in_an_example_does_not_disable_the_rule() {
     );
 }
 
-proptest::proptest! {
-    #[test]
-    fn loading_never_panics(text in "(- (rule|macro|list|condition|items|override): [\\[\\]{}a-z%=\"' .>()|-]{0,20}\n){0,6}") {
-        let files = [RuleFile { name: "f".into(), text }];
-        let (_, report) = RuleSet::load(&files, &LoadOptions::default());
-        proptest::prop_assert_eq!(report.files.len(), 1);
-    }
-}
-
 #[test]
 fn builtin_rules_pass_their_examples() {
     let rules_dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("rules");

@@ -130,13 +130,6 @@ fn errors_include_kind_offset_and_suggestion() {
 
 proptest! {
     #[test]
-    fn parsing_never_panics(text in "[ -~é()\"']{0,40}") {
-        if let Err(error) = SearchCondition::parse(&text) {
-            prop_assert!(text.is_char_boundary(error.offset), "{text}: {error:?}");
-        }
-    }
-
-    #[test]
     fn quoting_round_trips(text in "[^\0]{0,20}") {
         let parsed = parse(&format!("proc.name = {}", quote(&text)), DEPTH_MAX).unwrap();
         let Expression::Check(check) = parsed else { panic!("{parsed}") };

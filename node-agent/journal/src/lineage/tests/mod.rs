@@ -1,5 +1,6 @@
 //! Lineage tests on a simulated host. `make test-lineage` runs real programs in the lab.
 
+mod generated;
 mod host;
 
 use std::sync::Arc;

@@ -2,6 +2,8 @@
 
 #![expect(clippy::string_slice, reason = "a panic only fails the test")]
 
+mod generated;
+
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
