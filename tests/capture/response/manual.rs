@@ -118,10 +118,10 @@ fn flagged_entry_opens_an_incident_that_only_a_user_can_act_on() {
     let incident = flagged.trim().strip_prefix("flagged; see incident ");
     let incident = incident.expect(&flagged);
     let audit = fleet.cluster.get(0, "/api/v1/audit").unwrap();
-    assert_eq!(
-        column(&audit["entries"], "action")[..2],
-        ["flag activity", "read activity"]
-    );
+    // A member creates the first user in the background, at any point after startup.
+    let mut actions = column(&audit["entries"], "action");
+    actions.retain(|action| *action != "create user");
+    assert_eq!(actions[..2], ["flag activity", "read activity"]);
 
     wait_for_process(&fleet, incident, "sleep 200");
     assert_eq!(records(&web.agent), [] as [Value; 0]);
