@@ -220,6 +220,7 @@ fn units(mut text: &[u8]) -> Vec<Unit> {
 /// Splits a pattern into characters, wildcards and bracket expressions.
 fn tokenize(pattern: &[u8]) -> Vec<Token> {
     let units = units(pattern);
+    let mut visited = vec![false; units.len()];
     let mut tokens = Vec::new();
     let mut at = 0;
     while at < units.len() {
@@ -227,7 +228,9 @@ fn tokenize(pattern: &[u8]) -> Vec<Token> {
             Some('*') => (Token::Star, 1),
             Some('?') => (Token::AnyChar, 1),
             // An unclosed bracket is a literal.
-            Some('[') => parse_class(&units[at..]).unwrap_or((Token::Unit(units[at]), 1)),
+            Some('[') => {
+                parse_class(&units[at..], &mut visited[at..]).unwrap_or((Token::Unit(units[at]), 1))
+            }
             Some('\\') => match units.get(at + 1) {
                 Some(escaped) => (Token::Unit(*escaped), 2),
                 // A pattern with a trailing backslash matches nothing.
@@ -253,7 +256,10 @@ fn tokenize(pattern: &[u8]) -> Vec<Token> {
 
 /// Parses a bracket expression such as `[!a-z]` at the start of `units`, and returns it with its
 /// length. Returns `None` if the bracket is not closed and therefore a literal.
-fn parse_class(units: &[Unit]) -> Option<(Token, usize)> {
+///
+/// `visited` marks where earlier calls parsed a member. Reaching such a position means following an
+/// unclosed bracket again, which would take quadratic time on `[[[[`.
+fn parse_class(units: &[Unit], visited: &mut [bool]) -> Option<(Token, usize)> {
     let is_char_at = |at: usize, expected: char| units.get(at) == Some(&Unit::from(expected));
     let negated = is_char_at(1, '!') || is_char_at(1, '^');
     let first = 1 + usize::from(negated);
@@ -262,6 +268,9 @@ fn parse_class(units: &[Unit]) -> Option<(Token, usize)> {
     let mut at = first;
     // A leading `]` is a literal.
     while at == first || !is_char_at(at, ']') {
+        if std::mem::replace(visited.get_mut(at)?, true) {
+            return None;
+        }
         if let Some((member, length)) = parse_named_class(&units[at..]) {
             members.push(member);
             at += length;
@@ -394,6 +403,7 @@ mod tests {
             ("a[b-d]e", "ace", true),
             ("a[]]b", "a]b", true),
             ("a[b", "a[b", true),
+            ("[[:digit:]", "[d", true),
             ("a\\*b", "a*b", true),
             ("a\\*b", "axb", false),
             ("a*b*c", "a1b2b3c", true),
@@ -427,5 +437,11 @@ mod tests {
         let fold_case = true;
         assert!(Glob::new("MY*", fold_case).is_match(b"myexe"));
         assert!(Glob::new("my*[x]E", fold_case).is_match(b"MYEXE"));
+    }
+
+    #[test]
+    fn many_unclosed_brackets_do_not_hang() {
+        let text = "[".repeat(1_000_000);
+        assert!(Glob::new(&text, false).is_match(text.as_bytes()));
     }
 }
