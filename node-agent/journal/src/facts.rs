@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use tiercel_agent_enrich::is_system_binary;
 use tiercel_detection::event::{NANOSECONDS_PER_TICK, Origin, Process, ProcessKey, file_name};
-use tiercel_proto::journal::SHELL_STARTUP_FILES;
+use tiercel_proto::journal::{SHELL_STARTUP_FILES, TEXT_BYTES_MAX, truncate_with_ellipsis};
 use tiercel_proto::v1::lineage_facts::Role;
 use tiercel_proto::v1::{JournalEntry, LineageFacts, Relation};
 
@@ -154,12 +154,17 @@ fn default_relation(process: &Process) -> Relation {
 pub(super) fn describe(process: &Process) -> LineageFacts {
     let container = process.container.as_ref();
     let installed_name = process.is_installed.then(|| file_name(&process.exe_path));
+    let bounded = |text: &str| {
+        let mut text = text.to_owned();
+        truncate_with_ellipsis(&mut text, TEXT_BYTES_MAX);
+        text
+    };
     LineageFacts {
         ancestors: process.fork_chain.iter().copied().map(process_id).collect(),
-        cgroup: process.cgroup.to_string(),
-        container_id: container.map_or_else(String::new, |container| container.id.to_string()),
+        cgroup: bounded(&process.cgroup),
+        container_id: container.map_or_else(String::new, |container| bounded(&container.id)),
         role: role(process).into(),
-        installed_name: installed_name.unwrap_or_default().to_owned(),
+        installed_name: bounded(installed_name.unwrap_or_default()),
         is_namespace_init: process.virtual_pid == 1,
         ..identify(process)
     }

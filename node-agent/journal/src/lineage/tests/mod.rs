@@ -682,6 +682,13 @@ fn activity_includes_handoffs_from_before_the_first_alert() {
 }
 
 #[test]
+fn huge_cgroup_path_does_not_corrupt_the_journal() {
+    let (mut host, ..) = two_logins();
+    host.service(&"x".repeat(1 << 20), "app");
+    host.check(&["bash"], &[]);
+}
+
+#[test]
 fn missing_data_is_an_open_end() {
     let (mut host, ..) = two_logins();
     host.check(&["bash"], &[]);
