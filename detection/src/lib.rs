@@ -40,6 +40,7 @@ mod output_context;
 pub mod rule;
 pub mod search;
 pub mod sigma;
+mod suggestion;
 #[cfg(test)]
 mod test_data;
 mod wildcard;

@@ -10,6 +10,7 @@ use super::syntax::ast::{
 use super::transform::{Source, Transform};
 use crate::event::EventKind;
 use crate::field::{FieldError, FieldFlags, FieldId, FieldRef, FieldType, Value, closest};
+use crate::suggestion::most_similar;
 
 /// A value's type. For lists, `kind` is the item type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -401,12 +402,7 @@ fn check_event_names(operator: Operator, literals: &[Literal]) -> Result<(), Com
 fn closest_event_name(text: &str) -> Option<&'static str> {
     /// Minimum similarity of a suggested name.
     const SIMILARITY_MIN: f64 = 0.8;
-    let similar =
-        EventKind::all().map(|kind| (strsim::jaro_winkler(text, kind.name()), kind.name()));
-    similar
-        .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
-        .max_by(|(left, _), (right, _)| left.total_cmp(right))
-        .map(|(_, name)| name)
+    most_similar(text, EventKind::all().map(EventKind::name), SIMILARITY_MIN)
 }
 
 /// Fails if the type doesn't support the operator.

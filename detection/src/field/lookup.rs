@@ -7,6 +7,7 @@ use super::{
     Argument, ArgumentRule, Class, Field, FieldFlags, FieldId, FieldRef, FieldType, Pattern,
 };
 use crate::event::{EventKind, ParameterType};
+use crate::suggestion::most_similar;
 
 /// Minimum Jaro-Winkler similarity for suggesting a field name.
 const SIMILARITY_MIN: f64 = 0.88;
@@ -166,11 +167,7 @@ pub fn closest(name: &str) -> Option<&'static str> {
     let visible = FIELDS
         .iter()
         .filter(|field| !field.flags.has(FieldFlags::HIDDEN));
-    visible
-        .map(|field| (strsim::jaro_winkler(name, field.name), field.name))
-        .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
-        .max_by(|left, right| left.0.total_cmp(&right.0))
-        .map(|(_, name)| name)
+    most_similar(name, visible.map(|field| field.name), SIMILARITY_MIN)
 }
 
 /// Finds the longest field name that is a prefix of `text`, and returns the field and the match
@@ -358,6 +355,7 @@ mod tests {
             assert!(error.contains(expected), "{name}: {error}");
         }
         assert_eq!(closest("proc.nmae"), Some("proc.name"));
+        assert_eq!(closest(&"proc.name".repeat(1_000_000)), None);
     }
 
     #[test]

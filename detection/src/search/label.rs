@@ -2,6 +2,7 @@
 //! is used for matching, grouping or inhibition.
 
 use crate::field::{FieldFlags, FieldId, FieldRef};
+use crate::suggestion::NAME_BYTES_MAX;
 
 /// The labels that every alert has. Any other label is an output field.
 pub const COMMON: [&str; 5] = ["rule", "priority", "source", "hostname", "tags"];
@@ -55,6 +56,10 @@ pub fn hint(name: &str) -> Option<String> {
 
 /// Returns the label that the user probably meant.
 pub fn suggest(name: &str) -> Option<&'static str> {
+    if name.len() > NAME_BYTES_MAX {
+        return None;
+    }
+
     let normalized = normalize(name);
     let common = COMMON.into_iter().map(|label| (label, label));
     let fields = FieldId::all()
