@@ -344,7 +344,8 @@ pub(crate) fn result_text<'a>(result: i64) -> Value<'a> {
     if result >= 0 {
         return Value::text("SUCCESS");
     }
-    errno::name(-result).map_or_else(|| Value::owned(result.to_string()), Value::text)
+    errno::name(result.saturating_neg())
+        .map_or_else(|| Value::owned(result.to_string()), Value::text)
 }
 
 /// Returns the open flags, or `None` if the event isn't an open.

@@ -241,7 +241,7 @@ fn errno_name<'a>(number: i64) -> Option<Cow<'a, str>> {
     if number >= 0 {
         return None;
     }
-    errno::name(-number).map(Cow::Borrowed)
+    errno::name(number.saturating_neg()).map(Cow::Borrowed)
 }
 
 fn protocol_char(protocol: L4Protocol) -> &'static str {
@@ -309,6 +309,11 @@ mod tests {
 
     fn parameter(name: &'static str, value: ParameterValue) -> Parameter {
         Parameter { name, value }
+    }
+
+    #[test]
+    fn lowest_return_value_has_no_errno_name() {
+        assert_eq!(errno_name(i64::MIN), None);
     }
 
     #[test]
