@@ -280,6 +280,7 @@ fn check_rules(text: &str, events: &[Fields]) -> bool {
     }];
     let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
     let lints = RuleSet::lint(&files, &LoadOptions::default());
+    assert_eq!(report.files.len(), 1);
     drop((report.to_string(), report.to_json()));
 
     let lines = 1..=text.matches('\n').count() + 1;

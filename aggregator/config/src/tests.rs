@@ -1037,9 +1037,9 @@ fn generated_configuration_errors_have_locations() {
         let shared = SharedConfig::parse("generated.yaml", text, &Directories::default()).err();
 
         for errors in local.into_iter().chain(shared) {
-            let lines = errors.lines();
+            let (rendered, lines) = (errors.to_string(), errors.lines());
             let have_locations = lines.iter().all(|line| line.starts_with("generated.yaml:"));
-            assert!(!lines.is_empty() && have_locations, "{errors}");
+            assert!(!lines.is_empty() && have_locations, "{rendered}");
         }
         tiercel_config::yaml::parse(text).is_ok()
     });
