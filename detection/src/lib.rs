@@ -40,7 +40,6 @@ mod output_context;
 pub mod rule;
 pub mod search;
 pub mod sigma;
-mod suggestion;
 #[cfg(test)]
 mod test_data;
 mod wildcard;

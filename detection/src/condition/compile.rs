@@ -1,5 +1,7 @@
 //! Compiles a syntax tree to a plan: resolves fields, checks types and parses constants.
 
+use tiercel_config::most_similar;
+
 use super::CompileError;
 use super::constant::parse_constants;
 use super::plan::{NodeId, Plan};
@@ -10,7 +12,6 @@ use super::syntax::ast::{
 use super::transform::{Source, Transform};
 use crate::event::EventKind;
 use crate::field::{FieldError, FieldFlags, FieldId, FieldRef, FieldType, Value, closest};
-use crate::suggestion::most_similar;
 
 /// A value's type. For lists, `kind` is the item type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

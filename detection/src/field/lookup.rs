@@ -2,12 +2,13 @@
 
 use tiercel_alert::Text;
 
+use tiercel_config::most_similar;
+
 use super::catalog::{FIELDS, IDS};
 use super::{
     Argument, ArgumentRule, Class, Field, FieldFlags, FieldId, FieldRef, FieldType, Pattern,
 };
 use crate::event::{EventKind, ParameterType};
-use crate::suggestion::most_similar;
 
 /// Minimum Jaro-Winkler similarity for suggesting a field name.
 const SIMILARITY_MIN: f64 = 0.88;

@@ -1,8 +1,9 @@
 //! Checks label names and suggests corrections. A label is an alert property or output field that
 //! is used for matching, grouping or inhibition.
 
+use tiercel_config::MISSPELLING_BYTES_MAX;
+
 use crate::field::{FieldFlags, FieldId, FieldRef};
-use crate::suggestion::NAME_BYTES_MAX;
 
 /// The labels that every alert has. Any other label is an output field.
 pub const COMMON: [&str; 5] = ["rule", "priority", "source", "hostname", "tags"];
@@ -56,7 +57,7 @@ pub fn hint(name: &str) -> Option<String> {
 
 /// Returns the label that the user probably meant.
 pub fn suggest(name: &str) -> Option<&'static str> {
-    if name.len() > NAME_BYTES_MAX {
+    if name.len() > MISSPELLING_BYTES_MAX {
         return None;
     }
 

@@ -109,11 +109,25 @@ pub fn closest<'a>(name: &str, candidates: &[&'a str]) -> Option<&'a str> {
     /// High enough that `ring_size` doesn't suggest `source`.
     const SIMILARITY_MIN: f64 = 0.7;
 
-    let scored = candidates
-        .iter()
-        .map(|candidate| (strsim::jaro_winkler(name, candidate), *candidate));
-    scored
-        .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
+    most_similar(name, candidates.iter().copied(), SIMILARITY_MIN)
+}
+
+/// Longer text is not a misspelled name, and comparing it with every candidate would be slow.
+pub const MISSPELLING_BYTES_MAX: usize = 128;
+
+/// Returns the candidate with the highest Jaro-Winkler similarity to `name`, if that is at least
+/// `similarity_min`.
+pub fn most_similar<'a>(
+    name: &str,
+    candidates: impl Iterator<Item = &'a str>,
+    similarity_min: f64,
+) -> Option<&'a str> {
+    if name.len() > MISSPELLING_BYTES_MAX {
+        return None;
+    }
+    candidates
+        .map(|candidate| (strsim::jaro_winkler(name, candidate), candidate))
+        .filter(|(similarity, _)| *similarity >= similarity_min)
         .max_by(|(left, _), (right, _)| left.total_cmp(right))
         .map(|(_, candidate)| candidate)
 }
