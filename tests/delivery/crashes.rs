@@ -43,9 +43,11 @@ impl Lab {
         };
         let grouped = json!({"matchers": ["hostname = grouped"], "group_by": ["hostname"], "group_wait": "2s"});
         let threaded = json!({"matchers": ["hostname = threaded"], "incidents": true});
+        let fatal = json!({"matchers": ["rule = Fatal"], "receiver": "panic-in-actor"});
         let settings = json!({
-            "route": {"receiver": "chat", "routes": [grouped, threaded]},
+            "route": {"receiver": "chat", "routes": [grouped, threaded, fatal]},
             "receivers": [
+                {"name": "panic-in-actor", "webhook": {"url": chat.url()}},
                 {"name": "chat", "webhook": {"url": chat.url(), "timeout": "3s"}},
                 {"name": "archive", "mode": "archive", "webhook": {"url": archive.url()}},
             ],
@@ -213,25 +215,19 @@ fn alert_that_keeps_killing_members_is_dead_lettered_alone() {
 
 #[test]
 fn panic_in_the_state_or_an_actor_aborts() {
-    let expect_abort = |mut lab: Lab| {
+    for rule in ["panic-in-state", "Fatal"] {
+        let mut lab = Lab::start(1);
+
+        // The member may abort before it responds.
+        let alert = json!({"rule": rule, "priority": "Warning"});
+        let response = lab.cluster.post_alert(0, &alert);
+
         let member = lab.cluster.member_mut(0);
-        wait_for("an exit", TIMEOUT, || (!member.is_running()).then_some(())).unwrap();
+        let exit = wait_for("an exit", TIMEOUT, || (!member.is_running()).then_some(()));
+        assert!(exit.is_ok(), "{rule}: {response:?}
+{}", lab.logs());
         assert!(lab.logs().contains("aborting after a panic"));
-    };
-    let alert = |rule| json!({"rule": rule, "priority": "Warning"});
-
-    // The member may abort before it responds.
-    let lab = Lab::start(1);
-    drop(lab.cluster.post_alert(0, &alert("panic-in-state")));
-    expect_abort(lab);
-
-    let lab = Lab::start(1);
-    let receiver = json!({"name": "panic-in-actor", "webhook": {"url": lab.chat.url()}});
-    let route = json!({"receiver": "panic-in-actor"});
-    let settings = json!({"route": route, "receivers": [receiver]});
-    lab.cluster.apply_config(&settings).unwrap();
-    drop(lab.cluster.post_alert(0, &alert("A")));
-    expect_abort(lab);
+    }
 }
 
 #[test]
