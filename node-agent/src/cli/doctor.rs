@@ -11,6 +11,7 @@ use tiercel_agent_capture::{
     RequiredSyscalls, Scope, Source, Verdict,
 };
 use tiercel_agent_enrich::containers::{ContainerOptions, Runtime, Socket, probe_runtimes};
+use tiercel_agent_host::helper::capability_warning;
 use tiercel_config::pluralize;
 use tiercel_detection::{LoadReport, RuleSet};
 use tiercel_health::{RestartLog, State};
@@ -61,6 +62,9 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
         && let Some(warning) = RestartLog::read_warning(&directory)
     {
         checks.push(check("restarts", Status::Limited, warning));
+    }
+    if let Some(warning) = capability_warning() {
+        checks.push(check("lookups", Status::Limited, warning));
     }
     checks.extend(check_indicators(&config));
     checks.extend(check_container_runtimes(&config.containers));

@@ -153,6 +153,26 @@ fn script_is_hashed_only_if_its_process_can_open_it() {
 }
 
 #[test]
+fn reports_that_scripts_are_unreadable_without_setuid() {
+    if !can_capture() {
+        return;
+    }
+    let shell = Shell::start();
+    let without_capability = r#"set -- setpriv --bounding-set=-setuid "$@""#;
+    let agent = Agent::launch(
+        Deployment::Host,
+        tempfile::tempdir().unwrap(),
+        shell.process.id(),
+        NO_EXTRA_CONFIG,
+        without_capability,
+    );
+
+    agent.wait("the agent reports the missing capability", || {
+        agent.get("/readyz").contains("grant the SETUID")
+    });
+}
+
+#[test]
 fn hashes_short_lived_command_that_enters_container() {
     if !can_capture() {
         return;

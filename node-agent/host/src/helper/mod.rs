@@ -18,7 +18,7 @@ use crate::host_files::{NamedFile, NamedFilesQuery, named_files};
 
 pub use lookup::{AnyLookup, Lookup};
 pub use message::{receive, send};
-pub use pool::{new_worker, report_health, reset_budget, start};
+pub use pool::{capability_warning, new_worker, report_health, reset_budget, start};
 pub use serve::{
     COMMAND, READ_CAPABILITIES, Role, child_command, drop_capabilities_except, init_child, serve,
 };

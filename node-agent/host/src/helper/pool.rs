@@ -17,7 +17,6 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::thread::{CapabilitySet, capabilities};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tracing::warn;
 
 use super::lookup::{AnyLookup, Lookup};
 use super::serve::Role;
@@ -58,6 +57,7 @@ static POOL: Mutex<Pool> = Mutex::new(Pool {
     stuck: Vec::new(),
     budget: TimeBudget::FULL,
     supervisor_failed_at: None,
+    capability_warning: None,
 });
 
 static LOOKUPS: OnceLock<&[&dyn AnyLookup]> = OnceLock::new();
@@ -69,6 +69,8 @@ struct Pool {
     budget: TimeBudget,
     /// Set if the supervisor failed to start the latest worker and the pool fell back to a thread.
     supervisor_failed_at: Option<Instant>,
+    /// Workers keep the capabilities that the agent started with, so these are checked only once.
+    capability_warning: Option<&'static str>,
 }
 
 /// A worker that timed out, with its lookup's name and subject.
@@ -81,13 +83,19 @@ struct StuckWorker {
 /// Registers the lookups and starts the supervisor. Must be called before the agent drops
 /// privileges.
 pub fn start(lookups: &'static [&dyn AnyLookup]) -> std::io::Result<()> {
-    let to_switch_users = CapabilitySet::SETUID | CapabilitySet::SETGID;
-    if !capabilities(None)?.permitted.contains(to_switch_users) {
-        warn!("unprivileged users' scripts will not be read; grant CAP_SETUID and CAP_SETGID");
-    }
-
+    pool().capability_warning = capability_warning();
     LOOKUPS.get_or_init(|| lookups);
     Supervisor::start()
+}
+
+/// Returns a warning if workers started by this process couldn't assume other users' credentials.
+pub fn capability_warning() -> Option<&'static str> {
+    let required = CapabilitySet::SETUID | CapabilitySet::SETGID;
+    let is_granted = capabilities(None).is_ok_and(|sets| sets.permitted.contains(required));
+    (!is_granted).then_some(
+        "unprivileged users' scripts can't be hashed or collected; grant the SETUID and SETGID \
+         capabilities",
+    )
 }
 
 /// Starts a worker process, falling back to a thread if the supervisor fails.
@@ -242,16 +250,15 @@ pub fn report_health() {
     let has_supervisor = Supervisor::get().is_some_and(Supervisor::is_running)
         && pool().supervisor_failed_at.is_none();
 
-    let problem = if stuck.is_empty() {
-        (!has_supervisor).then(|| {
-            "tiercel-helper is not responding, so getent is unavailable; restart the agent"
-                .to_owned()
-        })
-    } else {
+    let problem = if !stuck.is_empty() {
         Some(format!(
             "a filesystem is not responding to lookups ({stuck}), so events may be missing names; \
              check network and FUSE mounts"
         ))
+    } else if !has_supervisor {
+        Some("tiercel-helper is not responding, so getent is unavailable; restart the agent".into())
+    } else {
+        pool().capability_warning.map(str::to_owned)
     };
     report_problem("lookups", problem);
 }
