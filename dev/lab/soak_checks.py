@@ -15,7 +15,7 @@ DESCRIPTOR_GROWTH_MAX = 4
 INTERNAL_PREFIX = "Tiercel internal: "
 # One login raises most of the alerts, so its incident can use up the quota for uploading journal entries.
 OVER_QUOTA_SERIES = 'tiercel_agent_journal_entries_lost_total{reason="too_much_activity"}'
-CRASH_LOOP = "crashed or was killed|repeated crashes"
+RESTARTS_COMPONENT = "restarts"
 RESTART_RULES = {"monitoring gap", "signal sent to agent"}
 
 
@@ -171,7 +171,7 @@ def reports_missed_comparisons(alert):
 def check_internal_alerts(soak):
     alerts = (alert for alert in soak.steady_member.alerts() if not reports_missed_comparisons(alert))
     # The test kills processes often enough to count as a crash loop.
-    rules = (alert["rule"] for alert in alerts if alert["output_fields"].get("component.name") != "restarts")
+    rules = (alert["rule"] for alert in alerts if alert["output_fields"].get("component.name") != RESTARTS_COMPONENT)
     internal = Counter(rule.removeprefix(INTERNAL_PREFIX) for rule in rules if rule.startswith(INTERNAL_PREFIX))
     kills = sum(agent.signals.count(SIGKILL) for agent in soak.agents)
     check_empty("unexpected internal alerts", set(internal) - RESTART_RULES)
@@ -183,13 +183,12 @@ def check_health(soak):
     for member in soak.members:
         check_equal(f"{member.name} quarantined", member.metrics()["tiercel_aggregator_quarantined"], 0)
         warnings = member.lab.api("cluster/doctor")["warnings"]
-        check_empty(f"warnings on {member.name}", [text for text in warnings if not re.search(CRASH_LOOP, text)])
+        check_empty(f"warnings on {member.name}", [text for text in warnings if text.split()[0] != RESTARTS_COMPONENT])
 
     agents = soak.lab.api("agents")["agents"]
     check_equal("agent states", [agent["state"] for agent in agents], ["connected"] * len(soak.agents))
     for agent in agents:
-        unhealthy = [str(component) for component in agent["components"] if component["state"] != "ok"]
-        unhealthy = [text for text in unhealthy if not re.search(CRASH_LOOP, text)]
+        unhealthy = [str(component) for component in agent["components"] if component["name"] != RESTARTS_COMPONENT]
         check_empty(f"unhealthy components on {agent['name']}", unhealthy)
     return "apart from the test's kills, doctor is clean on each member, and the agents are healthy"
 

@@ -224,8 +224,12 @@ fn panic_in_the_state_or_an_actor_aborts() {
 
         let member = lab.cluster.member_mut(0);
         let exit = wait_for("an exit", TIMEOUT, || (!member.is_running()).then_some(()));
-        assert!(exit.is_ok(), "{rule}: {response:?}
-{}", lab.logs());
+        assert!(
+            exit.is_ok(),
+            "{rule}: {response:?}
+{}",
+            lab.logs()
+        );
         assert!(lab.logs().contains("aborting after a panic"));
     }
 }
@@ -273,6 +277,6 @@ fn agent_that_keeps_restarting_is_reported() {
         agent.restart().unwrap();
     }
 
-    lab.expect(doctor, &["repeated crashes on 1 agent, including web-1"]);
+    lab.expect(doctor, &["restarts of 1 agent, including web-1: crashed"]);
     lab.expect(chat, &["agent web-1", "crashed or was killed 3 times"]);
 }

@@ -11,14 +11,14 @@ use tiercel_api::{
     AgentCa, Api, Authenticator, ClusterKeys, FirstUser, StreamPermits, add_first_user,
     preload_agent_token,
 };
-use tiercel_health::RestartLog;
+use tiercel_health::{RESTARTS_COMPONENT, RestartLog, State};
 use tiercel_history::{History, Replica};
 use tiercel_raft::{Cluster, ClusterConfig, Member, PeerHandlers, SnapshotTriggers};
 use tiercel_tls::{Credentials, HttpsFiles};
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use super::credentials::Secrets;
 use super::data_dir::{MemberIdentity, open_history};
@@ -192,9 +192,16 @@ impl Core {
         history.set_time(cluster.expiry_time());
 
         restarts.report(cluster.components());
-        let guard = CrashGuard::open(&config.data_dir, restarts.follows_crash())
-            .inspect_err(|error| warn!(%error, "failed to open the record of deliveries"))
-            .unwrap_or_default();
+        let guard = CrashGuard::open(&config.data_dir, restarts.follows_crash());
+        let guard = guard.unwrap_or_else(|error| {
+            let reason = format!(
+                "an alert that crashes this member won't be dead-lettered because the data \
+                 directory is unwritable ({error}); fix it and restart"
+            );
+            let components = cluster.components();
+            components.set(RESTARTS_COMPONENT, State::Degraded, &reason);
+            CrashGuard::default()
+        });
 
         let secrets = SecretFiles::new(&config.data_dir);
         let is_reload = false;

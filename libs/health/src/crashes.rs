@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tiercel_disk::{Access, PRIVATE_FILE_MODE, create_private_directory, open_or_create};
-use tracing::warn;
 
-use crate::{Components, LOSS_WARNING_DURATION, now_ms};
+use crate::{Components, LOSS_WARNING_DURATION, State, now_ms};
 
 pub const RESTARTS_COMPONENT: &str = "restarts";
 const PANICS_COMPONENT: &str = "panics";
@@ -27,42 +26,23 @@ const CRASH_WINDOW: Duration = Duration::from_mins(15);
 pub struct RestartLog {
     path: PathBuf,
     crashes: Vec<u64>,
-    /// Holds the lock. `None` if the start couldn't be recorded.
-    file: Option<File>,
+    /// Holds the lock, or the reason why the start couldn't be recorded.
+    file: io::Result<File>,
 }
 
 impl RestartLog {
-    /// Records that the process has started. A failure is only logged, because a full disk must
-    /// not keep the process from starting.
+    /// Records that the process has started. A failure is left for [`Self::report`], because a
+    /// full disk must not keep the process from starting.
     pub fn open(directory: &Path) -> Self {
-        let mut log = Self {
-            path: directory.join(FILE_NAME),
-            crashes: Vec::new(),
-            file: None,
-        };
-        if let Err(error) = create_private_directory(directory).and_then(|()| log.record_start()) {
-            let path = log.path.display();
-            warn!(%error, %path, "failed to record the start: a crash loop will not be reported");
+        let path = directory.join(FILE_NAME);
+        let mut crashes = Vec::new();
+        let file =
+            create_private_directory(directory).and_then(|()| record_start(&path, &mut crashes));
+        Self {
+            path,
+            crashes,
+            file,
         }
-        log
-    }
-
-    fn record_start(&mut self) -> io::Result<()> {
-        let mut file = open_or_create(&self.path, Access::ReadWrite, PRIVATE_FILE_MODE)?;
-        file.try_lock()?;
-
-        let mut previous = Vec::new();
-        file.read_to_end(&mut previous)?;
-        self.crashes = recent_crashes(&previous);
-        if !previous.is_empty() {
-            self.crashes.push(now_ms());
-        }
-
-        let json = serde_json::to_vec(&self.crashes)?;
-        file.write_all_at(&json, 0)?;
-        file.set_len(json.len() as u64)?;
-        self.file = Some(file);
-        Ok(())
     }
 
     /// Returns a warning if the process that uses `directory` keeps crashing.
@@ -76,8 +56,17 @@ impl RestartLog {
         !self.crashes.is_empty()
     }
 
-    /// Degrades the [`RESTARTS_COMPONENT`] if the process keeps crashing.
+    /// Degrades the [`RESTARTS_COMPONENT`] if the process keeps crashing, or crashes can't be
+    /// counted.
     pub fn report(&self, components: &Components) {
+        if let Err(error) = &self.file {
+            let path = self.path.display();
+            let reason = format!(
+                "crashes won't be reported because {path} is unwritable ({error}); fix it and \
+                 restart"
+            );
+            components.set(RESTARTS_COMPONENT, State::Degraded, &reason);
+        }
         if let Some(reason) = describe_crash_loop(&self.crashes) {
             components.warn(RESTARTS_COMPONENT, &reason, CRASH_WINDOW);
         }
@@ -85,11 +74,28 @@ impl RestartLog {
 
     /// Records a successful exit.
     pub fn close(self) {
-        if self.file.is_some() {
+        if self.file.is_ok() {
             // If the file stays, the next run counts one crash, which isn't enough for a warning.
             drop(fs::remove_file(self.path));
         }
     }
+}
+
+fn record_start(path: &Path, crashes: &mut Vec<u64>) -> io::Result<File> {
+    let mut file = open_or_create(path, Access::ReadWrite, PRIVATE_FILE_MODE)?;
+    file.try_lock()?;
+
+    let mut previous = Vec::new();
+    file.read_to_end(&mut previous)?;
+    *crashes = recent_crashes(&previous);
+    if !previous.is_empty() {
+        crashes.push(now_ms());
+    }
+
+    let json = serde_json::to_vec(crashes)?;
+    file.write_all_at(&json, 0)?;
+    file.set_len(json.len() as u64)?;
+    Ok(file)
 }
 
 fn recent_crashes(json: &[u8]) -> Vec<u64> {
@@ -145,6 +151,17 @@ mod tests {
 
         log.close();
         assert!(!start().follows_crash());
+    }
+
+    #[test]
+    fn unwritable_log_is_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join(FILE_NAME)).unwrap();
+        let components = Components::default();
+
+        RestartLog::open(directory.path()).report(&components);
+
+        assert!(components.all()[0].reason.contains("is unwritable"));
     }
 
     #[test]

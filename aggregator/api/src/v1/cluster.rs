@@ -355,18 +355,18 @@ async fn create_backup(api: Arc<Api>) -> Result<BackupFile, ApiError> {
     })
 }
 
-/// Returns a warning if any agent was in a crash loop at its last heartbeat.
+/// Returns a warning if any agent's last heartbeat had a problem with restarts, such as a crash loop.
 fn agent_restart_warning(state: &tiercel_state::State) -> Option<String> {
-    let mut restarting = state.agents().iter().filter(|(_, agent)| {
+    let mut affected = state.agents().iter().filter_map(|(name, agent)| {
         let mut components = agent.report.components.iter();
-        components.any(|component| component.name == RESTARTS_COMPONENT)
+        let restarts = components.find(|component| component.name == RESTARTS_COMPONENT)?;
+        Some((name, &restarts.reason))
     });
 
-    let (name, _) = restarting.next()?;
+    let (name, reason) = affected.next()?;
+    let agents = pluralize(1 + affected.count(), "agent");
     Some(format!(
-        "repeated crashes on {}, including {name}; see `tiercelctl agents list`, and check the \
-         agent's log",
-        pluralize(1 + restarting.count(), "agent")
+        "{RESTARTS_COMPONENT} of {agents}, including {name}: {reason}"
     ))
 }
 
