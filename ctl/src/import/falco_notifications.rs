@@ -36,6 +36,11 @@ pub(super) fn convert(
     let mut config = converter
         .take(values, "falcosidekick.config")
         .map_or_else(|| json!({}), |config| config.value.clone());
+    if !config.is_object() {
+        converter.report_setting("falcosidekick.config", "expected a mapping");
+        config = json!({});
+    }
+
     let extra_variables = read_extra_env(&config["extraEnv"].take(), is_in_pod);
     let overrides = merge_variables(variables, extra_variables, converter);
     if is_in_pod {

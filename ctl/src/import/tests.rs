@@ -1029,3 +1029,13 @@ aws: {region: eu-west-1, externalid: a, securitylake: {bucket: b, region: us-eas
             .all(|key| converter.report().contains(key))
     );
 }
+
+#[test]
+fn reports_sidekick_config_that_is_not_a_mapping() {
+    let values = "falcosidekick: {enabled: true, config: text}";
+    let mut converter = Converter::new(Path::new("/secrets"));
+
+    convert(FalcoValues, values, &mut converter).unwrap();
+
+    assert!(converter.report().contains("expected a mapping"));
+}
