@@ -317,7 +317,8 @@ structures! {
         uncertain: u32,
         /// `i_generation` of the file.
         generation: u32,
-        padding: u32,
+        /// 1 if the file is empty, and only user memory says whether `O_TRUNC` emptied it.
+        truncation_unknown: u32,
     }
 
     /// A socket call.

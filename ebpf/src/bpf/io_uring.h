@@ -41,8 +41,6 @@ enum io_uring_op {
 /* The kernel allocates a fixed file slot and returns its index as the result. */
 #define IORING_FILE_INDEX_ALLOC ((u32) - 1)
 #define IORING_SETUP_SQPOLL (1U << 1)
-/* Set by the kernel for every open without O_PATH. */
-#define O_LARGEFILE 0100000
 /* sizeof(struct sockaddr_storage) */
 #define SOCKADDR_BYTES_MAX 128
 /* The low bits of a registered file table entry are flags. */

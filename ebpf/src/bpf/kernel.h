@@ -97,6 +97,7 @@ struct inode {
 	struct super_block *i_sb;
 	unsigned long i_ino;
 	unsigned int i_nlink;
+	s64 i_size;
 	unsigned int i_generation;
 	struct hlist_head i_dentry;
 	void *i_private;
@@ -182,6 +183,7 @@ struct file {
 	struct inode *f_inode;
 	const struct file_operations *f_op;
 	unsigned int f_mode;
+	unsigned int f_flags;
 	void *private_data;
 	/* The reference count, biased by -1. */
 	file_ref_t f_ref;
@@ -769,6 +771,8 @@ static __always_inline u64 convert_open_flags(u64 flags)
 
 #define PROC_SUPER_MAGIC 0x9fa0
 #define AT_FDCWD -100
+/* Set by the kernel for every open without O_PATH. */
+#define O_LARGEFILE 0100000
 #define FMODE_READ 1
 #define FMODE_WRITE 2
 #define S_IFMT 0170000

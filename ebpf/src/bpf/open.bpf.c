@@ -3,6 +3,15 @@
 #include "real_path.h"
 #include "reserve.h"
 
+#define O_CREAT 0100
+#define O_EXCL 0200
+#define O_NOCTTY 0400
+#define O_TRUNC 01000
+#define O_CLOEXEC 02000000
+#define __O_TMPFILE 020000000
+/* An open file doesn't show whether these flags were requested. */
+#define FORGOTTEN_FLAGS (O_CREAT | O_EXCL | O_NOCTTY | O_TRUNC | O_LARGEFILE | O_CLOEXEC)
+
 struct user_open_how {
 	u64 flags;
 	u64 mode;
@@ -28,6 +37,23 @@ static __always_inline void fill_open_flags(struct open_record *record, struct s
 		record->resolve = scratch->call.submission.resolve;
 	record->flags = convert_open_flags(how.flags);
 	record->mode = how.mode;
+}
+
+/*
+ * Corrects openat2's flags and mode from the opened file. They were read from user memory, which
+ * another thread may have changed since the kernel copied it.
+ */
+static __always_inline void verify_open_how(struct open_record *record, struct file *file)
+{
+	u32 kept = convert_open_flags(BPF_CORE_READ(file, f_flags)) & ~FORGOTTEN_FLAGS;
+	bool is_stored = (record->file.mode & S_IFMT) == S_IFREG &&
+			 record->file.filesystem_magic != PROC_SUPER_MAGIC;
+
+	record->flags = kept | (record->flags & FORGOTTEN_FLAGS) | (record->created ? O_CREAT : 0);
+	if (record->flags & __O_TMPFILE || record->created)
+		record->mode |= record->file.mode & ~S_IFMT;
+	else if (is_stored && !BPF_CORE_READ(file, f_inode, i_size))
+		record->truncation_unknown = true;
 }
 
 static __always_inline bool has_shared_fdtable(void)
@@ -117,6 +143,8 @@ __noinline int record_open(void)
 	fill_open_flags(record, scratch);
 	record->generation = file ? inode_generation((u64)BPF_CORE_READ(file, f_inode)) : 0;
 	record->created = file && BPF_CORE_READ(file, f_mode) & FMODE_CREATED;
+	if (scratch->call.plan.open_how >= 0 && file && !record->uncertain)
+		verify_open_how(record, file);
 
 	/*
 	 * If the bulk ring is nearly full, the record can spill over to another ring (see

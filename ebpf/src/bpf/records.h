@@ -230,7 +230,8 @@ struct open_record {
 	/* Set if another thread may have replaced the descriptor before `file` was read. */
 	u32 uncertain;
 	u32 generation;
-	u32 padding;
+	/* Set if the file is empty, and only user memory says whether O_TRUNC emptied it. */
+	u32 truncation_unknown;
 };
 
 struct network_record {

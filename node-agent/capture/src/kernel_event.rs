@@ -346,6 +346,9 @@ pub struct Open {
     /// The search for `real_path` reached a limit.
     #[serde(deserialize_with = "or_default")]
     pub real_path_unknown: bool,
+    /// The file is empty, and only user memory says whether `O_TRUNC` emptied it.
+    #[serde(deserialize_with = "or_default")]
+    pub truncation_unknown: bool,
 }
 
 /// A socket address.

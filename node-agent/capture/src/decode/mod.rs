@@ -192,6 +192,7 @@ fn open(bytes: &[u8]) -> Option<KernelEventData> {
         file_uncertain: record.uncertain != 0,
         inode_generation: record.generation,
         real_path_unknown: is_truncated(record.real_path),
+        truncation_unknown: record.truncation_unknown != 0,
     }))
 }
 

@@ -50,7 +50,7 @@ pub(crate) fn open(
         result: Some(open.result),
         parameters: parameters(kind, open, &fd),
         fd: Some(fd),
-        trust: if is_certain {
+        trust: if is_certain && !open.truncation_unknown {
             Trust::Kernel
         } else {
             Trust::User
