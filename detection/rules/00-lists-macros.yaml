@@ -268,7 +268,7 @@
   condition: (evt.type in (open, openat, openat2, open_by_handle_at) and evt.is_open_read = true and fd.typechar = 'f' and not evt.failed = true)
 
 - macro: file_opened_for_writing
-  condition: (((evt.type in (open, openat, openat2, open_by_handle_at) and evt.is_open_write = true) or evt.type = creat) and fd.typechar = 'f' and not evt.failed = true)
+  condition: (((evt.type in (open, openat, openat2, open_by_handle_at) and (evt.is_open_write = true or evt.is_open_truncate = true)) or evt.type = creat) and fd.typechar = 'f' and not evt.failed = true)
 
 - macro: file_removed
   condition: (evt.type in (unlink, unlinkat) and not evt.failed = true)

@@ -37,6 +37,7 @@
       - {evt.type: unlinkat, fs.path.removed: /var/log/auth.log.1, proc.name: rm, origin.kind: login}
       - {evt.type: unlinkat, fs.path.removed: /var/log/nginx/access.log, proc.name: rm, origin.kind: login}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /var/log/wtmp, evt.arg.flags: O_RDWR, proc.exepath: /root/cleaner}
+      - {evt.type: openat, evt.is_open_truncate: true, fd.typechar: f, fs.path.written: /var/log/auth.log, evt.arg.flags: O_TRUNC|O_RDONLY}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /var/log/wtmp, evt.arg.flags: O_RDWR, proc.exepath: /usr/bin/last, proc.is_installed: false}
     quiet:
       - {evt.type: unlinkat, fs.path.removed: /var/log/nginx/access.log.9.gz, proc.name: rm, origin.kind: login}

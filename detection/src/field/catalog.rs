@@ -212,6 +212,8 @@ fields! {
     EvtIsOpenCreate "evt.is_open_create": Event Bool "BOOL" None [] "whether the syscall created the file that it opened";
     EvtIsOpenExec "evt.is_open_exec": Event Bool "BOOL" None [] "whether a file was created with execute permission";
     EvtIsOpenRead "evt.is_open_read": Event Bool "BOOL" None [] "whether a file was opened for reading; also true for failed attempts";
+    EvtIsOpenTruncate "evt.is_open_truncate": Event Bool "BOOL" None [] "whether a file was opened with O_TRUNC, which empties it even \
+         without write access; also true for failed attempts";
     EvtIsOpenWrite "evt.is_open_write": Event Bool "BOOL" None [] "whether a file was opened for writing; also true for failed attempts";
     EvtIsSyslog "evt.is_syslog": Event Bool "BOOL" None [] "whether the event writes to /dev/log";
     EvtIsTracingFork "evt.is_tracing_fork": Event Bool "BOOL" None [] "whether a ptrace call targets a child that still runs the caller's executable, \

@@ -27,7 +27,7 @@ pub use view::{EventView, origin_value};
 
 /// Open flags in Falco's encoding.
 pub(crate) mod access {
-    pub(crate) use super::view::{CREATE, CREATED, MODE_EXECUTE, READ, TEMPORARY, WRITE};
+    pub(crate) use super::view::{CREATE, CREATED, MODE_EXECUTE, READ, TEMPORARY, TRUNCATE, WRITE};
 }
 
 use tiercel_alert::{FieldValue, Text, Timestamp};

@@ -14,12 +14,13 @@ use crate::field::{FieldId, Fields, Value};
 /// Common cases of `open` calls, each of which gets a smaller rule group. Most events are read-only
 /// or failed opens, which most file rules can't match. The first applicable case wins.
 static OPEN_CASES: [Case; 3] = [
-    Case(&[NO_DESCRIPTOR, NO_WRITE, FAILED]),
-    Case(&[NO_WRITE]),
+    Case(&[NO_DESCRIPTOR, NO_WRITE, NO_TRUNCATE, FAILED]),
+    Case(&[NO_WRITE, NO_TRUNCATE]),
     Case(&[NO_DESCRIPTOR]),
 ];
 const NO_DESCRIPTOR: (FieldId, Value<'static>) = (FieldId::FdNum, Value::Signed(-1));
 const NO_WRITE: (FieldId, Value<'static>) = (FieldId::EvtIsOpenWrite, Value::Bool(false));
+const NO_TRUNCATE: (FieldId, Value<'static>) = (FieldId::EvtIsOpenTruncate, Value::Bool(false));
 const FAILED: (FieldId, Value<'static>) = (FieldId::EvtFailed, Value::Bool(true));
 
 /// A rule set's enabled rules, specialized for each event kind.

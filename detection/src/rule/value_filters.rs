@@ -100,7 +100,7 @@ fn provenance_prefilter(kind: EventKind) -> Terms {
     let writes = KernelTest::Bits {
         parameter: "flags",
         table: None,
-        mask: access::WRITE,
+        mask: access::WRITE | access::TRUNCATE,
     };
     Terms::test(writes).and(&successful_calls())
 }

@@ -808,6 +808,7 @@ fn comparison() -> impl Strategy<Value = String> {
         "evt.is_open_read = true",
         "evt.is_open_write = true",
         "evt.is_open_create = true",
+        "evt.is_open_truncate = true",
         "evt.is_open_exec = false",
         "evt.failed = true",
         "evt.res = SUCCESS",

@@ -172,6 +172,7 @@ fn lower_comparison(
         }
         FieldId::EvtIsOpenRead
         | FieldId::EvtIsOpenWrite
+        | FieldId::EvtIsOpenTruncate
         | FieldId::EvtIsOpenExec
         | FieldId::EvtIsOpenCreate => lower_access(
             kind,
@@ -306,6 +307,7 @@ fn lower_access(kind: EventKind, id: FieldId, holds_if_true: bool, holds_if_fals
         }
         (FieldId::EvtIsOpenRead, _) if is_open => flags(access::READ),
         (FieldId::EvtIsOpenWrite, _) if is_open => flags(access::WRITE),
+        (FieldId::EvtIsOpenTruncate, _) if is_open => flags(access::TRUNCATE),
         (FieldId::EvtIsOpenCreate, _) if is_open => flags(access::CREATED | access::TEMPORARY),
         _ => Terms::none(),
     }

@@ -12,6 +12,8 @@ pub(crate) const READ: u64 = 1;
 pub(crate) const WRITE: u64 = 1 << 1;
 /// `O_CREAT`: create the file if it doesn't exist.
 pub(crate) const CREATE: u64 = 1 << 2;
+/// `O_TRUNC`: empty the file, whatever the access mode.
+pub(crate) const TRUNCATE: u64 = 0x100;
 /// `O_TMPFILE`: create an unnamed file.
 pub(crate) const TEMPORARY: u64 = 0x2000;
 /// The syscall created the file.
@@ -120,6 +122,9 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         }
         FieldId::EvtIsOpenWrite => {
             Value::Bool(open_flags(view).is_some_and(|flags| flags & WRITE != 0))
+        }
+        FieldId::EvtIsOpenTruncate => {
+            Value::Bool(open_flags(view).is_some_and(|flags| flags & TRUNCATE != 0))
         }
         FieldId::EvtIsOpenExec => Value::Bool(creates_executable(view)),
         FieldId::EvtIsOpenCreate => {

@@ -17,7 +17,9 @@ mod process;
 mod render;
 
 pub use event_view::EventView;
-pub(crate) use generic::{CREATE, CREATED, MODE_EXECUTE, READ, TEMPORARY, WRITE, result_text};
+pub(crate) use generic::{
+    CREATE, CREATED, MODE_EXECUTE, READ, TEMPORARY, TRUNCATE, WRITE, result_text,
+};
 pub use origin::origin_value;
 
 use tiercel_alert::Timestamp;
@@ -85,6 +87,7 @@ impl<'a> EventView<'a> {
             FieldId::EvtFailed => Value::Bool(self.event.result? < 0),
             FieldId::EvtIsOpenRead => Value::Bool(generic::open_flags(*self)? & READ != 0),
             FieldId::EvtIsOpenWrite => Value::Bool(generic::open_flags(*self)? & WRITE != 0),
+            FieldId::EvtIsOpenTruncate => Value::Bool(generic::open_flags(*self)? & TRUNCATE != 0),
             _ => return None,
         })
     }

@@ -75,10 +75,8 @@ fn changed_path(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     view.event.result.filter(|result| *result >= 0)?;
     let kind = view.event.kind;
     let is_written = id == FieldId::FsPathWritten;
-    if is_written
-        && (kind == kinds::CREAT
-            || generic::open_flags(view).is_some_and(|flags| flags & generic::WRITE != 0))
-    {
+    let modifies = |flags| flags & (generic::WRITE | generic::TRUNCATE) != 0;
+    if is_written && (kind == kinds::CREAT || generic::open_flags(view).is_some_and(modifies)) {
         return descriptor::name(view).map(Value::text);
     }
 

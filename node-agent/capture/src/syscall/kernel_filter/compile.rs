@@ -37,6 +37,7 @@ const ACCESS_MODES: u32 = 4;
 /// The read and write bits in Falco's open flags.
 const FALCO_READ_WRITE: u64 = 3;
 const FALCO_WRITE: u64 = 2;
+const FALCO_TRUNCATE: u64 = 0x100;
 /// Falco's flag for an open that created the file, which is known only on syscall exit.
 const FALCO_CREATED: u64 = 0x4000;
 /// Falco's overlay layer flags, which don't depend on the call's arguments.
@@ -76,7 +77,7 @@ pub(super) fn compile(
     let is_write = [KernelTest::Bits {
         parameter: "flags",
         table: None,
-        mask: FALCO_WRITE,
+        mask: FALCO_WRITE | FALCO_TRUNCATE,
     }];
     let mut terms = Vec::from_iter(filter.terms().iter().map(|term| term.tests()));
     if passes_writes {
