@@ -142,6 +142,7 @@ enum Limit {
     Processes,
     Downloads,
     UnreadableArgument,
+    UnknownFile,
     Arguments,
     Environment,
     OriginalPath,
@@ -165,6 +166,9 @@ impl Limit {
             }
             KernelEventData::Network(call) => (call.destination_unreadable && call.result >= 0)
                 .then_some(Self::UnreadableArgument),
+            KernelEventData::Open(open) if open.result >= 0 && open.file.is_none() => {
+                Some(Self::UnknownFile)
+            }
             KernelEventData::Open(open) => open.real_path_unknown.then_some(Self::OriginalPath),
             KernelEventData::Dns(packet) => {
                 (packet.has_more_messages && !packet.is_answer).then_some(Self::DnsQueries)
@@ -186,6 +190,8 @@ impl Limit {
             }
             // The kernel occasionally migrates or swaps out a page during a call.
             Self::UnreadableArgument => Priority::Notice,
+            // Some io_uring programs skip completions for speed.
+            Self::UnknownFile => Priority::Notice,
             Self::Arguments | Self::Environment | Self::OriginalPath | Self::DnsQueries => {
                 Priority::Informational
             }
@@ -205,6 +211,7 @@ impl Limit {
             Self::Processes => ("processes", "ran while the process table was full"),
             Self::Downloads => ("downloads", "ran while the download table was full"),
             Self::UnreadableArgument => ("unreadable_argument", "passed an unreadable argument"),
+            Self::UnknownFile => ("unknown_file", "opened a file that couldn't be identified"),
             Self::Arguments => ("arguments", "has a command line that is too long"),
             Self::Environment => ("environment", "has an environment that is too large"),
             Self::OriginalPath => ("original_path", "opened a link that couldn't be traced"),
@@ -258,7 +265,9 @@ impl Attempt for LimitReached {
             text("user.name", &process.user.name),
         ];
         let cgroup = (key.limit == Limit::Cgroup).then_some(&process.cgroup);
-        if let Some(path) = cgroup.or(event.truncated_path()) {
+        let opened = event.fd.as_ref().map(|fd| &fd.name);
+        let opened = opened.filter(|_| key.limit == Limit::UnknownFile);
+        if let Some(path) = cgroup.or(opened).or(event.truncated_path()) {
             fields.push(text("path", path));
         }
         if let Some(container) = &process.container {

@@ -18,6 +18,7 @@ use regex::Regex;
 use tiercel_agent_capture::kernel_event::{EntryPoint, KernelEvent};
 use tiercel_agent_capture::{KernelSource, RequiredSyscalls};
 use tiercel_agent_enrich::{Enricher, LinuxHost, Options};
+use tiercel_alert::Alert;
 use tiercel_detection::event::{Event, SyscallInterface};
 use tiercel_detection::field::EventView;
 use tiercel_detection::output::Format;
@@ -289,6 +290,13 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
         1,
         "{text}"
     );
+
+    // The kernel never names the file that such a request opened, so the agent must say so.
+    let rule = "- {rule: r, desc: d, priority: INFO, condition: evt.type = openat and fd.name = /x, output: o}";
+    let alerts = crate::on_demand::detector(rule).handle(&captured.events);
+    let is_report =
+        |alert: &Alert| alert.output.contains("unknown_file") && alert.output.contains("/unseen");
+    assert!(alerts.iter().any(is_report), "{alerts:?}");
 
     // All 40 requests are reported even though their completions overflow the queue.
     assert_eq!(

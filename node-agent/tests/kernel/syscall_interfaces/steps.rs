@@ -372,13 +372,16 @@ pub(crate) fn evade(directory: &Path) {
     };
     let cwd = Fd(AT_FDCWD);
 
-    // This request posts no completion on success, so add a `nop` to have something to wait for.
+    // These requests post no completion on success, so add a `nop` to have something to wait for.
     let silent = path_ptr(&mut ring, "silent");
     ring.push(
         &opcode::UnlinkAt::new(cwd, silent)
             .build()
             .flags(squeue::Flags::SKIP_SUCCESS),
     );
+    let unseen = path_ptr(&mut ring, "unseen");
+    let create = opcode::OpenAt::new(cwd, unseen).flags(O_CREAT).build();
+    ring.push(&create.flags(squeue::Flags::SKIP_SUCCESS | squeue::Flags::IO_LINK));
     ring.push(&Ring::nop());
     ring.run(1);
 
