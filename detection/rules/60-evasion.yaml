@@ -252,7 +252,7 @@
     False positives: hardening scripts that use chattr.
     What to do: inspect the file with ls -l and lsattr, and check who has modified it since the alert.
   condition: >
-    ((evt.type in (chmod, fchmod, fchmodat) and evt.arg.mode contains S_IWOTH and not evt.arg.mode contains S_ISVTX and fs.path.name pmatch (/etc, /boot, binary_directories))
+    ((evt.type in (chmod, fchmod, fchmodat, fchmodat2) and evt.arg.mode contains S_IWOTH and not evt.arg.mode contains S_ISVTX and fs.path.name pmatch (/etc, /boot, binary_directories))
       or (program_started and proc.real_name = chattr and proc.args regex '(.* )?[-+=][A-Za-z]*[ia].*'))
     and not is_managed_change
   output: System file permissions or attributes changed | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]

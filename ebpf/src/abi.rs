@@ -346,7 +346,8 @@ structures! {
         file: FileObject,
         /// String argument.
         text: Span,
-        padding: u32,
+        /// Components of the process's root directory, leaf first.
+        root: Span,
     }
 
     /// A call that duplicates a file descriptor.

@@ -26,6 +26,15 @@ impl FieldId {
         )
     }
 
+    /// Returns whether the field holds a path argument that is also tested with symlinks resolved.
+    pub fn is_path_argument(self) -> bool {
+        self.is_changed_path()
+            || matches!(
+                self,
+                Self::FsPathName | Self::FsPathSource | Self::FsPathTarget
+            )
+    }
+
     /// Returns whether the field depends on the process's standard streams.
     pub fn depends_on_stdio(self) -> bool {
         matches!(
@@ -303,18 +312,16 @@ fields! {
     FdlistSports "fdlist.sports": Poll Text "CHARBUF" None [NOT_LIVE] "server ports of the polled file descriptors";
     FsKey "fs.key": Path Text "CHARBUF" None [] "unique ID of the opened or executed file (device, inode and inode generation); stable \
          across renames";
-    FsPathLinked "fs.path.linked": Path Text "CHARBUF" None [] "target of a new hard link or symlink; also matched after normalization and symlink \
-         resolution";
-    FsPathName "fs.path.name": Path Text "CHARBUF" None [] "path argument of a successful single-path syscall";
+    FsPathLinked "fs.path.linked": Path Text "CHARBUF" None [] "target of a new hard link or symlink; also matched after symlink resolution";
+    FsPathName "fs.path.name": Path Text "CHARBUF" None [] "path argument of a successful single-path syscall; also matched after symlink resolution";
     FsPathNameraw "fs.path.nameraw": Path Text "CHARBUF" None [] "fs.path.name as the program passed it";
-    FsPathRemoved "fs.path.removed": Path Text "CHARBUF" None [] "path that a successful syscall removed or renamed; also matched after normalization and \
-         symlink resolution";
-    FsPathSource "fs.path.source": Path Text "CHARBUF" None [] "source path of a successful two-path syscall";
+    FsPathRemoved "fs.path.removed": Path Text "CHARBUF" None [] "path that a successful syscall removed or renamed; also matched after symlink resolution";
+    FsPathSource "fs.path.source": Path Text "CHARBUF" None [] "source path of a successful two-path syscall; also matched after symlink resolution";
     FsPathSourceraw "fs.path.sourceraw": Path Text "CHARBUF" None [] "fs.path.source as the program passed it";
-    FsPathTarget "fs.path.target": Path Text "CHARBUF" None [] "target path of a successful two-path syscall";
+    FsPathTarget "fs.path.target": Path Text "CHARBUF" None [] "target path of a successful two-path syscall; also matched after symlink resolution";
     FsPathTargetraw "fs.path.targetraw": Path Text "CHARBUF" None [] "fs.path.target as the program passed it";
     FsPathWritten "fs.path.written": Path Text "CHARBUF" None [] "path that a successful syscall created, truncated or opened for writing, or the new path \
-         in a rename or link; also matched after normalization and symlink resolution";
+         in a rename or link; also matched after symlink resolution";
     GroupGid "group.gid": Group Unsigned "UINT32" None [] "effective group ID";
     GroupName "group.name": Group Text "CHARBUF" None [] "effective group name";
     IndicatorList "indicator.list": Indicator Text "CHARBUF" None [ON_DEMAND] "name of the first indicator list that contains the event's domain, remote address or hash";

@@ -757,7 +757,7 @@ fn depends_on_file_name(field: &FieldRef) -> bool {
             | FieldId::FdContainername
             | FieldId::FdContainerdirectory
             | FieldId::EvtArg
-    ) || field.id.is_changed_path()
+    ) || field.id.is_path_argument()
 }
 
 /// Collects the absolute paths in a condition.

@@ -35,6 +35,11 @@ __noinline int fill_target_file(u64 file_offset)
 #define FILE_FIELD_OFFSET(type) \
 	(FIXED_BYTES_MAX - sizeof(struct type) + offsetof(struct type, file))
 
+__noinline u32 append_root_directory(void)
+{
+	return append_struct_path(&BPF_CORE_READ(current_task(), fs)->root);
+}
+
 /* NULL doesn't count, because it's a valid argument to calls such as mount. */
 static __always_inline void flag_if_unreadable(struct user_path *path, struct scratch *scratch,
 					       s8 position)
@@ -63,6 +68,8 @@ __noinline int record_path(void)
 	flag_if_unreadable(&record->second, scratch, plan->second_path);
 	fill_target_file(FILE_FIELD_OFFSET(path_record));
 	record->text = copy_string_arg(scratch);
+	if (plan->first_path >= 0)
+		record->root = to_span(append_root_directory());
 
 	first = span_to_u32(record->first.raw);
 	second = span_to_u32(record->second.raw);

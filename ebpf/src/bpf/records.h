@@ -252,7 +252,8 @@ struct path_record {
 	struct user_path second;
 	struct file_object file;
 	struct span text;
-	u32 padding;
+	/* The process's root directory: NUL-terminated path components, leaf first. */
+	struct span root;
 };
 
 struct dup_record {

@@ -446,6 +446,9 @@ pub struct PathCall {
     /// A path argument couldn't be read.
     #[serde(deserialize_with = "or_default")]
     pub path_unreadable: bool,
+    /// The process's root directory, if it isn't the root of the mount namespace.
+    #[serde(deserialize_with = "or_default")]
+    pub root: Option<Text>,
 }
 
 /// Path arguments that changed between syscall entry and exit.

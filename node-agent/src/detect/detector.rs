@@ -466,7 +466,7 @@ fn configure_enricher(enricher: &mut Enricher, rules: &RuleSet, has_journal: boo
     enricher.configure_provenance(|fields| {
         rules.uses_field(fields) || (has_journal && fields(FieldId::ProcServerClient))
     });
-    enricher.set_path_resolution(rules.uses_field(FieldId::is_changed_path));
+    enricher.set_path_resolution(rules.uses_field(FieldId::is_path_argument));
     let reads_on_demand = rules.uses_field(|field| field.field().flags.has(FieldFlags::ON_DEMAND));
     enricher.configure_host_state(reads_on_demand, rules.hostnames());
 }

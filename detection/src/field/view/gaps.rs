@@ -19,14 +19,11 @@ impl FieldId {
 
     /// Returns whether the field holds a resolved path, which may contain [`path::GAP`].
     pub(crate) fn is_resolved_path(self) -> bool {
-        self.is_changed_path()
+        self.is_path_argument()
             || matches!(
                 self,
                 Self::FdName
                     | Self::FdDirectory
-                    | Self::FsPathName
-                    | Self::FsPathSource
-                    | Self::FsPathTarget
                     | Self::ProcExepath
                     | Self::ProcPexepath
                     | Self::ProcAexepath

@@ -2,7 +2,7 @@
 
 use super::super::{Argument, FieldId, FieldRef, FieldType, Value};
 use super::event_view::EventView;
-use super::{descriptor, errno, render};
+use super::{descriptor, errno, paths, render};
 use crate::event::{EventKind, FdKind, Parameter, ParameterValue, SyscallInterface, Trust, kinds};
 use crate::output_context::time;
 
@@ -287,14 +287,13 @@ pub(super) fn test_parameter(
 }
 
 /// Returns whether a parameter holds the path of the event's descriptor.
-fn is_fd_path(view: EventView<'_>, value: &ParameterValue) -> bool {
+pub(super) fn is_fd_path(view: EventView<'_>, value: &ParameterValue) -> bool {
     let ParameterValue::Path { given, resolved } = value else {
         return false;
     };
-    view.event
-        .fd
-        .as_ref()
-        .is_some_and(|fd| fd.name == *resolved.as_ref().unwrap_or(given))
+    let path = paths::normalized(resolved.as_ref().unwrap_or(given));
+    let fd = view.event.fd.as_ref();
+    fd.is_some_and(|fd| Value::text(&fd.name) == path)
 }
 
 /// Returns the absolute path argument of an `*at` syscall.
@@ -316,14 +315,16 @@ fn absolute_path<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'
     // `evt.abspath.dst` selects the second path. `evt.abspath.src` and plain `evt.abspath` (an
     // empty key) select the first.
     let wants_first_path = matches!(argument, Argument::Key(key) if &**key != "dst");
-    let mut paths = view.event.parameters.iter().filter_map(|parameter| {
+    let mut arguments = view.event.parameters.iter().filter_map(|parameter| {
         let ParameterValue::Path { given, resolved } = &parameter.value else {
             return None;
         };
         Some(resolved.as_ref().unwrap_or(given))
     });
     let path_index = usize::from(!wants_first_path);
-    paths.nth(path_index).map(|path| Value::text(path))
+    arguments
+        .nth(path_index)
+        .map(|path| paths::normalized(path))
 }
 
 /// Returns the number of bytes read or written, or `None` unless the event is a successful I/O

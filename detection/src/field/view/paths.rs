@@ -4,6 +4,7 @@
 use super::super::{FieldId, Value};
 use super::event_view::EventView;
 use super::{descriptor, generic};
+use crate::event::path::{is_normalized, normalize};
 use crate::event::{Event, EventKind, ParameterValue, kinds};
 
 /// Returns an `fs.*` field's value, or `None` if the event doesn't have it.
@@ -80,12 +81,7 @@ fn changed_path(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         return descriptor::name(view).map(Value::text);
     }
 
-    let parameter = changed_parameter(kind, id)?;
-    match view.path_alias {
-        Some(alias) if is_written => alias.new.as_deref().map(Value::text),
-        Some(alias) => alias.old.as_deref().map(Value::text),
-        None => path(view, parameter, false),
-    }
+    path(view, changed_parameter(kind, id)?, false)
 }
 
 /// Returns the name of the parameter that holds the written, removed or linked path, as selected by
@@ -146,7 +142,7 @@ fn path_parameter(kind: EventKind) -> Option<&'static str> {
         | kinds::OPEN
         | kinds::OPENAT
         | kinds::OPENAT2 => "name",
-        kinds::CHMOD | kinds::FCHMODAT => "filename",
+        kinds::CHMOD | kinds::FCHMODAT | kinds::FCHMODAT2 => "filename",
         kinds::FCHOWNAT => "pathname",
         kinds::QUOTACTL => "special",
         _ => return None,
@@ -169,12 +165,32 @@ fn source_and_target(kind: EventKind) -> Option<(&'static str, &'static str)> {
     reason = "the other values are not paths"
 )]
 fn path<'a>(view: EventView<'a>, parameter: &str, is_raw: bool) -> Option<Value<'a>> {
-    match &generic::find_parameter(view, parameter)?.value {
-        ParameterValue::Path { given, resolved } => match (is_raw, resolved) {
-            (false, Some(resolved)) => Some(Value::text(resolved)),
-            _ => Some(Value::text(given)),
-        },
-        ParameterValue::Text(text) => Some(Value::text(text)),
-        _ => None,
+    let value = &generic::find_parameter(view, parameter)?.value;
+    let (given, resolved) = match value {
+        ParameterValue::Path { given, resolved } => (given, resolved.as_ref()),
+        ParameterValue::Text(text) => (text, None),
+        _ => return None,
+    };
+    if is_raw {
+        return Some(Value::text(given));
+    }
+
+    let alias = match (view.path_alias, parameter) {
+        (Some(alias), "oldpath" | "target") => alias.old.as_ref(),
+        (Some(alias), _) => alias.new.as_ref().or(alias.old.as_ref()),
+        (None, _) => view.fd_alias.filter(|_| generic::is_fd_path(view, value)),
+    };
+    Some(match alias.or(resolved) {
+        Some(path) => Value::text(path),
+        None => normalized(given),
+    })
+}
+
+/// Normalizes an absolute path. A relative one, such as a symlink's target, is left unchanged.
+pub(super) fn normalized(given: &str) -> Value<'_> {
+    if given.starts_with('/') && !is_normalized(given) {
+        Value::owned(normalize(given))
+    } else {
+        Value::text(given)
     }
 }

@@ -235,6 +235,7 @@ fn path(bytes: &[u8]) -> Option<KernelEventData> {
         text: tail.text(record.text),
         path_unreadable: (record.first.flags | record.second.flags) & abi::USER_PATH_UNREADABLE
             != 0,
+        root: (record.root.length != 0).then(|| tail.path(record.root)),
     }))
 }
 

@@ -4,6 +4,7 @@
 //! A symlink can change between the syscall and the lookup, so resolved paths are only used as
 //! aliases. Rules always see the original path as well.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use tiercel_agent_capture::kernel_event::{FileObject, PathCall, UserPath};
@@ -11,7 +12,7 @@ use tiercel_agent_host::host_files::NamedFile;
 use tiercel_alert::Text;
 use tiercel_detection::event::{EventKind, PathAlias, Process, kinds, path};
 
-use super::{ParameterContext, uint};
+use super::{ParameterContext, int, uint};
 use crate::host::Host;
 
 /// Returns the symlink-resolved paths for a successful syscall that modifies files by name, if they
@@ -54,15 +55,16 @@ fn resolved_paths(
     call: &PathCall,
     context: &mut ParameterContext<'_>,
 ) -> Option<PathAlias> {
-    let first = &call.first;
-    let (old, new) = match (kind, &call.second) {
+    let locate = |given| outside_chroot(given, call.root.as_deref());
+    let (first, second) = (&*locate(&call.first), call.second.as_ref().map(locate));
+
+    let (old, new) = match (kind, &second) {
         (kinds::UNLINK | kinds::UNLINKAT | kinds::RMDIR, _) => {
             (Some(resolve_nofollow(first, context)), None)
         }
         (kinds::MKDIR | kinds::MKDIRAT | kinds::MKNOD | kinds::MKNODAT, _) => {
             (None, Some(resolve_nofollow(first, context)))
         }
-        (kinds::TRUNCATE, _) => (None, Some(canonicalize(&make_absolute(first), context))),
         (kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2, Some(second)) => (
             Some(resolve_nofollow(first, context)),
             Some(resolve_nofollow(second, context)),
@@ -84,9 +86,61 @@ fn resolved_paths(
                 Some(link),
             )
         }
-        _ => return None,
+        _ => {
+            let follows_symlink = follows_symlink(kind, call)?;
+            let file = if first.raw.is_empty() {
+                first.directory.clone()
+            } else if follows_symlink {
+                canonicalize(&make_absolute(first), context)
+            } else {
+                resolve_nofollow(first, context)
+            };
+            (None, Some(file))
+        }
     };
     Some(PathAlias { old, new })
+}
+
+/// Returns whether a call that changes a file's attributes follows a symlink in the last component,
+/// or `None` for other calls.
+fn follows_symlink(kind: EventKind, call: &PathCall) -> Option<bool> {
+    let [_, _, third, fourth, fifth, _] = call.arguments.map(int);
+    let flags = match kind {
+        kinds::TRUNCATE
+        | kinds::CHMOD
+        | kinds::FCHMODAT
+        | kinds::CHOWN
+        | kinds::SETXATTR
+        | kinds::REMOVEXATTR
+        | kinds::UTIME
+        | kinds::UTIMES
+        | kinds::FUTIMESAT => 0,
+        kinds::LCHOWN | kinds::LSETXATTR | kinds::LREMOVEXATTR => libc::AT_SYMLINK_NOFOLLOW,
+        kinds::SETXATTRAT => third,
+        kinds::FCHMODAT2 | kinds::UTIMENSAT => fourth,
+        kinds::FCHOWNAT => fifth,
+        _ => return None,
+    };
+    Some(flags & libc::AT_SYMLINK_NOFOLLOW == 0)
+}
+
+/// Rewrites a path that a process used inside `root` for use outside it, where `..` no longer stops
+/// at that directory.
+fn outside_chroot<'a>(given: &'a UserPath, root: Option<&str>) -> Cow<'a, UserPath> {
+    let Some(root) = root.filter(|_| !given.raw.is_empty()) else {
+        return Cow::Borrowed(given);
+    };
+    let directory = match given.directory.strip_prefix(root) {
+        Some(inside) if inside.is_empty() || inside.starts_with('/') => inside,
+        _ if given.raw.starts_with('/') => "",
+        _ => return Cow::Borrowed(given),
+    };
+
+    let inside = path::normalize(&format!("{directory}/{}", given.raw));
+    Cow::Owned(UserPath {
+        raw: format!("{root}{inside}").into(),
+        ..UserPath::default()
+    })
 }
 
 /// Returns the file that an open call's path currently refers to.
