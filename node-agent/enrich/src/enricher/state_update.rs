@@ -331,29 +331,15 @@ impl Enricher {
         self.open_logins.add(id, &self.processes);
     }
 
-    /// Updates the working directory after `chdir` or `fchdir`. As in Falco, `chdir` paths are
-    /// resolved lexically.
+    /// Updates the working directory after `chdir` or `fchdir`.
     fn change_directory(&mut self, id: ProcessInstance, call: &PathCall) {
-        let directory = match kind_for_syscall(call.syscall) {
-            Some(kinds::CHDIR) => {
-                let Some(process) = self.processes.get(id) else {
-                    return;
-                };
-                let from = if call.first.directory.is_empty() {
-                    &process.cwd
-                } else {
-                    &call.first.directory
-                };
-                path::absolute(from, &call.first.raw)
-            }
-            Some(kinds::FCHDIR) => match &call.file {
-                Some(file) => file.path.to_string(),
-                None => return,
-            },
-            _ => return,
+        let (Some(kinds::CHDIR | kinds::FCHDIR), Some(directory)) =
+            (kind_for_syscall(call.syscall), &call.file)
+        else {
+            return;
         };
 
-        let cwd: Text = path::with_trailing_slash(&directory).into();
+        let cwd: Text = path::with_trailing_slash(&directory.path).into();
         self.processes.update(id, |process| process.cwd = cwd);
     }
 

@@ -2,7 +2,8 @@
 
 use expect_test::{Expect, expect};
 use tiercel_agent_capture::kernel_event::{
-    CgroupChange, CodeFile, ExeLocation, KernelEvent, KernelEventData, PathCall, Scalar, UserPath,
+    CgroupChange, CodeFile, ExeLocation, FileObject, KernelEvent, KernelEventData, PathCall,
+    Scalar, UserPath,
 };
 use tiercel_agent_host::host_files::{INITIAL_PID_NAMESPACE, MOUNT_NAMESPACE, PID_NAMESPACE};
 use tiercel_detection::event::{KindSet, kinds};
@@ -51,17 +52,23 @@ fn parse_event(line: &str) -> KernelEvent {
     }
 }
 
-fn chdir(pid: u32, path: &str) -> KernelEvent {
+/// Changes to `directory` through a symlink, so that only the kernel knows where it leads.
+fn chdir(pid: u32, directory: &str) -> KernelEvent {
     let first = UserPath {
         directory_fd: -100,
-        raw: path.into(),
+        raw: "link".into(),
         ..UserPath::default()
     };
+    let file = Some(FileObject {
+        path: directory.into(),
+        ..FileObject::default()
+    });
     kernel_event(
         pid,
         KernelEventData::Path(PathCall {
             syscall: 80,
             first,
+            file,
             ..PathCall::default()
         }),
     )
@@ -218,10 +225,10 @@ fn events_after_the_exit_still_have_their_process() {
 fn chdir_and_setuid_update_the_process() {
     check(
         "
-        chdir 100 ../tmp/x
+        chdir 100 /tmp/x
         open 100 ?
         setuid 100 1000 ?
-        chdir 100 y ?
+        chdir 100 /tmp/x/y ?
         ",
         expect![[r#"
             openat: bash(100) [bash /root/run.sh] exe=/usr/bin/bash cwd=/tmp/x/ user=root parent=1 < init(1)
