@@ -616,6 +616,8 @@ pub const DNS_COUNTERS_INDEX: u32 = 1;
 pub const HEADER_COMPAT: u8 = 1;
 /// [`RecordHeader::flags`]: an io_uring request.
 pub const HEADER_IO_URING: u8 = 2;
+/// [`RecordHeader::flags`]: the arguments came from user memory, through `socketcall`.
+pub const HEADER_SOCKETCALL: u8 = 4;
 
 /// [`FileObject::flags`]: the other fields are set.
 pub const FILE_PRESENT: u32 = 1;

@@ -4,6 +4,10 @@
 #include "ring_buffer.h"
 
 #define TCP_SYN_SENT 2
+/* The socketcall(2) operation. */
+#define SYS_CONNECT 3
+/* Only x86 has socketcall(2). */
+#define NR_CONNECT 42
 
 /*
  * Returns whether the current thread is in connect(2). An entry in `connecting` is only removed
@@ -13,6 +17,7 @@
  */
 static __always_inline bool is_in_connect(void)
 {
+	u64 arguments[6];
 	struct call_row *row;
 	u32 nr;
 
@@ -23,6 +28,10 @@ static __always_inline bool is_in_connect(void)
 	row = bpf_map_lookup_elem(&calls, &nr);
 	if (row && in_compat_syscall()) {
 		nr = row->compat;
+		if (nr == COMPAT_SOCKETCALL) {
+			read_compat_arguments(arguments, current_pt_regs());
+			nr = arguments[0] == SYS_CONNECT ? NR_CONNECT : COMPAT_NONE;
+		}
 		row = bpf_map_lookup_elem(&calls, &nr);
 	}
 	return row && row->plan.flags & PLAN_CONNECTS;

@@ -451,6 +451,7 @@ struct sock {
 	struct socket *sk_socket;
 	u16 sk_type;
 	u16 sk_protocol;
+	u8 sk_userlocks;
 	u32 sk_max_ack_backlog;
 	struct bpf_local_storage *sk_bpf_storage;
 };

@@ -11,6 +11,9 @@
 
 #define SOCK_DGRAM 2
 #define SOCK_RAW 3
+/* Set in `sk_userlocks` if the process chose the socket's port. */
+#define SOCK_BINDPORT_LOCK 8
+#define NR_BIND 49
 
 /* A socket call's address and first data buffer, regardless of how they were passed. */
 struct message {
@@ -185,7 +188,7 @@ static __always_inline bool is_filtered_by_peer(struct scratch *scratch, s32 fd,
 	if (!filter || scratch->call.alternatives & ~filter->with_new_peer)
 		return false;
 
-	if (may_change_peer(fd, message->address, message->address_length))
+	if (is_fast_open(scratch) || may_change_peer(fd, message->address, message->address_length))
 		return false;
 	count_filtered(FILTERED_VALUES);
 	return true;
@@ -197,6 +200,14 @@ static __always_inline bool transferred_datagram(const struct call *call,
 {
 	return (socket->kind == SOCK_DGRAM || socket->kind == SOCK_RAW) &&
 	       (call->plan.data >= 0 || call->plan.message >= 0) && call->result >= 0;
+}
+
+static __always_inline bool has_chosen_port(struct file *file)
+{
+	struct socket *socket = BPF_CORE_READ(file, private_data);
+	struct sock *sock = BPF_CORE_READ(socket, sk);
+
+	return BPF_CORE_READ_BITFIELD_PROBED(sock, sk_userlocks) & SOCK_BINDPORT_LOCK;
 }
 
 __noinline int record_network(void)
@@ -225,6 +236,10 @@ __noinline int record_network(void)
 	file = socket_file(scratch, fd);
 	if (file && is_socket(file))
 		fill_socket(&record->socket, file);
+	/* Like Falco, report port 0 if the process let the kernel pick one. */
+	if (scratch->call.plan.number == NR_BIND && record->socket.present &&
+	    !has_chosen_port(file))
+		record->socket.local_port = 0;
 
 	if (is_filtered_by_ports(scratch, &record->socket))
 		return 0;

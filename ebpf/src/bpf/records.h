@@ -35,6 +35,8 @@ struct span {
 
 #define HEADER_COMPAT 1
 #define HEADER_IO_URING 2
+/* The arguments came from user memory, through the 32-bit socketcall(2). */
+#define HEADER_SOCKETCALL 4
 
 struct record_header {
 	u64 boot_ns;

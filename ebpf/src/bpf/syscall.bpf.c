@@ -82,8 +82,10 @@ static __always_inline struct call_row *decode_compat_syscall(struct call_row *r
 
 	read_compat_arguments(call->arguments, regs);
 	call->header_flags = HEADER_COMPAT;
-	if (native == COMPAT_SOCKETCALL)
+	if (native == COMPAT_SOCKETCALL) {
+		call->header_flags |= HEADER_SOCKETCALL;
 		native = unpack_socketcall(call->arguments);
+	}
 	return bpf_map_lookup_elem(&calls, &native);
 }
 
@@ -126,6 +128,9 @@ static __always_inline bool record_syscall(struct pt_regs *regs, u32 nr, long re
 	scratch->call.result = result;
 	scratch->call.connecting_sock = row->plan.flags & PLAN_CONNECTS ? take_connecting_sock()
 									: 0;
+	/* With the kernel's socket, nothing depends on the arguments. */
+	if (scratch->call.connecting_sock)
+		scratch->call.header_flags &= ~HEADER_SOCKETCALL;
 
 	/*
 	 * The plan's fixed argument filter always applies. The value filter, which is derived from

@@ -102,6 +102,17 @@ static __always_inline u32 match_errno(const struct value_filter *filter, s64 re
 	return error < ERRNOS_MAX ? filter->by_errno[error] : ~0U;
 }
 
+#define MSG_FASTOPEN 0x20000000
+
+/* Returns whether a send connects its socket, whatever user memory now says about its address. */
+static __always_inline bool is_fast_open(struct scratch *scratch)
+{
+	struct call_plan *plan = &scratch->call.plan;
+	bool is_single_message = plan->message >= 0 && !(plan->flags & PLAN_MMSG);
+
+	return scratch->call.arguments[is_single_message ? 2 : 3] & MSG_FASTOPEN;
+}
+
 static __always_inline u64 read_msg_name(struct scratch *scratch)
 {
 	void *header = (void *)syscall_arg(scratch, scratch->call.plan.message);
@@ -120,7 +131,7 @@ static __always_inline u64 choice_value(const struct value_filter *filter, struc
 	case CHOICE_RESULT:
 		return scratch->call.result;
 	case CHOICE_MESSAGE_ADDRESS:
-		return read_msg_name(scratch);
+		return is_fast_open(scratch) ?: read_msg_name(scratch);
 	default:
 		return syscall_arg(scratch, filter->choice);
 	}

@@ -29,6 +29,8 @@ pub enum EntryPoint {
     Compat,
     /// io_uring; the task is the one that submitted the request or that owns the ring.
     IoUring,
+    /// The 32-bit `socketcall`, whose arguments were read from user memory.
+    Socketcall,
 }
 
 /// An event emitted by a BPF program.

@@ -69,6 +69,8 @@ pub(crate) fn kernel_event(bytes: &[u8]) -> Result<KernelEvent, DecodeError> {
 fn entry_point(flags: u8) -> EntryPoint {
     if flags & abi::HEADER_IO_URING != 0 {
         EntryPoint::IoUring
+    } else if flags & abi::HEADER_SOCKETCALL != 0 {
+        EntryPoint::Socketcall
     } else if flags & abi::HEADER_COMPAT != 0 {
         EntryPoint::Compat
     } else {

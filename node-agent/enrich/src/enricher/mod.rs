@@ -628,7 +628,7 @@ impl Enricher {
 fn syscall_interface(entry: EntryPoint) -> SyscallInterface {
     match entry {
         EntryPoint::Syscall => SyscallInterface::Syscall,
-        EntryPoint::Compat => SyscallInterface::Compat,
+        EntryPoint::Compat | EntryPoint::Socketcall => SyscallInterface::Compat,
         EntryPoint::IoUring => SyscallInterface::IoUring,
     }
 }
@@ -638,6 +638,7 @@ fn syscall_interface(entry: EntryPoint) -> SyscallInterface {
 fn trust(payload_trust: Trust, kernel_event: &KernelEvent) -> Trust {
     match (kernel_event.entry_point, &kernel_event.data) {
         (EntryPoint::IoUring, KernelEventData::Path(_)) => Trust::Kernel,
+        (EntryPoint::Socketcall, _) => Trust::User,
         _ => payload_trust,
     }
 }

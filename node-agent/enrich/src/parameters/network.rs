@@ -13,7 +13,7 @@ use super::{
     EventPayload, ParameterContext, bytes, choice, empty, errno, flags, hex, int, missing, new_fd,
     no_descriptor, resolved_fd, signed, text_or_null, uint, unknown_descriptor, unsigned,
 };
-use crate::sockets::{self, AF_UNIX, SocketState};
+use crate::sockets::{self, AF_UNIX, SOCK_STREAM, SocketState};
 
 /// The result of a `connect` that hasn't completed yet (`-EINPROGRESS`). The socket is treated as
 /// connected.
@@ -49,10 +49,9 @@ pub(crate) fn network(
         _ => other_call(kind, call, context),
     };
 
-    let trust = if call.socket.is_some() && !depends_on_user_memory(kind, call) {
-        Trust::Kernel
-    } else {
-        Trust::User
+    let trust = match &call.socket {
+        Some(socket) if !depends_on_user_memory(kind, call, socket) => Trust::Kernel,
+        Some(_) | None => Trust::User,
     };
     EventPayload {
         kind,
@@ -73,15 +72,29 @@ fn continues_connecting(kind: EventKind, call: &Network) -> bool {
 }
 
 /// Returns whether the event's address was read from user memory, where another thread could have
-/// changed it. This applies to sends with a destination address and to failed `connect` and `bind`
-/// calls.
-fn depends_on_user_memory(kind: EventKind, call: &Network) -> bool {
+/// changed or removed it. The kernel's socket has the address only if it was bound or connected.
+fn depends_on_user_memory(kind: EventKind, call: &Network, socket: &SocketObject) -> bool {
+    let has_failed = call.result < 0 && call.result != IN_PROGRESS;
+    let has_peer = match socket.family {
+        AF_UNIX => socket.remote.is_some(),
+        _ => connected_peer(socket).is_some(),
+    };
+
     match kind {
-        kinds::CONNECT => call.result < 0 && call.result != IN_PROGRESS,
-        kinds::BIND => call.result < 0,
-        kinds::SENDTO | kinds::SENDMSG | kinds::SENDMMSG => call.address_argument.is_some(),
+        kinds::CONNECT => has_failed || !has_peer,
+        kinds::BIND => has_failed,
+        kinds::SENDTO
+        | kinds::SENDMSG
+        | kinds::SENDMMSG
+        | kinds::RECVFROM
+        | kinds::RECVMSG
+        | kinds::RECVMMSG => socket.kind != SOCK_STREAM || !has_peer,
         _ => false,
     }
+}
+
+fn connected_peer(socket: &SocketObject) -> Option<Endpoint> {
+    sockets::endpoint(socket.remote.as_ref()).filter(|endpoint| endpoint.port != 0)
 }
 
 fn socket(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
@@ -135,12 +148,7 @@ fn connect_socket(
     let connected = call.result >= 0 || call.result == IN_PROGRESS;
 
     let requested = sockets::endpoint(call.address_argument.as_ref());
-    let actual = sockets::endpoint(socket.remote.as_ref()).filter(|endpoint| endpoint.port != 0);
-    let peer = if connected {
-        actual.or(requested)
-    } else {
-        requested
-    };
+    let peer = connected_peer(socket).filter(|_| connected).or(requested);
     let state = SocketState {
         role: Role::Client,
         peer,
@@ -224,14 +232,12 @@ fn accept(
 fn bind(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
     let number = i64::from(call.fd);
 
-    // A completed io_uring request no longer points to the requested address, so fall back to the
-    // socket's local address.
     let local = call
         .socket
         .as_ref()
         .and_then(|socket| socket.local.as_ref());
     let actual = local.filter(|_| call.result >= 0);
-    let given = call.address_argument.as_ref().or(actual);
+    let given = actual.or(call.address_argument.as_ref());
 
     let fd = match &call.socket {
         Some(socket) if call.result >= 0 => bind_socket(number, socket, given, context),
@@ -254,11 +260,8 @@ fn bind_socket(
     given: Option<&Address>,
     context: &mut ParameterContext<'_>,
 ) -> FileDescriptor {
-    let local = sockets::endpoint(socket.local.as_ref());
-
-    // Prefer the requested address, where port 0 means that the kernel picks the port.
-    let endpoint = sockets::endpoint(given).or(local);
-    let is_server = endpoint.is_some_and(|endpoint| endpoint.port != 0);
+    // Port 0 means that the kernel picked the port.
+    let is_server = sockets::endpoint(given).is_some_and(|endpoint| endpoint.port != 0);
     let state = SocketState {
         role: if is_server {
             Role::Server
@@ -404,7 +407,7 @@ fn fast_open_descriptor(
 
     let state = SocketState {
         role: Role::Client,
-        peer,
+        peer: connected_peer(socket).or(peer),
         connected: true,
     };
     let name_changed = set_state(socket, state, context);
