@@ -23,7 +23,7 @@ rules:
 capture:
   source: kernel                    # or `recording` to replay the capture file at `capture.recording`
   # ring_buffer_size: 8MiB          # file event buffer (4MiB on up to 4 CPUs); buffers for rarer events are half this size
-  cgroup_rate_limit: 10000          # file events per second per cgroup while the ring buffer is nearly full; 0 means no limit
+  cgroup_rate_limit: 10000          # events per second per cgroup while their ring buffer is nearly full; 0 means no limit
   kernel_filtering: true            # filter events in the kernel if no rule can match them
   # How to handle dropped events, like Falco's syscall_event_drops. Actions: ignore, or any of log, alert and exit.
   event_drops: {actions: [log, alert], threshold: 0, rate: 0.1, max_burst: 1}

@@ -564,9 +564,9 @@ structures! {
     }
 
     /// A cgroup's drop counters and rate limiter state.
-    CgroupAccount = "cgroup_account", 40 bytes {
-        /// The time up to which the cgroup's rate limit budget is spent, in nanoseconds since boot.
-        used_until_ns: u64,
+    CgroupAccount = "cgroup_account", 56 bytes {
+        /// The time up to which each class's rate limit budget is spent, in nanoseconds since boot.
+        used_until_ns: [u64; 3],
         /// Bulk records that were dropped because they exceeded the cgroup's rate limit.
         rate_limited: u64,
         /// Records dropped because the ring buffer was full, by class.

@@ -240,7 +240,7 @@ static __always_inline void emit_message(struct __sk_buff *skb, struct dns_recor
 	__sync_fetch_and_add(&counter->captured[CLASS_BULK], 1);
 	record->header.sequence = counter->captured[CLASS_BULK];
 
-	if (is_bulk_ring_congested() && exceeds_cgroup_rate(get_account(cgroup))) {
+	if (is_congested(CLASS_BULK) && exceeds_cgroup_rate(cgroup, CLASS_BULK)) {
 		__sync_fetch_and_add(&counter->rate_limited, 1);
 		return;
 	}

@@ -25,8 +25,8 @@ const volatile u32 config_host_mounts = 0;
 /* Per-cgroup rate limiting starts when the bulk ring has more than this many unread bytes. */
 const volatile u32 config_fair_bytes = 0;
 /*
- * The per-cgroup rate limit: one bulk record per interval, plus a burst allowance. An interval of 0
- * disables the limit.
+ * The per-cgroup rate limit: one record of each class per interval, plus a burst allowance. An
+ * interval of 0 disables the limit.
  */
 const volatile u64 config_fair_interval_ns = 0;
 const volatile u64 config_fair_burst_ns = 0;
@@ -236,7 +236,7 @@ struct {
 
 /* A cgroup's drop counters and rate limiter state. */
 struct cgroup_account {
-	u64 used_until_ns;
+	u64 used_until_ns[CLASS_COUNT];
 	u64 rate_limited;
 	u64 dropped[CLASS_COUNT];
 };
@@ -248,8 +248,8 @@ struct cgroup_account {
 #define ACCOUNTS_MAX 1024
 
 /*
- * Keyed by cgroup ID. Only updated when a record is dropped or the bulk ring is nearly full, so
- * there's no overhead in the common case.
+ * Keyed by cgroup ID. Only updated when a record is dropped or a ring is nearly full, so there's
+ * no overhead in the common case.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);

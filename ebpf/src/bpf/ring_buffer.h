@@ -162,22 +162,32 @@ static __always_inline struct cgroup_account *get_account(u64 cgroup)
 	return bpf_map_lookup_elem(&cgroup_accounts, &cgroup);
 }
 
-/* Returns whether the bulk ring is full enough for per-cgroup rate limits to apply. */
-static __always_inline bool is_bulk_ring_congested(void)
+/* Returns whether a ring is three-quarters full, which is when per-cgroup rate limits apply. */
+static __always_inline bool is_congested(u32 class)
 {
-	return config_fair_interval_ns && usage_exceeds(&bulk, config_fair_bytes);
+	if (!config_fair_interval_ns)
+		return false;
+	if (class == CLASS_CRITICAL)
+		return usage_exceeds(&critical, config_process_bytes / 2 * 3);
+	if (class == CLASS_NORMAL)
+		return usage_exceeds(&normal, config_process_bytes / 2 * 3);
+	return usage_exceeds(&bulk, config_fair_bytes);
 }
 
 /*
- * Returns true, and counts the record as rate-limited, if the cgroup is over its rate limit.
- * Otherwise, charges the cgroup for one record.
+ * Returns true if the cgroup is over its rate limit for the class. Otherwise, charges the cgroup
+ * for one record. Bulk records over the limit are counted as rate-limited.
  */
-static __always_inline bool exceeds_cgroup_rate(struct cgroup_account *account)
+__noinline int exceeds_cgroup_rate(u64 cgroup, u64 class)
 {
-	if (!account ||
-	    !exceeds_rate(&account->used_until_ns, config_fair_interval_ns, config_fair_burst_ns))
+	struct cgroup_account *account = get_account(cgroup);
+
+	if (!account || class >= CLASS_COUNT ||
+	    !exceeds_rate(&account->used_until_ns[class], config_fair_interval_ns,
+			  config_fair_burst_ns))
 		return false;
-	__sync_fetch_and_add(&account->rate_limited, 1);
+	if (class == CLASS_BULK)
+		__sync_fetch_and_add(&account->rate_limited, 1);
 	return true;
 }
 
@@ -212,7 +222,7 @@ __noinline int emit(u32 fixed_bytes, u32 class)
 	struct class_counters *counter = bpf_map_lookup_elem(&counters, &zero);
 	struct record_header *header;
 	u64 tail_bytes;
-	bool full;
+	bool full, is_limited;
 	u32 size;
 
 	if (!scratch || !counter)
@@ -242,10 +252,11 @@ __noinline int emit(u32 fixed_bytes, u32 class)
 		return !output(class, header, size);
 	header->sequence = ++counter->captured[class];
 
-	if (class == CLASS_BULK && is_bulk_ring_congested() &&
-	    exceeds_cgroup_rate(get_account(bpf_get_current_cgroup_id())))
+	/* Records of the other classes matter more, so they count as dropped either way. */
+	is_limited = is_congested(class) && exceeds_cgroup_rate(bpf_get_current_cgroup_id(), class);
+	if (is_limited && class == CLASS_BULK)
 		counter->rate_limited++;
-	else if (full || output(class, header, size))
+	else if (is_limited || full || output(class, header, size))
 		count_dropped(counter, class);
 	else
 		return true;

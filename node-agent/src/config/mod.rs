@@ -238,7 +238,7 @@ pub struct WebhookTls {
 pub struct CaptureConfig {
     /// The event source.
     pub source: CaptureSource,
-    /// Maximum file events per second per cgroup while the ring buffer is nearly full. 0 means
+    /// Maximum events per second per cgroup while their ring buffer is nearly full. 0 means
     /// unlimited.
     pub cgroup_rate_limit: u32,
     /// Whether events that no rule can match are filtered in the kernel.

@@ -181,7 +181,7 @@ pub(super) struct RawCapture {
     /// frequent events are half this size. Default: 4MiB on machines with up to 4 CPUs, otherwise
     /// 8MiB.
     pub(super) ring_buffer_size: Option<Located<ByteSize>>,
-    /// Maximum file events per second per cgroup while the ring buffer is nearly full. 0 means
+    /// Maximum events per second per cgroup while their ring buffer is nearly full. 0 means
     /// unlimited. Default: 10000.
     pub(super) cgroup_rate_limit: Option<u32>,
     /// Filter events in the kernel if no rule can match them. Default: true.

@@ -84,6 +84,7 @@ fn run() {
         "threads" => threads(),
         "simultaneous exits" => simultaneous_exits(),
         "flood" => flood(),
+        "flood of fchdir" => (0..50_000).for_each(|_| _ = call(libc::SYS_fchdir, &[9_999])),
         "flood until stopped" => flood_until_stopped(&directory),
         "forks and execs" => forks_and_execs(),
         "long-lived processes" => long_lived_processes(&directory),

@@ -88,8 +88,8 @@ pub struct KernelOptions {
     /// A ring buffer wakes its reader on the first record, and again when it holds this many bytes
     /// or is one-eighth full. 0 disables the second wakeup.
     pub wake_bytes: u32,
-    /// Per-cgroup limit on bulk events per second, applied while the bulk ring buffer is at least
-    /// three-quarters full. 0 disables the limit.
+    /// Per-cgroup limit on events per second in each ring buffer, applied while that buffer is at
+    /// least three-quarters full. 0 disables the limit.
     pub cgroup_rate_limit: u32,
     /// Syscalls to capture.
     pub syscalls: RequiredSyscalls,
@@ -499,8 +499,8 @@ impl Constants {
             .next_power_of_two();
         let other_bytes = (bulk_bytes / 2).max(RING_BYTES_MIN);
 
-        // The per-cgroup rate limit is expressed as the interval between bulk events, and the burst
-        // as a multiple of that interval. An interval of 0 disables the limit.
+        // The per-cgroup rate limit is expressed as the interval between events, and the burst as
+        // a multiple of that interval. An interval of 0 disables the limit.
         let rate_limit_interval_ns = 1_000_000_000_u64
             .checked_div(options.cgroup_rate_limit.into())
             .unwrap_or(0);
@@ -521,8 +521,8 @@ impl Constants {
                 // Wake the reader by the time the bulk ring is one-eighth full.
                 ("config_wake_bytes", options.wake_bytes.min(bulk_bytes / 8)),
                 ("config_host_mounts", kernel_support::host_mount_namespace()),
-                // Process events may fill half a ring. The per-cgroup rate limit applies once the
-                // bulk ring is three-quarters full.
+                // Process events may fill half a ring. The per-cgroup rate limit applies once a
+                // ring is three-quarters full.
                 ("config_process_bytes", other_bytes / 2),
                 ("config_fair_bytes", bulk_bytes / 4 * 3),
                 ("config_scope_tree", is_tree_scope.into()),
