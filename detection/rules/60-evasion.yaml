@@ -445,7 +445,8 @@
   condition: >
     file_opened_for_writing
     and fd.name in (/sys/fs/selinux/enforce, /sys/kernel/security/apparmor/.remove, /proc/sys/kernel/randomize_va_space, /proc/sys/kernel/yama/ptrace_scope,
-                    /proc/sys/kernel/kptr_restrict, /proc/sys/vm/mmap_min_addr, /proc/sys/fs/suid_dumpable, /proc/sys/fs/protected_symlinks, /proc/sys/fs/protected_hardlinks)
+                    /proc/sys/kernel/kptr_restrict, /proc/sys/vm/mmap_min_addr, /proc/sys/fs/suid_dumpable, /proc/sys/fs/protected_symlinks, /proc/sys/fs/protected_hardlinks,
+                    /proc/sys/kernel/ftrace_enabled)
     and not (proc.real_name in (systemd, systemd-sysctl, apport, apparmor_parser) and is_system_program) and not (proc.real_name = sysctl and is_system_program and proc.args regex '(-[a-z] )*(-p|--system|--load).*')
     and not run_by_trusted_automation and not is_container_runtime
   output: Kernel security setting changed | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]

@@ -23,6 +23,8 @@
 
 /* A private fcntl command; see enforcement.rs. */
 #define F_PROTECT 0x7ce1
+/* A private bpf(2) command, which tests whether the kernel still runs these programs. */
+#define BPF_TEST_ENFORCEMENT 0x7ce1
 /* A directory's protection extends this many levels deep. */
 #define DEPTH_MAX 4
 
@@ -103,6 +105,8 @@ int BPF_PROG(deny_bpf_link, int cmd, void *attr)
 {
 	u32 id = 0;
 
+	if (cmd == BPF_TEST_ENFORCEMENT && current_pid() == config_own_pid)
+		return -EALREADY;
 	if (cmd != BPF_LINK_GET_FD_BY_ID)
 		return 0;
 	bpf_probe_read_kernel(&id, sizeof(id), attr);

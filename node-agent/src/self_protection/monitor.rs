@@ -9,6 +9,7 @@ use tiercel_agent_capture::{
 };
 use tiercel_agent_enrich::{Host as _, LinuxHost};
 use tiercel_agent_host::clock::boot_ns;
+use tiercel_agent_host::health::{Stage, report_problem};
 use tiercel_agent_host::host_files::own_host_pid;
 use tiercel_agent_host::internal_alert::{self, number};
 use tiercel_agent_host::metrics::{counter, gauge};
@@ -60,6 +61,8 @@ pub struct Monitor {
     signal_pin_path: Option<PathBuf>,
     own_parent_pid: u32,
     dropped: u64,
+    /// Whether enforcement worked at the last check. `None` unless it started.
+    is_enforced: Option<bool>,
     /// The pending alert, if the previous run didn't shut down cleanly.
     startup_alert: Option<Alert>,
 }
@@ -86,6 +89,7 @@ impl Monitor {
             signal_pin_path: None,
             own_parent_pid: own_parent_pid(),
             dropped: 0,
+            is_enforced: None,
             startup_alert: None,
         };
 
@@ -103,11 +107,8 @@ impl Monitor {
 
     fn enforce(&mut self, paths: &[PathBuf]) {
         let result = self.programs.enforce(paths);
-        gauge(
-            "tiercel_agent_self_protection_enforced",
-            "1 if self-protection is enforced, 0 if enforcement failed to start.",
-        )
-        .set(u8::from(result.is_ok()));
+        self.is_enforced = result.is_ok().then_some(true);
+        set_enforced_gauge(result.is_ok());
         match result {
             Ok(()) => info!(
                 "self-protection is enforced; stop the agent with its service manager to change its files"
@@ -116,6 +117,27 @@ impl Monitor {
                 error!(%error, "failed to enforce self-protection; tampering will be reported but not blocked")
             }
         }
+    }
+
+    /// Returns an alert if enforcement has stopped working since the last check.
+    fn check_enforcement(&mut self, now: Timestamp, context: &OutputContext) -> Option<Alert> {
+        const RULE: &str = "Tiercel internal: enforcement stopped";
+        const PROBLEM: &str = "tampering is no longer blocked; check that the \
+             `kernel.ftrace_enabled` sysctl is 1, and restart the agent";
+
+        let was_enforced = self.is_enforced?;
+        let is_enforced = self.programs.is_enforced();
+        self.is_enforced = Some(is_enforced);
+        set_enforced_gauge(is_enforced);
+        let problem = (!is_enforced).then(|| PROBLEM.to_owned());
+        report_problem(Stage::SelfProtection.name(), problem);
+
+        (was_enforced && !is_enforced).then(|| {
+            let message = format!(
+                "{RULE}. The kernel stopped running the agent's BPF LSM programs, so {PROBLEM}."
+            );
+            internal_alert::alert(context, RULE, Priority::Critical, &message, Vec::new(), now)
+        })
     }
 
     /// Writes the run marker. If the previous run didn't shut down cleanly, creates an alert about
@@ -258,6 +280,7 @@ impl Monitor {
     ) -> Result<Vec<Alert>, SelfProtectionError> {
         let mut alerts = self.read_events(now, context);
         alerts.extend(self.limiter.expire(now, context));
+        alerts.extend(self.check_enforcement(now, context));
         if let Some(marker) = &mut self.marker {
             marker.refresh_limits();
         }
@@ -328,6 +351,11 @@ pub(super) fn drop_alert(count: u64, noun: &str, now: Timestamp, context: &Outpu
         vec![number("n_drops", count)],
         now,
     )
+}
+
+fn set_enforced_gauge(is_enforced: bool) {
+    let description = "1 if self-protection is enforced, 0 if enforcement failed or stopped.";
+    gauge("tiercel_agent_self_protection_enforced", description).set(u8::from(is_enforced));
 }
 
 /// Returns the host PID of the agent's parent.

@@ -34,6 +34,8 @@ const PROGRAMS: [Program; 9] = [
 const PROTECT_FILE: Program = ("protect_file", "file_fcntl");
 /// A custom `fcntl` command that adds a file to the protected files map.
 const F_PROTECT: libc::c_int = 0x7ce1;
+/// A custom `bpf` command that `deny_bpf_link` fails with `EALREADY`.
+const BPF_TEST_ENFORCEMENT: libc::c_int = 0x7ce1;
 
 /// Enforcement failed to start, so access to the agent is not blocked.
 #[derive(Debug, thiserror::Error)]
@@ -79,6 +81,14 @@ pub(super) fn enforce(object: &mut Ebpf, paths: &[PathBuf]) -> Result<Vec<File>,
         }
     }
     Ok(files)
+}
+
+/// Returns whether the kernel runs the programs. They stay attached but do nothing if, for example,
+/// `kernel.ftrace_enabled` is turned off.
+pub(super) fn is_active() -> bool {
+    // SAFETY: the kernel reads no attributes, because their size is 0.
+    let result = unsafe { libc::syscall(libc::SYS_bpf, BPF_TEST_ENFORCEMENT, 0, 0) };
+    Errno::result(result) == Err(Errno::EALREADY)
 }
 
 /// Opens a file or directory and adds it to the protected files map.

@@ -240,6 +240,11 @@ impl SelfProtection {
         Ok(())
     }
 
+    /// Tests whether access to the agent is being blocked.
+    pub fn is_enforced(&self) -> bool {
+        enforcement::is_active()
+    }
+
     /// Pins the `last_signal` map in the BPF filesystem, so that after a restart the agent can read
     /// the last signal that it was sent.
     pub fn pin_last_signal(&self, path: &Path) -> Result<(), PinError> {
