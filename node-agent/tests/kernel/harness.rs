@@ -43,12 +43,19 @@ impl Workload {
     /// Spawns the process. If the host doesn't meet the requirements, reports the test as skipped
     /// and returns `None`.
     pub(crate) fn start(scenario: &str) -> Option<Self> {
+        Self::start_with(scenario, |_| {})
+    }
+
+    /// Like [`Self::start`], but lets `configure` change the command first.
+    pub(crate) fn start_with(scenario: &str, configure: impl FnOnce(&mut Command)) -> Option<Self> {
         if let Some(missing_requirement) = missing_requirement() {
             skip(format!("scenario `{scenario}`: {missing_requirement}"));
             return None;
         }
         let directory = tempfile::tempdir().unwrap();
-        let child = Command::new(std::env::current_exe().unwrap())
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        configure(&mut command);
+        let child = command
             .args(["workload::run", "--exact", "--nocapture"])
             .env(SCENARIO_ENV, scenario)
             .env(DIRECTORY_ENV, directory.path())

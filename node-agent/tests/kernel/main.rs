@@ -20,6 +20,7 @@ mod fork_storm;
 mod harness;
 mod hooks;
 mod kernel_filter;
+mod model;
 mod numbers;
 mod on_demand;
 mod preemption;

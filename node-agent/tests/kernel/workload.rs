@@ -105,6 +105,7 @@ fn run() {
         "leave a container" => crate::kernel_filter::escape_container(&directory),
         "random tree" => crate::kernel_filter::random_tree(&directory),
         "mixed syscalls" => crate::kernel_filter::run(&directory),
+        "model" => crate::model::run(&directory),
         "io_uring evasions" => crate::syscall_interfaces::evade(&directory),
         other => match other.strip_prefix("interface ") {
             Some(interface) => crate::syscall_interfaces::perform(interface, &directory),

@@ -8,7 +8,7 @@ const ARENA_BYTES: usize = 1 << 20;
 
 /// The 32-bit syscall interface. Pointer arguments are copied to an arena below 4 GiB.
 #[derive(Debug)]
-pub(super) struct Compat {
+pub(crate) struct Compat {
     arena: usize,
     used: usize,
     #[cfg(target_arch = "aarch64")]
@@ -17,7 +17,7 @@ pub(super) struct Compat {
 
 impl Compat {
     /// Maps memory below 4 GiB for the arguments, because 32-bit system calls take 32-bit pointers.
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         #[cfg(target_arch = "x86_64")]
         let (address, placement) = (0, libc::MAP_32BIT);
         #[cfg(target_arch = "aarch64")]
@@ -46,7 +46,7 @@ impl Compat {
         }
     }
 
-    fn store(&mut self, bytes: &[u8]) -> u32 {
+    pub(crate) fn store(&mut self, bytes: &[u8]) -> u32 {
         assert!(self.used + bytes.len() < ARENA_BYTES);
         let address = self.arena + self.used;
         // SAFETY: the range is inside the mapping, as checked above, and not in use.
@@ -68,6 +68,13 @@ impl Compat {
                 self.store(&[0, 0, iovec, 1, 0, 0, 0].map(u32::to_le_bytes).concat())
             }
         }
+    }
+}
+
+impl Drop for Compat {
+    fn drop(&mut self) {
+        // SAFETY: no call that uses the arena is in progress.
+        unsafe { libc::munmap(self.arena as *mut _, ARENA_BYTES) };
     }
 }
 

@@ -6,7 +6,7 @@ use crate::workload::call;
 
 /// A syscall argument.
 #[derive(Debug, Clone)]
-pub(super) enum Argument {
+pub(crate) enum Argument {
     Number(i64),
     /// A pointer to a string.
     Text(String),
@@ -32,15 +32,15 @@ impl From<i32> for Argument {
 
 /// A syscall and its arguments. `compat` is 0 if the syscall has no 32-bit equivalent.
 #[derive(Debug, Clone)]
-pub(super) struct Step {
-    pub(super) name: &'static str,
-    pub(super) native_number: i64,
-    pub(super) compat: i64,
-    pub(super) arguments: Vec<Argument>,
+pub(crate) struct Step {
+    pub(crate) name: &'static str,
+    pub(crate) native_number: i64,
+    pub(crate) compat: i64,
+    pub(crate) arguments: Vec<Argument>,
 }
 
 /// A way of making system calls.
-pub(super) trait Interface {
+pub(crate) trait Interface {
     /// Makes the system call. Returns `None` if this interface does not support it.
     fn perform(&mut self, step: &Step) -> Option<i64>;
 
@@ -95,7 +95,7 @@ impl Heap {
 
 /// Native 64-bit system calls.
 #[derive(Debug, Default)]
-pub(super) struct Native {
+pub(crate) struct Native {
     heap: Heap,
 }
 

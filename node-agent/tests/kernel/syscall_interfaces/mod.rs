@@ -27,8 +27,11 @@ use tiercel_detection::{OutputContext, TimeFormat};
 use crate::harness::{CapturedRun, Workload, capture_with, skip};
 use crate::numbers::native_name;
 
+pub(crate) use compat::Compat;
 #[cfg(target_arch = "x86_64")]
 pub(crate) use compat::int80;
+pub(crate) use interface::{Argument, Interface, Native, Step};
+pub(crate) use ring::Ring;
 pub(crate) use steps::{evade, perform};
 
 /// The fields to compare. File descriptors match because each run opens the same files.

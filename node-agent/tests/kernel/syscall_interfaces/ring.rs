@@ -12,7 +12,7 @@ const SUBMISSION_QUEUE_SIZE: u32 = 8;
 const SQPOLL_IDLE_MS: u32 = 2000;
 
 /// An io_uring instance and the memory that its requests point to.
-pub(super) struct Ring {
+pub(crate) struct Ring {
     ring: IoUring,
     /// The operations that the kernel supports.
     supported: Probe,
@@ -22,7 +22,7 @@ pub(super) struct Ring {
 impl Ring {
     /// Creates a ring whose requests are submitted by a system call; `None` if io_uring is
     /// disabled.
-    pub(super) fn plain() -> Option<Self> {
+    pub(crate) fn plain() -> Option<Self> {
         Self::new(false)
     }
 
