@@ -56,7 +56,8 @@ pub(crate) const COPIED_PROGRAM: Lookup<(Vec<u32>, Text), Option<Text>> = Lookup
 };
 
 fn copied_program(root: &OwnedFd, path: &str) -> Option<Text> {
-    let (head, size) = read_head(root, path)?;
+    // An empty file was truncated after it ran, and would match any empty file in `/usr/bin`.
+    let (head, size) = read_head(root, path).filter(|(head, _)| !head.is_empty())?;
     let sizes = [size, size_from_elf_header(&head).unwrap_or(size)];
 
     PROGRAM_DIRECTORIES.iter().find_map(|directory| {
@@ -124,4 +125,24 @@ fn locate(root: &OwnedFd, path: &str) -> Option<File> {
 
 fn descriptor_path(file: &File) -> String {
     format!("/proc/self/fd/{}", file.as_raw_fd())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn truncated_program_is_not_a_copy_of_an_empty_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let write = |path, text| fs::write(directory.path().join(path), text).unwrap();
+        let root = File::open(directory.path()).unwrap().into();
+        fs::create_dir(directory.path().join("bin")).unwrap();
+        write("bin/curl", "code");
+        write("bin/empty", "");
+
+        write("tool", "code");
+        assert_eq!(copied_program(&root, "/tool").as_deref(), Some("curl"));
+        write("tool", "");
+        assert_eq!(copied_program(&root, "/tool"), None);
+    }
 }
