@@ -311,6 +311,61 @@ fn restarted_agent_resumes_sending_and_reports_gap() {
     );
 }
 
+/// Creates and deletes 300 files in each directory, and treats the last one specially.
+const TEMPORARY_FILES: &str = "import ctypes, os, shutil, subprocess, time
+def fill(directory, last):
+    os.mkdir(directory)
+    for number in range(300):
+        open(f'{directory}/{number}', 'w').close()
+        os.unlink(f'{directory}/{number}')
+    last(f'{directory}/last')
+fill('kept', lambda path: open(path, 'w').close())
+fill('run', lambda path: (shutil.copy('/bin/true', path), subprocess.run(path), os.unlink(path)))
+library = next(line.split()[-1] for line in open('/proc/self/maps') if 'libm.so' in line)
+fill('loaded', lambda path: (shutil.copy(library, path), ctypes.CDLL(path), os.unlink(path)))
+subprocess.run(['/bin/true', 'alarm'])
+while not os.path.exists('alerted'): time.sleep(0.05)
+fill('after', lambda path: open(path, 'w').close())";
+
+#[test]
+fn bulk_temporary_files_are_counted_unless_they_matter() {
+    let Some(fleet) = Fleet::start("journal-temporary", 1) else {
+        return;
+    };
+    let json_file = fleet.scratch.join("journal.jsonl");
+    let web = fleet.start_node("web", 0, json!({ "json_file": json_file }));
+    fleet.scratch.write("files.py", TEMPORARY_FILES).unwrap();
+    fleet.run(&web, "timeout 300 python3 files.py &");
+    fleet.wait_for_incident("web");
+    fleet.scratch.write("alerted", "").unwrap();
+
+    let read =
+        || Some(fs::read_to_string(&json_file).ok()?).filter(|text| text.contains("after/last"));
+    let lines = wait_for("the last file", TIMEOUT, read).unwrap();
+    let entries = lines
+        .lines()
+        .filter_map(|line| serde_json::from_str(line).ok());
+    let entries: Vec<Value> = entries.collect();
+
+    for directory in ["kept", "run", "loaded", "after"] {
+        let prefix = format!("{}/", fleet.scratch.join(directory).display());
+        let names = entries
+            .iter()
+            .filter_map(|entry| entry["fd.name"].as_str()?.strip_prefix(&prefix));
+        let names = Vec::from_iter(names);
+        let counts = entries
+            .iter()
+            .filter(|entry| entry["fd.directory"] == prefix);
+        let folded: u64 = counts
+            .map(|entry| entry["file_count"].as_u64().unwrap())
+            .sum();
+
+        assert!(names.contains(&"last"), "{directory}: {names:?}");
+        assert_eq!(names.len() as u64 + folded, 301, "{directory}");
+        assert_eq!(folded > 200, directory != "after", "{directory}: {folded}");
+    }
+}
+
 #[test]
 fn journal_failure_is_reported_and_does_not_block_alerts() {
     let Some(fleet) = Fleet::start("journal-disk", 1) else {

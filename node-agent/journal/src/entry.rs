@@ -16,7 +16,7 @@ use tiercel_proto::v1::lineage_facts::Event;
 use tiercel_proto::v1::{self, Connection, JournalEntry, OriginFields};
 
 use super::facts::{self, process_id};
-use super::recorder::{Action, Observation};
+use super::observation::{Action, Observation};
 
 /// The placeholder origin for entries about the journal itself.
 pub(super) static JOURNAL_ORIGIN: LazyLock<Bytes> = LazyLock::new(|| {
@@ -118,6 +118,11 @@ impl EntryBuilder {
             Action::Write(path) => {
                 entry.target = mask_path(path);
                 Kind::Write
+            }
+            Action::TemporaryFiles(directory, count) => {
+                entry.target = mask_path(&format!("{directory}/"));
+                entry.file_count = *count;
+                Kind::TemporaryFiles
             }
             Action::ReadSecret(path) => {
                 entry.target = mask_path(path);
@@ -319,6 +324,7 @@ pub(super) fn json_line(entry: &JournalEntry, hostname: &str) -> String {
     let (target_key, resolution_key) = match entry.kind() {
         Kind::Gap | Kind::Eviction => ("reason", ""),
         Kind::Connect | Kind::Listen => ("address", "fd.sip.name"),
+        Kind::TemporaryFiles => ("fd.directory", ""),
         Kind::Dns => ("dns.name", "dns.addresses"),
         Kind::Exec | Kind::Exit | Kind::Write | Kind::ReadSecret | Kind::Lineage => ("fd.name", ""),
     };
@@ -343,9 +349,13 @@ pub(super) fn json_line(entry: &JournalEntry, hostname: &str) -> String {
             line[key] = text.as_str().into();
         }
     }
-    for (key, pid) in [("proc.pid", entry.pid), ("proc.ppid", entry.parent_pid)] {
-        if pid != 0 {
-            line[key] = pid.into();
+    for (key, number) in [
+        ("proc.pid", entry.pid),
+        ("proc.ppid", entry.parent_pid),
+        ("file_count", entry.file_count),
+    ] {
+        if number != 0 {
+            line[key] = number.into();
         }
     }
 

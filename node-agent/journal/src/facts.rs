@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use aho_corasick::AhoCorasick;
 use tiercel_agent_enrich::is_system_binary;
 use tiercel_detection::event::{NANOSECONDS_PER_TICK, Origin, Process, ProcessKey, file_name};
 use tiercel_proto::journal::{SHELL_STARTUP_FILES, TEXT_BYTES_MAX, truncate_with_ellipsis};
@@ -60,6 +61,9 @@ const HOOK_PATHS: [&str; 20] = [
     "/udev/rules.d/",
 ];
 
+static HOOK_FINDER: LazyLock<AhoCorasick> =
+    LazyLock::new(|| AhoCorasick::new(HOOK_PATHS).expect("the patterns are short"));
+
 /// A file that makes another process start something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum JobFile {
@@ -90,7 +94,7 @@ impl JobFile {
         } else {
             let is_hook = (directory.contains("/systemd/") && is_in(&["service.d", "-generators"]))
                 || SHELL_STARTUP_FILES.contains(&name)
-                || HOOK_PATHS.iter().any(|part| path.contains(part));
+                || HOOK_FINDER.is_match(path);
             let is_git_sample = name.ends_with(".sample") && is_in(&["/.git/hooks"]);
             (is_hook && !is_git_sample).then_some(Self::Hook)
         }

@@ -16,7 +16,8 @@
 //! `recorder.rs` selects events on the detection thread and does little else. `writer.rs` runs the
 //! thread that turns them into entries (`entry.rs`). `store.rs` manages the files, `quotas.rs`
 //! divides the space among origins, `follower.rs` decides what to send, and `backlog.rs` finds an
-//! origin's activity from before its first warning.
+//! origin's activity from before its first warning. `temporary_files.rs` folds short-lived files
+//! into counts.
 //!
 //! A [`Tracer`] derives an incident's lineage (`lineage/`) by replaying entries (`replay.rs`).
 //! `facts.rs` and `root.rs` determine what is recorded for it.
@@ -31,6 +32,7 @@ mod excerpt;
 mod facts;
 mod follower;
 mod lineage;
+mod observation;
 mod outline;
 mod quotas;
 mod recorder;
@@ -38,6 +40,7 @@ mod replay;
 mod root;
 mod search;
 mod store;
+mod temporary_files;
 #[cfg(test)]
 mod tests;
 mod writer;

@@ -2,7 +2,6 @@
 //! as possible and leaves building the entries to the journal thread.
 
 use std::hash::{BuildHasher as _, Hash};
-use std::net::IpAddr;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
@@ -15,25 +14,28 @@ use tiercel_agent_enrich::{Enricher, Hashes};
 use tiercel_alert::{Alert, Priority, Text, Timestamp, TokenBucket};
 use tiercel_detection::OutputContext;
 use tiercel_detection::event::{
-    Endpoint, Event, FdKind, HashedFile, KindSet, L4Protocol, LINEAGE_DEPTH_MAX, NEW_NAME_KINDS,
-    Process, ProcessKey, kinds,
+    Event, FdKind, HashedFile, KindSet, L4Protocol, LINEAGE_DEPTH_MAX, NEW_NAME_KINDS, Process,
+    ProcessKey, kinds,
 };
 use tiercel_detection::field::{EventView, FieldId, FieldRef, Fields as _, Value};
 use tiercel_proto::journal::is_secret_file;
-use tiercel_proto::v1::lineage_facts::{Event as LineageEvent, Role};
+use tiercel_proto::v1::lineage_facts::Event as LineageEvent;
 use tiercel_proto::v1::{JournalEntry, OriginFields};
 
 use super::facts::{JobFile, is_passive_socket, role};
-use super::root::{self, Root};
+use super::observation::{Action, Observation};
+use super::root;
+use super::temporary_files::TemporaryFiles;
 
 /// The memory limit for the [`Queue`], enough for about 10,000 events. The journal thread drains it
 /// ten times per second. Once the queue is half full, it accepts only execs and alerts.
 const QUEUE_BYTES_MAX: usize = 12 << 20;
 
-/// Estimated memory usage per process (excluding strings), and per argument or environment
-/// variable.
+/// Estimated memory usage per process (excluding strings), per argument or environment
+/// variable, and per file that [`TemporaryFiles`] held.
 const PROCESS_BYTES: usize = 1_000;
 const ARGUMENT_BYTES: usize = 48;
+const HELD_FILE_BYTES: usize = 256;
 
 /// How far entries can be out of order, which happens when events wait for container metadata.
 pub(super) const REORDER_WINDOW_MICROS: u64 = 15_000_000;
@@ -63,41 +65,6 @@ const SERVICES_MAX: usize = 256;
 
 /// The maximum number of readers waiting for unwritten entries.
 const READERS_MAX: usize = 16;
-
-/// An action taken by a process.
-#[derive(Debug)]
-pub(super) enum Action {
-    Exec {
-        parent: Role,
-    },
-    /// The wait(2) status.
-    Exit(i32),
-    Connect {
-        client: Option<Endpoint>,
-        server: Endpoint,
-        /// The domain name that the process looked up to get the server's address.
-        domain: Option<Text>,
-    },
-    Listen(Endpoint),
-    Resolve(Text, Vec<IpAddr>),
-    Write(String),
-    ReadSecret(Text),
-    Alert {
-        rule: Text,
-        root: Root,
-    },
-    Fork,
-    /// A lineage event that involves a Unix socket or a job file.
-    UsePath(LineageEvent, String),
-}
-
-/// An event queued for the journal.
-#[derive(Debug)]
-pub(super) struct Observation {
-    pub(super) time: Timestamp,
-    pub(super) process: Arc<Process>,
-    pub(super) action: Action,
-}
 
 /// The parts of an alert that determine which journal entries are sent to the cluster.
 #[derive(Debug, Clone, PartialEq)]
@@ -140,6 +107,8 @@ impl Batch {
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     batch: Mutex<Batch>,
+    /// Locked before `batch`.
+    temporary_files: Mutex<TemporaryFiles>,
     /// Parks while it waits. A condition variable could hand the lock to a stalled thread, which
     /// would block detection.
     journal_thread: OnceLock<Thread>,
@@ -170,11 +139,30 @@ impl Queue {
         std::mem::take(&mut *self.batch.lock())
     }
 
+    pub(super) fn flush_temporary_files(&self) {
+        let mut temporary_files = self.temporary_files.lock();
+        let observations = temporary_files.flush();
+        if observations.is_empty() {
+            return;
+        }
+
+        // These share a few processes, so they are much smaller than `push` assumes.
+        let mut batch = self.lock_and_wake();
+        if batch.bytes < QUEUE_BYTES_MAX / 2 {
+            batch.bytes += observations.len() * HELD_FILE_BYTES;
+            batch.observations.extend(observations);
+        } else {
+            batch.overflowed += observations.len() as u64;
+        }
+    }
+
     pub(super) fn close(&self) {
+        self.flush_temporary_files();
         self.lock_and_wake().is_closed = true;
     }
 
     pub(super) fn request_unwritten(&self) -> Receiver<Vec<JournalEntry>> {
+        self.flush_temporary_files();
         let (sender, receiver) = mpsc::sync_channel(1);
         let mut batch = self.lock_and_wake();
         if batch.readers.len() < READERS_MAX {
@@ -254,6 +242,7 @@ impl Recorder {
             kinds::SYMLINKAT,
             kinds::UNLINK,
             kinds::UNLINKAT,
+            kinds::MMAP,
         ]
         .into_iter()
         .chain(NEW_NAME_KINDS)
@@ -265,6 +254,11 @@ impl Recorder {
         if let Some(action) = self.action_for(event) {
             self.push(event.time, &event.process, action);
         }
+    }
+
+    /// Records the held temporary files, because a process loaded a library that may be among them.
+    pub fn record_library(&self) {
+        self.queue.flush_temporary_files();
     }
 
     /// Records a process's ancestry, which would otherwise be lost.
@@ -291,6 +285,9 @@ impl Recorder {
         ) {
             return;
         }
+
+        self.queue.temporary_files.lock().exempt(process);
+        self.queue.flush_temporary_files();
 
         let root = root::find(
             process,
@@ -354,6 +351,9 @@ impl Recorder {
         match event.kind {
             kinds::EXECVE if succeeded => {
                 self.request_hashes(event);
+                if self.may_run_temporary_file(&event.process) {
+                    self.queue.flush_temporary_files();
+                }
                 let parent = event.lineage.first().map(|parent| role(parent));
                 Some(Action::Exec {
                     parent: parent.unwrap_or_default(),
@@ -398,6 +398,14 @@ impl Recorder {
         }
     }
 
+    /// A script's path may be relative or lead through a link, so any script counts.
+    fn may_run_temporary_file(&self, process: &Process) -> bool {
+        let temporary_files = self.queue.temporary_files.lock();
+        !process.is_installed
+            || process.script.is_some()
+            || temporary_files.is_held(process, &process.exe_path)
+    }
+
     fn unix_action_for(&mut self, event: &Event) -> Option<Action> {
         // The name has the form `POINTER->POINTER PATH`. An alias has the path that the server bound.
         let fd = event
@@ -428,21 +436,27 @@ impl Recorder {
         let view = resolved.unwrap_or(raw);
 
         // A rename is both a removal and a write.
-        if let Some(Value::Text(path)) = view.value(&FieldRef::plain(FieldId::FsPathRemoved))
-            && JobFile::from_path(&path).is_some()
-        {
-            self.push(
-                event.time,
-                &event.process,
-                Action::UsePath(LineageEvent::Remove, path.into_owned()),
-            );
+        if let Some(Value::Text(path)) = view.value(&FieldRef::plain(FieldId::FsPathRemoved)) {
+            if JobFile::from_path(&path).is_some() {
+                let removal = Action::UsePath(LineageEvent::Remove, path.into_owned());
+                self.push(event.time, &event.process, removal);
+            } else if matches!(event.kind, kinds::UNLINK | kinds::UNLINKAT) {
+                let mut temporary_files = self.queue.temporary_files.lock();
+                temporary_files.mark_unlinked(&event.process, &path);
+            }
         }
 
         if let Some(Value::Text(path)) = view.value(&FieldRef::plain(FieldId::FsPathWritten)) {
             // A job file may have been removed since this process last wrote it.
             let should_record = !is_pseudo_file(&path)
-                && (insert_recent(&mut self.recent, self.seed, &event.process, (true, &*path))
-                    || JobFile::from_path(&path).is_some());
+                && (JobFile::from_path(&path).is_some()
+                    || !self.hold_if_new(event, &path)
+                        && insert_recent(
+                            &mut self.recent,
+                            self.seed,
+                            &event.process,
+                            (true, &*path),
+                        ));
             return should_record.then(|| Action::Write(path.into_owned()));
         }
 
@@ -454,6 +468,17 @@ impl Recorder {
         let secret = names.find(|name| is_secret_file(name))?;
         self.is_new(event, (false, &**secret))
             .then(|| Action::ReadSecret(secret.clone()))
+    }
+
+    fn hold_if_new(&self, event: &Event, path: &str) -> bool {
+        let view = EventView::new(event, &self.context);
+        if view.value(&FieldRef::plain(FieldId::EvtIsOpenCreate)) != Some(Value::Bool(true)) {
+            return false;
+        }
+        if self.queue.temporary_files.lock().is_full() {
+            self.queue.flush_temporary_files();
+        }
+        self.queue.temporary_files.lock().hold(event, path)
     }
 
     fn is_new(&mut self, event: &Event, object: impl Hash) -> bool {

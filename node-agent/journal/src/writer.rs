@@ -28,7 +28,8 @@ use tokio_util::sync::CancellationToken;
 use super::config::JournalConfig;
 use super::entry::{EntryBuilder, gap, json_line, micros};
 use super::follower::{Follower, Progress};
-use super::recorder::{Action, Batch, Observation, Queue};
+use super::observation::{Action, Observation};
+use super::recorder::{Batch, Queue};
 use super::replay::Snapshot;
 use super::store::Store;
 use super::{COMPONENT, Dependencies, backlog, lost_entries};
@@ -40,6 +41,9 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between rounds while there is nothing to write or send. These rounds maintain the
 /// store and show that the thread isn't stalled.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often held temporary files are recorded. This must be well within the reorder window.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long an exec entry waits for its executable and script to be hashed, which can take seconds
 /// on an overloaded node. Later entries queue behind it, and the wait is cut short if more than
@@ -191,7 +195,13 @@ impl Writer {
         self.saved_progress = serde_json::from_slice(&json).unwrap_or_default();
         self.follower = Follower::resume(self.saved_progress.clone());
 
+        let mut flushed_at = Instant::now();
         loop {
+            if flushed_at.elapsed() >= FLUSH_INTERVAL {
+                flushed_at = Instant::now();
+                self.queue.flush_temporary_files();
+            }
+
             let batch = self.queue.take();
             let is_last = batch.is_closed;
             self.run_round(batch);

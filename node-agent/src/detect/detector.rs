@@ -7,6 +7,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tiercel_agent_capture::kernel_event::KernelEventData;
 use tiercel_agent_capture::{KernelEvent, RequiredSyscalls, reads_environment};
 use tiercel_agent_enrich::Enricher;
 use tiercel_agent_journal::Recorder;
@@ -200,6 +201,10 @@ impl Detector {
                 );
                 self.record_detached_forks(event.time);
                 self.evaluate_or_delay(event);
+            } else if let (KernelEventData::Library(_), Some(journal)) =
+                (&kernel_event.data, &self.journal)
+            {
+                journal.record_library();
             }
         }
         self.evaluate_ready()

@@ -2,11 +2,15 @@
 
 use std::fs;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::Arc;
 
 use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, StatxFlags, makedev, open, openat2, statx};
 use rustix::io::Errno;
 use tiercel_agent_host::helper::Lookup;
 use tiercel_agent_host::host_files::{NamedFile, host_proc};
+use tiercel_detection::event::Process;
+
+use crate::parameters::pids_sharing_mounts;
 
 /// `O_PATH` locates a file without really opening it, so it has no side effects on devices or
 /// pipes.
@@ -42,6 +46,26 @@ pub(super) fn try_cached(pids: &[u32], path: &str) -> Option<(u32, Option<NamedF
         found => Some(identify_file(&found.ok()?, Some(path))?),
     };
     Some((pid, file))
+}
+
+/// The root directory of a process's mount namespace.
+#[derive(Debug)]
+pub struct ProcessRoot(OwnedFd);
+
+impl ProcessRoot {
+    /// Returns `None` if the process and all of its ancestors in that namespace have exited.
+    pub fn open(process: &Process, lineage: &[Arc<Process>]) -> Option<Self> {
+        let pids = pids_sharing_mounts(process, lineage);
+        pids.into_iter().find_map(open_root).map(Self)
+    }
+
+    /// Returns whether a recently used path no longer exists. Never blocks, and always returns false
+    /// before Linux 5.12.
+    pub fn lacks(&self, path: &str) -> bool {
+        // Some filesystems, such as tmpfs, don't cache missing names.
+        let result = open_in_root(&self.0, path, ResolveFlags::CACHED);
+        matches!(result, Err(Errno::NOENT | Errno::AGAIN))
+    }
 }
 
 pub(super) fn open_root(pid: u32) -> Option<OwnedFd> {

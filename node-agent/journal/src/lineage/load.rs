@@ -14,7 +14,8 @@ use tiercel_proto::v1::{JournalEntry, LineageRoots};
 use super::Tracer;
 use crate::entry::micros;
 use crate::facts::{facts, process_id};
-use crate::recorder::{Action, REORDER_WINDOW_MICROS};
+use crate::observation::Action;
+use crate::recorder::REORDER_WINDOW_MICROS;
 use crate::replay::{Snapshot, part_way_to};
 use crate::root;
 

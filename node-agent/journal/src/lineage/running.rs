@@ -9,7 +9,7 @@ use tiercel_proto::v1::{JournalEntry, OpenEnd, Relation};
 
 use super::{Link, Tracer};
 use crate::facts::{facts, process_id, role};
-use crate::recorder::{Action, Observation};
+use crate::observation::{Action, Observation};
 use crate::root::{runs_same_program, service};
 
 /// The running processes that are involved in an incident.

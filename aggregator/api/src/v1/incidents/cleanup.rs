@@ -147,6 +147,7 @@ pub(super) fn find(
             Kind::Write
             | Kind::ReadSecret
             | Kind::Gap
+            | Kind::TemporaryFiles
             | Kind::Eviction
             | Kind::Lineage
             | Kind::Exec

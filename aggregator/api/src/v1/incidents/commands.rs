@@ -180,7 +180,7 @@ impl<'a> Rows<'a> {
             Kind::Connect => |command| &mut command.connections,
             Kind::Listen => |command| &mut command.listeners,
             Kind::Dns => |command| &mut command.domains,
-            Kind::Write => |command| &mut command.written,
+            Kind::Write | Kind::TemporaryFiles => |command| &mut command.written,
             Kind::ReadSecret => |command| &mut command.secrets,
         };
 
@@ -196,7 +196,11 @@ impl<'a> Rows<'a> {
                 command
             }
         };
-        command.omitted += add_all(list(command), [entry.target.clone()]);
+        let target = match entry.file_count {
+            0 => entry.target.clone(),
+            count => format!("{}* ({count} deleted)", entry.target),
+        };
+        command.omitted += add_all(list(command), [target]);
         let ssh_connection = entry.outgoing_ssh_connection().map(ToString::to_string);
         command.omitted += add_all(&mut command.ssh_connections, ssh_connection);
     }

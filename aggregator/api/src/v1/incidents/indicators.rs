@@ -94,6 +94,7 @@ impl Collector<'_> {
             }
             Kind::Dns => self.add_domain(&entry.target, program),
             Kind::Gap
+            | Kind::TemporaryFiles
             | Kind::Eviction
             | Kind::Lineage
             | Kind::Exit

@@ -15,7 +15,7 @@ use tiercel_proto::v1::{AlertedProcess, JournalEntry, LineageRoots, Relation};
 
 use crate::entry::{EntryBuilder, gap, micros, process_origin};
 use crate::facts::role;
-use crate::recorder::{Action, Observation};
+use crate::observation::{Action, Observation};
 use crate::tests::TestJournal;
 use crate::{Lineage, Snapshot, Tracer, root};
 
