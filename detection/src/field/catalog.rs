@@ -534,7 +534,7 @@ fields! {
     ProcCmdline "proc.cmdline": Process Text "CHARBUF" None [] "process name and arguments";
     ProcCmdnargs "proc.cmdnargs": Process Unsigned "UINT64" None [] "number of arguments, excluding argv[0]";
     ProcCommandline "proc.commandline": Process Text "CHARBUF" None [] "all arguments including argv[0], separated by spaces (CommandLine in Sigma)";
-    ProcCwd "proc.cwd": Process Text "CHARBUF" None [] "current directory with a trailing slash";
+    ProcCwd "proc.cwd": Process Text "CHARBUF" None [] "current directory as of the last exec or chdir, with symlinks resolved and a trailing slash";
     ProcDirectory "proc.directory": Process Text "CHARBUF" None [] "current directory without a trailing slash";
     ProcDownloadChannel "proc.download.channel": Process Text "CHARBUF" None [] "if the event causes downloaded content to run, how it was passed on: file, pipe or substitution";
     ProcDownloadCmdline "proc.download.cmdline": Process Text "CHARBUF" None [] "command line of the process that downloaded the content, at most 512 bytes";
