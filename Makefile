@@ -106,7 +106,7 @@ test-all: ## also run the slow tests: more seeds, an upgrade, large third-party 
 	$(MAKE) test-lineage
 	$(MAKE) test-workloads
 	$(MAKE) test-disguises
-	$(MAKE) test-kernels SCENARIOS="smoke response" KERNELS="5.10 newest"
+	$(MAKE) test-kernels SCENARIOS="smoke response model" KERNELS="5.10 newest"
 	$(MAKE) test-kernels SCENARIOS=preemption KERNELS=newest CPUS=1 PREEMPT="lazy-fallback full"
 	$(MAKE) test-kernels SCENARIOS=lossless KERNELS=newest
 

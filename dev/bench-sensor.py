@@ -28,12 +28,13 @@ import tempfile
 import time
 from pathlib import Path
 
-WORKLOADS = ["redis", "nginx", "getppid", "open", "connect", "udp", "exec"]
+WORKLOADS = ["redis", "nginx", "build", "getppid", "open", "connect", "udp", "exec"]
 ON_WORKLOAD_CPU = ["taskset", "--cpu-list", str(max(os.sched_getaffinity(0)))]
 # Debian's default page. A fixed path keeps the kernel filter's verdict the same in every run.
 PAGE = "/index.nginx-debian.html"
 RUN_MS = 250
 REDIS_REQUESTS = 10_000
+BUILD_FILES = 12
 IDLE_SECONDS = 10
 IDLE_PROCESSES = 10_000
 LATENCY_SAMPLES = 70
@@ -150,9 +151,24 @@ def start_nginx(servers):
     return run
 
 
+def prepare_build():
+    """Unlike the other workloads, the build uses every CPU, so it competes with the agent."""
+    for number in range(BUILD_FILES):
+        Path(f"unit{number}.c").write_text(f'#include <stdio.h>\nvoid unit{number}(void) {{ puts("{number}"); }}\n')
+    command = ["make", "--always-make", f"--jobs={os.cpu_count()}", "CFLAGS=-O2"]
+    command += [f"unit{number}.o" for number in range(BUILD_FILES)]
+
+    def run():
+        started = time.monotonic_ns()
+        output_of(command)
+        return (time.monotonic_ns() - started) / BUILD_FILES
+
+    return run
+
+
 def run_loop(operation):
     command = ["./repeat", operation, str(RUN_MS), f"/var/www/html{PAGE}"]
-    _quartile, mean = output_of(ON_WORKLOAD_CPU + command).split()
+    _quartile, mean, _count = output_of(ON_WORKLOAD_CPU + command).split()
     return float(mean)
 
 
@@ -161,6 +177,8 @@ def prepare_workload(name, servers):
         return start_redis(servers)
     if name == "nginx":
         return start_nginx(servers)
+    if name == "build":
+        return prepare_build()
     return functools.partial(run_loop, name)
 
 
@@ -217,6 +235,7 @@ class Agent:
         for program in ["taskset", "redis-benchmark", "wrk", "./repeat", "true"]:
             with contextlib.suppress(FileNotFoundError):
                 subprocess.run([program, "--version"], capture_output=True, timeout=TIMEOUT_SECONDS)
+        subprocess.run("make --always-make unit0.o", shell=True, capture_output=True, timeout=TIMEOUT_SECONDS)
 
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while time.monotonic() < deadline:

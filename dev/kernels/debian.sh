@@ -110,22 +110,24 @@ END
   mv "$unpacked/initrd.cpio" "$cache/$release/initrd"
 }
 
-# Creates $cache/root-SIZE-ARCH. The small variant is only extracted, so arm64 needs no emulation.
-fetch_root() { # fetch_root small|full ARCH
+# Creates $cache/root-SIZE-ARCH. The smaller variants are only extracted, so arm64 needs no emulation.
+fetch_root() { # fetch_root small|redis|full ARCH
   local root=$cache/root-$1-$2
   [ ! -e "$root" ] || return 0
   say "downloading the $1 root filesystem for $2"
 
   local options=(--variant=minbase --include="$full_packages")
-  if [ "$1" = small ]; then
-    options=(--variant=extract --include="$small_packages"
+  if [ "$1" != full ]; then
+    local packages=$small_packages
+    [ "$1" = small ] || packages+=,redis-server
+    options=(--variant=extract --include="$packages"
       --setup-hook='for name in bin sbin lib lib64; do mkdir -p "$1/usr/$name"; ln -s "usr/$name" "$1/$name"; done')
   fi
 
   rm -rf "$root.new"
   mmdebstrap --quiet --architectures="$2" "${options[@]}" bookworm "$root.new" \
     "deb [signed-by=$keyring] $mirror/debian bookworm main"
-  if [ "$1" = small ]; then
+  if [ "$1" != full ]; then
     printf '%s\n' root:x:0:0::/root:/bin/bash nobody:x:65534:65534::/:/bin/false >"$root.new/etc/passwd"
     printf '%s\n' root:x:0: nogroup:x:65534: >"$root.new/etc/group"
     echo 'root:*:::::::' >"$root.new/etc/shadow"

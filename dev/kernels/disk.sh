@@ -55,7 +55,15 @@ install_rust_tests() { # install_rust_tests ARCH ROOT
   [ ! -d "$falco_rules" ] || cp -r "$falco_rules" "$root/compat/"
 }
 
-make_disk() { # make_disk small|full ARCH DISK
+# Selects the same packages as `make test`, so that nothing is compiled twice.
+install_model_test() { # install_model_test ROOT
+  local file
+  file=$(cargo build --locked -q --message-format=json-render-diagnostics --workspace --test kernel |
+    jq -r 'select(.target.name == "kernel") | .executable')
+  install -s "$file" "$1/usr/bin/kernel-tests"
+}
+
+make_disk() { # make_disk small|redis|full ARCH DISK
   local size=$1 arch=$2 disk=$3 root=$3.root agent
   agent=$(find_or_build_agent "$arch")
 
@@ -72,7 +80,8 @@ make_disk() { # make_disk small|full ARCH DISK
       "$(tool_prefix "$arch")gcc" -O2 -Wall -static -o "$root/usr/bin/$program" "dev/kernels/$program.c"
     done
   fi
-  [ "$size" = small ] || install_rust_tests "$arch" "$root"
+  [ "$size" != full ] || install_rust_tests "$arch" "$root"
+  [[ ! $scenarios =~ model || $arch != amd64 ]] || install_model_test "$root"
 
   mke2fs -q -t ext4 -O ^has_journal -d "$root" "$disk" 4G >/dev/null
   rm -r "$root"

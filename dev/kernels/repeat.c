@@ -1,4 +1,5 @@
-// Repeats an operation, and prints the lower quartile and the mean of its duration in nanoseconds.
+// Repeats an operation, and prints the lower quartile and the mean of its duration in nanoseconds,
+// and the number of runs.
 //
 //   repeat OPERATION MILLISECONDS [FILE-TO-OPEN]
 //   repeat idle COUNT
@@ -49,6 +50,16 @@ static const char *path = LIBC_PATH;
 static void open_and_close(void)
 {
 	close(CHECK(open(path, O_RDONLY)));
+}
+
+static void create_and_delete(void)
+{
+	static long serial;
+	char name[64];
+
+	snprintf(name, sizeof(name), "/dev/shm/repeat-%ld", serial++);
+	close(CHECK(open(name, O_WRONLY | O_CREAT | O_EXCL, 0600)));
+	CHECK(unlink(name));
 }
 
 static void fork_and_exec(void)
@@ -170,6 +181,7 @@ static const struct operation {
 } operations[] = {
 	{ "getppid", NULL, call_getppid, 64 },
 	{ "open", NULL, open_and_close, 8 },
+	{ "file", NULL, create_and_delete, 1 },
 	{ "exec", NULL, fork_and_exec, 1 },
 	{ "connect", set_up_listener, connect_and_reset, 1 },
 	{ "tcp", set_up_tcp, transfer_tcp_message, 1 },
@@ -247,13 +259,14 @@ int main(int argc, char **argv)
 	if (operation->set_up)
 		operation->set_up();
 	// Warm up the caches, and give the agent time to process this program's exec.
-	collect_samples(operation, duration_ns / 4, samples);
+	int warm_up_count = collect_samples(operation, duration_ns / 4, samples);
 	int count = collect_samples(operation, duration_ns, samples);
 
 	double sum = 0;
 	for (int index = 0; index < count; index++)
 		sum += samples[index];
 	qsort(samples, count, sizeof(*samples), compare_samples);
-	printf("%.1f %.1f\n", samples[count / 4], sum / count);
+	printf("%.1f %.1f %d\n", samples[count / 4], sum / count,
+	       (warm_up_count + count) * operation->batch_size);
 	return 0;
 }

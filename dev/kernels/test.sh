@@ -3,11 +3,12 @@
 # root. Each scenario in guest/scenarios runs in a fresh VM. Environment variables:
 #
 #   SCENARIOS       smoke preemption hostile lossless lockdown memlock nested cgroups conflict
-#                   response cost rust-tests
+#                   response enforcement model cost rust-tests
 #                   default: all but cost (see `make test-cost`) and rust-tests, which takes hours
 #   KERNELS         series such as 6.12, newest, rt, arm64, or releases such as 6.1.0-59-amd64
 #                   default: depends on the scenario; see default_kernels
-#   CPUS            CPU counts; default: "1 2" for preemption, 2 for lossless and rust-tests, otherwise 1
+#   CPUS            CPU counts; default: "1 2" for preemption, 2 for lossless, model and rust-tests,
+#                   otherwise 1
 #   PREEMPT         modes for preemption and hostile; default: "lazy full lazy-fallback full-fallback"
 #                   With -fallback, the agent lacks SYS_ADMIN, so it can't use the lossless hook.
 #   LAYOUTS         cgroup layouts; default: "v1 hybrid v2"
@@ -29,7 +30,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 cache=$(realpath -m target/kernels)
 readonly cache
-readonly scenarios=${SCENARIOS:-smoke preemption hostile lossless lockdown memlock nested cgroups conflict response}
+readonly scenarios=${SCENARIOS:-smoke preemption hostile lossless lockdown memlock nested cgroups conflict response enforcement model}
 readonly runs=${RUNS:-1}
 readonly quiet_seconds=${QUIET_SECONDS:-20}
 readonly chart_values=deploy/helm/tiercel/values.yaml
@@ -50,7 +51,8 @@ default_kernels() { # default_kernels SCENARIO
     preemption | hostile) echo newest rt ;;
     lossless | lockdown) echo newest ;;
     memlock | cgroups) echo 5.10 ;;
-    nested | conflict | response) echo 5.10 newest ;;
+    nested | conflict | response | model) echo 5.10 newest ;;
+    enforcement) echo 6.12 ;;
     cost) echo 6.12 newest ;;
     rust-tests) echo 6.1 ;;
   esac
@@ -59,7 +61,7 @@ default_kernels() { # default_kernels SCENARIO
 default_cpus() { # default_cpus SCENARIO
   case $1 in
     preemption) echo 1 2 ;;
-    lossless | rust-tests) echo 2 ;;
+    lossless | model | rust-tests) echo 2 ;;
     *) echo 1 ;;
   esac
 }
@@ -88,7 +90,13 @@ plan_boots() {
   done
 }
 
-root_size() { if [ "$1" = rust-tests ]; then echo full; else echo small; fi; }
+root_size() { # root_size SCENARIO
+  case $1 in
+    rust-tests) echo full ;;
+    cost) echo redis ;;
+    *) echo small ;;
+  esac
+}
 
 # Prints the path prefix for a boot's output files.
 output_prefix() { echo "$work/$1-$2-$3cpu-$4"; }

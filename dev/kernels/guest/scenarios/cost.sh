@@ -3,10 +3,10 @@
 # depend on the host's speed.
 #
 # The lower quartile is the cost to the caller. The mean includes the agent's own work, because there
-# is only one CPU.
+# is only one CPU. For Redis, both are the server's cost per request.
 
 readonly operations=(getppid open exec connect tcp udp io_uring)
-readonly duration_ms=160
+readonly duration_ms=160 redis_requests=10000
 # The mean depends on scheduling and on the Rust compiler, so its tolerance is wider.
 readonly quartile_tolerance_percent=10 mean_tolerance_percent=25
 # A percentage alone would be too strict for operations that cost almost nothing.
@@ -20,15 +20,48 @@ measure() { # measure bare|monitored
     # Let the agent and the kernel finish their deferred work.
     sleep_1s
     output=$(repeat "$operation" "$duration_ms") || abort "the $operation workload runs"
-    read -r quartile mean <<<"$output"
+    read -r quartile mean _ <<<"$output"
     if [ "$operation" = exec ]; then
       # The agent can wake up for nearly every exec, so keep it off the CPU for the quartile.
       output=$(chrt --fifo 1 repeat exec "$duration_ms") || abort "the real-time workload runs"
-      quartile=${output% *}
+      quartile=${output%% *}
     fi
     quartiles["$1-$operation"]=${quartile%.*}
     means["$1-$operation"]=${mean%.*}
   done
+  measure_files "$1"
+  measure_redis "$1"
+}
+
+# Prints the CPU time of a process's threads, or 0 without an argument.
+cpu_time() { # cpu_time [PID]
+  cat /dev/null ${1:+/proc/$1/task/*/schedstat} | busybox awk '{ sum += $1 } END { printf "%.0f\n", sum }'
+}
+
+# The agent can fall behind this loop, so the mean is based on its CPU time.
+measure_files() { # measure_files bare|monitored
+  local before quartile count
+  # The engine needs a few thousand events to find the best order for its tests.
+  for _ in {1..3}; do
+    repeat file "$duration_ms" >/dev/null
+    sleep_1s
+  done
+  for _ in {1..3}; do sleep_1s; done
+
+  before=$(cpu_time ${agent:-})
+  read -r quartile _ count < <(repeat file "$duration_ms") || abort "the file workload runs"
+  for _ in {1..3}; do sleep_1s; done
+  quartiles["$1-file"]=${quartile%.*}
+  means["$1-file"]=$((${quartile%.*} + ($(cpu_time ${agent:-}) - before) / count))
+}
+
+# Equal real-time priorities make the batches of requests repeatable.
+measure_redis() { # measure_redis bare|monitored
+  local before
+  before=$(cpu_time "$redis")
+  chrt --fifo 1 redis-benchmark -n "$redis_requests" -t get -q >/dev/null || abort "the Redis client runs"
+  means["$1-redis"]=$((($(cpu_time "$redis") - before) / redis_requests))
+  quartiles["$1-redis"]=${means["$1-redis"]}
 }
 
 check_cost() { # check_cost NAME ACTUAL BASELINE TOLERANCE-PERCENT NOISE
@@ -77,6 +110,11 @@ head -c 1 /dev/random >/dev/null
 # The cost of an exec depends on how many page tables the address space needs.
 echo 0 >/proc/sys/kernel/randomize_va_space
 
+chrt --fifo 1 redis-server --bind 127.0.0.1 --save '' >/dev/null &
+redis=$!
+sleep_1s
+redis-benchmark -n 100 -t set -q >/dev/null
+
 measure bare
 start_agent
 # The agent hashes each executable once. Keep that out of the results.
@@ -88,6 +126,7 @@ metrics=$(agent_get /metrics)
 hook=$(sed -n 's/^tiercel_agent_hook_state{hook="sys_exit",state="\(.*\)"} 1$/\1/p' <<<"$metrics")
 [ -n "$hook" ] || abort "the agent reports its syscall hook"
 check "no hook failed" test -z "$(grep '^tiercel_agent_hook_state.*"failed"} 1' <<<"$metrics")"
+check_no_drops
 check "the journal has entries" grep -q '^tiercel_agent_journal_entries_total [1-9]' <<<"$metrics"
 
 # An agent that misses events would look cheap.
@@ -97,4 +136,5 @@ stop_and_check_alerts
 
 series=$(uname -r | cut -d . -f 1,2)
 print_row kernel variant hook operation quartile mean
-for operation in "${operations[@]}"; do report "$series" "$VARIANT" "$hook" "$operation"; done
+for operation in "${operations[@]}" file redis; do report "$series" "$VARIANT" "$hook" "$operation"; done
+say "Redis needs $((1000 * ${means["monitored-redis"]} / ${means["bare-redis"]})) instructions for every 1000 without the agent"
