@@ -34,11 +34,7 @@ pub fn absolute(directory: &str, path: &str) -> String {
     if directory.is_empty() || !directory.starts_with('/') {
         return format!("{UNKNOWN_DIRECTORY}/{path}");
     }
-    if path.is_empty() {
-        normalize(directory)
-    } else {
-        normalize(&format!("{directory}/{path}"))
-    }
+    normalize(&[directory, "/", path].concat())
 }
 
 /// Returns whether a path is already absolute and normalized, which is the common case. The check
@@ -53,6 +49,10 @@ pub fn is_normalized(path: &str) -> bool {
 /// Normalizes a path by resolving `.`, `..` and empty components. A relative path is resolved
 /// against `/`.
 pub fn normalize(path: &str) -> String {
+    if is_normalized(path) {
+        return path.to_owned();
+    }
+
     let mut normalized = String::with_capacity(path.len());
     for component in path.split('/') {
         match component {

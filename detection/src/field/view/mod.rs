@@ -88,6 +88,7 @@ impl<'a> EventView<'a> {
             FieldId::EvtIsOpenRead => Value::Bool(generic::open_flags(*self)? & READ != 0),
             FieldId::EvtIsOpenWrite => Value::Bool(generic::open_flags(*self)? & WRITE != 0),
             FieldId::EvtIsOpenTruncate => Value::Bool(generic::open_flags(*self)? & TRUNCATE != 0),
+            FieldId::FsPathWritten | FieldId::FsPathRemoved => paths::changed_path(*self, id)?,
             _ => return None,
         })
     }

@@ -72,7 +72,7 @@ fn key(view: EventView<'_>) -> Option<Value<'_>> {
 
 /// Returns the path that was written, removed or linked to, regardless of which syscall was used.
 /// Returns `None` if the syscall failed.
-fn changed_path(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
+pub(super) fn changed_path(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     view.event.result.filter(|result| *result >= 0)?;
     let kind = view.event.kind;
     let is_written = id == FieldId::FsPathWritten;

@@ -219,7 +219,7 @@ fn make_absolute(path: &UserPath) -> String {
     if path.raw.starts_with('/') {
         path.raw.to_string()
     } else {
-        format!("{}/{}", path.directory, path.raw)
+        [&path.directory, "/", &path.raw].concat()
     }
 }
 
@@ -227,6 +227,10 @@ fn make_absolute(path: &UserPath) -> String {
 /// `/proc/thread-self/cwd` with `cwd`. Otherwise, `/proc/self` would resolve to the agent instead
 /// of the monitored process.
 fn rewrite_proc_links(full_path: &str, cwd: &str) -> String {
+    if path::is_normalized(full_path) && !full_path.starts_with("/proc/") {
+        return full_path.to_owned();
+    }
+
     let names: Vec<&str> = full_path
         .split('/')
         .filter(|name| !matches!(*name, "" | "."))
