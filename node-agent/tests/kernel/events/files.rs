@@ -171,9 +171,10 @@ fn compat_syscalls_are_translated() {
     let compat: Vec<_> = captured
         .events
         .iter()
-        .filter(|event| event.entry_point == EntryPoint::Compat)
+        .filter(|event| event.entry_point != EntryPoint::Syscall)
         .collect();
-    assert_eq!(compat.len(), 2);
+    let entry_points = Vec::from_iter(compat.iter().map(|event| event.entry_point));
+    assert_eq!(entry_points, [EntryPoint::Compat, EntryPoint::Socketcall]);
 
     let (_, open) = captured
         .opens()

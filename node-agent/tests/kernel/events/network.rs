@@ -90,13 +90,15 @@ fn addresses_are_read_from_the_socket() {
 
     // `[2 1 6]` is TCP, `[2 2 17]` is UDP and `[1 1 0]` is a Unix socket.
     //
-    // The first `bind` is passed port 0 but reports the listener's port (L), which can only come
-    // from the socket. Events keep at most 80 payload bytes, so the 200-byte datagram is truncated.
+    // As in Falco, `bind` reports port 0 if the kernel picked the port. `listen` reports that port
+    // (L), which can only come from the socket.
+    //
+    // Events keep at most 80 payload bytes, so the 200-byte datagram is truncated.
     // For receive calls, the "given" address is the sender address that the call returned. The last
     // `connect` fails with ECONNREFUSED (111).
     expect![[r#"
         socket ok [2 1 6] - -> -
-        bind ok [2 1 6] 127.0.0.1:L -> - given 127.0.0.1:0
+        bind ok [2 1 6] 127.0.0.1:0 -> - given 127.0.0.1:0
         listen ok [2 1 6] 127.0.0.1:L -> -
         socket ok [2 1 6] - -> -
         connect ok [2 1 6] 127.0.0.1:C -> 127.0.0.1:L given 127.0.0.1:L
@@ -105,9 +107,9 @@ fn addresses_are_read_from_the_socket() {
         recvfrom ok [2 1 6] 127.0.0.1:L -> 127.0.0.1:C data 5 "hello"
         sendto ok [2 1 6] 127.0.0.1:C -> 127.0.0.1:L data 12 "not reco"
         socket ok [2 2 17] - -> -
-        bind ok [2 2 17] 127.0.0.1:U -> - given 127.0.0.1:0
+        bind ok [2 2 17] 127.0.0.1:0 -> - given 127.0.0.1:0
         socket ok [2 2 17] - -> -
-        bind ok [2 2 17] 127.0.0.1:V -> - given 127.0.0.1:0
+        bind ok [2 2 17] 127.0.0.1:0 -> - given 127.0.0.1:0
         sendto ok [2 2 17] 127.0.0.1:U -> - given 127.0.0.1:V data 80 "uuuuuuuu"
         recvfrom ok [2 2 17] 127.0.0.1:V -> - given 127.0.0.1:U data 80 "uuuuuuuu"
         socket ok [1 1 0] unix "" -> -
@@ -117,9 +119,9 @@ fn addresses_are_read_from_the_socket() {
         connect ok [1 1 0] unix "" -> unix "$D/socket" given unix "$D/socket"
         accept4 ok [1 1 0] unix "$D/socket" -> unix ""
         socket ok [2 2 17] - -> -
-        bind ok [2 2 17] 127.0.0.1:? -> - given 127.0.0.1:0
+        bind ok [2 2 17] 127.0.0.1:0 -> - given 127.0.0.1:0
         socket ok [2 2 17] - -> -
-        bind ok [2 2 17] 127.0.0.1:? -> - given 127.0.0.1:0
+        bind ok [2 2 17] 127.0.0.1:0 -> - given 127.0.0.1:0
         sendmsg ok [2 2 17] 127.0.0.1:? -> - given 127.0.0.1:? data 7 "message"
         recvmsg ok [2 2 17] 127.0.0.1:? -> - given 127.0.0.1:? data 7 "message"
         socket ok [2 1 6] - -> -
