@@ -10,6 +10,15 @@
 #define MAP_SHARED 1
 #define MAP_ANONYMOUS 0x20
 
+/* Covers how long the journal holds a temporary file, plus the 37 seconds that TAI may be ahead. */
+#define NEW_FILE_NS (60 * 1000000000ULL)
+
+/* This helper was added in Linux 6.1, so the build machine's headers may lack it. */
+enum bpf_func_id___tai {
+	BPF_FUNC_ktime_get_tai_ns___tai = 208
+};
+static u64 (*const ktime_get_tai_ns)(void) = (void *)BPF_FUNC_ktime_get_tai_ns___tai;
+
 /* Shared mappings are left out, because just-in-time compilers create them all the time. */
 static __always_inline bool maps_library(const struct call *call)
 {
@@ -38,6 +47,14 @@ static __always_inline bool may_be_written_by_container(struct file *file, u32 l
 	       file_mount(file) != file_mount(BPF_CORE_READ(task, mm, exe_file));
 }
 
+/* The journal must learn that a new file was loaded, even if root wrote it. */
+static __always_inline bool is_new(struct inode *inode)
+{
+	return bpf_core_enum_value_exists(enum bpf_func_id___tai,
+					  BPF_FUNC_ktime_get_tai_ns___tai) &&
+	       ktime_get_tai_ns() - inode_ctime_ns(inode) < NEW_FILE_NS;
+}
+
 __noinline int record_library(void)
 {
 	struct scratch *scratch = get_scratch();
@@ -55,7 +72,8 @@ __noinline int record_library(void)
 	inode = BPF_CORE_READ(file, f_inode);
 	location = library_location_flags((u64)file);
 	layer = layer_flag(inode);
-	if (location == EXEC_ROOT_OWNED && !may_be_written_by_container(file, layer))
+	if (location == EXEC_ROOT_OWNED && !may_be_written_by_container(file, layer) &&
+	    !is_new(inode))
 		return 0;
 
 	record = START_RECORD(library_record, scratch);
