@@ -125,6 +125,18 @@ impl ParameterContext<'_> {
         )
     }
 
+    /// Like [`Self::pid`], for a signal's target, which can exit before the syscall returns.
+    fn signal_target(&self, name: &'static str, id: i32) -> Parameter {
+        let mut target = self.pid(name, id.into());
+        if let ParameterValue::Pid { name, .. } = &mut target.value
+            && name.is_none()
+            && let Ok(pid) = u32::try_from(id)
+        {
+            *name = self.processes.name_of_exited(pid).cloned();
+        }
+        target
+    }
+
     /// Creates a PID parameter that refers to the event's own process.
     fn own_pid(&self, name: &'static str, id: i64) -> Parameter {
         let process_name = Some(self.process.name.clone());

@@ -232,6 +232,7 @@ fn other_parameters(
     let [first, second, third, ..] = call.arguments;
     let signal = |argument| choice("sig", u64::from(uint(argument)), SIGNALS);
     let pid = |name, argument| context.pid(name, i64::from(int(argument)));
+    let target = |name| context.signal_target(name, int(first));
 
     match kind {
         kinds::PTRACE => vec![
@@ -241,9 +242,9 @@ fn other_parameters(
             choice("request", ppm_ptrace_request(first), PTRACE_REQUESTS),
             pid("pid", second),
         ],
-        kinds::KILL => vec![res, pid("pid", first), signal(second)],
-        kinds::TKILL => vec![res, pid("tid", first), signal(second)],
-        kinds::TGKILL => vec![res, pid("pid", first), pid("tid", second), signal(third)],
+        kinds::KILL => vec![res, target("pid"), signal(second)],
+        kinds::TKILL => vec![res, target("tid"), signal(second)],
+        kinds::TGKILL => vec![res, target("pid"), pid("tid", second), signal(third)],
         kinds::INIT_MODULE => {
             vec![
                 res,

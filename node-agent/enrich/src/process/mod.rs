@@ -190,6 +190,12 @@ impl ProcessTable {
         self.running.get(&pid).map(|entry| &entry.process.name)
     }
 
+    /// Returns the command name of the last process that exited with this PID. Takes linear time.
+    pub(super) fn name_of_exited(&self, pid: u32) -> Option<&Text> {
+        let (_, id) = self.exits.iter().rfind(|(_, id)| id.pid == pid)?;
+        self.exited.get(id).map(|entry| &entry.process.name)
+    }
+
     /// Returns whether `virtual_pid`, in the parent's PID namespace, is a child that still runs the
     /// parent's executable. May return false if the parent has very many children.
     pub(super) fn has_fork(&self, parent: &Process, virtual_pid: i64) -> bool {

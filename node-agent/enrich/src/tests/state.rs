@@ -239,6 +239,23 @@ fn chdir_and_setuid_update_the_process() {
 }
 
 #[test]
+fn target_that_exits_before_kill_returns_keeps_its_name() {
+    let mut enricher = enricher(&TestHost::default());
+    let kill = Scalar {
+        syscall: 62,
+        arguments: [300, 9, 0, 0, 0, 0],
+        ..Scalar::default()
+    };
+
+    enricher.handle(&exec(300, 100, "sleep"));
+    enricher.handle(&exit(300, 1));
+    let event = enricher.handle(&kernel_event(100, KernelEventData::Scalar(kill)));
+
+    let arguments = format_arguments(&event.unwrap());
+    assert!(arguments.contains("pid=300(sleep)"), "{arguments}");
+}
+
+#[test]
 fn untracked_processes_are_looked_up_once() {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
