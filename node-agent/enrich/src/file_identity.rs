@@ -144,7 +144,7 @@ impl FileIdentities {
         }
 
         // A file in another volume can have the same key.
-        let look_up = || host.resolve(&pids(), &file.path);
+        let look_up = || host.resolve(&pids(), &file.path, Some(now_ns));
         let known = self
             .files
             .get(&key)

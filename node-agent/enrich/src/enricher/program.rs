@@ -246,7 +246,7 @@ impl Enricher {
     ) -> Option<Text> {
         let program = path::absolute(&process.cwd, process.loaded_command(exe)?.first()?);
         let pids = pids_sharing_mounts(process, &self.processes.lineage(id));
-        let file = self.host.resolve(&pids, &program);
+        let file = self.host.resolve(&pids, &program, None);
         Some(file.map_or_else(|| program.into(), |file| file.path))
     }
 

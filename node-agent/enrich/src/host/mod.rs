@@ -220,7 +220,8 @@ pub trait Host: Send + std::fmt::Debug {
     fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile>;
 
     /// Resolves a path, following symlinks, as seen by the first of `pids` that is still running.
-    fn resolve(&mut self, _pids: &[u32], _path: &str) -> Option<NamedFile> {
+    /// With `after_ns` (nanoseconds since boot), any lookup made after that time will do.
+    fn resolve(&mut self, _pids: &[u32], _path: &str, _after_ns: Option<u64>) -> Option<NamedFile> {
         None
     }
 

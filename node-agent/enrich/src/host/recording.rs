@@ -131,8 +131,8 @@ impl Host for HostRecorder {
         updates
     }
 
-    fn resolve(&mut self, pids: &[u32], path: &str) -> Option<NamedFile> {
-        let found = self.host.resolve(pids, path);
+    fn resolve(&mut self, pids: &[u32], path: &str, after_ns: Option<u64>) -> Option<NamedFile> {
+        let found = self.host.resolve(pids, path, after_ns);
         self.responses
             .add(HostResponse::Resolved(path.into(), found.clone()));
         found
@@ -296,7 +296,7 @@ impl Host for HostRecording {
         self.container_updates.pop_front().unwrap_or_default()
     }
 
-    fn resolve(&mut self, _pids: &[u32], path: &str) -> Option<NamedFile> {
+    fn resolve(&mut self, _pids: &[u32], path: &str, _after_ns: Option<u64>) -> Option<NamedFile> {
         self.resolved.get_mut(path)?.pop_front()?
     }
 

@@ -39,6 +39,7 @@ use super::host::{
 use super::lookup::LookupBudget;
 use super::on_demand::{LISTENER, REMOTE_ADDRESS};
 use super::process::boot_ns_to_ticks;
+use super::recent::RecentMap;
 use super::sockets::Listener;
 use crate::containers::{
     self, ContainerCandidate, ContainerUpdate, LookupCounts, Lookups, RuntimeContainer,
@@ -66,6 +67,9 @@ pub struct LinuxHost {
     /// The nonzero flags from the iterator's latest run, by PID and executable inode.
     exe_flags: FxHashMap<(u32, u64), u32>,
     account_budget: LookupBudget,
+    /// Recent lookups and their times, by PIDs and path. Events arrive in batches, so one lookup of
+    /// a busy directory is late enough for many of them.
+    resolved_paths: RecentMap<(Vec<u32>, String), (u64, NamedFile), 16>,
 }
 
 impl LinuxHost {
@@ -278,14 +282,23 @@ impl Host for LinuxHost {
         self.look_up(&NAMED_FILES, 0, query).unwrap_or_default()
     }
 
-    fn resolve(&mut self, pids: &[u32], path: &str) -> Option<NamedFile> {
-        let (pid, found) = resolve::try_cached(pids, path)?;
-        if found.is_some() {
-            return found;
+    fn resolve(&mut self, pids: &[u32], path: &str, after_ns: Option<u64>) -> Option<NamedFile> {
+        let key = (pids.to_vec(), path.to_owned());
+        if let Some((looked_up_ns, file)) = self.resolved_paths.get(&key)
+            && after_ns.is_some_and(|after_ns| after_ns < *looked_up_ns)
+        {
+            return Some(file.clone());
         }
 
-        let request = (pid, path.to_owned());
-        self.look_up(&resolve::RESOLVE, mount_namespace(pid), request)?
+        let looked_up_ns = boot_ns();
+        let (pid, found) = resolve::try_cached(pids, path)?;
+        let file = found.or_else(|| {
+            let request = (pid, path.to_owned());
+            self.look_up(&resolve::RESOLVE, mount_namespace(pid), request)?
+        })?;
+        self.resolved_paths
+            .insert(key, (looked_up_ns, file.clone()));
+        Some(file)
     }
 
     fn ownership(&mut self, pids: &[u32], path: &str) -> Option<Ownership> {
@@ -419,6 +432,26 @@ mod tests {
                     .iter()
                     .all(|named| (&named.path, named.inode) == (&paths[0], inode))
         );
+    }
+
+    #[test]
+    fn lookup_is_reused_only_for_earlier_events() {
+        let directory = tempfile::tempdir().unwrap();
+        let link = directory.path().join("link");
+        let mut host = LinuxHost::new();
+        let mut resolve = |after_ns| {
+            let file = host.resolve(&[own_host_pid()], link.to_str().unwrap(), after_ns);
+            file.unwrap().path
+        };
+
+        fs::create_dir(&link).unwrap();
+        let first_event_ns = Some(boot_ns());
+        let original = resolve(first_event_ns);
+        fs::remove_dir(&link).unwrap();
+        std::os::unix::fs::symlink("/etc", &link).unwrap();
+
+        assert_eq!(resolve(first_event_ns), original);
+        assert_eq!(&*resolve(Some(boot_ns())), "/etc");
     }
 
     #[test]

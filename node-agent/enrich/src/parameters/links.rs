@@ -171,7 +171,7 @@ pub(crate) fn resolve_script_path(
         .as_ref()
         .filter(|script| script.starts_with('/') && !script.starts_with("/dev/"))?;
     let full_path = rewrite_proc_links(script, &process.cwd);
-    let file = host.resolve(&pids_sharing_mounts(process, lineage), &full_path);
+    let file = host.resolve(&pids_sharing_mounts(process, lineage), &full_path, None);
     Some(file.map_or_else(|| full_path.into(), |file| file.path))
 }
 
@@ -197,10 +197,8 @@ fn canonicalize(full_path: &str, context: &mut ParameterContext<'_>) -> Text {
 }
 
 fn resolve(full_path: &str, context: &mut ParameterContext<'_>) -> Option<NamedFile> {
-    context.host.resolve(
-        &pids_sharing_mounts(context.process, context.lineage),
-        full_path,
-    )
+    let pids = pids_sharing_mounts(context.process, context.lineage);
+    context.host.resolve(&pids, full_path, Some(context.now_ns))
 }
 
 /// Returns the PIDs of a process and its ancestors in the same mount namespace, oldest first. A
