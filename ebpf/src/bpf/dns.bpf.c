@@ -232,6 +232,7 @@ static __always_inline void emit_message(struct __sk_buff *skb, struct dns_recor
 {
 	u32 key = DNS_COUNTERS_INDEX;
 	struct class_counters *counter = bpf_map_lookup_elem(&counters, &key);
+	u64 congestion = class_congestion(CLASS_BULK);
 	struct cgroup_account *account;
 	bool is_written;
 
@@ -240,7 +241,7 @@ static __always_inline void emit_message(struct __sk_buff *skb, struct dns_recor
 	__sync_fetch_and_add(&counter->captured[CLASS_BULK], 1);
 	record->header.sequence = counter->captured[CLASS_BULK];
 
-	if (is_congested(CLASS_BULK) && exceeds_cgroup_rate(cgroup, CLASS_BULK)) {
+	if (congestion && exceeds_cgroup_rate(cgroup, CLASS_BULK, congestion)) {
 		__sync_fetch_and_add(&counter->rate_limited, 1);
 		return;
 	}

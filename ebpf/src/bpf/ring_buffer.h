@@ -162,29 +162,44 @@ static __always_inline struct cgroup_account *get_account(u64 cgroup)
 	return bpf_map_lookup_elem(&cgroup_accounts, &cgroup);
 }
 
-/* Returns whether a ring is three-quarters full, which is when per-cgroup rate limits apply. */
-static __always_inline bool is_congested(u32 class)
+#define CONGESTION_MAX 16
+
+/* Returns 0 until a ring is three-quarters full, and then up to CONGESTION_MAX as it fills. */
+static __always_inline u64 ring_congestion(void *ring, u64 three_quarters)
+{
+	u64 used = bpf_ringbuf_query(ring, BPF_RB_AVAIL_DATA);
+
+	if (used <= three_quarters)
+		return 0;
+	return 1 + (used - three_quarters) * CONGESTION_MAX * 3 / three_quarters;
+}
+
+/* Per-cgroup rate limits apply while this is nonzero. */
+static __always_inline u64 class_congestion(u32 class)
 {
 	if (!config_fair_interval_ns)
-		return false;
+		return 0;
 	if (class == CLASS_CRITICAL)
-		return usage_exceeds(&critical, config_process_bytes / 2 * 3);
+		return ring_congestion(&critical, config_process_bytes / 2 * 3);
 	if (class == CLASS_NORMAL)
-		return usage_exceeds(&normal, config_process_bytes / 2 * 3);
-	return usage_exceeds(&bulk, config_fair_bytes);
+		return ring_congestion(&normal, config_process_bytes / 2 * 3);
+	return ring_congestion(&bulk, config_fair_bytes);
 }
 
 /*
  * Returns true if the cgroup is over its rate limit for the class. Otherwise, charges the cgroup
  * for one record. Bulk records over the limit are counted as rate-limited.
+ *
+ * Each level of congestion halves the limit, so the ring keeps room for quiet cgroups however
+ * slowly the agent reads it.
  */
-__noinline int exceeds_cgroup_rate(u64 cgroup, u64 class)
+__noinline int exceeds_cgroup_rate(u64 cgroup, u64 class, u64 congestion)
 {
 	struct cgroup_account *account = get_account(cgroup);
+	u64 interval_ns = config_fair_interval_ns << (congestion - 1);
 
 	if (!account || class >= CLASS_COUNT ||
-	    !exceeds_rate(&account->used_until_ns[class], config_fair_interval_ns,
-			  config_fair_burst_ns))
+	    !exceeds_rate(&account->used_until_ns[class], interval_ns, config_fair_burst_ns))
 		return false;
 	if (class == CLASS_BULK)
 		__sync_fetch_and_add(&account->rate_limited, 1);
@@ -221,7 +236,7 @@ __noinline int emit(u32 fixed_bytes, u32 class)
 	u32 zero = 0;
 	struct class_counters *counter = bpf_map_lookup_elem(&counters, &zero);
 	struct record_header *header;
-	u64 tail_bytes;
+	u64 tail_bytes, congestion;
 	bool full, is_limited;
 	u32 size;
 
@@ -253,7 +268,9 @@ __noinline int emit(u32 fixed_bytes, u32 class)
 	header->sequence = ++counter->captured[class];
 
 	/* Records of the other classes matter more, so they count as dropped either way. */
-	is_limited = is_congested(class) && exceeds_cgroup_rate(bpf_get_current_cgroup_id(), class);
+	congestion = class_congestion(class);
+	is_limited = congestion &&
+		     exceeds_cgroup_rate(bpf_get_current_cgroup_id(), class, congestion);
 	if (is_limited && class == CLASS_BULK)
 		counter->rate_limited++;
 	else if (is_limited || full || output(class, header, size))
