@@ -41,6 +41,8 @@ done
 if uses_fallback_hook; then
   allow_alert "$drop_rule" null null
   allow_alert 'Tiercel internal: event rate limit exceeded' null null
+  # If the kernel skips an io_uring open's completion, the agent can't identify the file.
+  allow_alert 'Tiercel internal: capture limit reached' null null
   stop_agent
   compare_alerts
   check_no_unexpected_alerts
