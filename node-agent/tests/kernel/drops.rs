@@ -163,14 +163,14 @@ fn cgroups_are_rate_limited_when_ring_buffer_is_nearly_full() {
     );
 }
 
-/// Nothing drains the ring buffers, and the configured limit would let the flood fill them. The limit
-/// must fall to leave room for other cgroups.
+/// Nothing drains the ring buffers, so only the rate limit can leave room for other cgroups. The
+/// higher limit does so only because it falls as the ring fills.
 #[test]
 fn flood_of_other_calls_leaves_room_in_the_normal_ring() {
     let Some(mut workload) = Workload::start("flood of fchdir") else {
         return;
     };
-    let sources = [100_000, 0].map(|cgroup_rate_limit| {
+    let sources = [1, 100_000, 0].map(|cgroup_rate_limit| {
         KernelSource::open(&KernelOptions {
             cgroup_rate_limit,
             ..workload.options()
@@ -178,13 +178,17 @@ fn flood_of_other_calls_leaves_room_in_the_normal_ring() {
     });
     workload.run();
 
-    let [limited, unlimited] = sources.map(|source| {
+    let [limited, loosely_limited, unlimited] = sources.map(|source| {
         let mut source = source.unwrap();
         let events = drain_remaining(&mut source);
         assert_all_accounted_for(&source.drops(), &events);
         events.len()
     });
-    assert!(limited < unlimited * 95 / 100, "{limited} of {unlimited}");
+    assert!(limited < unlimited * 9 / 10, "{limited} of {unlimited}");
+    assert!(
+        loosely_limited < unlimited * 95 / 100,
+        "{loosely_limited} of {unlimited}"
+    );
 }
 
 /// The workload starts 3,000 threads, and then executes `true marked` 20 times.
