@@ -154,6 +154,8 @@ impl Enricher {
         let exited: Vec<ProcessInstance> = self
             .processes
             .ids()
+            // Init never exits, but a kernel that protects it may hide it from the BPF iterator.
+            .filter(|id| id.pid != INIT_PID)
             .filter(|id| {
                 let is_listed = listed
                     .get(&id.pid)

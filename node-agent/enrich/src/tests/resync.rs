@@ -121,6 +121,21 @@ fn missed_execs_and_new_parents_are_corrected() {
 }
 
 #[test]
+fn unlisted_init_still_adopts_orphans() {
+    check(
+        &[200],
+        &[],
+        &process_list(BEFORE_EVENTS_NS, &[(100, 1, 0), (200, 1, 0)]),
+        expect![[r#"
+        1 < 0 /usr/sbin/init
+        100 < 1 /usr/bin/bash
+        200 < 1 /usr/bin/bash
+        added 0, removed 0, parent 1, program 0
+    "#]],
+    );
+}
+
+#[test]
 fn process_list_is_not_applied_until_events_catch_up() {
     check(
         &[200],
