@@ -190,8 +190,8 @@ static __always_inline u64 class_congestion(u32 class)
  * Returns true if the cgroup is over its rate limit for the class. Otherwise, charges the cgroup
  * for one record. Bulk records over the limit are counted as rate-limited.
  *
- * Each level of congestion halves the limit, so the ring keeps room for quiet cgroups however
- * slowly the agent reads it.
+ * Each level of congestion halves the limit, so the ring keeps room for quiet cgroups even when
+ * the agent reads slowly. It still fills up if the agent stops reading.
  */
 __noinline int exceeds_cgroup_rate(u64 cgroup, u64 class, u64 congestion)
 {
