@@ -6,6 +6,10 @@ readonly opens=300
 are_drops_counted() { [ "$(count_drops)" -ge $((drops_before + missing)) ]; }
 has_drop_alert() { count_alerts "\"rule\":\"$drop_rule" >/dev/null; }
 
+reaches_only_the_unknown_file_limit() {
+  jq -e -s 'map(.output_fields.limit // empty) - ["unknown_file"] == []' "$results.alerts" >/dev/null
+}
+
 open_under_load() { # open_under_load RUN LOOPS [LOAD]
   drops_before=$(count_drops)
   open_marked_paths "$1" "$opens" "${@:2}"
@@ -44,6 +48,7 @@ if uses_fallback_hook; then
   # If the kernel skips an io_uring open's completion, the agent can't identify the file.
   allow_alert 'Tiercel internal: capture limit reached' null null
   stop_agent
+  check "no other capture limit is reached" reaches_only_the_unknown_file_limit
   compare_alerts
   check_no_unexpected_alerts
 else
