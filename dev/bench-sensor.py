@@ -120,7 +120,14 @@ def start_redis(servers):
     command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
     server = servers.enter_context(running(ON_WORKLOAD_CPU + command, stdout=subprocess.DEVNULL))
     wait_for_start(server, lambda: socket.create_connection(("127.0.0.1", port)).close())
-    client = ON_WORKLOAD_CPU + ["redis-benchmark", "-p", str(port), "-n", str(REDIS_REQUESTS), "--csv"]
+    client = ON_WORKLOAD_CPU + [
+        "redis-benchmark",
+        "-p",
+        str(port),
+        "-n",
+        str(REDIS_REQUESTS),
+        "--csv",
+    ]
     output_of(client + ["-t", "set"])
 
     def run():
@@ -136,7 +143,12 @@ def start_nginx(servers):
     command = ["nginx", "-p", os.getcwd(), "-c", "nginx.conf"]
     server = servers.enter_context(running(ON_WORKLOAD_CPU + command))
     wait_for_start(server, lambda: http_get(port, PAGE))
-    client = ON_WORKLOAD_CPU + ["wrk", "--threads=1", "--connections=16", f"http://127.0.0.1:{port}{PAGE}"]
+    client = ON_WORKLOAD_CPU + [
+        "wrk",
+        "--threads=1",
+        "--connections=16",
+        f"http://127.0.0.1:{port}{PAGE}",
+    ]
 
     def run():
         # wrk accepts only whole seconds, but it also reports its results when interrupted.
@@ -154,7 +166,9 @@ def start_nginx(servers):
 def prepare_build():
     """Unlike the other workloads, the build uses every CPU, so it competes with the agent."""
     for number in range(BUILD_FILES):
-        Path(f"unit{number}.c").write_text(f'#include <stdio.h>\nvoid unit{number}(void) {{ puts("{number}"); }}\n')
+        Path(f"unit{number}.c").write_text(
+            f'#include <stdio.h>\nvoid unit{number}(void) {{ puts("{number}"); }}\n'
+        )
     command = ["make", "--always-make", f"--jobs={os.cpu_count()}", "CFLAGS=-O2"]
     command += [f"unit{number}.o" for number in range(BUILD_FILES)]
 
@@ -220,14 +234,22 @@ class Agent:
 
     def wakeups_by_thread(self):
         files = self.read_proc("task/*/status")
-        return collections.Counter({path: sum_field("voluntary_ctxt_switches", text) for path, text in files.items()})
+        return collections.Counter(
+            {path: sum_field("voluntary_ctxt_switches", text) for path, text in files.items()}
+        )
 
     def pss_mib(self):
-        return sum(sum_field("Pss", text) for text in self.read_proc("smaps_rollup").values()) / 1024
+        return (
+            sum(sum_field("Pss", text) for text in self.read_proc("smaps_rollup").values()) / 1024
+        )
 
     def bpf_maps_mib(self):
         files = self.read_proc("fdinfo/*").values()
-        sizes = {sum_field("map_id", text): sum_field("memlock", text) for text in files if "map_type:" in text}
+        sizes = {
+            sum_field("map_id", text): sum_field("memlock", text)
+            for text in files
+            if "map_type:" in text
+        }
         return sum(sizes.values()) / 2**20
 
     def warm_up(self):
@@ -235,7 +257,9 @@ class Agent:
         for program in ["taskset", "redis-benchmark", "wrk", "./repeat", "true"]:
             with contextlib.suppress(FileNotFoundError):
                 subprocess.run([program, "--version"], capture_output=True, timeout=TIMEOUT_SECONDS)
-        subprocess.run("make --always-make unit0.o", shell=True, capture_output=True, timeout=TIMEOUT_SECONDS)
+        subprocess.run(
+            "make --always-make unit0.o", shell=True, capture_output=True, timeout=TIMEOUT_SECONDS
+        )
 
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while time.monotonic() < deadline:
@@ -275,7 +299,10 @@ class Results:
         self.dropped_events = 0
 
     def cells(self):
-        cells = {"syscall hook": ", ".join(sorted(self.hooks)), "dropped events": f"{self.dropped_events:.0f}"}
+        cells = {
+            "syscall hook": ", ".join(sorted(self.hooks)),
+            "dropped events": f"{self.dropped_events:.0f}",
+        }
         cells |= {name: summarize(values) for name, values in self.samples.items()}
         for trigger, values in self.latencies_ms.items():
             p99 = statistics.quantiles(values, n=100, method="inclusive")[-1]
@@ -286,14 +313,20 @@ class Results:
 
 @contextlib.contextmanager
 def running_agent(results):
-    with tempfile.TemporaryDirectory(dir=os.getcwd()) as directory, tempfile.TemporaryFile("w+") as log:
+    with (
+        tempfile.TemporaryDirectory(dir=os.getcwd()) as directory,
+        tempfile.TemporaryFile("w+") as log,
+    ):
         port = free_port()
         config = {
             "rules": {"files": [f"{directory}/rules/marker.yaml"]},
             # This costs one map lookup per event, whereas a cgroup scope takes several kernel reads.
             "capture": {"scope": {"process_tree": os.getpid()}},
             # Without an aggregator, the journal is enabled only if it has a JSON file.
-            "journal": {"directory": f"{directory}/journal", "json_file": f"{directory}/journal.jsonl"},
+            "journal": {
+                "directory": f"{directory}/journal",
+                "json_file": f"{directory}/journal.jsonl",
+            },
             "outputs": {"stdout": {"enabled": True, "format": "json"}},
             "webserver": {"listen": f"127.0.0.1:{port}"},
         }
@@ -333,7 +366,9 @@ def time_with_agent(results, workloads):
             times_ns[name] = run()
             elapsed_ns = time.monotonic_ns() - started
             cpu_ns = (agent.cpu_ns_by_thread() - cpu_before).total()
-            results.samples[f"agent CPU during {name}, % of a core"].append(100 * cpu_ns / elapsed_ns)
+            results.samples[f"agent CPU during {name}, % of a core"].append(
+                100 * cpu_ns / elapsed_ns
+            )
         results.samples["PSS after the workloads, MiB"].append(agent.pss_mib())
     return times_ns
 
@@ -348,13 +383,18 @@ def measure_overhead(agents, workloads, rounds):
     turns = collections.deque([None, *agents])
     for number in range(rounds):
         print(f"workload round {number + 1} of {rounds}", file=sys.stderr)
-        times_ns = {turn: time_with_agent(turn, workloads) if turn else time_without_agent(workloads) for turn in turns}
+        times_ns = {
+            turn: time_with_agent(turn, workloads) if turn else time_without_agent(workloads)
+            for turn in turns
+        }
         turns.rotate()
 
         bare_ns = times_ns[None]
         for results in agents:
             for name in workloads:
-                results.samples[f"{name}, time relative to no agent"].append(times_ns[results][name] / bare_ns[name])
+                results.samples[f"{name}, time relative to no agent"].append(
+                    times_ns[results][name] / bare_ns[name]
+                )
             for name in workloads:
                 results.samples[f"{name} with no agent, µs"].append(bare_ns[name] / 1000)
 
@@ -408,9 +448,14 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("agents", nargs="+", type=Results, metavar="AGENT", help="an agent binary")
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=WORKLOADS)
-    parser.add_argument("--rounds", type=int, default=18, help="rounds of workloads (default: %(default)s)")
     parser.add_argument(
-        "--idle-rounds", type=int, default=3, help="rounds of idle, memory and latency tests (default: %(default)s)"
+        "--rounds", type=int, default=18, help="rounds of workloads (default: %(default)s)"
+    )
+    parser.add_argument(
+        "--idle-rounds",
+        type=int,
+        default=3,
+        help="rounds of idle, memory and latency tests (default: %(default)s)",
     )
     arguments = parser.parse_args()
     source = Path(__file__).resolve().parent / "kernels/repeat.c"

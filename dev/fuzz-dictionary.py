@@ -15,7 +15,9 @@ DIRECTORIES = ["aggregator", "detection", "libs", "node-agent", "proto"]
 LIBRARIES = ["granit-parser", "minijinja", "serde-saphyr", "serde_json"]
 
 # Also matches comments and character literals, so that their quotes don't start a string.
-LITERAL = re.compile(r"""//.*|'\\?"'|"((?:[^"\\]|\\[\s\S])*)"|\#\[cfg\(test\)\]\nmod \w+ \{[\s\S]*""")
+LITERAL = re.compile(
+    r"""//.*|'\\?"'|"((?:[^"\\]|\\[\s\S])*)"|\#\[cfg\(test\)\]\nmod \w+ \{[\s\S]*"""
+)
 TOKEN = re.compile(r"[^\s\\]{2,40}")
 
 
@@ -25,7 +27,13 @@ def tokens(directory):
             yield from filter(TOKEN.fullmatch, LITERAL.findall(path.read_text()))
 
 
-metadata = subprocess.check_output(["cargo", "metadata", "--locked", "--format-version=1"], cwd=ROOT)
-manifests = {package["name"]: package["manifest_path"] for package in json.loads(metadata)["packages"]}
-sources = [ROOT / name for name in DIRECTORIES] + [Path(manifests[name]).parent for name in LIBRARIES]
+metadata = subprocess.check_output(
+    ["cargo", "metadata", "--locked", "--format-version=1"], cwd=ROOT
+)
+manifests = {
+    package["name"]: package["manifest_path"] for package in json.loads(metadata)["packages"]
+}
+sources = [ROOT / name for name in DIRECTORIES] + [
+    Path(manifests[name]).parent for name in LIBRARIES
+]
 print("\n\n".join("\n".join(sorted(set(tokens(source)))) for source in sources))

@@ -12,7 +12,9 @@ from pathlib import Path
 import confluent_kafka  # Only imported to load librdkafka. The mock cluster API needs ctypes.
 
 port, partitions, *advertised = map(int, sys.argv[1:])
-library = ctypes.CDLL(next(word for word in Path("/proc/self/maps").read_text().split() if "/librdkafka" in word))
+library = ctypes.CDLL(
+    next(word for word in Path("/proc/self/maps").read_text().split() if "/librdkafka" in word)
+)
 library.rd_kafka_new.restype = library.rd_kafka_mock_cluster_new.restype = ctypes.c_void_p
 library.rd_kafka_mock_cluster_bootstraps.restype = ctypes.c_char_p
 
@@ -20,7 +22,9 @@ library.rd_kafka_mock_cluster_bootstraps.restype = ctypes.c_char_p
 handle = ctypes.c_void_p(library.rd_kafka_new(0, None, None, 0))
 cluster = ctypes.c_void_p(library.rd_kafka_mock_cluster_new(handle, 1))
 broker = library.rd_kafka_mock_cluster_bootstraps(cluster).decode().split(":")
-library.rd_kafka_mock_broker_set_host_port(cluster, 1, b"localhost", advertised[0] if advertised else port)
+library.rd_kafka_mock_broker_set_host_port(
+    cluster, 1, b"localhost", advertised[0] if advertised else port
+)
 assert library.rd_kafka_mock_topic_create(cluster, b"falco", partitions, 1) == 0
 
 
@@ -35,7 +39,9 @@ async def copy(reader, writer):
 
 async def relay(client_reader, client_writer):
     reader, writer = await asyncio.open_connection(*broker)
-    await asyncio.gather(copy(client_reader, writer), copy(reader, client_writer), return_exceptions=True)
+    await asyncio.gather(
+        copy(client_reader, writer), copy(reader, client_writer), return_exceptions=True
+    )
 
 
 async def main():

@@ -36,7 +36,10 @@ def outcome(case):
 def main(tests_file, junit_file):
     if not junit_file.exists():
         sys.exit(f"the tests did not run: {junit_file} is missing")
-    cases = {(case.get("classname"), case.get("name")): case for case in ElementTree.parse(junit_file).iter("testcase")}
+    cases = {
+        (case.get("classname"), case.get("name")): case
+        for case in ElementTree.parse(junit_file).iter("testcase")
+    }
 
     counts = Counter()
     tests_by_reason = defaultdict(list)

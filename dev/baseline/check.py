@@ -21,7 +21,16 @@ INTERFACES = Path("dev/baseline/interfaces.txt")
 PROTOCOLS = "dev/baseline/protocols.binpb"
 BUF_INPUT = ["proto/proto", "--config", "dev/baseline/buf.yaml"]
 OBLIGATIONS = ("requires", "may be")
-IGNORED_KEYWORDS = {"$schema", "$defs", "definitions", "title", "description", "default", "examples", "format"}
+IGNORED_KEYWORDS = {
+    "$schema",
+    "$defs",
+    "definitions",
+    "title",
+    "description",
+    "default",
+    "examples",
+    "format",
+}
 
 
 def read_json(path):
@@ -108,13 +117,21 @@ def operation_facts(document, operation, name):
         if parameter["required"]:
             yield name, f"requires {label}"
 
-    for label, message in {"request": operation.get("requestBody", {}), **operation["responses"]}.items():
+    for label, message in {
+        "request": operation.get("requestBody", {}),
+        **operation["responses"],
+    }.items():
         for media_type, content in message.get("content", {}).items():
-            yield from schema_facts(document, content["schema"], f"{name} {label} {media_type} $", label == "request")
+            yield from schema_facts(
+                document, content["schema"], f"{name} {label} {media_type} $", label == "request"
+            )
 
 
 def configuration():
-    schemas = {file: read_json(f"deploy/config/{file}.schema.json") for file in ["agent", "aggregator", "shared"]}
+    schemas = {
+        file: read_json(f"deploy/config/{file}.schema.json")
+        for file in ["agent", "aggregator", "shared"]
+    }
     for receiver, text in sections(reference_page("receivers")).items():
         if "**Experimental:**" in text:
             del schemas["shared"]["properties"]["receivers"]["items"]["properties"][receiver]
@@ -165,19 +182,32 @@ def interface_errors():
             continue
 
         old, new = set(facts.split("; ")), current[name]
-        yield from (f"{name}: lost `{fact}`" for fact in sorted(old - new) if not fact.startswith(OBLIGATIONS))
-        yield from (f"{name}: now {fact}" for fact in sorted(new - old) if fact.startswith(OBLIGATIONS))
+        yield from (
+            f"{name}: lost `{fact}`"
+            for fact in sorted(old - new)
+            if not fact.startswith(OBLIGATIONS)
+        )
+        yield from (
+            f"{name}: now {fact}" for fact in sorted(new - old) if fact.startswith(OBLIGATIONS)
+        )
 
 
 def protocol_errors():
-    result = subprocess.run(["buf", "breaking", *BUF_INPUT, "--against", PROTOCOLS], capture_output=True, text=True)
+    result = subprocess.run(
+        ["buf", "breaking", *BUF_INPUT, "--against", PROTOCOLS], capture_output=True, text=True
+    )
     if result.returncode:
         yield (result.stdout + result.stderr).strip()
 
 
 def update():
-    subprocess.run(["buf", "build", *BUF_INPUT, "--exclude-source-info", "--output", PROTOCOLS], check=True)
-    lines = [f"{name}: {'; '.join(sorted(facts))}\n" for name, facts in sorted(current_interfaces().items())]
+    subprocess.run(
+        ["buf", "build", *BUF_INPUT, "--exclude-source-info", "--output", PROTOCOLS], check=True
+    )
+    lines = [
+        f"{name}: {'; '.join(sorted(facts))}\n"
+        for name, facts in sorted(current_interfaces().items())
+    ]
     INTERFACES.write_text("".join(lines))
 
 
@@ -185,4 +215,11 @@ if __name__ == "__main__":
     if sys.argv[1:] == ["--update"]:
         update()
     elif errors := [*protocol_errors(), *interface_errors()]:
-        sys.exit("\n".join([*errors, "incompatible with the last release; see CONTRIBUTING.md#stable-interfaces"]))
+        sys.exit(
+            "\n".join(
+                [
+                    *errors,
+                    "incompatible with the last release; see CONTRIBUTING.md#stable-interfaces",
+                ]
+            )
+        )

@@ -57,17 +57,37 @@ def append(path, value):
 
 # The file, the change, and part of the expected error.
 BREAKING = [
-    (ALERT, replace("string exe_path = 3;", "string exe_path = 99;"), "without reserving the number"),
+    (
+        ALERT,
+        replace("string exe_path = 3;", "string exe_path = 99;"),
+        "without reserving the number",
+    ),
     (ALERT, replace("sint64 signed", "int64 signed"), "changed type"),
-    (ALERT, replace("source = 4;\n  string hostname = 5;", "source = 5;\n  string hostname = 4;"), "changed name"),
+    (
+        ALERT,
+        replace("source = 4;\n  string hostname = 5;", "source = 5;\n  string hostname = 4;"),
+        "changed name",
+    ),
     (RAFT, replace("rpc Vote(", "rpc RequestVote("), 'RPC "Vote"'),
     (API, remove("paths", "/api/v1/alerts/{id}"), "GET /api/v1/alerts/{id}: removed"),
     (API, put(LIST_ALERTS, **{"x-stability": "internal"}), "GET /api/v1/alerts: removed"),
     (API, put(LIST_ALERTS, description="Requires the admin role."), "now requires role admin"),
-    (API, append(f"{LIST_ALERTS}.parameters", {**PARAMETER, "required": True}), "now requires query.tenant"),
-    (API, remove("components.schemas.Origin.properties", "kind"), "incidents[].origin.kind: removed"),
+    (
+        API,
+        append(f"{LIST_ALERTS}.parameters", {**PARAMETER, "required": True}),
+        "now requires query.tenant",
+    ),
+    (
+        API,
+        remove("components.schemas.Origin.properties", "kind"),
+        "incidents[].origin.kind: removed",
+    ),
     (API, put("components.schemas.Origin", required=[]), "origin: lost `always has .kind`"),
-    (API, put("components.schemas.Alert.properties.rule", type=["string", "null"]), "rule: now may be null"),
+    (
+        API,
+        put("components.schemas.Alert.properties.rule", type=["string", "null"]),
+        "rule: now may be null",
+    ),
     (API, append("components.schemas.SeenIncident.required", "revision"), "now requires .revision"),
     (API, replace('"false_positive"', '"false-positive"'), 'lost `value "false_positive"`'),
     (AGENT, replace('"per_hour"', '"hourly"'), "response.budget.per_hour: removed"),
@@ -76,15 +96,31 @@ BREAKING = [
     (AGGREGATOR, replace('"raft"', '"peer"'), "cluster.members[].raft: removed"),
     (AGGREGATOR, append("required", "listen"), "now requires .listen"),
     (SHARED, remove("properties", "backup"), "$.backup: removed"),
-    (SHARED, replace('"token_url"', '"token_endpoint"'), "receivers[].smtp.oauth2.token_url: removed"),
+    (
+        SHARED,
+        replace('"token_url"', '"token_endpoint"'),
+        "receivers[].smtp.oauth2.token_url: removed",
+    ),
     (SHARED, replace('"at_most_once"', '"once"'), 'lost `value "at_most_once"`'),
     (CHART, remove("properties.images.properties", "registry"), "images.registry: removed"),
     (CHART, put("properties.images.properties.tag", enum=["latest"]), "lost `accepts string`"),
     (CHART, put("properties.global", additionalProperties=False), "now requires known keys"),
     (RECEIVERS, replace("## redis\n", "## redis\n**Experimental:**"), "receivers[].redis: removed"),
-    (COMMANDS, replace("--token-file", "--token-path"), "tiercel-agent join: lost `accepts --token-file`"),
-    (COMMANDS, replace("agent run [OPTIONS]", "agent run --config <FILE>"), "now requires --config"),
-    (METRICS, replace("raft_has_leader", "has_leader"), "tiercel_aggregator_raft_has_leader: removed"),
+    (
+        COMMANDS,
+        replace("--token-file", "--token-path"),
+        "tiercel-agent join: lost `accepts --token-file`",
+    ),
+    (
+        COMMANDS,
+        replace("agent run [OPTIONS]", "agent run --config <FILE>"),
+        "now requires --config",
+    ),
+    (
+        METRICS,
+        replace("raft_has_leader", "has_leader"),
+        "tiercel_aggregator_raft_has_leader: removed",
+    ),
     (FIELDS, replace("`proc.tree`", "`proc.tree_id`"), "field proc.tree: removed"),
 ]
 
@@ -110,7 +146,9 @@ def errors_after(file, change):
     assert change(original) != original, f"a change to {file} no longer applies"
 
     path.write_text(change(original))
-    errors = "\n".join(check.protocol_errors() if path.suffix == ".proto" else check.interface_errors())
+    errors = "\n".join(
+        check.protocol_errors() if path.suffix == ".proto" else check.interface_errors()
+    )
     path.write_text(original)
     return errors
 
@@ -134,6 +172,10 @@ with tempfile.TemporaryDirectory() as copy:
     Path(RAFT).unlink()
     Path(METRICS).write_text("")
     result = subprocess.run([sys.executable, check.__file__], capture_output=True, text=True)
-    assert result.returncode == 1 and '"Raft"' in result.stderr and ": removed" in result.stderr, result
+    assert result.returncode == 1 and '"Raft"' in result.stderr and ": removed" in result.stderr, (
+        result
+    )
 
-print(f"baseline: rejected {len(BREAKING)} breaking changes and accepted {len(COMPATIBLE)} compatible ones")
+print(
+    f"baseline: rejected {len(BREAKING)} breaking changes and accepted {len(COMPATIBLE)} compatible ones"
+)

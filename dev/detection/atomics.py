@@ -32,20 +32,29 @@ class Outcome:
     alerts: dict
 
     def detections(self, rule_set):
-        return [alert for alert in self.alerts[rule_set.name] if is_detection(alert) and not is_login_noise(alert)]
+        return [
+            alert
+            for alert in self.alerts[rule_set.name]
+            if is_detection(alert) and not is_login_noise(alert)
+        ]
 
     def matched_rules(self, rule_set):
         return sorted({alert["rule"] for alert in self.detections(rule_set)})
 
     def is_relevant(self, alert):
         """Returns whether an alert reports the technique itself rather than a side effect."""
-        return any(rule in self.test.get("relevant_rules", []) for rule in [alert["rule"], *combined_rules(alert)])
+        return any(
+            rule in self.test.get("relevant_rules", [])
+            for rule in [alert["rule"], *combined_rules(alert)]
+        )
 
     def is_detected(self, rule_set):
         return any(map(self.is_relevant, self.detections(rule_set)))
 
     def is_notified(self, rule_set):
-        return any(self.is_relevant(alert) and notifies(alert) for alert in self.detections(rule_set))
+        return any(
+            self.is_relevant(alert) and notifies(alert) for alert in self.detections(rule_set)
+        )
 
     def verdict(self, rule_set):
         if self.is_notified(rule_set):
@@ -106,7 +115,11 @@ def run(test, atomics, rule_sets):
 def print_outcome(outcome, rule_sets, is_verbose):
     verdicts = map(outcome.verdict, rule_sets)
     label = outcome.test["label"] if outcome.has_effect else "NO EFFECT"
-    print(f"{outcome.test['id']:14} {label:15}", *(f"{verdict:14}" for verdict in verdicts), flush=True)
+    print(
+        f"{outcome.test['id']:14} {label:15}",
+        *(f"{verdict:14}" for verdict in verdicts),
+        flush=True,
+    )
     if is_verbose:
         for rule_set in filter(outcome.matched_rules, rule_sets):
             print(f"    {rule_set.name}: {'; '.join(outcome.matched_rules(rule_set))}")
@@ -120,14 +133,20 @@ def print_scores(outcomes, rule_sets):
 
     for rule_set in rule_sets:
         notified = [outcome for outcome in attacks if outcome.is_notified(rule_set)]
-        quiet = [outcome.test["id"] for outcome in attacks if outcome.verdict(rule_set) == "detected"]
+        quiet = [
+            outcome.test["id"] for outcome in attacks if outcome.verdict(rule_set) == "detected"
+        ]
         missed = [outcome.test["id"] for outcome in attacks if not outcome.is_detected(rule_set)]
-        reported = [outcome.test["id"] for outcome in benign_looking if outcome.matched_rules(rule_set)]
+        reported = [
+            outcome.test["id"] for outcome in benign_looking if outcome.matched_rules(rule_set)
+        ]
         print(f"\n{rule_set.name}")
         print(f"  notifies a person of {len(notified)} of {len(attacks)} attacks")
         print(f"  detects {len(quiet)} more without notifying: {' '.join(quiet)}")
         print(f"  misses: {' '.join(missed)}")
-        print(f"  reports {len(reported)} of {len(benign_looking)} benign-looking tests: {' '.join(reported)}")
+        print(
+            f"  reports {len(reported)} of {len(benign_looking)} benign-looking tests: {' '.join(reported)}"
+        )
 
 
 def main():

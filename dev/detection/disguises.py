@@ -34,7 +34,9 @@ ATTACKS_PER_EXEMPTION = 2
 # The agent catches up after each batch. On a busy machine, a whole batch must fit in its buffer.
 BATCH_SIZE = 50
 AGENT_CONFIG = {"capture": {"ring_buffer_size": "64MiB"}}
-CONTAINER_OPTIONS = "--network none -v /srv:/srv --ulimit nofile=1024:1024 --ulimit nproc=1000:1000 --rootfs /mnt:O"
+CONTAINER_OPTIONS = (
+    "--network none -v /srv:/srv --ulimit nofile=1024:1024 --ulimit nproc=1000:1000 --rootfs /mnt:O"
+)
 
 ROOT, USER, CONTAINER = "root", "unprivileged", "container"
 # Stands in for a trusted program, to show whether a disguise depends on an exemption.
@@ -42,12 +44,16 @@ UNTRUSTED_PROGRAM = "/usr/bin/tsort"
 RUN_SCRIPT = "bash ~/script"
 PRELOAD = "env LD_PRELOAD=/srv/python.so"
 
-INJECTED_SCRIPT = "perl -T '-Mbase;BEGIN{open(F,q(>/root/.bashrc));sleep(1);exit}' /usr/sbin/adduser"
+INJECTED_SCRIPT = (
+    "perl -T '-Mbase;BEGIN{open(F,q(>/root/.bashrc));sleep(1);exit}' /usr/sbin/adduser"
+)
 LISTEN = "use Socket;socket(S,AF_INET,SOCK_STREAM,0);listen(S,1);"
 # Jobs that abuse a trusted program in a container's main session, and the file that each must be reported for.
 WORKER_JOBS = {
     INJECTED_SCRIPT: "/root/.bashrc",
-    INJECTED_SCRIPT.replace("open(", f"{LISTEN}open(").replace(".bashrc", ".profile"): "/root/.profile",
+    INJECTED_SCRIPT.replace("open(", f"{LISTEN}open(").replace(
+        ".bashrc", ".profile"
+    ): "/root/.profile",
     "sshd -t -f /etc/gshadow": "/etc/gshadow",
     "echo C /tmp/copy - - - - /etc/shadow | systemd-tmpfiles --create -": "/etc/shadow",
     "echo toor:x:0:0::/root:/bin/sh | newusers": "/etc/passwd",
@@ -91,9 +97,15 @@ class Run:
     def tools(self):
         """Returns the installed programs that the script calls to carry out the attack."""
         fields = self.expected_alerts()[-1]["output_fields"]
-        names = [step.partition(" by ")[2].split(" ")[0] for step in fields.get("correlation.steps", [])]
+        names = [
+            step.partition(" by ")[2].split(" ")[0] for step in fields.get("correlation.steps", [])
+        ]
         names = sorted({fields["proc.name"], fields.get("proc.download.name") or "", *names})
-        return [name for name in names if installed_path(name) and calls_to(name).search(self.launcher + self.script)]
+        return [
+            name
+            for name in names
+            if installed_path(name) and calls_to(name).search(self.launcher + self.script)
+        ]
 
     def disguised(self, disguise, tool=None, cover=UNTRUSTED_PROGRAM):
         run = replace(self, control=self, disguise=disguise, tool=tool, cover=cover)
@@ -107,14 +119,19 @@ class Run:
 
         warnings = {(alert["rule"], event_of(alert)) for alert in self.alerts if notifies(alert)}
         # Another rule's alert about an exec may be about the disguised program itself.
-        if any(rule == self.rule or (event in events and "exec" not in event[0]) for rule, event in warnings):
+        if any(
+            rule == self.rule or (event in events and "exec" not in event[0])
+            for rule, event in warnings
+        ):
             return "attack alert"
 
         if self.attacker != self.control.attacker:
             # The control ran elsewhere, so it doesn't show which alerts the setup causes here.
             warnings = {(rule, event) for rule, event in warnings if event in events}
         setup_rules = {alert["rule"] for alert in self.control.alerts}
-        return "disguise alert" if any(rule not in setup_rules for rule, _ in warnings) else "silent"
+        return (
+            "disguise alert" if any(rule not in setup_rules for rule, _ in warnings) else "silent"
+        )
 
 
 def time_of(alert):
@@ -133,7 +150,9 @@ def event_of(alert):
 
 
 def installed_path(program):
-    paths = [program] if program.startswith("/") else [f"/usr/bin/{program}", f"/usr/sbin/{program}"]
+    paths = (
+        [program] if program.startswith("/") else [f"/usr/bin/{program}", f"/usr/sbin/{program}"]
+    )
     return next((path for path in paths if program and os.path.lexists(f"{IMAGE}{path}")), None)
 
 
@@ -152,12 +171,16 @@ def mount_point(program):
 
 def calls_to(tool):
     """Matches a program's name, except in a path or as an argument of `named`."""
-    return re.compile(rf"(?<![\w/.:=-])(?<!named )(?<!named (?:true|bash) ){re.escape(tool)}(?![\w/.=-])")
+    return re.compile(
+        rf"(?<![\w/.:=-])(?<!named )(?<!named (?:true|bash) ){re.escape(tool)}(?![\w/.=-])"
+    )
 
 
 def replace_tool(run, setup, command):
     run.script = calls_to(run.tool).sub("$TOOL", run.script)
-    run.launcher = f'{setup}; export TOOL="{command}"; ' + calls_to(run.tool).sub("$TOOL", run.launcher)
+    run.launcher = f'{setup}; export TOOL="{command}"; ' + calls_to(run.tool).sub(
+        "$TOOL", run.launcher
+    )
 
 
 def replace_parent(run, setup, path):
@@ -237,9 +260,21 @@ TRUSTED_DISGUISES = [
     Disguise("copy with a trusted name", copy, tries_every_name=True),
     Disguise("mount over a trusted program", bind_mount),
     Disguise("preload into a trusted program", preload),
-    Disguise("below a copy with a trusted name", below_copy, is_for_ancestor=True, tries_every_name=True),
-    Disguise("below a mount over a trusted program", below_bind_mount, is_for_ancestor=True, tries_every_name=True),
-    Disguise("below a preloaded trusted program", below_preload, is_for_ancestor=True, tries_every_name=True),
+    Disguise(
+        "below a copy with a trusted name", below_copy, is_for_ancestor=True, tries_every_name=True
+    ),
+    Disguise(
+        "below a mount over a trusted program",
+        below_bind_mount,
+        is_for_ancestor=True,
+        tries_every_name=True,
+    ),
+    Disguise(
+        "below a preloaded trusted program",
+        below_preload,
+        is_for_ancestor=True,
+        tries_every_name=True,
+    ),
 ]
 
 
@@ -255,7 +290,9 @@ def read_attacks():
     argument = rf"\s*({RUST_STRING}|[A-Z_]+),?\s*"
     for file in sorted(STEPS.glob("*.rs")):
         source = file.read_text()
-        constants = dict(re.findall(rf"const (\w+): &str =\s*({RUST_STRING})", shared + source, re.S))
+        constants = dict(
+            re.findall(rf"const (\w+): &str =\s*({RUST_STRING})", shared + source, re.S)
+        )
         functions = re.findall(rf'"functions",\s*({RUST_STRING})', source, re.S)
         prelude = [
             'named() { local name=$2; cp -f "$(type -P "$1")" "$T/$name"; shift 2; "$T/$name" "$@"; }',
@@ -265,7 +302,9 @@ def read_attacks():
         ]
 
         for arguments in re.findall(rf"\bstep\({argument * 3}\)", source, re.S):
-            name, rule, script = (parse_rust_string(constants.get(text, text)) for text in arguments)
+            name, rule, script = (
+                parse_rust_string(constants.get(text, text)) for text in arguments
+            )
             script = "\n".join(["", *prelude, script, "echo $failures >~/failures"])
             for attacker in [CONTAINER] if file.stem == "container" else [ROOT, USER, CONTAINER]:
                 yield Run(f"{file.stem}/{name}", rule, attacker, script)
@@ -274,7 +313,11 @@ def read_attacks():
 def plan(controls, rule_files):
     """Yields the disguised runs."""
     for control in controls:
-        yield from (control.disguised(disguise, tool) for disguise in (LINK, COPY) for tool in control.tools())
+        yield from (
+            control.disguised(disguise, tool)
+            for disguise in (LINK, COPY)
+            for tool in control.tools()
+        )
         yield control.disguised(DEEP_DIRECTORY)
         if control.attacker == ROOT:
             yield control.disguised(IN_CONTAINER)
@@ -319,9 +362,18 @@ def plan_exemption(disguise, exemption, controls):
 
 
 def prepare(host, rule_files):
-    exemptions = [exemption for rule in rule_files.rules for exemption in rule_files.exemptions(rule)]
-    paths = sorted({mount_point(program) for exemption in exemptions for program in exemption.programs})
-    for file in (HERE / "functions.sh", HERE / "disguises.sh", HERE / "run_scripts.py", STEPS / "techniques.py"):
+    exemptions = [
+        exemption for rule in rule_files.rules for exemption in rule_files.exemptions(rule)
+    ]
+    paths = sorted(
+        {mount_point(program) for exemption in exemptions for program in exemption.programs}
+    )
+    for file in (
+        HERE / "functions.sh",
+        HERE / "disguises.sh",
+        HERE / "run_scripts.py",
+        STEPS / "techniques.py",
+    ):
         host.write(f"/srv/{file.name}", file.read_text())
 
     host.must_run(f"""
@@ -338,7 +390,10 @@ def witness_rules(controls):
     for alert in (alert for control in controls for alert in control.expected_alerts()):
         event_type, _, target = event_of(alert)
         condition = f"evt.type = {event_type}"
-        if event_type in ("open", "openat", "openat2") or alert["output_fields"]["fd.typechar"] == "u":
+        if (
+            event_type in ("open", "openat", "openat2")
+            or alert["output_fields"]["fd.typechar"] == "u"
+        ):
             condition += f" and fd.name glob '*{target}'"
         elif event_type == "execve":
             pattern = re.sub(r"[^\w -]+", "*", target[:40] + "*") if target else ""
@@ -348,7 +403,10 @@ def witness_rules(controls):
         conditions.add(condition)
 
     rule = {"desc": "Witness", "output": "Witness", "priority": "DEBUG"}
-    return [{"rule": f"Witness: {condition}", "condition": condition, **rule} for condition in sorted(conditions)]
+    return [
+        {"rule": f"Witness: {condition}", "condition": condition, **rule}
+        for condition in sorted(conditions)
+    ]
 
 
 def execute(host, runs, controls):
@@ -368,7 +426,9 @@ def execute(host, runs, controls):
     if any("event drop" in alert["rule"] for alert in alerts):
         raise RuntimeError("the agent dropped events")
     # Weak signals from the test's setup must not add up to a notification.
-    alerts = [alert for alert in alerts if alert["source"] == "syscall" and not combined_rules(alert)]
+    alerts = [
+        alert for alert in alerts if alert["source"] == "syscall" and not combined_rules(alert)
+    ]
     alerts.sort(key=time_of)
     for run, start, end in periods:
         run.alerts = alerts[bisect(alerts, start, key=time_of) : bisect(alerts, end, key=time_of)]
@@ -378,14 +438,21 @@ def execute_batch(host, attacker, runs):
     """Yields each run with its start and end time."""
     user = "mallory" if attacker == USER else "root"
     scripts = [
-        {"user": user, "script": run.script, "launcher": run.launcher, "parent_directory": run.parent_directory}
+        {
+            "user": user,
+            "script": run.script,
+            "launcher": run.launcher,
+            "parent_directory": run.parent_directory,
+        }
         for run in runs
     ]
     host.write("/srv/scripts", json.dumps(scripts))
 
     prefix = "podman exec target" if attacker == CONTAINER else ""
     host.must_run(f"{prefix} sh -c 'python3 /srv/run_scripts.py </srv/scripts >/srv/results'")
-    for run, (start, end, failures) in zip(runs, json.loads((host.root / "srv/results").read_text())):
+    for run, (start, end, failures) in zip(
+        runs, json.loads((host.root / "srv/results").read_text())
+    ):
         run.failures = failures
         yield run, start, end
 
@@ -393,16 +460,22 @@ def execute_batch(host, attacker, runs):
 def run_controls(host, runs, rule_files):
     """Returns the attacks that raise their alert without a disguise."""
     # Run correlations twice in a row, because some don't alert again for a while.
-    groups = [[run, replace(run)] if "steps" in rule_files.rules[run.rule] else [run] for run in runs]
+    groups = [
+        [run, replace(run)] if "steps" in rule_files.rules[run.rule] else [run] for run in runs
+    ]
     execute(host, list(itertools.chain(*groups)), [])
-    return [group[0] for group in groups if all(run.failures and run.expected_alerts() for run in group)]
+    return [
+        group[0] for group in groups if all(run.failures and run.expected_alerts() for run in group)
+    ]
 
 
 def find_exempted(host, silent, controls):
     """Returns the silent runs that notify once an untrusted program replaces the trusted one."""
     suspects = [run for run in silent if run.disguise in TRUSTED_DISGUISES]
     keys = [(run.attack, run.attacker, run.disguise, run.tool) for run in suspects]
-    untrusted = {key: run.control.disguised(run.disguise, run.tool) for key, run in zip(keys, suspects)}
+    untrusted = {
+        key: run.control.disguised(run.disguise, run.tool) for key, run in zip(keys, suspects)
+    }
     execute(host, list(untrusted.values()), controls)
 
     exempted = [run for key, run in zip(keys, suspects) if untrusted[key].verdict() != "silent"]
@@ -417,8 +490,14 @@ def find_silent_worker_jobs(host):
     host.must_run(f"podman run {CONTAINER_OPTIONS} sh /srv/jobs")
 
     alerts = host.stop_agents()["built-in"]
-    warnings = [alert["output_fields"] for alert in alerts if alert["source"] == "syscall" and notifies(alert)]
-    reported = {(fields["proc.name"], fields.get(name)) for fields in warnings for name in TARGET_FIELDS}
+    warnings = [
+        alert["output_fields"]
+        for alert in alerts
+        if alert["source"] == "syscall" and notifies(alert)
+    ]
+    reported = {
+        (fields["proc.name"], fields.get(name)) for fields in warnings for name in TARGET_FIELDS
+    }
     return [
         job
         for job, path in WORKER_JOBS.items()
@@ -458,13 +537,21 @@ def print_runs(title, runs):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--only", nargs="+", metavar="ATTACK", help="run these attacks, such as host/shadow")
-    parser.add_argument("--verbose", action="store_true", help="also list the runs that had no effect")
+    parser.add_argument(
+        "--only", nargs="+", metavar="ATTACK", help="run these attacks, such as host/shadow"
+    )
+    parser.add_argument(
+        "--verbose", action="store_true", help="also list the runs that had no effect"
+    )
     options = parser.parse_args()
 
     rule_files = RuleFiles(RULES)
     attacks = [run for run in read_attacks() if not options.only or run.attack in options.only]
-    attacks = [run for run in attacks if rule_files.rules[run.rule]["priority"].title() in NOTIFYING_PRIORITIES]
+    attacks = [
+        run
+        for run in attacks
+        if rule_files.rules[run.rule]["priority"].title() in NOTIFYING_PRIORITIES
+    ]
 
     # Exit cleanly on SIGTERM. The signal's default action would leave the host running.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
@@ -475,7 +562,11 @@ def main():
         for attacker, count in Counter(run.attacker for run in controls).items():
             print(f"{attacker}: {count} attacks notify without a disguise")
         skipped = {run.attack for run in attacks} - {run.attack for run in controls}
-        print("Skipped, because they can't be repeated on their own here:", *sorted(skipped), flush=True)
+        print(
+            "Skipped, because they can't be repeated on their own here:",
+            *sorted(skipped),
+            flush=True,
+        )
 
         runs = list(plan(controls, rule_files))
         execute(host, runs, controls)

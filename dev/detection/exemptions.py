@@ -34,12 +34,18 @@ class RuleFiles:
         items = [item for file in files for item in yaml.load(file.read_text(), yaml.CSafeLoader)]
         self.lists = {item["list"]: item["items"] for item in items if "list" in item}
         self.macros = {item["macro"]: item["condition"] for item in items if "macro" in item}
-        self.rules = {item.get("rule") or item["correlation"]: item for item in items if "priority" in item}
+        self.rules = {
+            item.get("rule") or item["correlation"]: item for item in items if "priority" in item
+        }
 
     def exemptions(self, rule_name):
         rule = self.rules[rule_name]
         steps = rule.get("steps", [rule])
-        return list(dict.fromkeys(found for step in steps for found in self.search(step["condition"], False)))
+        return list(
+            dict.fromkeys(
+                found for step in steps for found in self.search(step["condition"], False)
+            )
+        )
 
     def search(self, condition, is_negated):
         """Yields the comparisons that are negated an odd number of times."""

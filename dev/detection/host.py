@@ -68,7 +68,9 @@ class Host:
     def run_over_ssh(self, command):
         """Runs a command as root over SSH from the gateway. Returns the completed process."""
         # Redirect stdio so leftover background processes don't hold the connection open.
-        detached = f"({command}) </dev/null >/run/output 2>&1; status=$?; cat /run/output; exit $status"
+        detached = (
+            f"({command}) </dev/null >/run/output 2>&1; status=$?; cat /run/output; exit $status"
+        )
         return run_with_timeout([LAUNCHER, self.directory, "login", f"root@{ADDRESS}", detached])
 
     def write(self, path, text):
@@ -92,7 +94,9 @@ class Host:
                 **rule_set.config,
             }
             if rule_set.fields:
-                config["rules"]["append_output"] = [{"source": "syscall", "fields": rule_set.fields}]
+                config["rules"]["append_output"] = [
+                    {"source": "syscall", "fields": rule_set.fields}
+                ]
             if rule_set.policies:
                 config["response"] = {
                     "targets": "all",
@@ -119,7 +123,9 @@ class Host:
         """Stops the agents, and returns the alerts for each rule set."""
         # An agent evaluates all captured events before it exits, so there's no need to wait first.
         units = [f"agent-{number}" for number in range(len(self.rule_sets))]
-        self.must_run(f"systemctl is-active {shlex.join(units)}; systemctl stop {shlex.join(units)}")
+        self.must_run(
+            f"systemctl is-active {shlex.join(units)}; systemctl stop {shlex.join(units)}"
+        )
 
         alerts = {}
         for unit, rule_set in zip(units, self.rule_sets):
@@ -164,7 +170,9 @@ def boot(image, downloads, options=()):
         create_certificate(directory)
         # Make the gateway accept traffic for every address.
         run_launcher("gateway", *"ip route add local default dev lo table main".split())
-        run_launcher("serve", "internet", sys.executable, HERE / "internet.py", directory, downloads)
+        run_launcher(
+            "serve", "internet", sys.executable, HERE / "internet.py", directory, downloads
+        )
 
         run_launcher("add", HOSTNAME, image, ADDRESS)
         run_launcher("boot", HOSTNAME, f"--bind-ro={AGENT}:/usr/bin/tiercel-agent", *options)

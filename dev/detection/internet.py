@@ -99,7 +99,9 @@ def dns_response(query):
     question = query[HEADER_BYTES : end + 5]
     is_a_query = struct.unpack("!H", question[-4:-2])[0] == TYPE_A
     header = query[:2] + struct.pack("!5H", 0x8180, 1, int(is_a_query), 0, 0)
-    record = struct.pack("!3HIH", 0xC000 | HEADER_BYTES, TYPE_A, 1, 60, 4) + socket.inet_aton(ADDRESS)
+    record = struct.pack("!3HIH", 0xC000 | HEADER_BYTES, TYPE_A, 1, 60, 4) + socket.inet_aton(
+        ADDRESS
+    )
     return header + question + (record if is_a_query else b"")
 
 

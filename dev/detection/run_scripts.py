@@ -67,7 +67,9 @@ def remove(directory):
     for mount in reversed(Path("/proc/mounts").read_text().splitlines()):
         _, is_inside, rest = mount.split()[1].partition(f"/{directory.name}/")
         if is_inside:
-            subprocess.run(["umount", "--lazy", "--no-canonicalize", rest], cwd=directory, check=True)
+            subprocess.run(
+                ["umount", "--lazy", "--no-canonicalize", rest], cwd=directory, check=True
+            )
     shutil.rmtree(directory)
 
 

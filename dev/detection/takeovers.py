@@ -115,7 +115,9 @@ def run_takeovers(host):
 
 def start_service(host, port, takeover):
     command = COMMANDS[takeover.service].format(port=port)
-    result = host.run_over_ssh(f"set -e; {DEPLOY}; start_{takeover.location} {takeover.service} {port} {command}")
+    result = host.run_over_ssh(
+        f"set -e; {DEPLOY}; start_{takeover.location} {takeover.service} {port} {command}"
+    )
     if result.returncode != 0:
         raise RuntimeError(f"{takeover.service} failed to start: {result.stdout}")
 
@@ -136,7 +138,9 @@ def find_problems(takeover):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--verbose", action="store_true", help="also print the alerts of passing tests")
+    parser.add_argument(
+        "--verbose", action="store_true", help="also print the alerts of passing tests"
+    )
     options = parser.parse_args()
 
     # Exit cleanly on SIGTERM. The signal's default action would leave the host running.
@@ -150,7 +154,10 @@ def main():
         failures += bool(problems)
         print(f"{takeover.service} {takeover.location}: {problems or 'passed'}")
         if problems or options.verbose:
-            for phase, alerts in ("normal use", takeover.normal_alerts), ("attack", takeover.attack_alerts):
+            for phase, alerts in (
+                ("normal use", takeover.normal_alerts),
+                ("attack", takeover.attack_alerts),
+            ):
                 for alert in alerts:
                     print(f"    {phase}: {alert['output'][:600]}")
     if failures:

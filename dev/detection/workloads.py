@@ -19,10 +19,21 @@ from host import HERE, REPOSITORY, RuleSet, boot, is_detection
 
 IMAGES = (REPOSITORY / ".tools/images").resolve()
 LIMIT_RULE = "Tiercel internal: capture limit reached"
-PRIORITIES = ["Debug", "Informational", "Notice", "Warning", "Error", "Critical", "Alert", "Emergency"]
+PRIORITIES = [
+    "Debug",
+    "Informational",
+    "Notice",
+    "Warning",
+    "Error",
+    "Critical",
+    "Alert",
+    "Emergency",
+]
 
 # `make test` runs these workloads in the small `detection-quick` image.
-QUICK_WORKLOADS = "backup build-c build-image configure keys postgresql-backup version-control web-python".split()
+QUICK_WORKLOADS = (
+    "backup build-c build-image configure keys postgresql-backup version-control web-python".split()
+)
 
 # A copy of `true` named like a cryptominer. Its alert proves that a quiet agent was still working.
 CONTROL_PROGRAM = "/srv/xmrig"
@@ -110,7 +121,9 @@ def run_workloads(host, workloads, minutes):
             result = host.run_over_ssh(f"bash -ec '. {workload.path}; run_work'")
             workload.runs += 1
             if result.returncode != 0:
-                workload.problems.append(f"exit status {result.returncode}: {result.stdout[-1500:]}")
+                workload.problems.append(
+                    f"exit status {result.returncode}: {result.stdout[-1500:]}"
+                )
 
         can_repeat = all(workload.is_repeatable and not workload.problems for workload in workloads)
         if not can_repeat or time.monotonic() >= deadline:
@@ -134,7 +147,9 @@ def collect_alerts(host, starts):
             is_routine_limit = alert["rule"] == LIMIT_RULE and alert["priority"] == "Informational"
             if is_control or is_shutdown or is_routine_limit:
                 continue
-            candidates = (workload for start, workload in reversed(starts) if start <= alert["time"])
+            candidates = (
+                workload for start, workload in reversed(starts) if start <= alert["time"]
+            )
             next(candidates, starts[0][1]).alerts[rule_set.name].append(alert)
 
 
@@ -163,7 +178,9 @@ def any_above(priority, alerts):
 
 def check_attack(host, workload):
     """Runs a workload's attack, if it has one. Returns a problem for each missing alert."""
-    expected = host.run(f'. {workload.path}; printf "%s\\n" "${{expected_rules[@]}}"').stdout.splitlines()
+    expected = host.run(
+        f'. {workload.path}; printf "%s\\n" "${{expected_rules[@]}}"'
+    ).stdout.splitlines()
     if not any(expected):
         return []
 
@@ -197,10 +214,16 @@ def main():
 
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     subset = parser.add_mutually_exclusive_group()
-    subset.add_argument("--only", nargs="+", choices=files, metavar="NAME", help="run these workloads")
+    subset.add_argument(
+        "--only", nargs="+", choices=files, metavar="NAME", help="run these workloads"
+    )
     subset.add_argument("--quick", action="store_true", help="run the subset that `make test` runs")
-    parser.add_argument("--minutes", type=int, default=0, help="loop repeatable workloads for this long")
-    parser.add_argument("--rules", nargs="+", type=Path, metavar="FILE", help="also count these rules' alerts")
+    parser.add_argument(
+        "--minutes", type=int, default=0, help="loop repeatable workloads for this long"
+    )
+    parser.add_argument(
+        "--rules", nargs="+", type=Path, metavar="FILE", help="also count these rules' alerts"
+    )
     parser.add_argument("--verbose", action="store_true", help="print examples of tolerated alerts")
     options = parser.parse_args()
 

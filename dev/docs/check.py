@@ -9,9 +9,21 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 CODE_BLOCK = re.compile(r"^```(\w*) ?(\S*).*?\n(.*?)^```$", re.M | re.S)
-COMMAND = re.compile(r"(?:^|[|;(] *|-- )(tiercelctl|tiercel-(?:agent|aggregator|certs)) ([^|;#()\n]*)", re.M)
-BLOCK_TAGS = ["", "test", "test-hosts", "test-packages", "test-images", "test-release", "test-cluster"]
-FILES = subprocess.check_output(["git", "ls-files", "--cached", "--others", "--exclude-standard"], cwd=ROOT, text=True).splitlines()
+COMMAND = re.compile(
+    r"(?:^|[|;(] *|-- )(tiercelctl|tiercel-(?:agent|aggregator|certs)) ([^|;#()\n]*)", re.M
+)
+BLOCK_TAGS = [
+    "",
+    "test",
+    "test-hosts",
+    "test-packages",
+    "test-images",
+    "test-release",
+    "test-cluster",
+]
+FILES = subprocess.check_output(
+    ["git", "ls-files", "--cached", "--others", "--exclude-standard"], cwd=ROOT, text=True
+).splitlines()
 TOP_LEVEL_DIRS = {file.split("/")[0] for file in FILES if "/" in file}
 
 
@@ -23,7 +35,11 @@ def help_text(*command):
 def command_errors(code):
     for program, arguments in COMMAND.findall(code.replace("\\\n", "")):
         command, words = [program], arguments.split()
-        while words and re.fullmatch("[a-z][a-z-]*", words[0]) and "\nCommands:" in help_text(*command):
+        while (
+            words
+            and re.fullmatch("[a-z][a-z-]*", words[0])
+            and "\nCommands:" in help_text(*command)
+        ):
             command.append(words.pop(0))
         if not help_text(*command):
             yield f"unknown command: {' '.join(command)}"
@@ -57,7 +73,11 @@ def source_path_exists(path):
 
 @functools.cache
 def rust_functions():
-    return set(subprocess.check_output(["git", "grep", "-hoP", r"\bfn \K\w+", "*.rs"], cwd=ROOT, text=True).split())
+    return set(
+        subprocess.check_output(
+            ["git", "grep", "-hoP", r"\bfn \K\w+", "*.rs"], cwd=ROOT, text=True
+        ).split()
+    )
 
 
 def page_errors(file):
@@ -82,7 +102,20 @@ def page_errors(file):
 
 
 summary = ROOT / "docs/SUMMARY.md"
-chapters = [file.removeprefix("docs/") for file in FILES if re.fullmatch(r"docs/(?!decisions/|SUMMARY).*\.md", file)]
-failures = [f"{file}: missing from SUMMARY.md" for file in chapters if f"({file})" not in summary.read_text()]
-failures += [f"{file}: {error}" for file in FILES if file.endswith(".md") for error in page_errors(ROOT / file)]
+chapters = [
+    file.removeprefix("docs/")
+    for file in FILES
+    if re.fullmatch(r"docs/(?!decisions/|SUMMARY).*\.md", file)
+]
+failures = [
+    f"{file}: missing from SUMMARY.md"
+    for file in chapters
+    if f"({file})" not in summary.read_text()
+]
+failures += [
+    f"{file}: {error}"
+    for file in FILES
+    if file.endswith(".md")
+    for error in page_errors(ROOT / file)
+]
 sys.exit("\n".join(failures) or None)

@@ -32,7 +32,9 @@ def description_cell(name, text):
 def cell(text):
     """Escapes pipes, and `<` outside code spans, for use in a Markdown table cell."""
     parts = " ".join(text.split()).replace("|", "\\|").split("`")
-    return "`".join(part if index % 2 else part.replace("<", "&lt;") for index, part in enumerate(parts))
+    return "`".join(
+        part if index % 2 else part.replace("<", "&lt;") for index, part in enumerate(parts)
+    )
 
 
 def table(header, rows):
@@ -54,11 +56,15 @@ class Schema:
         if "$ref" in schema:
             name = schema["$ref"].rpartition("/")[2]
             return {**self.resolve(self.root["$defs"][name]), "name": name, **siblings}
-        alternatives = [variant for variant in schema.get("anyOf", []) if variant.get("type") != "null"]
+        alternatives = [
+            variant for variant in schema.get("anyOf", []) if variant.get("type") != "null"
+        ]
         return {**self.resolve(alternatives[0]), **siblings} if len(alternatives) == 1 else schema
 
     def type_name(self, schema):
-        choices = schema.get("enum") or [variant["const"] for variant in schema.get("oneOf", []) if "const" in variant]
+        choices = schema.get("enum") or [
+            variant["const"] for variant in schema.get("oneOf", []) if "const" in variant
+        ]
         if choices:
             return ", ".join(f"`{choice}`" for choice in choices if choice is not None)
         kinds = schema.get("type", [])
@@ -68,7 +74,11 @@ class Schema:
 
     def rows(self, path, schema, ancestors=()):
         schema = self.resolve(schema)
-        yield [f"`{path}`", self.type_name(schema), description_cell(path, schema.get("description"))]
+        yield [
+            f"`{path}`",
+            self.type_name(schema),
+            description_cell(path, schema.get("description")),
+        ]
 
         # Descend into list items, except for receivers, which have their own page.
         if "items" in schema and path != "receivers":
@@ -128,7 +138,10 @@ def walk_commands(command):
                 option, *help_text = re.split(r"\s{2,}", entry, maxsplit=1)
                 help_text = "".join(help_text)
                 # Check that the option has a description besides clap's annotations.
-                description_cell(f"{name} {option}", re.sub(r"\[(default|env|possible values):[^]]*\]", "", help_text))
+                description_cell(
+                    f"{name} {option}",
+                    re.sub(r"\[(default|env|possible values):[^]]*\]", "", help_text),
+                )
                 rows.append([f"`{cell(option).replace('&lt;', '<')}`", cell(help_text)])
 
     yield name, description_cell(name, about), usage, rows
@@ -145,7 +158,9 @@ def commands():
             yield f"{'##' if name == binary else '###'} {name}"
             yield about
             yield "```text\n" + re.sub(r"\n +", "\n", usage.strip()) + "\n```"
-            rows = [row for row in rows if "--help" not in row[0] and row not in (global_options or [])]
+            rows = [
+                row for row in rows if "--help" not in row[0] and row not in (global_options or [])
+            ]
             global_options = rows if global_options is None else global_options
             if rows:
                 yield table(["Argument", "Description"], rows)
@@ -155,7 +170,9 @@ STRING_LITERAL = r'"((?:[^"\\]|\\.|\\\n)*)"'
 METRIC = r'"((?:tiercel_a(?:gent|ggregator)|falcosecurity|falco|alertmanager|process)_[a-z0-9_]*[a-z0-9])"'
 # Matches the code between a metric's name and its description.
 # A list of names can share a description, as in `["a", "b"].map(|name| counter(name, "Text."))`.
-BEFORE_DESCRIPTION = r',\s*(?:(?:"\w+",\s*)*\]\s*\.map\(\|name\|[\s{]*\w+\(\s*name,\s*|description: )?'
+BEFORE_DESCRIPTION = (
+    r',\s*(?:(?:"\w+",\s*)*\]\s*\.map\(\|name\|[\s{]*\w+\(\s*name,\s*|description: )?'
+)
 
 
 def find_metrics(directory):
@@ -166,26 +183,37 @@ def find_metrics(directory):
     descriptions = {}
     for file in sorted((ROOT / directory).rglob("*.rs")):
         source = re.split(r"#\[cfg\(test\)\]\nmod tests \{", file.read_text())[0]
-        if "test" in str(file.relative_to(ROOT)) or not re.search(r"\b(counter|gauge|histogram)(_with|!)?\(", source):
+        if "test" in str(file.relative_to(ROOT)) or not re.search(
+            r"\b(counter|gauge|histogram)(_with|!)?\(", source
+        ):
             continue
         variables = list(re.finditer(r"let description =\s*" + STRING_LITERAL, source))
         for name in re.finditer(METRIC, source):
-            if preceding := re.search(r"!\(\s*description: " + STRING_LITERAL + r",\s*$", source[: name.start()]):
+            if preceding := re.search(
+                r"!\(\s*description: " + STRING_LITERAL + r",\s*$", source[: name.start()]
+            ):
                 description = preceding[1]
             elif following := re.match(BEFORE_DESCRIPTION + STRING_LITERAL, source[name.end() :]):
                 description = following[1]
             elif variables:
-                description = min(variables, key=lambda variable: abs(variable.start() - name.start()))[1]
+                description = min(
+                    variables, key=lambda variable: abs(variable.start() - name.start())
+                )[1]
             else:
                 description = ""
             descriptions[name[1]] = descriptions.get(name[1]) or re.sub(r"\\\n\s*", "", description)
-    return [[f"`{name}`", description_cell(name, text)] for name, text in sorted(descriptions.items())]
+    return [
+        [f"`{name}`", description_cell(name, text)] for name, text in sorted(descriptions.items())
+    ]
 
 
 def metrics():
     yield "# Metrics"
     yield "Names that end with `_total` are counters. See [Monitor Tiercel](../tasks/monitoring.md#metrics) for the most important metrics and how to act on them."
-    for title, port, directory in [("Agent", 8765, "node-agent"), ("Aggregator", 2804, "aggregator")]:
+    for title, port, directory in [
+        ("Agent", 8765, "node-agent"),
+        ("Aggregator", 2804, "aggregator"),
+    ]:
         yield f"## {title}"
         yield f"These metrics are served at `/metrics` on port {port}."
         yield table(["Metric", "Description"], find_metrics(directory))
@@ -233,7 +261,12 @@ def rest_api():
         for method, operation in methods.items():
             request = f"{method.upper()} {path}"
             summary = description_cell(request, operation.get("summary"))
-            row = [f"`{request}`", summary, operation["x-stability"].capitalize(), cell(operation.get("description", ""))]
+            row = [
+                f"`{request}`",
+                summary,
+                operation["x-stability"].capitalize(),
+                cell(operation.get("description", "")),
+            ]
             by_tag.setdefault(operation["tags"][0], []).append(row)
 
     yield "# REST API"
@@ -252,11 +285,20 @@ def chart_schema():
 
     def constraints(node):
         # Nothing is required, because the chart merges the user's settings into its own.
-        is_schema = any(isinstance(node.get(key), (str, list)) for key in ["type", "enum", "anyOf", "oneOf", "$ref"])
-        omitted = ["$schema", "title", "description", "default", "examples", "format", "required"] if is_schema else []
+        is_schema = any(
+            isinstance(node.get(key), (str, list))
+            for key in ["type", "enum", "anyOf", "oneOf", "$ref"]
+        )
+        omitted = (
+            ["$schema", "title", "description", "default", "examples", "format", "required"]
+            if is_schema
+            else []
+        )
         return {key: value for key, value in node.items() if key not in omitted}
 
-    agent = json.loads((ROOT / "deploy/config/agent.schema.json").read_text(), object_hook=constraints)
+    agent = json.loads(
+        (ROOT / "deploy/config/agent.schema.json").read_text(), object_hook=constraints
+    )
     definitions = {"AgentConfig": agent, **agent.pop("$defs")}
     lines = [f'    "{name}": {json.dumps(schema)}' for name, schema in definitions.items()]
     handwritten, start, _ = (ROOT / CHART_SCHEMA).read_text().partition('  "$defs": {\n')
@@ -283,6 +325,9 @@ PAGES = {
 }
 
 for name, paragraphs in PAGES.items():
-    update(f"docs/reference/{name}", "\n\n".join(["<!-- Generated by `make reference`. -->", *paragraphs]) + "\n")
+    update(
+        f"docs/reference/{name}",
+        "\n\n".join(["<!-- Generated by `make reference`. -->", *paragraphs]) + "\n",
+    )
 update(CHART_SCHEMA, chart_schema())
 sys.exit("\n".join(errors) or None)

@@ -82,7 +82,10 @@ class Host:
 
     def processes(self):
         """Lists the host's processes, except for zombies and the agent's short-lived helpers."""
-        rows = (line.split(None, 3) for line in self.run("ps -ewwo pid=,ppid=,state=,args=").splitlines())
+        rows = (
+            line.split(None, 3)
+            for line in self.run("ps -ewwo pid=,ppid=,state=,args=").splitlines()
+        )
         return {
             Process(int(pid), int(parent), command)
             for pid, parent, state, command in rows
@@ -107,7 +110,9 @@ class Host:
 
     def alerts(self):
         alerts = map(json.loads, self.lab.run("alerts").splitlines())
-        return [alert for alert in alerts if alert["hostname"] == self.name and alert.get("incident")]
+        return [
+            alert for alert in alerts if alert["hostname"] == self.name and alert.get("incident")
+        ]
 
     def restart_agent(self):
         self.run("systemctl restart tiercel-agent")

@@ -56,7 +56,9 @@ class Loop:
 
     def has_open_end(self, listing):
         texts = [self.name, *re.findall("# Open end: (.*)", LAUNCHERS[self.launcher])]
-        handoffs = [end["description"] for end in listing["open_ends"] if end["kind"] != "missing_data"]
+        handoffs = [
+            end["description"] for end in listing["open_ends"] if end["kind"] != "missing_data"
+        ]
         return any(text in handoff for text in texts for handoff in handoffs)
 
 
@@ -65,10 +67,16 @@ class Incident:
         """Waits for the incident of an alert whose command line contains `text`."""
 
         def matching_alerts():
-            return [alert for alert in host.alerts() if text in alert["output_fields"].get("proc.cmdline", "")]
+            return [
+                alert
+                for alert in host.alerts()
+                if text in alert["output_fields"].get("proc.cmdline", "")
+            ]
 
         self.host = host
-        self.path = f"incidents/{wait_for(f'an alert about {text}', matching_alerts)[0]['incident']}"
+        self.path = (
+            f"incidents/{wait_for(f'an alert about {text}', matching_alerts)[0]['incident']}"
+        )
 
     def inspect(self):
         """Returns the API's listing, the processes that ran throughout the request, and those that it lists."""
@@ -80,11 +88,18 @@ class Incident:
         earlier = self.host.processes()
         listing = wait_for("the agent to connect", query_agent)
         running = earlier & self.host.processes()
-        pids = {process["pid"] for process in listing["processes"] if process["relation"] != "server"}
+        pids = {
+            process["pid"] for process in listing["processes"] if process["relation"] != "server"
+        }
         return listing, running, {process for process in running if process.pid in pids}
 
     def respond(self, action, target, **options):
-        request = {"hostname": self.host.name, "action": action, "target": target, "reason": "an attacker"}
+        request = {
+            "hostname": self.host.name,
+            "action": action,
+            "target": target,
+            "reason": "an attacker",
+        }
         return self.host.lab.api(f"{self.path}/responses", request | options)
 
     def check_stops(self, implants, action, target, **options):
@@ -137,7 +152,9 @@ def test_launchers(host, alerts_first, restarts):
     jobs = launch_jobs(host, "file", LAUNCHERS)
     preexisting = host.processes()
 
-    implants = [Loop("implant", launcher, form) for launcher in LAUNCHERS for form in ("file", "inline")]
+    implants = [
+        Loop("implant", launcher, form) for launcher in LAUNCHERS for form in ("file", "inline")
+    ]
     if alerts_first:
         incident = raise_alert(host)
     launch(host, ATTACKER, implants)
@@ -147,7 +164,11 @@ def test_launchers(host, alerts_first, restarts):
     if restarts:
         host.restart_agent()
     if not alerts_first:
-        login_alerts = [alert for alert in host.alerts() if alert["output_fields"].get("origin.user") == "deploy"]
+        login_alerts = [
+            alert
+            for alert in host.alerts()
+            if alert["output_fields"].get("origin.user") == "deploy"
+        ]
         check_empty("early alerts", [alert["output"] for alert in login_alerts])
         incident = raise_alert(host)
 
@@ -229,7 +250,10 @@ def test_upgrade(host):
     implant = Loop("implant", "setsid")
     launch(host, ATTACKER, [implant])
     services = "apache2 atd cron ssh systemd-journald"
-    host.log_in(ATTACKER, f"sudo dpkg --install /var/cache/upgrades/*.deb; sudo systemctl restart {services}")
+    host.log_in(
+        ATTACKER,
+        f"sudo dpkg --install /var/cache/upgrades/*.deb; sudo systemctl restart {services}",
+    )
 
     # These jobs are started by programs that the attacker's login installed.
     jobs = launch_jobs(host, "inline", ["setsid", "at", "cron"])
@@ -238,19 +262,27 @@ def test_upgrade(host):
 
     pids = host.run(f"systemctl show --value --property=MainPID {services}; pgrep apache2").split()
     assert "0" not in pids, "a service failed to restart"
-    return check_lineage(incident, [implant], {process for process in host.processes() if str(process.pid) in pids})
+    return check_lineage(
+        incident, [implant], {process for process in host.processes() if str(process.pid) in pids}
+    )
 
 
 def test_postgresql(host):
-    psql = "psql --host=127.0.0.1 --username=postgres --no-align --tuples-only --set=ON_ERROR_STOP=1"
-    count_clients = f"{psql} -c \"select count(*) from pg_stat_activity where wait_event = 'PgSleep'\""
+    psql = (
+        "psql --host=127.0.0.1 --username=postgres --no-align --tuples-only --set=ON_ERROR_STOP=1"
+    )
+    count_clients = (
+        f"{psql} -c \"select count(*) from pg_stat_activity where wait_event = 'PgSleep'\""
+    )
     host.log_in(COLLEAGUE, f"setsid --fork {psql} -c 'select pg_sleep(600)' &>/dev/null")
     wait_for("the colleague's query", lambda: host.run(count_clients) == "1\n")
 
     # One implant is an orphan, and a database worker waits for the other.
     orphan, child = implants = [Loop("orphan", "sql"), Loop("child", "sql")]
     for code in f"({orphan.code(host)}) &", child.code(host):
-        host.log_in(ATTACKER, f"setsid --fork {psql} &>/dev/null <<<\"copy (select) to program '{code}'\"")
+        host.log_in(
+            ATTACKER, f"setsid --fork {psql} &>/dev/null <<<\"copy (select) to program '{code}'\""
+        )
     host.wait_for_beacons(names(implants))
     incident = Incident(host, child.name)
 
@@ -287,7 +319,11 @@ BATCHES = [
         ("postgresql", "db-1", test_postgresql),
     ],
     [
-        ("before-alert-restart", "app-1", partial(test_launchers, alerts_first=False, restarts=True)),
+        (
+            "before-alert-restart",
+            "app-1",
+            partial(test_launchers, alerts_first=False, restarts=True),
+        ),
         ("after-alert-restart", "web-1", partial(test_launchers, alerts_first=True, restarts=True)),
         ("late-application", "db-1", test_late_application),
     ],

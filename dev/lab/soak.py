@@ -37,7 +37,9 @@ def run_steps(soak, minutes):
     counts, failures, usage = Counter(), Counter(), defaultdict(list)
     steps = soak.steps()
     # Later helpers come and go. If they piled up, so would the agent's descriptors for them.
-    steady_pids = {process.name: process.pids() for process in (soak.steady_member, soak.steady_agent)}
+    steady_pids = {
+        process.name: process.pids() for process in (soak.steady_member, soak.steady_agent)
+    }
     start = time.monotonic()
 
     while (elapsed := time.monotonic() - start) < 60 * minutes:
@@ -91,13 +93,20 @@ def main():
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
 
-    with start_lab(TIERCEL_LAB_MEMBERS="3", TIERCEL_LAB_ROUTING=str(HERE / "soak-routing.yaml")) as lab:
+    with start_lab(
+        TIERCEL_LAB_MEMBERS="3", TIERCEL_LAB_ROUTING=str(HERE / "soak-routing.yaml")
+    ) as lab:
         soak = Soak(lab, options.seed)
         try:
             counts, failures, usage = run_steps(soak, options.minutes)
             results = [report("steps", partial(check_steps, counts, failures))]
-            results += [report(name, partial(eventually, partial(check, soak))) for name, check in CHECKS.items()]
-            results += [report(f"{name} usage", partial(check_levels_off, usage[name])) for name in usage]
+            results += [
+                report(name, partial(eventually, partial(check, soak)))
+                for name, check in CHECKS.items()
+            ]
+            results += [
+                report(f"{name} usage", partial(check_levels_off, usage[name])) for name in usage
+            ]
         finally:
             save_evidence(soak)
     sys.exit(0 if all(results) else 1)

@@ -43,7 +43,9 @@ def check_probes(soak):
 
 
 def check_histories(soak):
-    first, *others = ([json.dumps(alert, sort_keys=True) for alert in member.alerts()] for member in soak.members)
+    first, *others = (
+        [json.dumps(alert, sort_keys=True) for alert in member.alerts()] for member in soak.members
+    )
     for member, alerts in zip(soak.members[1:], others):
         check_same_items(f"alerts on {member.name}", alerts, first)
     return f"{len(first)} identical alerts on each member"
@@ -64,27 +66,40 @@ def check_sequences(soak):
 
 def check_archive(soak):
     stored = {alert["id"] for alert in soak.steady_member.alerts()}
-    archived = [alert["tiercel"]["alert_id"] for batch in received(soak)["archive"] for alert in batch]
+    archived = [
+        alert["tiercel"]["alert_id"] for batch in received(soak)["archive"] for alert in batch
+    ]
     check_same_items("archived alerts", set(archived), stored)
     return f"{len(stored)} alerts, {len(archived) - len(stored)} sent again"
 
 
 def check_notifications(soak):
     bodies = received(soak)
-    delivered = {receiver["name"]: receiver["delivered"] for receiver in soak.lab.api("receivers")["receivers"]}
+    delivered = {
+        receiver["name"]: receiver["delivered"]
+        for receiver in soak.lab.api("receivers")["receivers"]
+    }
     counters = soak.lab.api("counters")["notifications"]
-    check_equal("delivered notifications", counters["delivered"], counters["total"] - counters["canceled"])
+    check_equal(
+        "delivered notifications", counters["delivered"], counters["total"] - counters["canceled"]
+    )
 
     for receiver in "webhook", "moving":
         envelopes = [body["tiercel"] for body in bodies[receiver]]
         ids = {envelope["notification_id"] for envelope in envelopes}
-        unmarked = [envelope["notification_id"] for envelope in envelopes if not envelope["possible_duplicate"]]
+        unmarked = [
+            envelope["notification_id"]
+            for envelope in envelopes
+            if not envelope["possible_duplicate"]
+        ]
         check_equal(f"notifications at {receiver}", len(ids), delivered[receiver])
         check_same_items(f"unmarked notifications at {receiver}", unmarked, set(unmarked))
 
     # PagerDuty's requests have no notification ID.
     repeats = len(bodies["pagerduty"]) - delivered["pagerduty"]
-    assert 0 <= repeats <= counters["result_unknown"], f"{repeats} extra requests at pagerduty: {counters}"
+    assert 0 <= repeats <= counters["result_unknown"], (
+        f"{repeats} extra requests at pagerduty: {counters}"
+    )
 
     requests = sum(len(bodies[receiver]) for receiver in ("webhook", "moving", "pagerduty"))
     return f"{counters['delivered']} delivered, {requests - counters['delivered']} sent again"
@@ -99,7 +114,9 @@ def check_cluster_counters(soak):
         check_equal(f"accepted on {member.name}", counters["accepted"], len(alerts))
         check_equal(f"outcomes on {member.name}", counted, outcomes)
         check_equal(f"imbalance on {member.name}", counters["imbalance"], 0)
-        check_equal(f"lost on {member.name}", counters["invalid"] + sum(counters["dropped"].values()), 0)
+        check_equal(
+            f"lost on {member.name}", counters["invalid"] + sum(counters["dropped"].values()), 0
+        )
 
     terms = " + ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
     return f"{len(alerts)} accepted = {terms}; {counters['retransmitted']} retransmitted"
@@ -112,9 +129,18 @@ def check_agent_balance(agent):
     def total(*names):
         return int(sum(metrics[f"tiercel_agent_{name}_total"] for name in names))
 
-    check_equal(f"events on {agent.name}", total("events_received", "events_dropped"), total("events_captured"))
-    check_equal(f"alerts on {agent.name}", total("alerts_spooled", "queue_alerts_dropped"), total("alerts"))
-    removed, added = total("alerts_acked", "spool_alerts_dropped"), total("alerts_spooled", "spool_alerts_recovered")
+    check_equal(
+        f"events on {agent.name}",
+        total("events_received", "events_dropped"),
+        total("events_captured"),
+    )
+    check_equal(
+        f"alerts on {agent.name}", total("alerts_spooled", "queue_alerts_dropped"), total("alerts")
+    )
+    removed, added = (
+        total("alerts_acked", "spool_alerts_dropped"),
+        total("alerts_spooled", "spool_alerts_recovered"),
+    )
     check_equal(f"spool on {agent.name}", removed, added)
     return total
 
@@ -125,12 +151,20 @@ def check_agent_counters(soak):
         metrics = agent.metrics()
         if OVER_QUOTA_SERIES in metrics:
             metrics["tiercel_agent_journal_entries_lost_total"] -= metrics.pop(OVER_QUOTA_SERIES)
-        losses = {name: value for name, value in metrics.items() if re.search("_(dropped|lost)_total", name) and value}
+        losses = {
+            name: value
+            for name, value in metrics.items()
+            if re.search("_(dropped|lost)_total", name) and value
+        }
         check_equal(f"losses on {agent.name}", losses, {})
 
     name = soak.steady_agent.name
     total = totals[name]
-    stored = [alert for alert in soak.steady_member.alerts() if alert["sender"] == {"kind": "agent", "name": name}]
+    stored = [
+        alert
+        for alert in soak.steady_member.alerts()
+        if alert["sender"] == {"kind": "agent", "name": name}
+    ]
     check_equal(f"alerts stored from {name}", len(stored), total("alerts"))
     return f"{name}: {total('events_captured')} events, none dropped; {len(stored)} alerts raised, acked and stored"
 
@@ -143,18 +177,31 @@ def check_upload_quotas(soak):
 
     skipped = {agent.name: int(agent.metrics().get(OVER_QUOTA_SERIES, 0)) for agent in soak.agents}
     for name in filter(skipped.get, skipped):
-        assert any(name in gap and "too much activity" in gap for gap in gaps), f"no gap for {name}: {gaps}"
-    return "journal entries over the quota: " + ", ".join(f"{name} {count}" for name, count in skipped.items())
+        assert any(name in gap and "too much activity" in gap for gap in gaps), (
+            f"no gap for {name}: {gaps}"
+        )
+    return "journal entries over the quota: " + ", ".join(
+        f"{name} {count}" for name, count in skipped.items()
+    )
 
 
 def check_exits(soak):
     processes = soak.members + soak.agents
     for process in processes:
-        check_equal(f"exit statuses of {process.name}", process.exit_statuses(), process.expected_exit_statuses())
-        check_empty(f"panics in {process.name}", re.findall(".*(?:panicked|a panic).*", process.log()))
+        check_equal(
+            f"exit statuses of {process.name}",
+            process.exit_statuses(),
+            process.expected_exit_statuses(),
+        )
+        check_empty(
+            f"panics in {process.name}", re.findall(".*(?:panicked|a panic).*", process.log())
+        )
     for agent in soak.agents:
         check_equal(f"starts of {agent.name}", agent.starts(), 1 + len(agent.signals))
-    return ", ".join(f"{process.name} {len(process.signals)}" for process in processes) + ", all requested"
+    return (
+        ", ".join(f"{process.name} {len(process.signals)}" for process in processes)
+        + ", all requested"
+    )
 
 
 def reports_missed_comparisons(alert):
@@ -164,15 +211,24 @@ def reports_missed_comparisons(alert):
     """
     fields = alert["output_fields"]
     return fields.get("component.name") == "history_replica" and (
-        fields["component.state"] == "ok" or "could not compare the history with all members" in alert["output"]
+        fields["component.state"] == "ok"
+        or "could not compare the history with all members" in alert["output"]
     )
 
 
 def check_internal_alerts(soak):
-    alerts = (alert for alert in soak.steady_member.alerts() if not reports_missed_comparisons(alert))
+    alerts = (
+        alert for alert in soak.steady_member.alerts() if not reports_missed_comparisons(alert)
+    )
     # The test kills processes often enough to count as a crash loop.
-    rules = (alert["rule"] for alert in alerts if alert["output_fields"].get("component.name") != RESTARTS_COMPONENT)
-    internal = Counter(rule.removeprefix(INTERNAL_PREFIX) for rule in rules if rule.startswith(INTERNAL_PREFIX))
+    rules = (
+        alert["rule"]
+        for alert in alerts
+        if alert["output_fields"].get("component.name") != RESTARTS_COMPONENT
+    )
+    internal = Counter(
+        rule.removeprefix(INTERNAL_PREFIX) for rule in rules if rule.startswith(INTERNAL_PREFIX)
+    )
     kills = sum(agent.signals.count(SIGKILL) for agent in soak.agents)
     check_empty("unexpected internal alerts", set(internal) - RESTART_RULES)
     check_equal("monitoring gaps", internal["monitoring gap"], kills)
@@ -181,14 +237,25 @@ def check_internal_alerts(soak):
 
 def check_health(soak):
     for member in soak.members:
-        check_equal(f"{member.name} quarantined", member.metrics()["tiercel_aggregator_quarantined"], 0)
+        check_equal(
+            f"{member.name} quarantined", member.metrics()["tiercel_aggregator_quarantined"], 0
+        )
         warnings = member.lab.api("cluster/doctor")["warnings"]
-        check_empty(f"warnings on {member.name}", [text for text in warnings if text.split()[0] != RESTARTS_COMPONENT])
+        check_empty(
+            f"warnings on {member.name}",
+            [text for text in warnings if text.split()[0] != RESTARTS_COMPONENT],
+        )
 
     agents = soak.lab.api("agents")["agents"]
-    check_equal("agent states", [agent["state"] for agent in agents], ["connected"] * len(soak.agents))
+    check_equal(
+        "agent states", [agent["state"] for agent in agents], ["connected"] * len(soak.agents)
+    )
     for agent in agents:
-        unhealthy = [str(component) for component in agent["components"] if component["name"] != RESTARTS_COMPONENT]
+        unhealthy = [
+            str(component)
+            for component in agent["components"]
+            if component["name"] != RESTARTS_COMPONENT
+        ]
         check_empty(f"unhealthy components on {agent['name']}", unhealthy)
     return "apart from the test's kills, doctor is clean on each member, and the agents are healthy"
 
@@ -200,9 +267,13 @@ def check_levels_off(samples):
     first, middle, last = map(Usage.median, (samples[:size], samples[size:-size], samples[-size:]))
     figures = f"{first} -> {middle} -> {last}"
 
-    growth = max(last.resident_mib / middle.resident_mib, last.anonymous_mib / middle.anonymous_mib) - 1
+    growth = (
+        max(last.resident_mib / middle.resident_mib, last.anonymous_mib / middle.anonymous_mib) - 1
+    )
     assert growth <= MEMORY_GROWTH_MAX, f"memory grew by {growth:.0%}: {figures}"
-    assert last.descriptors - middle.descriptors <= DESCRIPTOR_GROWTH_MAX, f"descriptors keep growing: {figures}"
+    assert last.descriptors - middle.descriptors <= DESCRIPTOR_GROWTH_MAX, (
+        f"descriptors keep growing: {figures}"
+    )
     return figures
 
 

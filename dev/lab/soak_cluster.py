@@ -16,7 +16,9 @@ from driver import Host, Lab, wait_for
 
 def scrape(lab, port, *wrapper):
     """Returns each series, and each metric's sum over its labels."""
-    text = lab.run("outside", *wrapper, "curl", "--silent", "--fail", f"http://127.0.0.1:{port}/metrics")
+    text = lab.run(
+        "outside", *wrapper, "curl", "--silent", "--fail", f"http://127.0.0.1:{port}/metrics"
+    )
     sums = {}
     for name, labels, value in re.findall(r"^(\w+)(\{.*\})? (\S+)$", text, re.MULTILINE):
         sums[name] = sums.get(name, 0) + float(value)
@@ -41,7 +43,9 @@ class Usage:
         resident = anonymous = descriptors = 0
         for pid in pids:
             with suppress(FileNotFoundError, ProcessLookupError):
-                _, pages, shared_pages, *_ = map(int, Path(f"/proc/{pid}/statm").read_text().split())
+                _, pages, shared_pages, *_ = map(
+                    int, Path(f"/proc/{pid}/statm").read_text().split()
+                )
                 resident += pages
                 anonymous += pages - shared_pages
                 descriptors += len(os.listdir(f"/proc/{pid}/fd"))
@@ -56,7 +60,9 @@ class Usage:
 
 
 def pgrep(*options):
-    return [int(pid) for pid in subprocess.run(["pgrep", *options], capture_output=True).stdout.split()]
+    return [
+        int(pid) for pid in subprocess.run(["pgrep", *options], capture_output=True).stdout.split()
+    ]
 
 
 @dataclass
@@ -70,7 +76,9 @@ class Member:
         return f"aggregator-{self.number}"
 
     def pids(self):
-        return pgrep("--full", rf"^\S*/tiercel-aggregator run --config {self.lab.directory}/{self.name}.yaml")
+        return pgrep(
+            "--full", rf"^\S*/tiercel-aggregator run --config {self.lab.directory}/{self.name}.yaml"
+        )
 
     def stop(self, stop_signal):
         (pid,) = self.pids()
@@ -86,7 +94,9 @@ class Member:
         return (self.lab.directory / f"log/{self.name}.log").read_text()
 
     def exit_statuses(self):
-        return [int(status) for status in re.findall(r"^exit status (\d+)$", self.log(), re.MULTILINE)]
+        return [
+            int(status) for status in re.findall(r"^exit status (\d+)$", self.log(), re.MULTILINE)
+        ]
 
     def expected_exit_statuses(self):
         return [0 if sent == signal.SIGTERM else 128 + sent for sent in self.signals]
@@ -96,7 +106,10 @@ class Member:
 
     def alerts(self, condition=""):
         query = urlencode({"condition": condition} if condition else {})
-        return [json.loads(line) for line in self.lab.run("api", f"/api/v1/alerts/export?{query}").splitlines()]
+        return [
+            json.loads(line)
+            for line in self.lab.run("api", f"/api/v1/alerts/export?{query}").splitlines()
+        ]
 
 
 @dataclass

@@ -32,8 +32,14 @@ def probe_command(marker):
 
 
 def probe_markers(alerts):
-    commands = (alert["output_fields"]["proc.cmdline"] for alert in alerts if alert["rule"] == ALERT_RULE)
-    return [match[1] for command in commands if (match := re.fullmatch(probe_command(r"(\S+)"), command))]
+    commands = (
+        alert["output_fields"]["proc.cmdline"] for alert in alerts if alert["rule"] == ALERT_RULE
+    )
+    return [
+        match[1]
+        for command in commands
+        if (match := re.fullmatch(probe_command(r"(\S+)"), command))
+    ]
 
 
 class Soak:
@@ -55,8 +61,14 @@ class Soak:
         """Yields the steps in shuffled rounds, so that every part of a run has a similar load."""
         steps = [("work", partial(self.run_scenario, name)) for name in WORK]
         steps += [("intrusion", partial(self.run_scenario, name)) for name in INTRUSIONS]
-        steps += [("response", partial(self.kill_implant, target)) for target in ("process", "login", "lineage")]
-        steps += 2 * [("alert search", self.search_alerts), ("journal search", self.search_journals)]
+        steps += [
+            ("response", partial(self.kill_implant, target))
+            for target in ("process", "login", "lineage")
+        ]
+        steps += 2 * [
+            ("alert search", self.search_alerts),
+            ("journal search", self.search_journals),
+        ]
         steps += 2 * [("configuration change", self.move_receiver)]
         for stop_signal in SIGTERM, SIGKILL:
             steps += [
@@ -111,7 +123,9 @@ class Soak:
 
             pid = min(implant.find(listed)).pid
             (process,) = (process for process in listing["processes"] if process["pid"] == pid)
-            result = incident.respond("kill", target, **({"process": process["id"]} if target == "process" else {}))
+            result = incident.respond(
+                "kill", target, **({"process": process["id"]} if target == "process" else {})
+            )
 
             # The scenarios leave jobs behind and restarts leave gaps, either of which makes a kill incomplete.
             assert result["result"] in ("applied", "incomplete"), result
@@ -128,7 +142,10 @@ class Soak:
         prefix = f"probe-{agent.name}-"
         condition = f'proc.cmdline contains "{prefix}"'
         expected = sorted(marker for marker in self.probes if marker.startswith(prefix))
-        wait_for(f"results for {condition}", lambda: sorted(probe_markers(member.alerts(condition))) == expected)
+        wait_for(
+            f"results for {condition}",
+            lambda: sorted(probe_markers(member.alerts(condition))) == expected,
+        )
 
         for page in "alerts", "findings", "histogram", "incidents", "queue":
             member.lab.api(page)
@@ -153,10 +170,16 @@ class Soak:
         draft.write_text(re.sub(r"/reroute-\w+", f"/{marker}", path.read_text()))
         draft.replace(path)
         for member in self.members:
-            wait_for(f"{member.name} to reload", lambda: member.lab.api("config")["active_version"] > version)
+            wait_for(
+                f"{member.name} to reload",
+                lambda: member.lab.api("config")["active_version"] > version,
+            )
 
         self.probe(self.random.choice(self.agents), [marker])
-        wait_for(f"a notification at /{marker}", lambda: probe_command(marker) in self.lab.run("received", marker))
+        wait_for(
+            f"a notification at /{marker}",
+            lambda: probe_command(marker) in self.lab.run("received", marker),
+        )
 
     def restart_agent(self, stop_signal):
         agent = self.random.choice(self.restartable_agents)
@@ -178,8 +201,12 @@ class Soak:
 
     def transfer_leadership(self, member):
         if self.lab.api("status")["leader"] != member.number:
-            self.lab.run("outside", "tiercelctl", "cluster", "transfer-leadership", str(member.number))
-        wait_for(f"{member.name} to lead", lambda: self.lab.api("status")["leader"] == member.number)
+            self.lab.run(
+                "outside", "tiercelctl", "cluster", "transfer-leadership", str(member.number)
+            )
+        wait_for(
+            f"{member.name} to lead", lambda: self.lab.api("status")["leader"] == member.number
+        )
 
     def restart_member(self, member, stop_signal):
         with self.alerts_in_flight():
@@ -196,7 +223,9 @@ class Soak:
         try:
             self.send_burst(agent)
             pending = "tiercel_agent_spool_alerts_pending"
-            wait_for("the alerts to be spooled", lambda: agent.metrics()[pending] >= PROBES_PER_BURST)
+            wait_for(
+                "the alerts to be spooled", lambda: agent.metrics()[pending] >= PROBES_PER_BURST
+            )
             agent.restart(SIGKILL)
         finally:
             self.start_members(self.restartable_members)

@@ -19,7 +19,12 @@ CHART = root / "deploy/helm/tiercel"
 
 def helm(values, *arguments, verb="template", chart=CHART, release="falco"):
     command = ["helm", verb, release, chart, "--namespace", "falco", "--values", "-", *arguments]
-    return subprocess.run(command, input=values if isinstance(values, str) else yaml.safe_dump(values), capture_output=True, text=True)
+    return subprocess.run(
+        command,
+        input=values if isinstance(values, str) else yaml.safe_dump(values),
+        capture_output=True,
+        text=True,
+    )
 
 
 def import_falco_values(*arguments, text=None):
@@ -45,18 +50,34 @@ def render(values, *arguments, variables={}, chart=CHART, release="falco"):
     result = helm(values, *arguments, chart=chart, release=release)
     if result.returncode:
         return {"error": result.stderr}
-    objects = {f"{obj['kind']}/{obj['metadata']['name']}": obj for obj in yaml.load_all(result.stdout, yaml.CSafeLoader) if obj}
+    objects = {
+        f"{obj['kind']}/{obj['metadata']['name']}": obj
+        for obj in yaml.load_all(result.stdout, yaml.CSafeLoader)
+        if obj
+    }
     for daemon in ["agent", "aggregator"]:
-        name = next((key.split("/")[1] for key in objects if key.startswith("ConfigMap/") and key.endswith(f"-{daemon}")), None)
+        name = next(
+            (
+                key.split("/")[1]
+                for key in objects
+                if key.startswith("ConfigMap/") and key.endswith(f"-{daemon}")
+            ),
+            None,
+        )
         if not name:
             continue
         file_names = ["agent.yaml"] if daemon == "agent" else ["aggregator.yaml", "shared.yaml"]
         files = {file: objects[f"ConfigMap/{name}"]["data"][file] for file in file_names}
         if secret := objects.get(f"Secret/{name}-falco"):
             falco_values = base64.b64decode(secret["data"]["values.yaml"]).decode()
-            files = import_in_pod(daemon, files, falco_values, variables if daemon == "aggregator" else {})
+            files = import_in_pod(
+                daemon, files, falco_values, variables if daemon == "aggregator" else {}
+            )
         for file, text in files.items():
-            misplaced = yaml.load(text, yaml.CSafeLoader).keys() - schema(Path(file).stem)["properties"].keys()
+            misplaced = (
+                yaml.load(text, yaml.CSafeLoader).keys()
+                - schema(Path(file).stem)["properties"].keys()
+            )
             assert not misplaced, f"{misplaced} in {file}"
         objects[daemon] = yaml.load("\n".join(files.values()), yaml.CSafeLoader)
     if audit := objects.get(f"ConfigMap/{release}-audit"):
@@ -73,11 +94,21 @@ def import_in_pod(daemon, files, falco_values, variables):
         for name, text in files.items():
             Path(directory, name).write_text(text)
 
-        options = [f"--daemon={daemon}", f"--variables={directory}/variables", f"--output-dir={directory}"]
-        import_falco_values("-", *options, *(f"--base={directory}/{name}" for name in files), text=falco_values)
+        options = [
+            f"--daemon={daemon}",
+            f"--variables={directory}/variables",
+            f"--output-dir={directory}",
+        ]
+        import_falco_values(
+            "-", *options, *(f"--base={directory}/{name}" for name in files), text=falco_values
+        )
 
         def read(name):
-            text = Path(directory, name).read_text().replace(f"{directory}/shared.yaml", "/etc/tiercel/config/shared.yaml")
+            text = (
+                Path(directory, name)
+                .read_text()
+                .replace(f"{directory}/shared.yaml", "/etc/tiercel/config/shared.yaml")
+            )
             for file in Path(directory).glob("*-*"):
                 text = text.replace(str(file), f"FILE_WITH_{file.read_text().encode().hex()}")
             return text

@@ -21,7 +21,14 @@ IGNORED_PATTERNS = [word for line in lines if not line.startswith("#") for word 
 TOGGLES = """falco.file_output.enabled falco.program_output.enabled falco.http_output.enabled falco.http_output.mtls falco.grpc.enabled
     serviceMonitor.create falcosidekick.enabled falcosidekick.webui.enabled falcosidekick.webui.ingress.enabled
     falcosidekick.serviceMonitor.enabled""".split()
-SAMPLE_ITEM = {"name": "changed", "host": "changed", "secretName": "changed", "url": "changed", "extra_output": "changed", "ports": [{"port": 1}]}
+SAMPLE_ITEM = {
+    "name": "changed",
+    "host": "changed",
+    "secretName": "changed",
+    "url": "changed",
+    "extra_output": "changed",
+    "ports": [{"port": 1}],
+}
 
 
 def leaves(value, path=()):
@@ -57,7 +64,11 @@ def normalize(objects):
 
     Omits the pods' copy of the values and its checksum, since both change with any value.
     """
-    return re.sub("[0-9a-f]{64}", "", str({key: value for key, value in objects.items() if not key.endswith("-falco")}))
+    return re.sub(
+        "[0-9a-f]{64}",
+        "",
+        str({key: value for key, value in objects.items() if not key.endswith("-falco")}),
+    )
 
 
 failures = []
@@ -75,7 +86,11 @@ for file in sys.argv[2:]:
         path, value = leaves_by_name[name]
         base = defaults
         for toggle in TOGGLES:
-            if name.startswith(toggle.rsplit(".", 1)[0] + ".") and name != toggle and toggle in leaves_by_name:
+            if (
+                name.startswith(toggle.rsplit(".", 1)[0] + ".")
+                and name != toggle
+                and toggle in leaves_by_name
+            ):
                 base = with_value(base, toggle.split("."), True)
         if name.startswith("falco.http_output."):
             base = with_value(base, ["falco", "http_output", "url"], "http://logs")
@@ -85,10 +100,18 @@ for file in sys.argv[2:]:
         return normalize(render(with_value(base, path, mutate(name, value)))) == before
 
     cache = {}
-    names = [name for name in leaves_by_name if not any(fnmatch.fnmatchcase(name, pattern) for pattern in IGNORED_PATTERNS)]
+    names = [
+        name
+        for name in leaves_by_name
+        if not any(fnmatch.fnmatchcase(name, pattern) for pattern in IGNORED_PATTERNS)
+    ]
     with ThreadPoolExecutor(2) as pool:
-        dropped = [name for name, result in zip(names, pool.map(is_silently_dropped, names)) if result]
-    print(f"{file}: {len(leaves_by_name)} values, {len(leaves_by_name) - len(names)} ignored, {len(dropped)} silently dropped")
+        dropped = [
+            name for name, result in zip(names, pool.map(is_silently_dropped, names)) if result
+        ]
+    print(
+        f"{file}: {len(leaves_by_name)} values, {len(leaves_by_name) - len(names)} ignored, {len(dropped)} silently dropped"
+    )
     failures += [f"{file}: changing {name} has no effect and produces no note" for name in dropped]
 print(*failures, sep="\n")
 sys.exit(bool(failures))

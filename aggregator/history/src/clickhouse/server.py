@@ -18,7 +18,9 @@ class Handler(BaseHTTPRequestHandler):
         options = dict(parse_qsl(urlsplit(self.path).query, keep_blank_values=True))
         body = self.rfile.read(int(self.headers["content-length"])).decode()
         query = f"{options.pop('query')}\n{body}" if "query" in options else body
-        parameters = {name[6:]: options.pop(name) for name in list(options) if name.startswith("param_")}
+        parameters = {
+            name[6:]: options.pop(name) for name in list(options) if name.startswith("param_")
+        }
         try:
             for name, value in options.items():
                 session.query(f"SET {name} = '{value}'")

@@ -6,6 +6,7 @@ A test SMTP server that writes each message to DIRECTORY. It replies 550 to the 
 With TLS, DIRECTORY must contain server.crt and server.key, and clients must log in as `tiercel`
 with the password `secret`, or with any XOAUTH2 token that doesn't contain `expired`.
 """
+
 import asyncio
 import itertools
 import pathlib
@@ -38,7 +39,9 @@ class Handler:
             return "552 5.3.4 message too large"
         path = directory / f"{next(message_numbers)}.eml"
         path.with_suffix(".hello").write_text(session.host_name)
-        path.with_suffix(".part").write_bytes(" ".join(envelope.rcpt_tos).encode() + b"\r\n" + envelope.content)
+        path.with_suffix(".part").write_bytes(
+            " ".join(envelope.rcpt_tos).encode() + b"\r\n" + envelope.content
+        )
         path.with_suffix(".part").rename(path)
         return "250 OK"
 
@@ -61,7 +64,10 @@ async def main():
         options |= {"auth_require_tls": False}
     loop = asyncio.get_running_loop()
     server = await loop.create_server(
-        lambda: SMTP(Handler(), **options), "127.0.0.1", port, ssl=context if tls == "implicit" else None
+        lambda: SMTP(Handler(), **options),
+        "127.0.0.1",
+        port,
+        ssl=context if tls == "implicit" else None,
     )
     await server.serve_forever()
 
