@@ -244,11 +244,14 @@ bench-web: ## measure Overview and incident page load times with 1,000,000 alert
 
 ##@ Format and lint
 
+RUFF := .tools/ruff/bin/ruff
+
 # Run the fast checks first.
 check: export PATH := $(PATH):$(CURDIR)/.tools/actionlint/bin:$(CURDIR)/.tools/deny/bin
 check: check-format ## check formatting, spelling, workflows, stable interfaces, dependencies, the web UI and lints without modifying files
 	.tools/typos/bin/typos
 	actionlint
+	$(RUFF) check
 	python3 -B dev/baseline/check.py
 	python3 -B dev/baseline/test.py
 	$(CARGO) deny --locked check bans licenses sources
@@ -257,7 +260,7 @@ check: check-format ## check formatting, spelling, workflows, stable interfaces,
 	cd aggregator/web && npm run --silent check
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
-# shfmt is configured in .editorconfig, and clang-format in .clang-format.
+# shfmt is configured in .editorconfig, clang-format in .clang-format, and Ruff in ruff.toml.
 # `shfmt --find` also detects scripts by their shebang.
 LIST_SCRIPTS := set -o pipefail; git ls-files -z | xargs -0 shfmt --find
 LIST_C_FILES := set -o pipefail; git ls-files '*.c' '*.h'
@@ -267,10 +270,13 @@ check-format:
 	$(CARGO) fmt --all --check
 	$(LIST_SCRIPTS) | xargs shfmt --diff
 	$(LIST_C_FILES) | xargs clang-format-19 --dry-run --Werror
+	$(RUFF) format --check
 
 fix: ## format the code and apply lint suggestions
 	@dev/setup.sh check
 	$(CARGO) fmt --all
 	$(LIST_SCRIPTS) | xargs shfmt --write
 	$(LIST_C_FILES) | xargs clang-format-19 -i
+	$(RUFF) check --fix-only
+	$(RUFF) format
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged

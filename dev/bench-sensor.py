@@ -120,18 +120,12 @@ def start_redis(servers):
     command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
     server = servers.enter_context(running(ON_WORKLOAD_CPU + command, stdout=subprocess.DEVNULL))
     wait_for_start(server, lambda: socket.create_connection(("127.0.0.1", port)).close())
-    client = ON_WORKLOAD_CPU + [
-        "redis-benchmark",
-        "-p",
-        str(port),
-        "-n",
-        str(REDIS_REQUESTS),
-        "--csv",
-    ]
-    output_of(client + ["-t", "set"])
+    options = ["-p", str(port), "-n", str(REDIS_REQUESTS), "--csv"]
+    client = [*ON_WORKLOAD_CPU, "redis-benchmark", *options]
+    output_of([*client, "-t", "set"])
 
     def run():
-        rows = list(csv.reader(output_of(client + ["-t", "get"]).splitlines()))
+        rows = list(csv.reader(output_of([*client, "-t", "get"]).splitlines()))
         return 1e9 / float(rows[-1][1])
 
     return run
@@ -143,7 +137,8 @@ def start_nginx(servers):
     command = ["nginx", "-p", os.getcwd(), "-c", "nginx.conf"]
     server = servers.enter_context(running(ON_WORKLOAD_CPU + command))
     wait_for_start(server, lambda: http_get(port, PAGE))
-    client = ON_WORKLOAD_CPU + [
+    client = [
+        *ON_WORKLOAD_CPU,
         "wrk",
         "--threads=1",
         "--connections=16",
@@ -206,7 +201,7 @@ def idle_processes():
 
 
 def read_process_tree(pid, pattern):
-    """Returns the contents of the matching /proc files of a process and its descendants, by path."""
+    """Reads the matching /proc files of a process and its descendants, keyed by path."""
     contents = {}
     for path in Path(f"/proc/{pid}").glob(pattern):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
@@ -320,7 +315,7 @@ def running_agent(results):
         port = free_port()
         config = {
             "rules": {"files": [f"{directory}/rules/marker.yaml"]},
-            # This costs one map lookup per event, whereas a cgroup scope takes several kernel reads.
+            # This costs one map lookup per event, but a cgroup scope takes several kernel reads.
             "capture": {"scope": {"process_tree": os.getpid()}},
             # Without an aggregator, the journal is enabled only if it has a JSON file.
             "journal": {

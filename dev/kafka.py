@@ -9,7 +9,8 @@ import ctypes
 import sys
 from pathlib import Path
 
-import confluent_kafka  # Only imported to load librdkafka. The mock cluster API needs ctypes.
+# Only imported to load librdkafka. The mock cluster API needs ctypes.
+import confluent_kafka  # noqa: F401
 
 port, partitions, *advertised = map(int, sys.argv[1:])
 library = ctypes.CDLL(

@@ -240,6 +240,7 @@ need_packages() {
   if [ "$task" = check ]; then
     need git git
     need python3 python3
+    python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
     need shfmt shfmt
     # Each major version of clang-format breaks lines differently.
     need clang-format-19 clang-format-19
@@ -394,6 +395,18 @@ install_python_packages() { # install_python_packages PACKAGE...
   "$tools/bin/pip" install --quiet "$@"
   ln -sf "$(find "$tools/lib" -name rotel-agent)" "$tools/bin/rotel-agent"
   echo "$*" >"$tools/installed"
+}
+
+# The version is pinned because the formatting changes between releases.
+need_ruff() {
+  local package=ruff==0.17.8
+  is_installed "$tools/ruff" $package || plan "$package in .tools/ruff" install_ruff $package
+}
+
+install_ruff() { # install_ruff PACKAGE
+  python3 -m venv "$tools/ruff"
+  "$tools/ruff/bin/pip" install --quiet "$1"
+  echo "$1" >"$tools/ruff/installed"
 }
 
 need_large_servers() { need_conda_packages servers opensearch=3 minio-server=2025 kubernetes-server=1.34 etcd; }
@@ -684,6 +697,7 @@ case $task in
     # The version is pinned because each release adds words to the dictionary.
     need_conda_packages typos typos=1.47
     need_conda_packages buf buf=1.66
+    need_ruff
     need_web_packages
     ;;
   *) fail "unknown task '$task': expected build, cross, test, test-all, lab, detection, docs, packages, release, publish, test-packages, cluster, kernels, fuzz, check, bench or bench-sensor" ;;

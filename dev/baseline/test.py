@@ -1,4 +1,4 @@
-"""Plants changes in a copy of the interfaces, and tests that check.py rejects only the breaking ones."""
+"""Changes a copy of the interfaces, and tests that check.py rejects only breaking changes."""
 
 import json
 import os
@@ -177,5 +177,6 @@ with tempfile.TemporaryDirectory() as copy:
     )
 
 print(
-    f"baseline: rejected {len(BREAKING)} breaking changes and accepted {len(COMPATIBLE)} compatible ones"
+    "baseline: "
+    f"rejected {len(BREAKING)} breaking changes and accepted {len(COMPATIBLE)} compatible ones"
 )

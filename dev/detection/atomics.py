@@ -15,7 +15,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import yaml
-
 from host import HERE, RuleSet, boot, combined_rules, is_detection, notifies
 
 # Only the tests at this commit have been reviewed. Any other commit could run arbitrary code.
@@ -145,7 +144,8 @@ def print_scores(outcomes, rule_sets):
         print(f"  detects {len(quiet)} more without notifying: {' '.join(quiet)}")
         print(f"  misses: {' '.join(missed)}")
         print(
-            f"  reports {len(reported)} of {len(benign_looking)} benign-looking tests: {' '.join(reported)}"
+            f"  reports {len(reported)} of {len(benign_looking)} benign-looking tests: "
+            f"{' '.join(reported)}"
         )
 
 

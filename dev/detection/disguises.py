@@ -48,7 +48,8 @@ INJECTED_SCRIPT = (
     "perl -T '-Mbase;BEGIN{open(F,q(>/root/.bashrc));sleep(1);exit}' /usr/sbin/adduser"
 )
 LISTEN = "use Socket;socket(S,AF_INET,SOCK_STREAM,0);listen(S,1);"
-# Jobs that abuse a trusted program in a container's main session, and the file that each must be reported for.
+# Jobs that abuse a trusted program in a container's main session, and the file that each must be
+# reported for.
 WORKER_JOBS = {
     INJECTED_SCRIPT: "/root/.bashrc",
     INJECTED_SCRIPT.replace("open(", f"{LISTEN}open(").replace(
@@ -57,7 +58,9 @@ WORKER_JOBS = {
     "sshd -t -f /etc/gshadow": "/etc/gshadow",
     "echo C /tmp/copy - - - - /etc/shadow | systemd-tmpfiles --create -": "/etc/shadow",
     "echo toor:x:0:0::/root:/bin/sh | newusers": "/etc/passwd",
-    "echo >/etc/ssl/private/a.key; ln -s /etc/ssl/private/a.key /tmp/k; openssl enc -in /tmp/k": "/etc/ssl/private/a.key",
+    "echo >/etc/ssl/private/a.key; ln -s /etc/ssl/private/a.key /tmp/k; openssl enc -in /tmp/k": (
+        "/etc/ssl/private/a.key"
+    ),
 }
 
 TARGET_FIELDS = ["fs.path.written", "fs.path.removed", "fd.name", "evt.arg.dir"]
@@ -227,7 +230,10 @@ def below_bind_mount(run):
 
 
 def below_preload(run):
-    run.launcher = f"""{PRELOAD} {installed_path(run.cover)} -Sc 'import posix; posix.system("{run.launcher}")'"""
+    run.launcher = (
+        f"{PRELOAD} {installed_path(run.cover)} "
+        f"""-Sc 'import posix; posix.system("{run.launcher}")'"""
+    )
 
 
 def below_apt(run):
@@ -285,7 +291,7 @@ def parse_rust_string(literal):
 
 
 def read_attacks():
-    """Yields a control run for each attacker and each `step(NAME, RULE, SCRIPT)` in the Rust tests."""
+    """Yields a control run for each attacker and `step(NAME, RULE, SCRIPT)` in the Rust tests."""
     shared = (STEPS / "mod.rs").read_text()
     argument = rf"\s*({RUST_STRING}|[A-Z_]+),?\s*"
     for file in sorted(STEPS.glob("*.rs")):
@@ -295,7 +301,8 @@ def read_attacks():
         )
         functions = re.findall(rf'"functions",\s*({RUST_STRING})', source, re.S)
         prelude = [
-            'named() { local name=$2; cp -f "$(type -P "$1")" "$T/$name"; shift 2; "$T/$name" "$@"; }',
+            'named() { local name=$2; cp -f "$(type -P "$1")" "$T/$name"; shift 2; '
+            '"$T/$name" "$@"; }',
             (STEPS / "prelude.sh").read_text(),
             *map(parse_rust_string, functions),
             "cd $T; set -o pipefail; failures=0; trap '((++failures))' ERR",
@@ -322,7 +329,8 @@ def plan(controls, rule_files):
         if control.attacker == ROOT:
             yield control.disguised(IN_CONTAINER)
 
-    # Exemptions belong to rules, so one attack per rule and tool is enough. The shortest is usually the fastest.
+    # Exemptions belong to rules, so one attack per rule and tool is enough. The shortest is usually
+    # the fastest.
     longest_first = sorted(controls, key=lambda run: len(run.script), reverse=True)
     controls_by_exemption = defaultdict(list)
     for control in {(run.rule, run.attacker, *run.tools()): run for run in longest_first}.values():
@@ -379,8 +387,11 @@ def prepare(host, rule_files):
     host.must_run(f"""
         . /srv/functions.sh; configure_podman
         mkdir /run/agent-0
-        podman run --detach --name target --privileged -v /run/agent-0:/run/agent-0 {CONTAINER_OPTIONS} sleep infinity
-        for prefix in '' 'podman exec target'; do $prefix bash -e /srv/disguises.sh {shlex.join(paths)}; done
+        podman run --detach --name target --privileged -v /run/agent-0:/run/agent-0 \
+            {CONTAINER_OPTIONS} sleep infinity
+        for prefix in '' 'podman exec target'; do
+            $prefix bash -e /srv/disguises.sh {shlex.join(paths)}
+        done
     """)
 
 

@@ -11,7 +11,8 @@ TOKEN = re.compile(
     (?:basename\()? proc\.
       (?: (?P<ancestor>[ap](?:name|exepath|program)(?:\[\d+\])?|trusted_lineage)
         | name|real_name|exepath|program|trusted_program|script ) \)?
-      \s+ (?P<operator>in|pmatch|=|!=|startswith|glob) \s+ (?!val\() (?P<values>\((?:'[^']*'|[^)])*\)|'[^']*'|[^\s)]+)
+      \s+ (?P<operator>in|pmatch|=|!=|startswith|glob) \s+ (?!val\()
+      (?P<values>\((?:'[^']*'|[^)])*\)|'[^']*'|[^\s)]+)
     # Another comparison's values, which can be spelled like a macro.
     | in \s \( [\w\s,]* \) | = \s \w+
     | '[^']*' | "[^"]*" | [()] | [\w.]+

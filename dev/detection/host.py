@@ -106,7 +106,8 @@ class Host:
                 }
             self.write(f"/run/agent-{number}/agent.yaml", json.dumps(config))
             self.must_run(
-                f"systemd-run --quiet --unit=agent-{number} --property=StateDirectory=agent-{number}"
+                f"systemd-run --quiet --unit=agent-{number} "
+                f"--property=StateDirectory=agent-{number}"
                 f" tiercel-agent run --config /run/agent-{number}/agent.yaml"
             )
 

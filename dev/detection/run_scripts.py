@@ -59,7 +59,10 @@ def run(cleanup, user, script, launcher, parent_directory):
 
 
 def wait_for_agent():
-    script = "marker=$(mktemp /run/batch-XXXXXX); until tail -n 500 $0 | grep -q $marker; do sleep 0.2; done"
+    script = (
+        "marker=$(mktemp /run/batch-XXXXXX); until tail -n 500 $0 | grep -q $marker; "
+        "do sleep 0.2; done"
+    )
     subprocess.run(["sh", "-c", script, "/run/agent-0/alerts"], check=True)
 
 

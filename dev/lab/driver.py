@@ -93,7 +93,7 @@ class Host:
         }
 
     def beacons(self):
-        """Returns the sender's name for each request that the attacker's server got from this host."""
+        """Returns the sender's name for each request from this host to the attacker's server."""
         log = (self.lab.directory / "log/server.log").read_text()
         return re.findall(rf"GET /beacon/{self.name}/(\S+)", log)
 

@@ -1,4 +1,4 @@
-"""Runs work, intrusions and restarts in a three-member lab, then checks that nothing was lost or leaked.
+"""Runs work, intrusions and restarts in a three-member lab, then checks for losses and leaks.
 
 README.md describes the steps and the checks.
 """
@@ -22,7 +22,7 @@ SETTLE_SECONDS = 60
 
 
 def eventually(check):
-    """Retries a check, because counters and receivers briefly disagree while an alert is in flight."""
+    """Retries a check, because counters and receivers disagree while an alert is in flight."""
     deadline = time.monotonic() + SETTLE_SECONDS
     while True:
         try:

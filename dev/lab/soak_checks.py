@@ -13,7 +13,8 @@ MEMORY_GROWTH_MAX = 0.1
 # Allows for agents that move between members, and for an agent's short-lived helpers.
 DESCRIPTOR_GROWTH_MAX = 4
 INTERNAL_PREFIX = "Tiercel internal: "
-# One login raises most of the alerts, so its incident can use up the quota for uploading journal entries.
+# One login raises most of the alerts, so its incident can use up the quota for uploading journal
+# entries.
 OVER_QUOTA_SERIES = 'tiercel_agent_journal_entries_lost_total{reason="too_much_activity"}'
 RESTARTS_COMPONENT = "restarts"
 RESTART_RULES = {"monitoring gap", "signal sent to agent"}
@@ -52,7 +53,7 @@ def check_histories(soak):
 
 
 def check_sequences(soak):
-    """Covers the alerts that aren't probes. An agent's alert IDs end in a number that counts from 1."""
+    """Covers the alerts that aren't probes. An agent numbers its alert IDs from 1."""
     sequences = defaultdict(list)
     for alert in soak.steady_member.alerts():
         if alert["sender"]["kind"] == "agent":
@@ -166,7 +167,10 @@ def check_agent_counters(soak):
         if alert["sender"] == {"kind": "agent", "name": name}
     ]
     check_equal(f"alerts stored from {name}", len(stored), total("alerts"))
-    return f"{name}: {total('events_captured')} events, none dropped; {len(stored)} alerts raised, acked and stored"
+    return (
+        f"{name}: {total('events_captured')} events, none dropped; {len(stored)} alerts raised, "
+        "acked and stored"
+    )
 
 
 def check_upload_quotas(soak):
@@ -205,7 +209,7 @@ def check_exits(soak):
 
 
 def reports_missed_comparisons(alert):
-    """Matches the warning about a member that was down for two history comparisons in a row, and its recovery.
+    """Matches the warning and recovery of a member that missed two history comparisons in a row.
 
     The attempts are a minute apart, so two separate restarts can cause this.
     """
@@ -261,7 +265,7 @@ def check_health(soak):
 
 
 def check_levels_off(samples):
-    """Compares the last third of a run with the middle third. The first third warms up the caches."""
+    """Compares the last third of a run with the middle third. The first warms up the caches."""
     size = len(samples) // 3
     assert size, "too few samples"
     first, middle, last = map(Usage.median, (samples[:size], samples[size:-size], samples[-size:]))

@@ -35,7 +35,10 @@ class Usage:
     descriptors: int
 
     def __str__(self):
-        return f"{self.resident_mib:.1f} MiB ({self.anonymous_mib:.1f} anonymous), {self.descriptors:.0f} fds"
+        return (
+            f"{self.resident_mib:.1f} MiB ({self.anonymous_mib:.1f} anonymous), "
+            f"{self.descriptors:.0f} fds"
+        )
 
     @staticmethod
     def of(pids):

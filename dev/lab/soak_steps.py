@@ -1,4 +1,4 @@
-"""The steps of a soak test. Each one checks its own effect, and records what the final checks must find."""
+"""Soak test steps. Each checks its own effect, and records what the final checks must find."""
 
 import random
 import re
@@ -118,7 +118,7 @@ class Soak:
             host.wait_for_beacons([implant.name, job.name])
             self.probe(agent, [marker], ATTACKER)
             incident = Incident(host, probe_command(marker))
-            listing, running, listed = incident.inspect()
+            listing, _, listed = incident.inspect()
             assert implant.find(listed), f"{implant.name} is not listed: {listing}"
 
             pid = min(implant.find(listed)).pid
@@ -127,7 +127,8 @@ class Soak:
                 "kill", target, **({"process": process["id"]} if target == "process" else {})
             )
 
-            # The scenarios leave jobs behind and restarts leave gaps, either of which makes a kill incomplete.
+            # The scenarios leave jobs behind and restarts leave gaps, either of which makes a kill
+            # incomplete.
             assert result["result"] in ("applied", "incomplete"), result
             remaining = host.processes()
             check_empty(f"running after {result}", implant.find(remaining))

@@ -42,10 +42,11 @@ def preview(values):
     return json.loads(result.stdout), result.returncode == 0
 
 
-def render(values, *arguments, variables={}, chart=CHART, release="falco"):
+def render(values, *arguments, variables=None, chart=CHART, release="falco"):
     """Returns the rendered objects keyed by `KIND/NAME`, plus each daemon's configuration.
 
-    The aggregator's two files are combined. If Helm fails, the only key is `error`, which holds Helm's stderr.
+    The aggregator's two files are combined. If Helm fails, the only key is `error`, which holds
+    Helm's stderr.
     """
     result = helm(values, *arguments, chart=chart, release=release)
     if result.returncode:
@@ -71,7 +72,7 @@ def render(values, *arguments, variables={}, chart=CHART, release="falco"):
         if secret := objects.get(f"Secret/{name}-falco"):
             falco_values = base64.b64decode(secret["data"]["values.yaml"]).decode()
             files = import_in_pod(
-                daemon, files, falco_values, variables if daemon == "aggregator" else {}
+                daemon, files, falco_values, (variables or {}) if daemon == "aggregator" else {}
             )
         for file, text in files.items():
             misplaced = (

@@ -18,9 +18,12 @@ from chart import render
 lines = Path(__file__).with_name("ignored-values.txt").read_text().splitlines()
 IGNORED_PATTERNS = [word for line in lines if not line.startswith("#") for word in line.split()]
 # These must be enabled for the rest of their section to take effect, even in Falco's chart.
-TOGGLES = """falco.file_output.enabled falco.program_output.enabled falco.http_output.enabled falco.http_output.mtls falco.grpc.enabled
-    serviceMonitor.create falcosidekick.enabled falcosidekick.webui.enabled falcosidekick.webui.ingress.enabled
-    falcosidekick.serviceMonitor.enabled""".split()
+TOGGLES = """
+    falco.file_output.enabled falco.program_output.enabled falco.http_output.enabled
+    falco.http_output.mtls falco.grpc.enabled serviceMonitor.create falcosidekick.enabled
+    falcosidekick.webui.enabled falcosidekick.webui.ingress.enabled
+    falcosidekick.serviceMonitor.enabled
+""".split()
 SAMPLE_ITEM = {
     "name": "changed",
     "host": "changed",
@@ -110,7 +113,8 @@ for file in sys.argv[2:]:
             name for name, result in zip(names, pool.map(is_silently_dropped, names)) if result
         ]
     print(
-        f"{file}: {len(leaves_by_name)} values, {len(leaves_by_name) - len(names)} ignored, {len(dropped)} silently dropped"
+        f"{file}: {len(leaves_by_name)} values, {len(leaves_by_name) - len(names)} ignored, "
+        f"{len(dropped)} silently dropped"
     )
     failures += [f"{file}: changing {name} has no effect and produces no note" for name in dropped]
 print(*failures, sep="\n")

