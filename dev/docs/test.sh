@@ -39,7 +39,6 @@ create_files() {
   cat "$root"/detection/rules/{00-lists-macros,03-declarations}.yaml >falco_rules.yaml
   cp "$root/detection/rules/10-credentials.yaml" falco_rules.local.yaml
   cp "$root/tests/operations/import/falcosidekick.yaml" config.yaml
-  cp "$root/tests/operations/import/alertmanager.yml" .
   cp "$root/dev/demo/demo.tcap" work.tcap
   openssl rand -hex 16 >falco-token
   mkdir rules.d gpu.d

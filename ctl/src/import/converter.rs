@@ -182,7 +182,6 @@ impl Converter {
             Verb::Template => self.insert_templates(option, setting, target),
 
             Verb::Event => self.set_template(option, setting, Dot::Event, target),
-            Verb::Notification => self.set_template(option, setting, Dot::Notification, target),
             Verb::Labels => {
                 for field in setting.list() {
                     add_label(target, &field);

@@ -1,8 +1,6 @@
 //! Converts Go templates (https://pkg.go.dev/text/template) to Jinja. Supports fields, `if`,
 //! `range` and common functions.
 
-use super::labels::{is_ambiguous, label_to_field};
-
 /// What the dot (`.`) refers to in a Go template, as in `{{ .Rule }}`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dot {
@@ -10,10 +8,6 @@ pub(super) enum Dot {
     Fields,
     /// An alert, in falcosidekick's `messageformat`.
     Event,
-    /// An Alertmanager notification.
-    Notification,
-    /// An Alertmanager alert, within `range .Alerts`.
-    Alert,
     /// A tag, within `range .Tags`.
     Tag,
 }
@@ -124,24 +118,17 @@ fn convert_action(action: &str, outer_dot: Dot, open_blocks: &mut Vec<Block>) ->
         }
         "else" if rest.is_empty() => Ok("{% else %}".to_owned()),
         "range" => {
-            let list = convert_pipeline(rest, dot)?;
-
-            // Go binds each item to dot, but Jinja needs a named variable. Only alerts and tags are
-            // known to be lists.
-            let (variable, dot) = if rest.contains(".Alerts") {
-                ("alert", Dot::Alert)
-            } else if list == "tags" {
-                ("item", Dot::Tag)
-            } else {
-                // This could be a map, where Go iterates over the values but Jinja iterates over
-                // the keys.
+            // Only the tags are known to be a list. Anything else could be a map, where Go iterates
+            // over the values but Jinja iterates over the keys.
+            if convert_pipeline(rest, dot)? != "tags" {
                 return Err(Unsupported::Action(action.to_owned()));
-            };
+            }
+
             open_blocks.push(Block {
                 end_tag: "endfor",
-                dot,
+                dot: Dot::Tag,
             });
-            Ok(format!("{{% for {variable} in {list} %}}"))
+            Ok("{% for item in tags %}".to_owned())
         }
         _ => Ok(format!("{{{{ {} }}}}", convert_pipeline(action, dot)?)),
     }
@@ -278,7 +265,7 @@ fn quote(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// Converts a field reference such as `.Rule` or `.Labels.rule`. For a call such as
+/// Converts a field reference such as `.Rule` or `.Priority.String`. For a call such as
 /// `index .OutputFields "proc.name"`, `key` is the second argument, whose dots are literal.
 fn convert_field(path: &str, key: Option<&str>, dot: Dot) -> Result<String> {
     let converted = path.strip_prefix('.').and_then(|path| {
@@ -292,7 +279,7 @@ fn convert_field(path: &str, key: Option<&str>, dot: Dot) -> Result<String> {
     })
 }
 
-/// Returns the Jinja expression for a field path relative to `dot`, such as `["Labels", "rule"]`,
+/// Returns the Jinja expression for a field path relative to `dot`, such as `["Rule"]`,
 /// or `None` if Tiercel has no equivalent.
 fn field_expression(dot: Dot, names: &[&str]) -> Option<String> {
     Some(match (dot, names) {
@@ -305,58 +292,8 @@ fn field_expression(dot: Dot, names: &[&str]) -> Option<String> {
             [name @ ("Rule" | "Priority" | "Output" | "Time" | "Hostname" | "Source" | "Tags")],
         ) => name.to_ascii_lowercase(),
         (Dot::Event, ["Priority", "String"]) => "priority".to_owned(),
-
-        // In Tiercel's templates, `event` is the reason for the notification. A notification's
-        // alerts are either all resolved or all firing.
-        (Dot::Notification | Dot::Alert, ["Status"]) => {
-            r#"("resolved" if event == "resolved" else "firing")"#.to_owned()
-        }
-        (Dot::Notification, ["Alerts"]) => "alerts".to_owned(),
-        (Dot::Notification, ["Alerts", "Firing"]) => {
-            r#"([] if event == "resolved" else alerts)"#.to_owned()
-        }
-        (Dot::Notification, ["Alerts", "Resolved"]) => {
-            r#"(alerts if event == "resolved" else [])"#.to_owned()
-        }
-        (Dot::Notification, ["Receiver"]) => "tiercel.receiver".to_owned(),
-        (Dot::Notification, ["ExternalURL"]) => "(external_url | safe)".to_owned(),
-        (Dot::Notification, ["CommonLabels" | "GroupLabels", name]) => {
-            label_expression("alerts", name)?
-        }
-        (Dot::Notification, ["CommonAnnotations", name]) => annotation_expression("alerts", name)?,
-
-        (Dot::Alert, ["GeneratorURL"]) => "(link | safe)".to_owned(),
-        (Dot::Alert, ["StartsAt"]) => "alert.tiercel.first_seen".to_owned(),
-        (Dot::Alert, ["Labels", name]) => label_expression("alert", name)?,
-        (Dot::Alert, ["Annotations", name]) => annotation_expression("alert", name)?,
         _ => return None,
     })
-}
-
-/// Returns the Jinja expression for a label of `subject`, which is `alert` or `alerts`.
-fn label_expression(subject: &str, name: &str) -> Option<String> {
-    match name {
-        // These are methods on the label set.
-        "SortedPairs" | "Names" | "Values" | "Remove" => None,
-        "source" => Some(quote("falco")),
-        "severity" => Some(format!("({subject} | label(\"severity\"))")),
-        // The label could refer to a Falco field or a custom field. A wrong guess would render
-        // nothing, so report the label as unsupported.
-        _ if is_ambiguous(name) => None,
-        _ => Some(format!(
-            "({subject} | label({}))",
-            quote(&label_to_field(name))
-        )),
-    }
-}
-
-/// Returns the Jinja expression for an annotation that falcosidekick sends to Alertmanager.
-fn annotation_expression(subject: &str, name: &str) -> Option<String> {
-    match name {
-        "summary" => Some(format!("({subject} | label(\"rule\"))")),
-        "description" | "info" => Some(format!("({subject} | label(\"output\"))")),
-        _ => None,
-    }
 }
 
 #[cfg(test)]
@@ -394,32 +331,25 @@ mod tests {
 
     #[test]
     fn error_names_unsupported_construct() {
-        // Alertmanager templates.
         for (go, expected) in [
             (r#"{{ template "slack.title" . }}"#, "template"),
-            (r#"{{ .Status | reReplaceAll "a" "b" }}"#, "reReplaceAll"),
-            (
-                "{{ range .CommonLabels.SortedPairs }}{{ end }}",
-                ".CommonLabels.SortedPairs",
-            ),
-            ("{{ with .Status }}{{ end }}", "with"),
-            (
-                "{{ .CommonAnnotations.runbook }}",
-                ".CommonAnnotations.runbook",
-            ),
-            ("{{ if .Status }}", "a block without `end`"),
+            (r#"{{ .Rule | reReplaceAll "a" "b" }}"#, "reReplaceAll"),
+            ("{{ range .OutputFields }}{{ end }}", ".OutputFields"),
+            ("{{ range .Rule }}{{ end }}", "range .Rule"),
+            ("{{ with .Rule }}{{ end }}", "with"),
+            ("{{ .Runbook }}", ".Runbook"),
+            ("{{ if .Rule }}", "a block without `end`"),
             ("{{ end }}", "end"),
-            ("{{ .Status", "{{"),
+            ("{{ .Rule", "{{"),
             ("{{ }}", ""),
         ] {
             assert_eq!(
-                to_jinja(go, Dot::Notification).unwrap_err().to_string(),
+                to_jinja(go, Dot::Event).unwrap_err().to_string(),
                 expected,
                 "{go}"
             );
         }
 
-        // falcosidekick templates.
         assert_eq!(
             to_jinja("{{ . }}", Dot::Fields).unwrap_err().to_string(),
             "."

@@ -9,7 +9,6 @@
 //! "setting" belongs to the other tool, an "option" belongs to Tiercel, and `target` is the
 //! configuration being built.
 
-mod alertmanager;
 mod check;
 mod converter;
 mod falco_notifications;
@@ -48,7 +47,7 @@ pub(crate) struct ImportArguments {
     /// Tool to import from.
     source: ImportSource,
 
-    /// File to import, such as alertmanager.yml or values.yaml; - for standard input. For
+    /// File to import, such as config.yaml or values.yaml; - for standard input. For
     /// falcosidekick, this can be its YAML file, Helm values, or environment variables (NAME=value
     /// lines, or a directory with one file per variable). The input can also be wrapped in a
     /// Secret, ConfigMap, HelmRelease or Compose file.
@@ -92,8 +91,6 @@ enum ImportSource {
     FalcoValues,
     /// falcosidekick.
     Falcosidekick,
-    /// Prometheus Alertmanager.
-    Alertmanager,
 }
 
 /// Prints the converted configuration to stdout, or writes it to `--output-dir`. Any remaining
@@ -183,7 +180,7 @@ fn print(
 ) -> anyhow::Result<()> {
     let (config, next_step) = match arguments.source {
         ImportSource::FalcoValues => (config, "Use it with `helm install --values`."),
-        ImportSource::Falcosidekick | ImportSource::Alertmanager => {
+        ImportSource::Falcosidekick => {
             let shared = take_shared(&mut config);
             if config != json!({}) {
                 message(&format!(
@@ -219,7 +216,8 @@ fn convert(
         (ImportSource::FalcoValues, Input::Text(text)) => {
             falco_values::convert(&text, variables, converter)
         }
-        (ImportSource::Alertmanager, Input::Text(text)) => alertmanager::convert(&text, converter),
-        (_, Input::Variables(_)) => bail!("expected a YAML file, found environment variables"),
+        (ImportSource::FalcoValues, Input::Variables(_)) => {
+            bail!("expected a YAML file, found environment variables")
+        }
     }
 }

@@ -56,8 +56,6 @@ pub(super) enum Verb<'a> {
     Template,
     /// `event`: a Go template for a falcosidekick alert.
     Event,
-    /// `notification`: a Go template for an Alertmanager notification.
-    Notification,
     /// `labels`: a label for each of the listed output fields.
     Labels,
     /// `secret OPTION [NOTE]`: the path to a file that holds the value. The note describes the
@@ -99,7 +97,6 @@ impl<'a> Rule<'a> {
             "map" => Self::set(option, Verb::Map),
             "template" => Self::set(option, Verb::Template),
             "event" => Self::set(option, Verb::Event),
-            "notification" => Self::set(option, Verb::Notification),
             "labels" => Self::set(option, Verb::Labels),
             "secret" => {
                 let (option, note) = option.split_once(' ').unwrap_or((option, ""));
@@ -160,7 +157,6 @@ impl Verb<'_> {
             | Self::Map
             | Self::Template
             | Self::Event
-            | Self::Notification
             | Self::Labels
             | Self::Secret { .. } => false,
         }
@@ -198,14 +194,10 @@ mod tests {
     #[test]
     fn builtin_tables_are_valid() {
         for (name, text) in [
-            ("alertmanager.yaml", include_str!("alertmanager.yaml")),
             ("falco_values.yaml", include_str!("falco_values.yaml")),
             ("falcosidekick.yaml", include_str!("falcosidekick.yaml")),
         ] {
-            let mut table = parse(text).unwrap();
-            // The `skipped` section holds reasons instead of rules.
-            table.as_object_mut().unwrap().shift_remove("skipped");
-
+            let table = parse(text).unwrap();
             assert_eq!(rule_errors(&table, name), [""; 0]);
         }
     }

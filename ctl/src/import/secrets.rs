@@ -75,14 +75,8 @@ pub(super) fn decode_base64(text: &str) -> Option<String> {
     String::from_utf8(STANDARD.decode(text).ok()?).ok()
 }
 
-/// Derives a filename from a setting path: `receivers[team-x].slack_configs[0].api_url` becomes
-/// `team-x-slack-api-url`.
+/// Derives a filename from a setting path: `slack.webhookurl` becomes `slack-webhookurl`.
 pub(super) fn file_name(path: &str) -> String {
-    let path = path
-        .replace("receivers[", "")
-        .replace("global.", "")
-        .replace("_configs[0]", "")
-        .replace("_configs", "");
     let words = path
         .split(|c: char| !c.is_ascii_alphanumeric())
         .filter(|word| !word.is_empty());

@@ -8,7 +8,7 @@ pub(super) struct Section<'a> {
     /// The whole file.
     pub(super) root: &'a Value,
     pub(super) value: &'a Value,
-    /// The location in the file, such as `receivers[team-x].slack_configs[0]`. Empty for the root.
+    /// The location in the file, such as `falco.plugins[json].init_config`. Empty for the root.
     pub(super) path: String,
 }
 

@@ -3,7 +3,7 @@ use std::path::Path;
 use expect_test::{Expect, expect};
 use serde_json::Value;
 
-use super::ImportSource::{self, Alertmanager, FalcoValues, Falcosidekick};
+use super::ImportSource::{self, FalcoValues, Falcosidekick};
 use super::converter::Converter;
 use super::{Input, yaml};
 
@@ -189,11 +189,6 @@ fn reports_full_path_of_unknown_value() {
             "tlsserver.dploy: no equivalent",
         ),
         (Falcosidekick, "tlsserver: true", "tlsserver: no equivalent"),
-        (
-            Alertmanager,
-            "global: {resolve_timout: 1m}",
-            "global.resolve_timout: ",
-        ),
     ] {
         let mut converter = Converter::new(Path::new("/secrets"));
         convert(source, text, &mut converter).unwrap();
@@ -383,152 +378,13 @@ falcosidekick:
 }
 
 #[test]
-fn splits_alertmanager_receiver_by_integration() {
-    // Each of `team`'s three integrations gets its own receiver and child route. Receivers without
-    // a supported integration write to `/dev/null`. `group_wait: 30s` is Alertmanager's default.
-    //
-    // falcosidekick derives the `severity` label from the priority: `critical` covers emergency
-    // through critical, `warning` covers error and warning, and `page` never occurs. Every alert
-    // has `source="falco"`, so that matcher is dropped.
-    check(
-        Alertmanager,
-        r#"
-global: {slack_api_url: https://hooks.slack.com/services/SECRET, resolve_timeout: 10m, http_config: {proxy_url: 'http://proxy:3128'}, victorops_api_url: http://x}
-templates: [/etc/alertmanager/*.tmpl]
-route:
-  receiver: default
-  group_by: [alertname, k8s_ns_name]
-  repeat_interval: 7d
-  routes:
-  - {matchers: ['severity=~"critical|warning"', 'source="falco"'], receiver: team, mute_time_intervals: [night]}
-  - {match: {severity: page}, match_re: {proc_name: 'a|b'}, receiver: 'null', continue: true}
-  - {matchers: ['{k8s_ns_name="a,b", rule!="x\"y"}'], group_wait: 1m}
-inhibit_rules:
-- {source_match: {severity: critical}, target_matchers: [severity != critical], equal: [alertname, hostname]}
-receivers:
-- {name: default, webhook_configs: [{url: 'http://hook:80/', send_resolved: false}]}
-- name: team
-  slack_configs: [{channel: '#a'}, {channel: '#b', api_url: https://hooks.slack.com/SECRET, title: '{{ .x }}'}]
-  pagerduty_configs: [{service_key: SECRET, http_config: {bearer_token: SECRET}}]
-- {name: 'null'}
-- {name: chat, wechat_configs: [{api_secret: SECRET}]}
-time_intervals: [{name: night, time_intervals: [{times: [{start_time: '20:00', end_time: '24:00'}]}]}]
-"#,
-        expect![[r##"
-            route:
-              receiver: default
-              group_by:
-                - rule
-                - k8s.ns.name
-              group_wait: 30s
-              repeat_interval: 1d
-              routes:
-                - matchers:
-                    - priority =~ "emergency|alert|critical|error|warning"
-                  receiver: team-slack-1
-                  routes:
-                    - receiver: team-slack-1
-                      continue: true
-                      mute_time_intervals:
-                        - night
-                    - receiver: team-slack-2
-                      continue: true
-                      mute_time_intervals:
-                        - night
-                    - receiver: team-pagerduty-3
-                      continue: true
-                      mute_time_intervals:
-                        - night
-                - matchers:
-                    - priority < emergency
-                    - proc.name =~ "a|b"
-                  receiver: "null"
-                  continue: true
-                - matchers:
-                    - k8s.ns.name = "a,b"
-                    - rule != "x\"y"
-                  receiver: default
-                  group_wait: 1m
-            time_intervals:
-              - name: night
-                time_intervals:
-                  - times:
-                      - start_time: "20:00"
-                        end_time: "24:00"
-            inhibit_rules:
-              - source_matchers:
-                  - priority =~ "emergency|alert|critical"
-                target_matchers:
-                  - priority =~ "error|warning|notice|informational|debug"
-                equal:
-                  - rule
-                  - hostname
-                equal_if_missing: true
-                resolve_timeout: 10m
-            receivers:
-              - name: default
-                alertmanager_webhook:
-                  send_resolved: false
-                  url: http://hook:80/
-                  proxy_url: http://proxy:3128
-              - name: team-slack-1
-                slack:
-                  url_file: /secrets/slack-api-url
-                  channel: "#a"
-                  proxy_url: http://proxy:3128
-              - name: team-slack-2
-                slack:
-                  url_file: /secrets/team-slack-1-api-url
-                  channel: "#b"
-                  proxy_url: http://proxy:3128
-              - name: team-pagerduty-3
-                pagerduty:
-                  routing_key_file: /secrets/team-pagerduty-service-key
-                  bearer_token_file: /secrets/team-pagerduty-http-config-bearer-token
-              - name: "null"
-                mode: notify
-                file:
-                  path: /dev/null
-              - name: chat
-                mode: notify
-                file:
-                  path: /dev/null
-            ---
-            Create these files, readable only by the aggregator:
-              /secrets/slack-api-url: value of global.slack_api_url
-              /secrets/team-slack-1-api-url: value of receivers[team].slack_configs[1].api_url
-              /secrets/team-pagerduty-service-key: value of receivers[team].pagerduty_configs[0].service_key (must be an Events API v2 integration key)
-              /secrets/team-pagerduty-http-config-bearer-token: value of receivers[team].pagerduty_configs[0].http_config.bearer_token
-            Not imported:
-              receivers[default].webhook_configs[0]: the only output fields sent as labels are k8s_ns_name, k8s_pod_name and container_name; add others to `labels`
-              receivers[team].slack_configs[1].title: cannot convert `.x`; rewrite the template in Jinja and set `title`
-              receivers[null], receivers[chat]: no supported integrations, so this receiver discards notifications
-              receivers[chat].wechat_configs[0]: not supported; use `webhook` with `body`
-              route.repeat_interval: capped at the maximum interval of 1d
-              route.routes[1] (severity): matches no Falco alerts, so it was converted to `priority < emergency`
-              global.victorops_api_url: not used by any receiver
-              templates: template files are not imported; rewrite them in each receiver's `title`, `text` or `body`
-        "##]],
-    );
-}
-
-#[test]
 fn protocol_settings_are_converted_or_reported() {
-    let import = |source, text: &str| {
-        let mut converter = Converter::new(Path::new("/secrets"));
-        (
-            convert(source, text, &mut converter).unwrap(),
-            converter.report(),
-        )
-    };
-    let mail = "{global: {smtp_hello: a.example, smtp_auth_identity: b}, route: {receiver: r}, receivers: [{name: r, email_configs: [{to: c}]}]}";
-    let (config, report) = import(Alertmanager, mail);
-    assert_eq!(config["receivers"][0]["smtp"]["hello"], "a.example");
-    assert!(report.contains("global.smtp_auth_identity"), "{report}");
-    let (_, report) = import(
-        Falcosidekick,
-        "{kafka: {hostport: 'a:1', clientid: b}, kafkarest: {address: 'http://c', version: 1}}",
-    );
+    let text =
+        "{kafka: {hostport: 'a:1', clientid: b}, kafkarest: {address: 'http://c', version: 1}}";
+    let mut converter = Converter::new(Path::new("/secrets"));
+    convert(Falcosidekick, text, &mut converter).unwrap();
+
+    let report = converter.report();
     assert!(
         report.contains("kafka.clientid") && report.contains("kafkarest.version"),
         "{report}"
@@ -556,14 +412,17 @@ fn rejects_malformed_input() {
 
 #[test]
 fn rejects_file_without_known_settings() {
-    for source in [Falcosidekick, Alertmanager] {
-        for text in [
-            "rules: []",
-            "kind: Deployment",
-            "services: {web: {image: falcosecurity/falcosidekick-ui}}",
-        ] {
-            convert(source, text, &mut Converter::new(Path::new("/secrets"))).unwrap_err();
-        }
+    for text in [
+        "rules: []",
+        "kind: Deployment",
+        "services: {web: {image: falcosecurity/falcosidekick-ui}}",
+    ] {
+        convert(
+            Falcosidekick,
+            text,
+            &mut Converter::new(Path::new("/secrets")),
+        )
+        .unwrap_err();
     }
 }
 
@@ -629,47 +488,6 @@ mqtt: {broker: 'ws://broker:8083/mqtt', topic: falco}
 }
 
 #[test]
-fn ambiguous_label_is_treated_as_custom_field() {
-    check(
-        Alertmanager,
-        r#"
-route:
-  receiver: default
-  group_by: [k8s_ns_name, evt_arg_flags, container_start_ts, user_team]
-  routes: [{receiver: europe, matchers: ['k8s_cluster="eu"']}]
-receivers: [{name: default}, {name: europe}]
-"#,
-        expect![[r#"
-            route:
-              receiver: default
-              group_by:
-                - k8s.ns.name
-                - evt.arg.flags
-                - container.start_ts
-                - user_team
-              group_wait: 30s
-              routes:
-                - matchers:
-                    - k8s_cluster = "eu"
-                  receiver: europe
-            receivers:
-              - name: default
-                mode: notify
-                file:
-                  path: /dev/null
-              - name: europe
-                mode: notify
-                file:
-                  path: /dev/null
-            ---
-            Not imported:
-              receivers[default], receivers[europe]: no supported integrations, so this receiver discards notifications
-              route (user_team), route.routes[0] (k8s_cluster): treated as a custom field; if this is a Falco field, use its dotted name
-        "#]],
-    );
-}
-
-#[test]
 fn settings_are_preserved_or_reported() {
     // Every setting must be converted or reported unless it already matches Tiercel's behavior. The
     // importer itself adds Alertmanager's `summary` and syslog's `app_name`.
@@ -716,61 +534,10 @@ syslog: {host: siem, port: 514, protocol: tcp}
               aws.s3: alerts are batched into compressed JSON Lines objects named PREFIX/YYYY/MM/DD/HH/ID.json.gz
         "#]],
     );
-
-    // Matchers that can't match a Falco alert become `priority < emergency`, which is always false.
-    // In falcosidekick's labels, `severity` is never `error`, and `priority` is capitalized, so
-    // `priority=critical` never matches. `source` is always `falco`, so a matcher that accepts this
-    // value is dropped.
-    check(
-        Alertmanager,
-        r##"
-route:
-  receiver: a
-  routes:
-    - matchers: ['severity=~"critical|error"', 'source=~"falco|scanner"', ka_target_namespace=prod]
-    - matchers: ['source!="falco"']
-    - matchers: ['severity!~"crit.*"', priority!=Error, 'tags=~".*host.*"']
-    - matchers: [priority=critical]
-receivers: [{name: a, slack_configs: [{api_url: 'http://a/', channel: '#{{ .CommonLabels.team }}'}]}]
-"##,
-        expect![[r#"
-            route:
-              receiver: a
-              group_by: []
-              group_wait: 30s
-              routes:
-                - matchers:
-                    - priority =~ "emergency|alert|critical"
-                    - ka.target.namespace = prod
-                  receiver: a
-                - matchers:
-                    - priority < emergency
-                  receiver: a
-                - matchers:
-                    - priority =~ "error|warning|notice|informational|debug"
-                    - priority =~ "emergency|alert|critical|warning|notice|informational|debug"
-                    - tags =~ ".*host.*"
-                  receiver: a
-                - matchers:
-                    - priority < emergency
-                  receiver: a
-            receivers:
-              - name: a
-                slack:
-                  url_file: /secrets/a-slack-api-url
-            ---
-            Create these files, readable only by the aggregator:
-              /secrets/a-slack-api-url: value of receivers[a].slack_configs[0].api_url
-            Not imported:
-              receivers[a].slack_configs[0].channel: Go templates are not supported here; add a receiver for each value of `channel`
-              route.routes[1] (source), route.routes[3] (priority): matches no Falco alerts, so it was converted to `priority < emergency`
-              route.routes[2] (tags): the matcher now applies to each tag instead of the whole list
-        "#]],
-    );
 }
 
 /// Returns the location of every scalar in `value`, both as it appears in reports
-/// (`receivers[team].url`) and as a JSON pointer. `name` and `pointer` give the location of `value`
+/// (`slack.channel`) and as a JSON pointer. `name` and `pointer` give the location of `value`
 /// itself.
 fn leaves(value: &Value, name: &str, pointer: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
@@ -800,101 +567,84 @@ fn leaves(value: &Value, name: &str, pointer: &str) -> Vec<(String, String)> {
     found
 }
 
-/// Mutates each value in two large example files, and checks that either the output changes or the
+/// Mutates each value in a large example file, and checks that either the output changes or the
 /// report mentions the setting.
 #[test]
 fn no_setting_is_silently_ignored() {
-    let tables = [
-        include_str!("falcosidekick.yaml"),
-        include_str!("alertmanager.yaml"),
-    ];
     // A hint is a general note about a whole receiver, so it doesn't count as reporting a setting.
-    let hints: Vec<_> = tables
-        .iter()
-        .flat_map(|table| table.lines())
+    let hints: Vec<_> = include_str!("falcosidekick.yaml")
+        .lines()
         .filter_map(|line| line.split_once("hint: "))
         .collect();
 
     let mut silently_ignored = Vec::new();
-    for (source, text) in [
+    let text = include_str!("../../../tests/operations/import/falcosidekick.yaml");
+    let import = |file: &Value| {
+        let mut converter = Converter::new(Path::new("/secrets"));
+        let config = convert(Falcosidekick, &file.to_string(), &mut converter).unwrap();
         (
-            Falcosidekick,
-            include_str!("../../../tests/operations/import/falcosidekick.yaml"),
-        ),
-        (
-            Alertmanager,
-            include_str!("../../../tests/operations/import/alertmanager.yml"),
-        ),
-    ] {
-        let import = |file: &Value| {
-            let mut converter = Converter::new(Path::new("/secrets"));
-            let config = convert(source, &file.to_string(), &mut converter).unwrap();
-            (
-                (config, converter.secret_contents()),
-                converter.report().to_lowercase(),
-            )
+            (config, converter.secret_contents()),
+            converter.report().to_lowercase(),
+        )
+    };
+    let file = super::parse(text).unwrap();
+
+    let all_leaves = leaves(&file, "", "");
+    assert!(
+        all_leaves.len() > 150,
+        "found only {} leaves",
+        all_leaves.len()
+    );
+
+    for (name, pointer) in all_leaves {
+        let mut mutated = file.clone();
+        // For speed, import only this leaf's section. Also keep Rocket.Chat, the output
+        // that uses the client certificate settings.
+        let is_needed =
+            |key: &String| key == "rocketchat" || pointer.split('/').nth(1) == Some(key);
+        mutated
+            .as_object_mut()
+            .unwrap()
+            .retain(|key, _| is_needed(key));
+        let (result_before, report_before) = import(&mutated);
+
+        let leaf = mutated.pointer_mut(&pointer).unwrap();
+        *leaf = match &*leaf {
+            Value::Bool(value) => (!value).into(),
+            Value::Number(number) => (number.as_i64().unwrap() + 1).into(),
+            // Mutate the end of the string, because some URL schemes are equivalent.
+            Value::String(text) => {
+                let index = text
+                    .rfind(|c: char| c.is_ascii_alphanumeric())
+                    .unwrap_or_default();
+                let (before, after) = text.split_at_checked(index).unwrap();
+                format!("{before}z{after}").into()
+            }
+            Value::Null | Value::Array(_) | Value::Object(_) => panic!("{name} has no value"),
         };
-        let file = super::parse(text).unwrap();
 
-        let all_leaves = leaves(&file, "", "");
-        assert!(
-            all_leaves.len() > 150,
-            "found only {} leaves",
-            all_leaves.len()
-        );
+        // Values that match Tiercel's behavior aren't reported, so the setting may appear in
+        // only one of the two reports.
+        let (result, report) = import(&mutated);
+        let report = report + &report_before;
+        let notes = report.lines().filter(|line| {
+            !hints
+                .iter()
+                .any(|(_, hint)| line.ends_with(&hint.trim_matches('"').to_lowercase()))
+        });
 
-        for (name, pointer) in all_leaves {
-            let mut mutated = file.clone();
-            if matches!(source, Falcosidekick) {
-                // For speed, import only this leaf's section. Also keep Rocket.Chat, the output
-                // that uses the client certificate settings.
-                let is_needed =
-                    |key: &String| key == "rocketchat" || pointer.split('/').nth(1) == Some(key);
-                mutated
-                    .as_object_mut()
-                    .unwrap()
-                    .retain(|key, _| is_needed(key));
-            }
-            let (result_before, report_before) = import(&mutated);
-
-            let leaf = mutated.pointer_mut(&pointer).unwrap();
-            *leaf = match &*leaf {
-                Value::Bool(value) => (!value).into(),
-                Value::Number(number) => (number.as_i64().unwrap() + 1).into(),
-                // Mutate the end of the string, because some URL schemes are equivalent.
-                Value::String(text) => {
-                    let index = text
-                        .rfind(|c: char| c.is_ascii_alphanumeric())
-                        .unwrap_or_default();
-                    let (before, after) = text.split_at_checked(index).unwrap();
-                    format!("{before}z{after}").into()
-                }
-                Value::Null | Value::Array(_) | Value::Object(_) => panic!("{name} has no value"),
-            };
-
-            // Values that match Tiercel's behavior aren't reported, so the setting may appear in
-            // only one of the two reports.
-            let (result, report) = import(&mutated);
-            let report = report + &report_before;
-            let notes = report.lines().filter(|line| {
-                !hints
-                    .iter()
-                    .any(|(_, hint)| line.ends_with(&hint.trim_matches('"').to_lowercase()))
-            });
-
-            // Notes have the form `NAME, NAME: REASON`, and may name the leaf or an enclosing
-            // section.
-            let mut reported_names = notes
-                .filter_map(|note| note.trim().split_once(": "))
-                .flat_map(|(names, _)| names.split(", "));
-            let name = name.to_lowercase();
-            let is_reported = reported_names.any(|reported| {
-                name.strip_prefix(reported)
-                    .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
-            });
-            if result == result_before && !is_reported {
-                silently_ignored.push(name);
-            }
+        // Notes have the form `NAME, NAME: REASON`, and may name the leaf or an enclosing
+        // section.
+        let mut reported_names = notes
+            .filter_map(|note| note.trim().split_once(": "))
+            .flat_map(|(names, _)| names.split(", "));
+        let name = name.to_lowercase();
+        let is_reported = reported_names.any(|reported| {
+            name.strip_prefix(reported)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+        });
+        if result == result_before && !is_reported {
+            silently_ignored.push(name);
         }
     }
     assert_eq!(silently_ignored, Vec::<String>::new());
@@ -992,21 +742,6 @@ fn accepts_multiline_variable() {
     let mut converter = Converter::new(Path::new("/secrets"));
     convert(Falcosidekick, secret, &mut converter).unwrap();
     assert_eq!(converter.secret_contents(), ["{\n  \"a\": 1\n}"]);
-}
-
-#[test]
-fn keeps_meaningful_empty_values() {
-    let file = "route: {receiver: a, group_by: [rule], routes: [{match: {k8s_ns_name: ''}, group_by: []}]}";
-    let config = convert(
-        Alertmanager,
-        file,
-        &mut Converter::new(Path::new("/secrets")),
-    )
-    .unwrap();
-    assert_eq!(
-        config["route"]["routes"][0].to_string(),
-        r#"{"matchers":["k8s.ns.name = \"\""],"receiver":"a","group_by":[]}"#
-    );
 }
 
 #[test]

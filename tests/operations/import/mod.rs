@@ -3,8 +3,6 @@
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
-mod amtool;
-
 use std::fs;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -18,7 +16,7 @@ const SECRET: &str = "xoxb0123456789abcdef0123";
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs `tiercelctl config import` on `text`, a configuration file for `tool` (such as
-/// `alertmanager`). Checks that no secret is printed and that the aggregator accepts the result.
+/// `falcosidekick`). Checks that no secret is printed and that the aggregator accepts the result.
 #[track_caller]
 fn check_import(tool: &str, text: &str) {
     let scratch = Scratch::new("import").unwrap();
@@ -187,9 +185,4 @@ fn invalid_falco_values_are_skipped_with_notes() {
         !config.contains(SECRET) && !config.contains("name: slack"),
         "{config}"
     );
-}
-
-#[test]
-fn imports_alertmanager_config() {
-    check_import("alertmanager", include_str!("alertmanager.yml"));
 }

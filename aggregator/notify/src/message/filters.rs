@@ -59,10 +59,6 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     environment.add_filter("common", |Serde(maps): Serde<Vec<Fields>>| {
         Value::from(Serde(common(maps)))
     });
-    environment.add_filter(
-        "label",
-        |Serde(alerts): Serde<serde_json::Value>, name: String| label(&alerts, &name),
-    );
 
     environment.add_function("now", || rfc3339(SystemTime::now().into()));
 }
@@ -86,27 +82,6 @@ fn intersection(left: Fields, right: Fields) -> Fields {
     left.into_iter()
         .filter(|(key, value)| right.get(key) == Some(value))
         .collect()
-}
-
-/// `alert | label("k8s.ns.name")`: returns the value of a top-level key or output field as a
-/// string. The special name `severity` is derived from the alert's priority. Given a list of
-/// alerts, returns their common value, or an empty string if their values differ.
-fn label(alerts: &serde_json::Value, name: &str) -> String {
-    if let Some(alerts) = alerts.as_array() {
-        let labels = alerts.iter().map(|alert| label(alert, name));
-        return labels
-            .reduce(|left, right| if left == right { left } else { String::new() })
-            .unwrap_or_default();
-    }
-
-    if name == "severity" {
-        return severity(&label(alerts, "priority")).to_owned();
-    }
-
-    let value = alerts.get(name).unwrap_or(&alerts["output_fields"][name]);
-    FieldValue::from_json(value, LIST_DEPTH_MAX)
-        .to_strings()
-        .join(",")
 }
 
 /// `shorten(100)`: truncates a string to a number of characters, including a trailing `…`.
