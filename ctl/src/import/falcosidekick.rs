@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use serde_json::{Value, json};
 
 use super::converter::{Converter, Reason};
-use super::input::{Input, Variables, expect_one_of, parse};
+use super::input::{Input, Variables, parse};
 use super::labels::add_label;
 use super::options::{discard_receiver, remove, set};
 use super::rule::{Rule, Verb, rules};
@@ -92,11 +92,7 @@ pub(super) fn convert(input: Input, converter: &mut Converter) -> anyhow::Result
         Input::Text(text) => parse(&text)?,
     };
 
-    let settings = ["general", "outputs", "providers"]
-        .into_iter()
-        .flat_map(|part| rules(&TABLE[part]))
-        .map(|(name, _)| name);
-    expect_one_of(&source, settings.chain(CHART_CONFIG_PATHS), "falcosidekick")?;
+    expect_known_setting(&source)?;
 
     let config = converter.unwrap_chart(Section::root(&source), &CHART_CONFIG_PATHS);
     let mut target = convert_section(&config, converter);
@@ -106,6 +102,26 @@ pub(super) fn convert(input: Input, converter: &mut Converter) -> anyhow::Result
         set(&mut target, "http_input.allow_unauthenticated", true.into());
     }
     Ok(target)
+}
+
+/// Fails if a non-empty file contains no known setting. In that case, the user probably passed the
+/// wrong file, and converting it would yield a configuration that discards all notifications.
+fn expect_known_setting(file: &Value) -> anyhow::Result<()> {
+    let entries = file.as_object().into_iter().flatten();
+    let keys: Vec<_> = entries.map(|(key, _)| key).collect();
+
+    let mut top_keys = ["general", "outputs", "providers"]
+        .into_iter()
+        .flat_map(|part| rules(&TABLE[part]))
+        .map(|(name, _)| name)
+        .chain(CHART_CONFIG_PATHS)
+        .filter_map(|path| path.split('.').next());
+    let has_setting = top_keys.any(|top| keys.iter().any(|key| key.eq_ignore_ascii_case(top)));
+    anyhow::ensure!(
+        keys.is_empty() || has_setting,
+        "no falcosidekick settings found; expected a configuration file or Helm values"
+    );
+    Ok(())
 }
 
 /// Converts the section of the input that holds the falcosidekick configuration.

@@ -5,6 +5,8 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::Value;
 
+use super::wrappers;
+
 /// Environment variables as name-value pairs.
 pub(super) type Variables = Vec<(String, String)>;
 
@@ -19,10 +21,12 @@ impl Input {
     /// Reads a file as text, or a directory as environment variables.
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         if path.is_dir() {
-            Ok(Self::Variables(read_variables(path)?))
-        } else {
-            Ok(Self::Text(read(path)?))
+            return Ok(Self::Variables(read_variables(path)?));
         }
+
+        let text = read(path)?;
+        wrappers::reject(&text, path)?;
+        Ok(Self::Text(text))
     }
 }
 
@@ -61,26 +65,4 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Value> {
     let document = document.to_json();
     ensure!(document.is_object(), "expected a YAML mapping");
     Ok(document)
-}
-
-/// Fails if a non-empty file contains none of `settings`. In that case, the user probably passed
-/// the wrong file, and converting it would yield a configuration that discards all notifications.
-pub(super) fn expect_one_of<'a>(
-    file: &Value,
-    settings: impl IntoIterator<Item = &'a str>,
-    tool: &str,
-) -> anyhow::Result<()> {
-    let entries = file.as_object().into_iter().flatten();
-    let keys: Vec<_> = entries.map(|(key, _)| key).collect();
-
-    let mut top_keys = settings
-        .into_iter()
-        .filter_map(|path| path.split('.').next());
-    let has_setting = top_keys.any(|top| keys.iter().any(|key| key.eq_ignore_ascii_case(top)));
-    ensure!(
-        keys.is_empty() || has_setting,
-        "no {tool} settings found; expected a configuration file or Helm values, optionally \
-         wrapped in a Secret, ConfigMap or HelmRelease"
-    );
-    Ok(())
 }

@@ -49,8 +49,7 @@ pub(crate) struct ImportArguments {
 
     /// File to import, such as config.yaml or values.yaml; - for standard input. For
     /// falcosidekick, this can be its YAML file, Helm values, or environment variables (NAME=value
-    /// lines, or a directory with one file per variable). The input can also be wrapped in a
-    /// Secret, ConfigMap, HelmRelease or Compose file.
+    /// lines, or a directory with one file per variable).
     file: PathBuf,
 
     /// Directory on the aggregators that will hold the secret files. Any other than the default
@@ -211,7 +210,7 @@ fn convert(
     variables: Option<Variables>,
     converter: &mut Converter,
 ) -> anyhow::Result<Value> {
-    match (source, wrappers::unwrap(input, converter)?) {
+    match (source, input) {
         (ImportSource::Falcosidekick, input) => falcosidekick::convert(input, converter),
         (ImportSource::FalcoValues, Input::Text(text)) => {
             falco_values::convert(&text, variables, converter)

@@ -15,7 +15,6 @@ use super::converter::Converter;
 use super::falco_values::{self, TIERCEL_VALUES, parse_values};
 use super::input::Input;
 use super::section::text;
-use super::wrappers;
 use crate::output::Output;
 
 /// Falco plugins whose functionality is built into the agent.
@@ -26,8 +25,8 @@ const HELM_HEADING: &str = "USER-SUPPLIED VALUES:";
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PreviewArguments {
-    /// Falco Helm values file, or a HelmRelease that contains the values. Use - for standard input,
-    /// as in `helm get values falco | tiercelctl config preview -`.
+    /// Falco Helm values file. Use - for standard input, as in
+    /// `helm get values falco | tiercelctl config preview -`.
     file: PathBuf,
 
     /// Name of the Helm release.
@@ -74,8 +73,7 @@ pub(crate) fn preview(arguments: &PreviewArguments, output: &mut Output) -> anyh
 impl Preview {
     fn read(arguments: &PreviewArguments) -> anyhow::Result<Self> {
         let mut converter = Converter::new(Path::new("/etc/tiercel/secrets"));
-        let input = wrappers::unwrap(Input::read(&arguments.file)?, &mut converter)?;
-        let Input::Text(file) = input else {
+        let Input::Text(file) = Input::read(&arguments.file)? else {
             bail!("expected a YAML file, found environment variables");
         };
 

@@ -71,7 +71,7 @@ pub(super) fn file_content(setting: &Section<'_>, note: &str) -> String {
 }
 
 /// Returns `None` unless `text` is Base64-encoded UTF-8.
-pub(super) fn decode_base64(text: &str) -> Option<String> {
+fn decode_base64(text: &str) -> Option<String> {
     String::from_utf8(STANDARD.decode(text).ok()?).ok()
 }
 

@@ -75,13 +75,6 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Returns the children of the section at `path`.
-    pub(super) fn children_at(&self, path: &str) -> Vec<Self> {
-        self.get(path)
-            .map(|section| section.children())
-            .unwrap_or_default()
-    }
-
     pub(super) fn text(&self) -> String {
         text(self.value)
     }

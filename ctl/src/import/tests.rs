@@ -427,27 +427,15 @@ fn rejects_file_without_known_settings() {
 }
 
 #[test]
-fn extracts_config_from_wrappers() {
-    let import = |text: &str| {
-        convert(
-            Falcosidekick,
-            text,
-            &mut Converter::new(Path::new("/secrets")),
-        )
-        .unwrap()
-    };
-    let expected = import("talon: {address: 'http://talon:2803'}");
-    assert_eq!(expected["receivers"][0]["mode"], "archive");
-    for text in [
-        "services: {a: {image: falcosecurity/falcosidekick, environment: ['TALON_ADDRESS=http://talon:2803']}}",
-        "services: {a: {image: 'r:5000/falcosidekick:2', environment: {TALON_ADDRESS: 'http://talon:2803'}}, b: {image: b}}",
-        "{kind: Secret, data: {TALON_ADDRESS: aHR0cDovL3RhbG9uOjI4MDM=, SLACK_WEBHOOKURL: ''}}",
-        "{kind: Secret, stringData: {TALON_ADDRESS: 'http://talon:2803'}}",
-        "{kind: ConfigMap, data: {config.yaml: 'talon: {address: \"http://talon:2803\"}'}}",
-        "{kind: HelmRelease, spec: {values: {falcosidekick: {config: {talon: {address: 'http://talon:2803'}}}}}}",
-    ] {
-        assert_eq!(import(text), expected, "{text}");
-    }
+fn talon_is_an_archive() {
+    let text = "talon: {address: 'http://talon:2803'}";
+    let config = convert(
+        Falcosidekick,
+        text,
+        &mut Converter::new(Path::new("/secrets")),
+    )
+    .unwrap();
+    assert_eq!(config["receivers"][0]["mode"], "archive");
 }
 
 #[test]
@@ -738,9 +726,17 @@ aws:
 
 #[test]
 fn accepts_multiline_variable() {
-    let secret = r#"{kind: Secret, stringData: {GCP_STORAGE_BUCKET: b, GCP_CREDENTIALS: "{\n  \"a\": 1\n}\n"}}"#;
+    let variables = [
+        ("GCP_STORAGE_BUCKET", "b"),
+        ("GCP_CREDENTIALS", "{\n  \"a\": 1\n}\n"),
+    ];
+    let input = Input::Variables(
+        variables
+            .map(|(name, value)| (name.into(), value.into()))
+            .into(),
+    );
     let mut converter = Converter::new(Path::new("/secrets"));
-    convert(Falcosidekick, secret, &mut converter).unwrap();
+    super::convert(Falcosidekick, input, None, &mut converter).unwrap();
     assert_eq!(converter.secret_contents(), ["{\n  \"a\": 1\n}"]);
 }
 
