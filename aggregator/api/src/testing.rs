@@ -418,7 +418,12 @@ pub fn history(count: u64) -> (tempfile::TempDir, Arc<History>) {
 pub fn receivers(text: &str) -> Receivers {
     let mut document = Document::parse("receivers.yaml", text, "RECEIVERS__", []);
     let entries: Vec<Section> = document.read(&document.root()).unwrap();
-    let (receivers, _) = tiercel_notify::build(&mut document, &entries, None);
+    let (receivers, _) = tiercel_notify::build(
+        &mut document,
+        &entries,
+        None,
+        &tiercel_notify::CustomFields::default(),
+    );
     document.finish(Some(receivers)).unwrap()
 }
 

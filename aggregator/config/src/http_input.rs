@@ -8,7 +8,7 @@ use ring::digest::{Digest, SHA256, digest};
 use tiercel_alert::{Redactor, SecretPattern, Text};
 use tiercel_config::{Document, Located};
 use tiercel_http_client::read_secret;
-use tiercel_notify::AlertTemplate;
+use tiercel_notify::{AlertTemplate, CustomFields};
 
 use crate::CustomData;
 use crate::raw::RawHttpInput;
@@ -62,6 +62,12 @@ impl InputAuth {
             Self::Unconfigured | Self::Closed => false,
         }
     }
+}
+
+/// Returns the names of the fixed and templated custom fields.
+pub(crate) fn custom_fields(raw: &RawHttpInput) -> CustomFields {
+    let names = raw.custom_fields.keys().chain(raw.templated_fields.keys());
+    CustomFields(names.cloned().collect())
 }
 
 pub(crate) fn validate(raw: RawHttpInput, document: &mut Document) -> HttpInputSettings {

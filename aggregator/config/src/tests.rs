@@ -553,6 +553,26 @@ watchdog: {receiver: nobody}
 /// `ct.user` and `ct.id` don't trigger warnings because they may be plugin fields.
 /// `group_by: ["..."]` is also fine, because it means all labels.
 #[test]
+fn custom_fields_are_known_labels() {
+    let text = r#"
+http_input:
+  custom_fields: {environment: staging}
+  templated_fields: {team: "{{ rule }}"}
+route:
+  receiver: chat
+  routes: [{matchers: ["environment = staging"], group_by: [team]}]
+inhibit_rules:
+  - {source_matchers: ["team = a"], target_matchers: ["team = b"], equal: [environment]}
+receivers:
+  - {name: chat, webhook: {url: "http://chat"}}
+  - name: loki
+    matchers: ["environment = staging"]
+    loki: {url: "http://loki", labels: {environment: '{{ output_fields["environment"] }}'}}
+"#;
+    assert_eq!(parse_shared(text).unwrap().warnings, []);
+}
+
+#[test]
 fn warns_about_unknown_labels() {
     let text = r#"
 version: 1

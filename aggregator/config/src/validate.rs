@@ -14,7 +14,7 @@ use tiercel_config::{ByteSize, Document, Located, TimeSpan};
 use tiercel_detection::search::{Lists, SearchCondition};
 use tiercel_history::{ClickHouseOptions, Retention};
 use tiercel_http_client::{HttpOptions, OptionError, is_confidential, read_secret};
-use tiercel_notify::{Receivers, check_label, read_matchers};
+use tiercel_notify::{CustomFields, Receivers, check_label, read_matchers};
 use tiercel_raft::{BackupRecipients, Member, MemberId, check_address};
 use tiercel_state::{Access, Audience, GroupBy, InhibitRule, Policy, Route, Router, TimeInterval};
 use tiercel_tls::{ClientRole, check_cluster_name};
@@ -172,8 +172,13 @@ pub(super) fn validate_shared(
 
     // Receivers, time intervals and lists come first, because routes refer to them by name.
     let external_url = raw.external_url.map(|url| external_url(url, document));
-    let (receivers, names) =
-        tiercel_notify::build(document, &raw.receivers, external_url.as_deref());
+    let custom_fields = http_input::custom_fields(&raw.http_input);
+    let (receivers, names) = tiercel_notify::build(
+        document,
+        &raw.receivers,
+        external_url.as_deref(),
+        &custom_fields,
+    );
     let receiver_names = ReceiverNames {
         names: names.iter().map(String::as_str).collect(),
         receivers: &receivers,
@@ -183,6 +188,7 @@ pub(super) fn validate_shared(
         receiver_names: &receiver_names,
         time_intervals,
         lists: raw.lists,
+        custom_fields: &custom_fields,
     };
 
     let mut config = SharedConfig {
@@ -205,7 +211,7 @@ pub(super) fn validate_shared(
             inhibit_rules: raw
                 .inhibit_rules
                 .into_iter()
-                .map(|rule| inhibit_rule(rule, document))
+                .map(|rule| inhibit_rule(rule, &custom_fields, document))
                 .collect(),
         },
         watchdog: raw
@@ -547,6 +553,7 @@ struct Definitions<'a> {
     receiver_names: &'a ReceiverNames<'a>,
     time_intervals: Vec<Arc<TimeInterval>>,
     lists: Lists,
+    custom_fields: &'a CustomFields,
 }
 
 /// Route settings that child routes inherit.
@@ -615,7 +622,7 @@ fn route(
             None => parent.group_by.clone(),
             // As in Alertmanager, `...` groups by all labels, which effectively disables grouping.
             Some(labels) if labels.iter().any(|label| label.value == "...") => None,
-            Some(names) => Some(labels(&names, document)),
+            Some(names) => Some(labels(&names, definitions.custom_fields, document)),
         },
         group_wait: document.in_range(raw.group_wait, ..=WINDOW_MAX, parent.group_wait),
         group_interval: document.in_range(raw.group_interval, WINDOW_RANGE, parent.group_interval),
@@ -634,7 +641,7 @@ fn route(
         .collect();
 
     Route {
-        matchers: read_matchers(&raw.matchers, document),
+        matchers: read_matchers(&raw.matchers, definitions.custom_fields, document),
         condition: raw
             .condition
             .and_then(|text| condition(&text, &definitions.lists, document)),
@@ -731,9 +738,13 @@ fn warn_about_folded_patterns(text: &Located<String>, document: &mut Document) {
     }
 }
 
-fn labels(names: &[Located<String>], document: &mut Document) -> Vec<Text> {
+fn labels(
+    names: &[Located<String>],
+    custom_fields: &CustomFields,
+    document: &mut Document,
+) -> Vec<Text> {
     for name in names {
-        check_label(name, &name.value, document);
+        check_label(name, &name.value, custom_fields, document);
     }
     names
         .iter()
@@ -741,7 +752,11 @@ fn labels(names: &[Located<String>], document: &mut Document) -> Vec<Text> {
         .collect()
 }
 
-fn inhibit_rule(raw: RawInhibitRule, document: &mut Document) -> InhibitRule {
+fn inhibit_rule(
+    raw: RawInhibitRule,
+    custom_fields: &CustomFields,
+    document: &mut Document,
+) -> InhibitRule {
     for matchers in [&raw.source_matchers, &raw.target_matchers] {
         if matchers.value.is_empty() {
             document.error(matchers, "expected at least one matcher");
@@ -749,9 +764,9 @@ fn inhibit_rule(raw: RawInhibitRule, document: &mut Document) -> InhibitRule {
     }
 
     InhibitRule {
-        source: read_matchers(&raw.source_matchers.value, document),
-        target: read_matchers(&raw.target_matchers.value, document),
-        equal: labels(&raw.equal, document),
+        source: read_matchers(&raw.source_matchers.value, custom_fields, document),
+        target: read_matchers(&raw.target_matchers.value, custom_fields, document),
+        equal: labels(&raw.equal, custom_fields, document),
         equal_if_missing: raw.equal_if_missing,
         for_ms: milliseconds(document.in_range(
             raw.resolve_timeout,

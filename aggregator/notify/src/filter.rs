@@ -11,8 +11,27 @@ use tiercel_state::ArchiveAlert;
 
 use crate::{Archive, Batching, DeliveryError, Receiver, RejectedAlert};
 
+/// The names of the custom fields that the configuration adds to every alert.
+#[derive(Debug, Default)]
+pub struct CustomFields(pub Vec<String>);
+
+impl CustomFields {
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.0.iter().any(|custom| custom == name)
+    }
+
+    /// Returns a hint if `name` is neither a custom field nor a known alert label.
+    pub(crate) fn hint(&self, name: &str) -> Option<String> {
+        label::hint(name).filter(|_| !self.contains(name))
+    }
+}
+
 /// Parses configured matchers, reporting errors and unknown labels to `document`.
-pub fn read_matchers(sources: &[Located<String>], document: &mut Document) -> Vec<Matcher> {
+pub fn read_matchers(
+    sources: &[Located<String>],
+    custom_fields: &CustomFields,
+    document: &mut Document,
+) -> Vec<Matcher> {
     let mut matchers = Vec::new();
     for source in sources {
         let matcher = match Matcher::parse(&source.value) {
@@ -24,7 +43,7 @@ pub fn read_matchers(sources: &[Located<String>], document: &mut Document) -> Ve
         };
 
         let (label, operator, _) = matcher.parts();
-        check_label(source, label, document);
+        check_label(source, label, custom_fields, document);
 
         // Warn about multiline regexes, because YAML folds each line break into a space.
         if operator.ends_with('~')
@@ -40,8 +59,13 @@ pub fn read_matchers(sources: &[Located<String>], document: &mut Document) -> Ve
 }
 
 /// Warns if `name` isn't a known alert label.
-pub fn check_label(location: &Located<String>, name: &str, document: &mut Document) {
-    if let Some(hint) = label::hint(name) {
+pub fn check_label(
+    location: &Located<String>,
+    name: &str,
+    custom_fields: &CustomFields,
+    document: &mut Document,
+) {
+    if let Some(hint) = custom_fields.hint(name) {
         document.warn(location, format!("unknown label `{name}`"), hint);
     }
 }

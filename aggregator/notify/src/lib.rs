@@ -69,7 +69,7 @@ use ring::hmac;
 use serde::{Deserialize, Serialize};
 
 pub use archiving::{store_or_skip, store_out_of_order, store_test_alert};
-pub use filter::{check_label, read_matchers};
+pub use filter::{CustomFields, check_label, read_matchers};
 pub use message::{AlertTemplate, TemplateError};
 
 pub use attempts::{AttemptStats, LATENCY_BUCKETS_SECONDS};

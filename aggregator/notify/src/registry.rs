@@ -12,7 +12,7 @@ use tiercel_config::{Document, Located, Section};
 use tiercel_detection::search::label;
 use tiercel_http_client::OptionError;
 
-use crate::filter::{FilteredArchive, read_matchers};
+use crate::filter::{CustomFields, FilteredArchive, read_matchers};
 use crate::message::referenced_output_fields;
 use crate::options::{
     BuiltReceiver, Context, DeliveryGuarantee, Kind, Mode, ReceiverConfig, built_without,
@@ -115,6 +115,7 @@ pub fn build(
     document: &mut Document,
     entries: &[Section],
     external_url: Option<&str>,
+    custom_fields: &CustomFields,
 ) -> (Receivers, Vec<String>) {
     let mut receivers = Receivers::default();
     let mut names = Vec::new();
@@ -168,7 +169,7 @@ pub fn build(
                 if let Some(matchers) = matchers {
                     archive = Arc::new(FilteredArchive {
                         archive,
-                        matchers: read_matchers(&matchers, document),
+                        matchers: read_matchers(&matchers, custom_fields, document),
                     });
                 }
                 receivers.insert_archive(name.value.clone(), archive);
@@ -180,20 +181,23 @@ pub fn build(
         }
 
         names.push(name.value);
-        warn_about_unknown_fields(document, entry);
+        warn_about_unknown_fields(document, entry, custom_fields);
     }
     (receivers, names)
 }
 
 /// Warns about unknown output fields in templates, since they render as empty strings.
-fn warn_about_unknown_fields(document: &mut Document, entry: &Section) {
+fn warn_about_unknown_fields(
+    document: &mut Document,
+    entry: &Section,
+    custom_fields: &CustomFields,
+) {
     for text in document.scalars(entry) {
         for name in referenced_output_fields(&text.value) {
-            let is_common = label::COMMON.contains(&name);
-            let hint = if is_common {
+            let hint = if label::COMMON.contains(&name) && !custom_fields.contains(name) {
                 Some(format!("did you mean `{name}` without `output_fields`?"))
             } else {
-                label::hint(name)
+                custom_fields.hint(name)
             };
             if let Some(hint) = hint {
                 document.warn(&text, format!("unknown output field `{name}`"), hint);
@@ -349,7 +353,7 @@ mod tests {
     fn check(text: &str, expected: Expect) {
         let mut document = Document::parse("receivers.yaml", text, "RECEIVERS__", []);
         let entries: Vec<Section> = document.read(&document.root()).unwrap();
-        let (receivers, _) = build(&mut document, &entries, None);
+        let (receivers, _) = build(&mut document, &entries, None, &CustomFields::default());
         let result = document.finish(Some(receivers));
         let names = |receivers: Receivers| {
             let notifiers = receivers
@@ -481,7 +485,7 @@ service's documentation. None of the tests run against a hosted service. A recei
         let text = format!("- name: test\n  {kind}:\n    {}\n", options.join("\n    "));
         let mut document = Document::parse("receivers.yaml", &text, "RECEIVERS__", []);
         let entries: Vec<Section> = document.read(&document.root()).unwrap();
-        let is_unavailable = build(&mut document, &entries, None)
+        let is_unavailable = build(&mut document, &entries, None, &CustomFields::default())
             .0
             .is_unavailable("test");
         let errors = document.into_errors().lines();

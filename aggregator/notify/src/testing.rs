@@ -256,8 +256,12 @@ pub(crate) fn from_example(
     );
     let mut document = Document::parse("receivers.yaml", &text, "RECEIVERS__", []);
     let entries: Vec<Section> = document.read(&document.root()).unwrap();
-    let (receivers, _) =
-        registry::build(&mut document, &entries, Some("https://tiercel.example.org"));
+    let (receivers, _) = registry::build(
+        &mut document,
+        &entries,
+        Some("https://tiercel.example.org"),
+        &crate::CustomFields::default(),
+    );
     (
         directory,
         document
@@ -284,7 +288,12 @@ pub(crate) fn try_receivers(entry: &str) -> Result<Receivers, String> {
     let text = format!("- {{name: test, {entry}}}");
     let mut document = Document::parse("receivers.yaml", &text, "RECEIVERS__", []);
     let entries: Vec<Section> = document.read(&document.root()).unwrap();
-    let (receivers, _) = registry::build(&mut document, &entries, None);
+    let (receivers, _) = registry::build(
+        &mut document,
+        &entries,
+        None,
+        &crate::CustomFields::default(),
+    );
     document
         .finish(Some(receivers))
         .map_err(|errors| errors.to_string())

@@ -43,8 +43,12 @@ pub(super) fn build_all() -> (TempDir, Vec<Receivers>) {
             let text = json!([{"name": kind, "mode": mode, kind: options}]).to_string();
             let mut document = Document::parse("receivers.yaml", &text, "RECEIVERS__", []);
             let entries: Vec<Section> = document.read(&document.root()).unwrap();
-            let (receivers, _) =
-                tiercel_notify::build(&mut document, &entries, Some("https://example.org"));
+            let (receivers, _) = tiercel_notify::build(
+                &mut document,
+                &entries,
+                Some("https://example.org"),
+                &tiercel_notify::CustomFields::default(),
+            );
             document.finish(Some(receivers))
         });
         assert!(results.iter().any(Result::is_ok), "{kind}: {results:?}");
