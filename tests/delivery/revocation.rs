@@ -258,9 +258,9 @@ fn revoked_client_is_disconnected_and_rejected_by_all_members() {
     fleet.run_until("! tiercelctl revoke client eve", "use --force");
     fleet.run_until(&format!("{eve} agents token create"), "join");
     let revoke = "tiercelctl revoke client eve";
-    let event = r#"{"event": {"rule": "Forged", "priority": "Critical", "output": "o", "source": "syscall"}}"#;
+    let event = r#"{"rule": "Forged", "priority": "Critical", "output": "o", "source": "syscall"}"#;
     let post = "curl -sS --cacert pki/ca.pem --cert pki/client-eve.pem --key pki/client-eve.key -X POST -T - \
-                -H content-type:application/json https://$server/api/v1/events/add";
+                -H content-type:application/json https://$server/api/v1/alerts";
     let script = format!(
         "{eve} alerts tail & (printf ' '; sleep 2; {revoke} >&2; echo '{event}') | {post} >response; ! wait $!"
     );

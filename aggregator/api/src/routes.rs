@@ -14,7 +14,7 @@ use crate::auth::Permission::{
     ManageMembers, ManageNotifications, ManageOwnAccount, ManageRules, ManageUsers, Public, Read,
     Respond, RevokeCertificates, SearchActivity, Silence,
 };
-use crate::compat::{events, pagerduty, silences};
+use crate::compat::{pagerduty, silences};
 use crate::server::assets::{self, no_route};
 use crate::server::endpoint::{Endpoint, route};
 use crate::server::extract::Json;
@@ -28,8 +28,6 @@ use crate::{Api, ApiError, auth};
 
 /// Path prefix for [`v1`].
 pub(crate) const V1: &str = "/api/v1";
-/// Path prefix for [`events`].
-pub(crate) const EVENTS: &str = "/api/v1/events";
 /// Path prefix for [`v2`].
 pub(crate) const V2: &str = "/api/v2";
 
@@ -70,6 +68,7 @@ fn alerts() -> Vec<Endpoint> {
             .stable()
             .paged()
             .scope_aware(),
+        route(POST, "/alerts", "Add alert", AddAlerts, alerts::add),
         route(GET, "/alerts/export", "Export alerts", Read, export::export)
             .stable()
             .scope_aware(),
@@ -672,16 +671,6 @@ fn users() -> Vec<Endpoint> {
     ]
 }
 
-/// The falcosidekick-ui-compatible API.
-pub(crate) fn events() -> Vec<Endpoint> {
-    vec![
-        Endpoint::compat(POST, "/add", AddAlerts, events::add),
-        Endpoint::compat(GET, "/count", Read, events::count).scope_aware(),
-        Endpoint::compat(GET, "/count/{field}", Read, events::count_by).scope_aware(),
-        Endpoint::compat(GET, "/search", Read, events::search).scope_aware(),
-    ]
-}
-
 /// The subset of the Alertmanager API that tools such as `amtool` need.
 pub(crate) fn v2() -> Vec<Endpoint> {
     vec![
@@ -700,7 +689,7 @@ async fn openapi() -> Result<Json<Map<String, Value>>, ApiError> {
 /// Returns the router for the API, the health probes and the web UI.
 pub(crate) fn router(api: &Arc<Api>) -> Router {
     let mut router = action_links::routes();
-    for (prefix, endpoints) in [(V1, v1()), (EVENTS, events()), (V2, v2())] {
+    for (prefix, endpoints) in [(V1, v1()), (V2, v2())] {
         for endpoint in endpoints {
             let guard = auth::Guard {
                 api: api.clone(),

@@ -25,8 +25,8 @@ join_command=$(on 1 tiercelctl cluster add 10.0.0.2)
 secrets=("$(secret_in "$join_command")" "$(secret_in "$(cat init.txt)")" "$(cat admin.token)")
 raise_alert 2 "sudo sh -c '$join_command'; printf %s ${secrets[*]}"
 expect has_received chat 'tiercel-aggregator join'
-api_as admin events/add --data "$(jq -n --arg output "forwarded ${secrets[*]}" \
-  '{event: {rule: "Forwarded", priority: "Critical", source: "syscall", output: $output}}')"
+api_as admin alerts --data "$(jq -n --arg output "forwarded ${secrets[*]}" \
+  '{rule: "Forwarded", priority: "Critical", source: "syscall", output: $output}')"
 expect has_received chat forwarded
 for incident in $(api_as viewer incidents | jq -r '.incidents[].id'); do api_as viewer "incidents/$incident"; done >seen
 api_as viewer alerts >>seen

@@ -1,5 +1,4 @@
-//! Compatibility endpoints for falcosidekick-ui, Alertmanager and PagerDuty.
+//! Compatibility endpoints for Alertmanager and PagerDuty.
 
-pub(crate) mod events;
 pub(crate) mod pagerduty;
 pub(crate) mod silences;

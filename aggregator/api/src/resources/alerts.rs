@@ -190,3 +190,8 @@ pub(crate) fn strip_shared_ancestors(processes: &[ProcessSummary]) -> &[ProcessS
     let end = init.map_or(processes.len(), |init| init.saturating_sub(1));
     &processes[..end.max(1)]
 }
+
+/// Returns the error for a request body that isn't a valid alert.
+pub(crate) fn invalid_alert(error: impl std::fmt::Display) -> ApiError {
+    ApiError::invalid_parameter("body", error, "expected an alert in Falco's JSON format")
+}

@@ -263,11 +263,7 @@ impl TestServer {
 
     /// Returns the method, URL and permission of each route.
     fn routes(&self) -> Vec<(Method, String, Permission)> {
-        let all = [
-            (routes::V1, routes::v1()),
-            (routes::EVENTS, routes::events()),
-            (routes::V2, routes::v2()),
-        ];
+        let all = [(routes::V1, routes::v1()), (routes::V2, routes::v2())];
         let all = all
             .into_iter()
             .flat_map(|(prefix, all)| all.into_iter().map(move |endpoint| (prefix, endpoint)));
@@ -862,8 +858,12 @@ async fn returns_errors_as_json() {
         (status, &error["error"]["code"]),
         (StatusCode::NOT_FOUND, &json!("not_found"))
     );
-    let (status, error) =
-        fetch_json(server.admin().post(format!("{}/api/v1/alerts", server.url))).await;
+    let (status, error) = fetch_json(
+        server
+            .admin()
+            .delete(format!("{}/api/v1/alerts", server.url)),
+    )
+    .await;
     assert_eq!(
         (status, &error["error"]["code"]),
         (StatusCode::METHOD_NOT_ALLOWED, &json!("method_not_allowed"))
@@ -1282,72 +1282,21 @@ async fn tests_receiver_and_retries_its_notifications() {
 }
 
 #[tokio::test]
-async fn events_api_is_falcosidekick_ui_compatible() {
-    let server = TestServer::with_alerts(3);
-    let events = format!("{}/api/v1/events", server.url);
-
-    // Clients use basic auth with a user's password.
+async fn analyst_adds_alert_with_basic_auth() {
+    let server = TestServer::with_alerts(0);
     let user = json!({"name": "ada", "role": "analyst", "password": "correct horse battery"});
-    assert_eq!(
-        fetch_json(
-            server
-                .admin()
-                .post(format!("{}/api/v1/users", server.url))
-                .json(&user)
-        )
-        .await
-        .0,
-        200
-    );
-    let client = server.anonymous();
-    let with_password = client
-        .get(format!("{events}/count"))
+    let add_user = server.admin().post(format!("{}/api/v1/users", server.url));
+    assert_eq!(fetch_json(add_user.json(&user)).await.0, 200);
+
+    let alert: Value = serde_json::from_str(&testing::falco_json(7, "web-7")).unwrap();
+    let add = server
+        .anonymous()
+        .post(format!("{}/api/v1/alerts", server.url))
         .basic_auth("ada", Some("correct horse battery"));
-    let expected = json!({"statistics": {"all": 3}});
-    assert_eq!(fetch_json(with_password).await.1, expected);
-
-    // A token also works as the password.
-    let [_, (_, token)] = server.add_user(ClientRole::Analyst);
-    let get = async |path: &str| {
-        fetch_json(
-            client
-                .get(format!("{events}/{path}"))
-                .basic_auth("ci", Some(&token)),
-        )
-        .await
-    };
-
-    // Alerts can be filtered and grouped by tag, but not grouped by an output field.
     assert_eq!(
-        get("count?priority=Warning,Critical&tags=host&filter=shadow%20open&since=99W")
-            .await
-            .1,
-        expected
+        fetch_json(add.json(&alert)).await,
+        (StatusCode::OK, json!({}))
     );
-    assert_eq!(
-        get("count?rule=Other").await.1,
-        json!({"statistics": {"all": 0}})
-    );
-    let expected =
-        json!({"results": {"T1555": 3, "host": 3}, "statistics": {"distincts": 2, "all": 3}});
-    assert_eq!(get("count/tags").await.1, expected);
-    assert_eq!(get("count/proc.name").await.0, StatusCode::BAD_REQUEST);
-
-    // The second page contains only the oldest alert. Each result has a UUID. Page 200 at the
-    // default size of 100 exceeds the 10,000-event limit.
-    let (_, page) = get("search?page=2&limit=2").await;
-    assert_eq!(page["statistics"], json!({"returned": 1, "all": 3}));
-    assert_eq!(page["results"][0]["output_fields"]["proc.pid"], 1);
-    assert_eq!(page["results"][0]["uuid"].as_str().unwrap().len(), 36);
-    assert_eq!(get("search?page=200").await.0, StatusCode::BAD_REQUEST);
-
-    // A posted event is stored in the cluster.
-    let event: Value = serde_json::from_str(&testing::falco_json(7, "web-7")).unwrap();
-    let add = client
-        .post(format!("{events}/add"))
-        .basic_auth("ci", Some(&token));
-    let added = fetch_json(add.json(&json!({"event": event, "outputs": ["slack"]}))).await;
-    assert_eq!(added, (StatusCode::OK, json!("{}")));
     assert_eq!(
         &*server.cluster.stored_alerts.lock().unwrap()[0].hostname,
         "web-7"
@@ -2585,11 +2534,6 @@ async fn scoped_user_sees_only_alerts_in_scope() {
     for path in ["/notifications", "/agents", "/audit"] {
         assert_eq!(get(path).await.0, StatusCode::FORBIDDEN, "{path}");
     }
-
-    assert_eq!(
-        get("/events/search").await.1["statistics"],
-        json!({"returned": 1, "all": 1})
-    );
 
     // Facets count only the visible alert's pod.
     let (status, facets) = get("/facets?field=k8s.pod.name").await;

@@ -1,20 +1,23 @@
-//! `/api/v1/alerts`: alert history search.
+//! `/api/v1/alerts`: alert history search, and test alerts from `tiercelctl receiver add`.
 
 use std::sync::Arc;
 
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Map, Value, json};
+use tiercel_alert::{Alert, Timestamp};
 use tiercel_history::Page;
+use tiercel_raft::wall_clock;
 use tiercel_rest as rest;
+use tiercel_state::{Sender, SenderKind};
 
 use crate::auth::Principal;
-use crate::resources::alerts::{alert_json, by_id, columns_json, parse_columns};
+use crate::resources::alerts::{alert_json, by_id, columns_json, invalid_alert, parse_columns};
 use crate::resources::incidents::describe_removed;
 use crate::resources::search;
 use crate::server::endpoint::RawJson;
-use crate::server::extract::{Path, UrlQuery};
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
@@ -70,6 +73,33 @@ pub(crate) async fn show(
     Ok(RawJson::new(alert_json(
         &by_id(&api, &principal, &id).await?,
     )))
+}
+
+/// Adds an alert in Falco's JSON format, which is then routed like any other.
+pub(crate) async fn add(
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Json(body): Json<Map<String, Value>>,
+) -> Result<Json<rest::Empty>, ApiError> {
+    let config = api.config.get();
+    let mut alert = Alert::from_falco_value(&body.into()).map_err(invalid_alert)?;
+    if let Some(redactor) = &config.http_input.redactor {
+        redactor.redact(&mut alert);
+    }
+    if alert.time == Timestamp(0) {
+        alert.time = Timestamp(wall_clock().0.saturating_mul(1_000_000));
+    }
+
+    let sender = Sender {
+        kind: SenderKind::HttpInput,
+        name: principal.confirmed_author(&api)?.to_string().into(),
+    };
+    let alert = config
+        .router
+        .route((&alert).into(), sender, api.view.now())
+        .map_err(invalid_alert)?;
+    api.alert_store.store(vec![alert]).await?;
+    Ok(Json(rest::Empty {}))
 }
 
 /// Serializes the page by hand to pass the stored alerts through unchanged.

@@ -18,6 +18,7 @@ use tiercel_state::{
 };
 
 use crate::auth::Principal;
+use crate::resources::alerts::invalid_alert;
 use crate::resources::to_rest;
 use crate::resources::{alerts, search};
 use crate::server::extract::{Json, UrlQuery};
@@ -146,10 +147,6 @@ pub(crate) async fn test_posted_alert(
         name: "".into(),
     };
     explain(&api, &alert, sender)
-}
-
-fn invalid_alert(error: impl std::fmt::Display) -> ApiError {
-    ApiError::invalid_parameter("body", error, "expected an alert in Falco's JSON format")
 }
 
 /// Predicts an alert's outcome by processing it against a copy of the current state.

@@ -255,7 +255,6 @@ async fn check_incidents(member: &Member) {
         "/alerts",
         "/agents",
         "/status",
-        "/events/search",
     ] {
         member.get(path, &[]).await.unwrap();
     }

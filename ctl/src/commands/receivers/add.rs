@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use serde_json::{Map, Value, json};
-use tiercel_rest::{Receiver, ReceiverMode, Receivers};
+use tiercel_rest::{Empty, Receiver, ReceiverMode, Receivers};
 
 use super::RECEIVERS;
 use super::draft::{Draft, items, parse};
@@ -220,16 +220,14 @@ async fn send_test_alert(
     let name = &arguments.name;
     // A unique rule and hostname keep the alert from being deduplicated or added to an existing
     // notification thread.
-    let event = json!({
+    let alert = json!({
         "rule": format!("Test alert for receiver {name}"),
         "priority": arguments.priority,
         "hostname": format!("test-{version}"),
         "source": "tiercelctl",
         "output": "This is a routing test. You can resolve this incident.",
     });
-    let _: Value = client
-        .post("/api/v1/events/add", &json!({ "event": event }))
-        .await?;
+    let Empty {} = client.post("/api/v1/alerts", &alert).await?;
     message(&format!("waiting for a test alert to reach `{name}`"));
 
     let deadline = Instant::now() + DELIVERY_TIMEOUT;
