@@ -5,8 +5,8 @@ use tiercel_cli::Generate;
 
 use crate::client::{Client, Connection};
 use crate::commands::{
-    activity, agents, alerts, cluster, config, dead_letters, findings, incidents, login,
-    notifications, receivers, response, revocations, routes, rules, silences, users, watches,
+    activity, agents, alerts, cluster, config, dead_letters, incidents, login, receivers, response,
+    revocations, routes, rules, silences, users, watches,
 };
 use crate::output::{Format, Output};
 
@@ -84,9 +84,6 @@ enum Command {
     /// Manage silences.
     #[command(subcommand, alias = "silences")]
     Silence(silences::SilenceCommand),
-    /// List findings.
-    #[command(subcommand, alias = "finding")]
-    Findings(findings::FindingsCommand),
     /// View the incident queue, and inspect, export and triage incidents.
     #[command(subcommand, alias = "incident")]
     Incidents(incidents::IncidentsCommand),
@@ -96,9 +93,6 @@ enum Command {
     /// List, resend and discard undeliverable notifications and alerts.
     #[command(subcommand, alias = "dead-letter")]
     DeadLetters(dead_letters::DeadLettersCommand),
-    /// List pending notifications.
-    #[command(subcommand, alias = "notification")]
-    Notifications(notifications::NotificationsCommand),
     /// Manage the shared cluster configuration, and import configuration from other tools.
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -135,13 +129,9 @@ impl Cli {
             Command::Receiver(command) => receivers::run(&client()?, command, output).await,
             Command::Rules(command) => rules::run(connection, command, output).await,
             Command::Silence(command) => silences::run(&client()?, command, output).await,
-            Command::Findings(command) => findings::run(&client()?, command, output).await,
             Command::Incidents(command) => incidents::run(&client()?, command, output).await,
             Command::Route(command) => routes::run(&client()?, command, output).await,
             Command::DeadLetters(command) => dead_letters::run(&client()?, command, output).await,
-            Command::Notifications(command) => {
-                notifications::run(&client()?, command, output).await
-            }
             Command::Config(command) => config::run(connection, command, output).await,
             Command::User(command) => users::run(&client()?, command, output).await,
             Command::Token(command) => users::run_token(&client()?, command, output).await,
@@ -221,8 +211,6 @@ mod tests {
             "alert list",
             "receiver list",
             "silence list",
-            "finding list",
-            "notification list",
             "user list",
             "token list",
         ];

@@ -87,6 +87,12 @@ impl Fleet {
         assert!(result.is_ok(), "{commands}\nexpected: {expected}\n{text}");
     }
 
+    fn write_snapshot(&self) {
+        self.cluster
+            .post(0, "/api/v1/cluster/snapshot", &json!({}))
+            .unwrap();
+    }
+
     /// Starts an agent named `web` that uses the certificate in `<directory>.pem` and initially
     /// connects to `member`.
     fn start_agent(&self, directory: &str, member: usize, join: Value) -> Agent {
@@ -190,10 +196,8 @@ fn revoked_agent_is_rejected_until_it_rejoins_with_new_token() {
     );
 
     // A new token lets the real node rejoin.
-    fleet.run_until(
-        "tiercelctl agents token create -o json > new.json; tiercelctl cluster snapshot",
-        "",
-    );
+    fleet.run_until("tiercelctl agents token create -o json > new.json", "");
+    fleet.write_snapshot();
     fleet.run_until(
         &format!(
             "{rejoin} --config node/agent.yaml --token {}\"",
@@ -237,7 +241,7 @@ fn revoked_preloaded_token_stays_revoked_after_a_restart() {
         "preloaded  unlimited  never",
     );
     fleet.run_until("tiercelctl agents token revoke preloaded", "revoked");
-    fleet.run_until("tiercelctl cluster snapshot", "");
+    fleet.write_snapshot();
     restart(&mut fleet);
 
     let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join("shared")});

@@ -65,7 +65,7 @@ enum Command {
     Doctor(ConfigArguments),
     /// Get a certificate from an aggregator, write the configuration, and start the service
     Join(join::Arguments),
-    /// Validate, list, test and evaluate rules
+    /// Validate, list, test and profile rules
     #[command(subcommand)]
     Rules(rules::Command),
     /// List or undo the pause and isolate actions in effect on this machine

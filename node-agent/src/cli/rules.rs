@@ -1,10 +1,8 @@
-//! `rules`: validates, lists, tests and evaluates rules.
+//! `rules`: validates, lists, tests and profiles rules.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, Write};
+use std::path::PathBuf;
 
-use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use jiff::tz::TimeZone;
 use tiercel_agent::rules::{self, builtin};
@@ -13,9 +11,7 @@ use tiercel_config::pluralize;
 use tiercel_detection::event::EventKind;
 use tiercel_detection::field::{Field, FieldFlags, FieldId};
 use tiercel_detection::rule::{Diagnostic, RuleOverride, Selector};
-use tiercel_detection::{
-    Engine, FieldMap, LoadOptions, Matching, OutputContext, RuleFile, RuleSet,
-};
+use tiercel_detection::{Engine, LoadOptions, OutputContext, RuleFile, RuleSet};
 
 use super::profile;
 use super::shared::stdout;
@@ -45,19 +41,6 @@ pub(super) enum Command {
         /// Load the built-in rules before the files, as an agent does by default
         #[arg(long)]
         builtin: bool,
-    },
-    /// Evaluate rules against JSON events and print the alerts in Falco's JSON format. Each input
-    /// line is a JSON object of field values, with the event time in `evt.rawtime`
-    Eval {
-        /// Rule files and directories
-        #[arg(long, required = true, num_args = 1.., value_name = "FILE")]
-        rules: Vec<PathBuf>,
-        /// File to read events from, or `-` for stdin
-        #[arg(long, value_name = "FILE.jsonl")]
-        events: PathBuf,
-        /// Report every matching rule, not just the first
-        #[arg(long)]
-        all: bool,
     },
     /// Measure each rule's evaluation time against a capture file
     Profile(profile::Arguments),
@@ -107,7 +90,6 @@ pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
             }
         }
         Command::Test { files, builtin } => test(&read_rule_files(files, *builtin)?),
-        Command::Eval { rules, events, all } => eval(rules, events, *all),
         Command::Profile(arguments) => profile::profile(arguments),
     }
 }
@@ -267,52 +249,6 @@ fn test(files: &[RuleFile]) -> anyhow::Result<bool> {
         all_rules.len()
     )?;
     Ok(report.is_ok() && failures.is_empty())
-}
-
-/// Prints the alerts for the events in a file. Returns false if a rule or event is invalid.
-fn eval(files: &[PathBuf], events: &Path, all: bool) -> anyhow::Result<bool> {
-    let out = &mut stdout();
-    let matching = if all { Matching::All } else { Matching::First };
-    let options = LoadOptions {
-        matching,
-        ..LoadOptions::default()
-    };
-    let (set, report) = RuleSet::load(&rules::read_with_sigma(files)?, &options);
-    if !report.is_ok() {
-        eprintln!("{report}");
-    }
-
-    let mut engine = Engine::new(set, output_context());
-    let mut ok = report.is_ok();
-    for (index, line) in open_file_or_stdin(events)?.lines().enumerate() {
-        let line = line.with_context(|| format!("failed to read {}", events.display()))?;
-        if line.trim().is_empty() {
-            continue;
-        }
-        let event = match FieldMap::parse(&line) {
-            Ok(event) => event,
-            Err(error) => {
-                eprintln!("{}:{}: {error}", events.display(), index + 1);
-                ok = false;
-                continue;
-            }
-        };
-
-        let mut alerts = Vec::new();
-        engine.evaluate_fields(&event, &mut alerts);
-        for alert in &alerts {
-            writeln!(out, "{}", alert.to_falco_json())?;
-        }
-    }
-    Ok(ok)
-}
-
-fn open_file_or_stdin(path: &Path) -> anyhow::Result<Box<dyn BufRead>> {
-    if path == Path::new("-") {
-        return Ok(Box::new(io::stdin().lock()));
-    }
-    let file = File::open(path).with_context(|| format!("failed to open {}", path.display()))?;
-    Ok(Box::new(BufReader::new(file)))
 }
 
 /// Reads rule files, preceded by the built-in rules if requested or if `paths` is empty.

@@ -1,5 +1,4 @@
-//! End-to-end tests for correlations and Sigma rules, and for the `rules eval` and `rules test`
-//! commands.
+//! End-to-end tests for correlations and Sigma rules, and for the `rules test` command.
 
 use serde_json::json;
 
@@ -127,60 +126,6 @@ fn nested_sigma_rule_change_is_reloaded_and_attributed() {
     assert_eq!(alert["output_fields"]["proc.name"], "cp", "{alert}");
     shell.run("/bin/true new");
     agent.nth_alert("Sigma", 1);
-}
-
-/// Runs `rules eval` and returns the alerts.
-fn eval(rules: &str, events: impl Iterator<Item = Value>) -> Vec<Value> {
-    let dir = tempfile::tempdir().unwrap();
-    fs::write(dir.path().join("rules.yaml"), rules).unwrap();
-    fs::write(
-        dir.path().join("events"),
-        events.map(|event| format!("{event}\n")).collect::<String>(),
-    )
-    .unwrap();
-    let arguments = [
-        "rules",
-        "eval",
-        "--events",
-        "events",
-        "--rules",
-        "rules.yaml",
-    ];
-    let output = agent_command(&arguments)
-        .current_dir(&dir)
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout)
-        .unwrap()
-        .lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect()
-}
-
-#[test]
-fn eval_keeps_state_across_events() {
-    let rules =
-        "- {correlation: c, desc: d, priority: INFO, within: 10s, by: [proc.pid], output: '%step1.evt.num %evt.num',
-        steps: [{condition: evt.type = execve}, {condition: evt.type = chdir}]}";
-    let events = [
-        ("execve", 0_u64),
-        ("chdir", 11),
-        ("execve", 12),
-        ("chdir", 22),
-    ]
-    .into_iter()
-    .enumerate();
-    let events = events.map(|(number, (kind, second))| {
-        json!({"evt.type": kind, "evt.num": number, "evt.rawtime": second * 1_000_000_000, "proc.pid": 1})
-    });
-    let numbers = |alert: &Value| {
-        ["step1.evt.num", "evt.num"].map(|name| alert["output_fields"][name].to_string())
-    };
-    assert_eq!(
-        Vec::from_iter(eval(rules, events).iter().map(numbers)),
-        [["2", "3"]]
-    );
 }
 
 #[test]

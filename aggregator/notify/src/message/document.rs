@@ -27,7 +27,7 @@ struct Envelope<'a> {
     kind: &'static str,
     /// Stable across retries, so that receivers can deduplicate.
     notification_id: String,
-    /// The number shown by `tiercelctl notifications list` and `dead-letters list`.
+    /// The number shown by the Receivers page and `tiercelctl dead-letters list`.
     notification_number: u64,
     receiver: &'a str,
     attempt: u32,

@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use tiercel_rest::{
     AuditEntry, AuditLog, AuthorKind, ClusterChange, ConfirmedTime, Empty, MembershipOptions,
-    Replacement, Snapshot, Status, TimeConfirmation, TransferTarget,
+    Replacement, Status, TimeConfirmation, TransferTarget,
 };
 
 use crate::client::{Client, Connection, RequestError, query};
@@ -82,9 +82,6 @@ pub(crate) enum ClusterCommand {
     /// Confirm that the members' clocks are correct after a clock jump or outage. The cluster
     /// adopts the new time immediately and deletes data that is past its retention period.
     ConfirmTime,
-    /// Write a snapshot on the member that you are connected to, so that it can truncate its Raft
-    /// log.
-    Snapshot,
     /// Back up the replicated state to a file and verify it.
     Backup {
         /// Output file; must not already exist.
@@ -164,10 +161,6 @@ pub(crate) async fn run(
             return output.document(&confirmed, |confirmed| {
                 vec![format!("cluster time is {}", confirmed.time)]
             });
-        }
-        ClusterCommand::Snapshot => {
-            let snapshot: Snapshot = client.post("/api/v1/cluster/snapshot", &Empty {}).await?;
-            return output.document(&snapshot, |snapshot| vec![snapshot.message.clone()]);
         }
 
         // These commands modify the cluster and share a response type.
