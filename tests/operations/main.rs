@@ -10,4 +10,5 @@ mod lifetime;
 mod monitoring;
 mod openapi;
 mod proxy;
+mod routes;
 mod web;
