@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use tiercel_alert::Text;
@@ -18,16 +18,6 @@ const SHA256_DIGITS: usize = 64;
 
 /// Maximum length of a DNS name.
 const NAME_BYTES_MAX: usize = 253;
-
-/// Private and reserved networks. Firewall feeds list them because they must not appear on the
-/// internet, but a host connects to them all the time.
-static RESERVED_NETWORKS: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
-    "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.168.0.0/16 \
-     198.18.0.0/15 224.0.0.0/3 ::/80 fc00::/6"
-        .split_whitespace()
-        .map(|network| network.parse().expect("the reserved networks are valid"))
-        .collect()
-});
 
 /// An error parsing an indicator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -212,8 +202,9 @@ fn parse(word: &str) -> Result<Indicator<'_>, InvalidIndicator> {
         if network.prefix_len() == network.max_prefix_len() {
             return Ok(Indicator::Network(network.addr().to_canonical().into()));
         }
-        let overlaps = |other: &IpNet| other.contains(&network) || network.contains(other);
-        if RESERVED_NETWORKS.iter().any(overlaps) {
+        // Firewall feeds list private networks because they must not appear on the internet, but a
+        // host connects to them all the time.
+        if !tiercel_linux::Network::new(network.addr(), network.prefix_len()).is_public() {
             return Err(InvalidIndicator::ReservedNetwork);
         }
         return Ok(Indicator::Network(network.trunc()));

@@ -11,7 +11,7 @@ use tiercel_detection::event::{Event, HashedFile, Origin, Process, kinds};
 use tiercel_detection::field::{FieldId, origin_value};
 use tiercel_detection::indicators::{IndicatorListBuilder, Indicators};
 use tiercel_detection::search::SearchCondition;
-use tiercel_proto::journal::is_system_program;
+use tiercel_linux::is_packaged_program;
 use tiercel_proto::{WATCHES_MAX, v1};
 use tracing::warn;
 
@@ -140,7 +140,7 @@ impl Watch {
     fn exempts(&self, process: &Process) -> bool {
         // An image's files are as new as the pull.
         let predates = |time| process.exe_lower_layer || process.exe_changed_at < time;
-        is_system_program(&process.exe_path) && self.exempt_before.is_some_and(predates)
+        is_packaged_program(&process.exe_path) && self.exempt_before.is_some_and(predates)
     }
 }
 

@@ -2,7 +2,6 @@
 //! finding signs of intrusion in paths and command lines.
 
 use std::io::{Read as _, Write as _};
-use std::net::IpAddr;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use flate2::Compression;
@@ -10,6 +9,7 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use prost::Message as _;
 use tiercel_alert::{Alert, CLUSTER_FIELD, FieldValue, Priority, Timestamp, split_cluster};
+use tiercel_linux::is_temporary_file;
 
 use crate::v1::{Activity, Container, JournalEntry, OriginFields, Relation, journal_entry};
 
@@ -41,21 +41,6 @@ pub const FLAGGED_RULE: &str = "Activity flagged by a user";
 /// change its configuration first, and the alert comes when the change takes effect.
 pub const SERVER_LOOKBACK_MICROS: u64 = 600_000_000;
 
-/// Names of the files that a shell runs on startup or exit.
-pub const SHELL_STARTUP_FILES: [&str; 11] = [
-    ".bash_aliases",
-    ".bash_login",
-    ".bash_logout",
-    ".bash_profile",
-    ".bashrc",
-    ".profile",
-    ".zprofile",
-    ".zshenv",
-    ".zshrc",
-    "bash.bashrc",
-    "config.fish",
-];
-
 const CONFIG_EXTENSIONS: [&str; 11] = [
     "cfg",
     "cnf",
@@ -68,24 +53,6 @@ const CONFIG_EXTENSIONS: [&str; 11] = [
     "toml",
     "yaml",
     "yml",
-];
-
-const TEMPORARY_PREFIXES: [&str; 5] = ["/tmp/", "/var/tmp/", "/dev/shm/", "/memfd:", "memfd:"];
-
-/// Directories where packages install programs. `update-motd.d` is included because its scripts run
-/// on every login.
-const SYSTEM_DIRECTORIES: [&str; 11] = [
-    "/bin/",
-    "/etc/update-motd.d/",
-    "/lib/",
-    "/lib64/",
-    "/sbin/",
-    "/usr/bin/",
-    "/usr/lib/",
-    "/usr/lib64/",
-    "/usr/libexec/",
-    "/usr/sbin/",
-    "/usr/share/",
 ];
 
 const URL_SCHEMES: [&str; 4] = ["http", "https", "ftp", "tftp"];
@@ -260,38 +227,10 @@ pub fn is_sha256(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Returns whether `path` is in a directory where packages install programs. The hash of such a
-/// program is unlikely to identify an intrusion. The location doesn't prove that the program is
-/// harmless, because root can put any file there.
-pub fn is_system_program(path: &str) -> bool {
-    SYSTEM_DIRECTORIES
-        .iter()
-        .any(|directory| path.starts_with(directory))
-}
-
-/// Returns whether `path` is in a temporary directory or only in memory.
-pub fn is_temporary_file(path: &str) -> bool {
-    TEMPORARY_PREFIXES
-        .iter()
-        .any(|prefix| path.starts_with(prefix))
-}
-
 /// Returns whether `path` is named like a configuration file, and isn't temporary.
 pub fn is_config_file(path: &str) -> bool {
     let extension = path.rsplit(['.', '/']).next().unwrap_or_default();
     CONFIG_EXTENSIONS.contains(&extension) && !is_temporary_file(path)
-}
-
-/// Returns whether `address` belongs to the host itself or to a private network.
-pub fn is_internal_address(address: IpAddr) -> bool {
-    match address.to_canonical() {
-        address if address.is_loopback() || address.is_unspecified() => true,
-        IpAddr::V4(address) => {
-            let is_carrier_nat = matches!(address.octets(), [100, 64..=127, ..]);
-            address.is_private() || address.is_link_local() || is_carrier_nat
-        }
-        IpAddr::V6(address) => address.is_unique_local() || address.is_unicast_link_local(),
-    }
 }
 
 /// Returns the URLs in a command line. Only the schemes in `URL_SCHEMES` are recognized.

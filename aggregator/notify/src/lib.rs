@@ -74,7 +74,7 @@ pub use message::{AlertTemplate, TemplateError};
 
 pub use attempts::{AttemptStats, LATENCY_BUCKETS_SECONDS};
 pub use message::links::{ActionLink, LinkAction, LinkError};
-pub use message::{SHELLS, dry_run, escape_html, escape_markdown, summarize};
+pub use message::{dry_run, escape_html, escape_markdown, summarize};
 pub use options::DeliveryGuarantee;
 pub use receivers::{InstrumentedNotifier, Receivers};
 pub use registry::{build, schema};

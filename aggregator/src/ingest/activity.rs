@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use tiercel_alert::{FieldValue, Text};
+use tiercel_linux::{is_packaged_program, is_private_address};
 use tiercel_proto::journal::{
     self, ACTIVITY_BYTES_MAX, ACTIVITY_ENTRIES_MAX, ENTRIES_FIELD, TEXT_BYTES_MAX,
 };
@@ -129,8 +130,7 @@ fn tags(entries: &[JournalEntry]) -> Arc<[Text]> {
         .filter(|entry| !entry.is_from_image())
         .flat_map(JournalEntry::hashed_files);
     let entries = || entries.iter().filter(|entry| entry.is_involved());
-    let hashes =
-        files.filter_map(|(path, hash)| (!journal::is_system_program(path)).then_some(hash));
+    let hashes = files.filter_map(|(path, hash)| (!is_packaged_program(path)).then_some(hash));
     let urls = entries().flat_map(|entry| journal::urls(&entry.command_line));
     let servers = entries()
         .filter(|entry| entry.kind() == Kind::Connect)
@@ -140,7 +140,7 @@ fn tags(entries: &[JournalEntry]) -> Arc<[Text]> {
     let addresses = servers
         .chain(clients)
         .map(|address| address.to_canonical())
-        .filter(|address| !journal::is_internal_address(*address))
+        .filter(|address| !is_private_address(*address))
         .map(|address| Text::from(address.to_string()));
 
     let mut tags = BTreeSet::new();

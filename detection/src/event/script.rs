@@ -1,6 +1,7 @@
 //! Extracts the script path from a shell or interpreter command line.
 
 use tiercel_alert::Text;
+use tiercel_linux::{ProgramDirectory, SHELLS};
 
 use super::{FdKind, Process, path};
 
@@ -16,10 +17,6 @@ struct Interpreter {
     /// Short options whose value must be attached (`-Xvalue`).
     attached_value_options: &'static str,
 }
-
-const SHELLS: &[&str] = &[
-    "sh", "bash", "rbash", "dash", "ash", "zsh", "ksh", "mksh", "csh", "tcsh", "fish",
-];
 
 const INTERPRETERS: [Interpreter; 8] = [
     Interpreter {
@@ -84,9 +81,6 @@ const LONG_VALUE_OPTIONS: [&str; 7] = [
     "title",
 ];
 const STDIN_PATHS: [&str; 4] = ["-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0"];
-
-/// Directories where only root can install interpreters.
-const SYSTEM_DIRECTORIES: [&str; 5] = ["/usr/", "/bin/", "/sbin/", "/opt/", "/nix/store/"];
 
 /// Programs that run the command in their arguments.
 const WRAPPERS: [&str; 6] = ["sudo", "doas", "env", "nohup", "setsid", "xargs"];
@@ -188,9 +182,7 @@ impl Process {
     /// if the executable is a system-installed interpreter.
     pub fn program(&self) -> &str {
         let is_interpreted = || {
-            let is_installed = SYSTEM_DIRECTORIES
-                .iter()
-                .any(|directory| self.exe_path.starts_with(directory));
+            let is_installed = ProgramDirectory::AddOn.contains(&self.exe_path);
             let name = file_name(&self.exe_path);
             is_installed && (name == "busybox" || Interpreter::from_name(name).is_some())
         };

@@ -440,15 +440,8 @@ fn string_values(value: &FieldValue) -> Vec<&str> {
 }
 
 fn is_private(address: &str) -> bool {
-    match address.trim_matches(['[', ']']).parse() {
-        Ok(IpAddr::V4(address)) => {
-            address.is_private() || address.is_loopback() || address.is_link_local()
-        }
-        Ok(IpAddr::V6(address)) => {
-            address.is_unique_local() || address.is_loopback() || address.is_unicast_link_local()
-        }
-        Err(_) => false,
-    }
+    let address = address.trim_matches(['[', ']']);
+    address.parse().is_ok_and(tiercel_linux::is_private_address)
 }
 
 #[cfg(test)]

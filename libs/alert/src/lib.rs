@@ -8,8 +8,8 @@
 //! [`Origin`] shared by all alerts in an incident and the [`Fingerprint`] shared by all alerts in a
 //! finding.
 //!
-//! This crate must not perform I/O or read the clock. The only workspace crate that it may depend
-//! on is `tiercel-panic`.
+//! This crate must not perform I/O or read the clock. The only workspace crates that it may depend
+//! on are `tiercel-linux` and `tiercel-panic`.
 
 mod activity;
 mod cluster;

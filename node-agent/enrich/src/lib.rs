@@ -58,7 +58,6 @@ pub use linux_host::cgroups::select as select_cgroup;
 pub use linux_host::resolve::ProcessRoot;
 pub use metrics::EnrichMetrics;
 pub use on_demand::{Hashes, OnDemandState, Sha256, ip_sockets, is_running};
-pub use origin::is_system_binary;
 pub use sockets::Listener;
 
 /// All lookups that worker processes can run. Workers dispatch on the lookup's name.

@@ -2,10 +2,9 @@
 
 use std::sync::LazyLock;
 
-use aho_corasick::AhoCorasick;
-use tiercel_agent_enrich::is_system_binary;
 use tiercel_detection::event::{NANOSECONDS_PER_TICK, Origin, Process, ProcessKey, file_name};
-use tiercel_proto::journal::{SHELL_STARTUP_FILES, TEXT_BYTES_MAX, truncate_with_ellipsis};
+use tiercel_linux::{ContainerRuntime, Persistence, ProgramDirectory};
+use tiercel_proto::journal::{TEXT_BYTES_MAX, truncate_with_ellipsis};
 use tiercel_proto::v1::lineage_facts::Role;
 use tiercel_proto::v1::{JournalEntry, LineageFacts, Relation};
 
@@ -35,36 +34,7 @@ const PASSIVE_SOCKETS: [&str; 8] = [
     "/var/run/nscd/",
 ];
 
-const UNIT_SUFFIXES: [&str; 4] = [".service", ".timer", ".path", ".socket"];
-
-/// Other places from which something runs code later, at a login, a boot or some other event.
-const HOOK_PATHS: [&str; 20] = [
-    "/.config/autostart/",
-    "/.git/hooks/",
-    "/.ssh/rc",
-    "/etc/anacrontab",
-    "/etc/apt/apt.conf.d/",
-    "/etc/bashrc",
-    "/etc/cron.",
-    "/etc/init.d/",
-    "/etc/kubernetes/manifests/",
-    "/etc/ld.so.preload",
-    "/etc/logrotate.d/",
-    "/etc/modprobe.d/",
-    "/etc/pam.d/",
-    "/etc/profile",
-    "/etc/rc.",
-    "/etc/ssh/sshrc",
-    "/etc/update-motd.d/",
-    "/proc/sys/kernel/core_pattern",
-    "/proc/sys/kernel/modprobe",
-    "/udev/rules.d/",
-];
-
-static HOOK_FINDER: LazyLock<AhoCorasick> =
-    LazyLock::new(|| AhoCorasick::new(HOOK_PATHS).expect("the patterns are short"));
-
-/// A file that makes another process start something.
+/// A file that makes another process start something for as long as it exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum JobFile {
     At,
@@ -73,36 +43,29 @@ pub(super) enum JobFile {
     /// A unit that systemd wrote at a client's request.
     TransientUnit,
     Hook,
+    /// A key, account or privilege.
+    Access,
 }
 
 impl JobFile {
-    /// Ignores how the path begins, because a container may have the host's files mounted anywhere.
     pub(super) fn from_path(path: &str) -> Option<Self> {
-        let (directory, name) = path.rsplit_once('/')?;
-        let is_in = |suffixes: &[&str]| suffixes.iter().any(|end| directory.ends_with(end));
+        Self::from_persistence(Persistence::from_path(path)?)
+    }
 
-        if is_in(&["/spool/cron/atjobs", "/spool/at", "/spool/atjobs"]) {
-            (name != ".SEQ").then_some(Self::At)
-        } else if is_in(&["/etc/cron.d", "/spool/cron", "/cron/tabs", "/crontabs"])
-            || path.ends_with("/etc/crontab")
-        {
-            Some(Self::Crontab)
-        } else if is_in(&["/systemd/transient"]) {
-            is_unit_name(name).then_some(Self::TransientUnit)
-        } else if is_in(&["/systemd/system", "/systemd/user"]) {
-            is_unit_name(name).then_some(Self::Unit)
-        } else {
-            let is_hook = (directory.contains("/systemd/") && is_in(&["service.d", "-generators"]))
-                || SHELL_STARTUP_FILES.contains(&name)
-                || HOOK_FINDER.is_match(path);
-            let is_git_sample = name.ends_with(".sample") && is_in(&["/.git/hooks"]);
-            (is_hook && !is_git_sample).then_some(Self::Hook)
+    pub(super) fn from_persistence(persistence: Persistence) -> Option<Self> {
+        match persistence {
+            Persistence::AtJob => Some(Self::At),
+            Persistence::Crontab => Some(Self::Crontab),
+            Persistence::Unit => Some(Self::Unit),
+            Persistence::TransientUnit => Some(Self::TransientUnit),
+            Persistence::PeriodicJob | Persistence::ServiceHook | Persistence::Startup => {
+                Some(Self::Hook)
+            }
+            Persistence::Key | Persistence::Account => Some(Self::Access),
+            // These are open ends too, in `lineage/configuration.rs`.
+            Persistence::Program | Persistence::Configuration | Persistence::Directory => None,
         }
     }
-}
-
-pub(super) fn is_unit_name(name: &str) -> bool {
-    UNIT_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
 }
 
 pub(super) fn is_passive_socket(path: &str) -> bool {
@@ -177,7 +140,8 @@ pub(super) fn describe(process: &Process) -> LineageFacts {
 /// A role never removes a descendant from a lineage.
 pub(super) fn role(process: &Process) -> Role {
     // An upgrade may have replaced the executable of a host process that predates the agent.
-    let is_host_binary = process.container.is_none() && is_system_binary(&process.exe_path);
+    let is_host_binary =
+        process.container.is_none() && ProgramDirectory::System.contains(&process.exe_path);
     if !process.is_installed && !is_host_binary {
         return Role::Ordinary;
     }
@@ -187,8 +151,7 @@ pub(super) fn role(process: &Process) -> Role {
         "atd" => Role::Atd,
         "tmux" | "screen" => Role::Multiplexer,
         "sshd" | "sshd-session" | "sshd-auth" => Role::Sshd,
-        "runc" | "crun" | "conmon" | "dockerd" | "crio" | "kubelet" => Role::Runtime,
-        name if name.starts_with("containerd") => Role::Runtime,
+        name if is_dedicated_runtime(name) => Role::Runtime,
         name if name.starts_with("screen-") => Role::Multiplexer,
         _ => match process.trusted_program.as_deref().map(file_name) {
             Some("dpkg" | "rpm" | "dnf" | "dnf-3" | "dnf5" | "yum" | "apk" | "pacman") => {
@@ -197,4 +160,9 @@ pub(super) fn role(process: &Process) -> Role {
             _ => Role::Ordinary,
         },
     }
+}
+
+/// A runtime's requests to other daemons aren't handoffs, so clients such as podman don't qualify.
+fn is_dedicated_runtime(name: &str) -> bool {
+    ContainerRuntime::from_name(name).is_some_and(|part| part != ContainerRuntime::Auxiliary)
 }

@@ -18,6 +18,7 @@ use tiercel_detection::event::{
     ProcessKey, kinds,
 };
 use tiercel_detection::field::{EventView, FieldId, FieldRef, Fields as _, Value};
+use tiercel_linux::Persistence;
 use tiercel_proto::journal::is_secret_file;
 use tiercel_proto::v1::lineage_facts::Event as LineageEvent;
 use tiercel_proto::v1::{JournalEntry, OriginFields};
@@ -447,16 +448,21 @@ impl Recorder {
         }
 
         if let Some(Value::Text(path)) = view.value(&FieldRef::plain(FieldId::FsPathWritten)) {
+            if is_pseudo_file(&path) {
+                return None;
+            }
+
+            // A new directory is empty, unlike one that was moved into place.
+            let persistence = Persistence::from_path(&path);
+            let is_mkdir = matches!(event.kind, kinds::MKDIR | kinds::MKDIRAT);
+            if is_mkdir && persistence == Some(Persistence::Directory) {
+                return None;
+            }
+
             // A job file may have been removed since this process last wrote it.
-            let should_record = !is_pseudo_file(&path)
-                && (JobFile::from_path(&path).is_some()
-                    || !self.hold_if_new(event, &path)
-                        && insert_recent(
-                            &mut self.recent,
-                            self.seed,
-                            &event.process,
-                            (true, &*path),
-                        ));
+            let should_record = persistence.and_then(JobFile::from_persistence).is_some()
+                || !self.hold_if_new(event, &path)
+                    && insert_recent(&mut self.recent, self.seed, &event.process, (true, &*path));
             return should_record.then(|| Action::Write(path.into_owned()));
         }
 

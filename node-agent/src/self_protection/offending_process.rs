@@ -6,16 +6,13 @@ use tiercel_agent_enrich::{Host, LinuxHost, ScannedProcess};
 use tiercel_agent_host::internal_alert::{number, text};
 use tiercel_alert::{FieldValue, Text};
 use tiercel_ebpf::self_protection::Actor;
+use tiercel_linux::ContainerRuntime;
 
 /// A clock tick in /proc: USER_HZ is 100 on all supported architectures.
 const TICK_NS: u64 = 10_000_000;
 
 /// The host's init process, which starts and stops services.
 const INIT_PID: u32 = 1;
-
-/// Container runtimes that stop a container by sending the signal from a child of the agent's
-/// parent, rather than from the parent itself.
-const CONTAINER_RUNTIMES: [&str; 2] = ["runc", "crun"];
 
 /// A process that accessed the agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -112,9 +109,10 @@ impl OffendingProcess {
     /// runtime.
     pub(super) fn is_manager(&self, own_parent_pid: u32) -> bool {
         let file_name = self.executable.rsplit('/').next().unwrap_or_default();
+        // An OCI runtime sends the signal from a child of the agent's parent.
         let is_runtime = own_parent_pid != INIT_PID
             && self.parent_pid == own_parent_pid
-            && CONTAINER_RUNTIMES.contains(&file_name);
+            && ContainerRuntime::from_name(file_name) == Some(ContainerRuntime::Oci);
         self.pid == INIT_PID || self.pid == own_parent_pid || is_runtime
     }
 

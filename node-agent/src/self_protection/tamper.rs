@@ -10,20 +10,12 @@ use tiercel_ebpf::self_protection::{
     OWN_LINK, OWN_MAP, OWN_PROGRAM, TAMPER_BPF, TAMPER_FILE, TAMPER_PIDFD_GETFD, TAMPER_PRLIMIT,
     TAMPER_PROC_FILE, TAMPER_PROCESS_VM, TAMPER_PTRACE, TAMPER_SIGNAL, TamperEvent,
 };
+use tiercel_linux::ContainerRuntime;
 
 use super::offending_process::{OffendingProcess, from_nul_terminated};
 
 /// setrlimit(2) resource names, in numeric order.
 const RESOURCES: &str = "CPU FSIZE DATA STACK CORE RSS NPROC NOFILE MEMLOCK AS LOCKS SIGPENDING MSGQUEUE NICE RTPRIO RTTIME";
-
-/// The programs that stop a service or a container.
-const SERVICE_MANAGERS: [&str; 5] = [
-    "systemd",
-    "runc",
-    "crun",
-    "conmon",
-    "containerd-shim-runc-v2",
-];
 
 /// An action taken against the agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -291,7 +283,11 @@ impl TamperAttempt {
                 ..
             }
         );
-        is_sigterm_from_manager && SERVICE_MANAGERS.contains(&program)
+        let stops_containers = matches!(
+            ContainerRuntime::from_name(program),
+            Some(ContainerRuntime::Oci | ContainerRuntime::Monitor)
+        );
+        is_sigterm_from_manager && (program == "systemd" || stops_containers)
     }
 
     /// Describes the attempt in one sentence, without a trailing period.

@@ -256,9 +256,9 @@ string_enum! {
     /// Why a file needs attention. A `secret` is a credential file that was read. The other kinds
     /// are files that were written: `key` (SSH authorized keys), `job` (a scheduled job), `unit` (a
     /// service or timer), `account` (users, groups or privileges), `startup` (a file that is read
-    /// at every login or program start, or a Git hook), `program` (a file that was also executed or
-    /// made setuid), `config` (a configuration file), `copy` (a copy of a secret, made by a program
-    /// such as `cp`) and `other`.
+    /// at every login or program start, or a Git hook), `program` (a system program, library or
+    /// web script, or a file that was also executed or made setuid), `config` (a configuration
+    /// file), `copy` (a copy of a secret, made by a program such as `cp`) and `other`.
     pub enum CleanupKind {
         Key = "key",
         Job = "job",

@@ -22,7 +22,7 @@ pub(crate) use filters::{shorten, slugify};
 use links::Link;
 pub(crate) use markup::Markup;
 pub use markup::{escape_html, escape_markdown};
-pub use sentence::{SHELLS, summarize};
+pub use sentence::summarize;
 #[cfg(feature = "smtp")]
 pub(crate) use template::Warning;
 pub use template::{AlertTemplate, TemplateError};

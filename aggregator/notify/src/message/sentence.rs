@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use tiercel_alert::{Alert, FieldValue, Origin, OriginKind, Timestamp};
+use tiercel_linux::may_be_shell;
 
 use super::markup::sanitize;
 use super::shorten;
@@ -20,9 +21,6 @@ const USER_CHARS_MAX: usize = 160;
 
 /// An escalation has only a few steps, but a sender can make up any number.
 const STEPS_MAX: usize = 8;
-
-/// Shells only relay a command, so they don't indicate where it came from.
-pub const SHELLS: [&str; 8] = ["sh", "bash", "dash", "ash", "zsh", "ksh", "fish", "busybox"];
 
 /// What one alert shows.
 struct Action<'a> {
@@ -250,7 +248,7 @@ fn is_download_for(download: &Alert, execution: &Alert) -> bool {
 /// Returns whether an alert shows that a shell was started, and every other action comes from a
 /// shell's child. Downloaded programs often detach, so their download counts instead.
 fn happened_in_new_shell(actions: &[Action<'_>], alerts: &[&Alert]) -> bool {
-    let has_shell_parent = |alert: &Alert| alert.text("proc.pname").is_some_and(is_shell);
+    let has_shell_parent = |alert: &Alert| alert.text("proc.pname").is_some_and(may_be_shell);
     let is_from_shell = |action: &Action<'_>| {
         has_shell_parent(action.alert)
             || alerts
@@ -258,7 +256,7 @@ fn happened_in_new_shell(actions: &[Action<'_>], alerts: &[&Alert]) -> bool {
                 .any(|alert| is_download_for(alert, action.alert) && has_shell_parent(alert))
     };
     let started_shell = alerts.iter().any(|alert| {
-        program(alert).is_some_and(is_shell)
+        program(alert).is_some_and(may_be_shell)
             || (has_shell_parent(alert) && alert.text("proc.server.program").is_some())
     });
 
@@ -376,7 +374,7 @@ fn describe_program(alert: &Alert) -> Option<(ActionKind, String)> {
                 ActionKind::NetworkInput,
                 format!("attached {} to a network connection", quote(program)),
             )
-        } else if is_shell(program) {
+        } else if may_be_shell(program) {
             (ActionKind::Shell, "started a shell".to_owned())
         } else {
             (ActionKind::Program, format!("ran {}", quote(program)))
@@ -387,10 +385,6 @@ fn describe_program(alert: &Alert) -> Option<(ActionKind, String)> {
 fn program(alert: &Alert) -> Option<&str> {
     let first_word = || alert.text("proc.cmdline")?.split_whitespace().next();
     alert.text("proc.name").or_else(first_word)
-}
-
-fn is_shell(program: &str) -> bool {
-    SHELLS.contains(&program)
 }
 
 /// Unix sockets are also written as `client->server`, but have no port.

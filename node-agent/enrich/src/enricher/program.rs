@@ -9,10 +9,10 @@ use tiercel_agent_capture::kernel_event::{CodeFile, ExeLocation, Exec};
 use tiercel_agent_host::host_files::USER_NAMESPACE;
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{INIT_PID, Origin, Process, path};
+use tiercel_linux::ProgramDirectory;
 
 use super::Enricher;
 use crate::host::{Ownership, ScannedProcess};
-use crate::origin::is_system_binary;
 use crate::parameters::pids_sharing_mounts;
 use crate::process::ProcessInstance;
 use crate::process::process_attributes::timestamp_or_zero;
@@ -175,7 +175,8 @@ impl Enricher {
             Some(runtime) => is_file_installed(&exe_file, runtime, runtime.container_started_at),
             None => is_file_installed(&exe_file, &process, container_started_at),
         };
-        let may_be_copy = !is_exe_installed || !is_system_binary(&process.exe_path);
+        let may_be_copy =
+            !is_exe_installed || !ProgramDirectory::System.contains(&process.exe_path);
         let copied = may_be_copy.then(|| self.copied_program(&process)).flatten();
         // An installed hard link's own name is the right one, as in a BusyBox image.
         let exe = executable

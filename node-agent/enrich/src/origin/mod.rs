@@ -24,10 +24,10 @@ use tiercel_detection::event::cgroup::is_managed_by_user;
 use tiercel_detection::event::{
     INIT_PID, Launcher, Origin, Process, SshConnection, SshSocket, User,
 };
+use tiercel_linux::ProgramDirectory;
 
 use super::host::Host;
 pub(super) use names::address_list;
-pub use programs::is_system_binary;
 
 const ROOT_UID: u32 = 0;
 
@@ -336,7 +336,7 @@ fn may_accept_logins(process: &Process) -> bool {
     process.user.id == ROOT_UID
         && programs::is_ssh_server(&process.exe_path)
         && !matches!(process.launcher, Some(Launcher::SshServer(_)))
-        && (programs::is_system_binary(&process.exe_path) || !is_login(process))
+        && (ProgramDirectory::System.contains(&process.exe_path) || !is_login(process))
 }
 
 fn record_connection(process: &mut Process, client: IpAddr, socket: Option<SshSocket>) {

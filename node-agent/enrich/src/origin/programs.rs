@@ -2,25 +2,15 @@
 //! name and arguments, but the path comes from the kernel.
 
 use tiercel_detection::event::file_name;
-
-/// Directories where only root can install programs.
-const SYSTEM_DIRECTORIES: [&str; 4] = ["/usr/", "/bin/", "/sbin/", "/nix/store/"];
-
-const SHELLS: [&str; 5] = ["sh", "dash", "bash", "ash", "busybox"];
-
-/// Returns whether the path is in a directory where only root can install programs.
-pub fn is_system_binary(exe_path: &str) -> bool {
-    SYSTEM_DIRECTORIES
-        .iter()
-        .any(|directory| exe_path.starts_with(directory))
-}
+use tiercel_linux::{ProgramDirectory, may_be_shell};
 
 pub(super) fn is_ssh_server(exe_path: &str) -> bool {
     matches!(file_name(exe_path), "sshd" | "sshd-session" | "sshd-auth")
 }
 
 pub(super) fn is_scheduler(exe_path: &str) -> bool {
-    matches!(file_name(exe_path), "cron" | "crond" | "anacron") && is_system_binary(exe_path)
+    matches!(file_name(exe_path), "cron" | "crond" | "anacron")
+        && ProgramDirectory::System.contains(exe_path)
 }
 
 pub(super) fn is_systemd_executor(exe_path: &str) -> bool {
@@ -28,7 +18,7 @@ pub(super) fn is_systemd_executor(exe_path: &str) -> bool {
 }
 
 pub(super) fn is_shell(exe_path: &str) -> bool {
-    SHELLS.contains(&file_name(exe_path)) && is_system_binary(exe_path)
+    may_be_shell(file_name(exe_path)) && ProgramDirectory::System.contains(exe_path)
 }
 
 /// Returns whether the program is typically used to launch a daemon.
@@ -44,7 +34,9 @@ pub(super) fn terminal_multiplexer(exe_path: &str) -> Option<&'static str> {
         name if name.trim_end_matches(is_version_char) == "screen" => "screen",
         _ => return None,
     };
-    is_system_binary(exe_path).then_some(program)
+    ProgramDirectory::System
+        .contains(exe_path)
+        .then_some(program)
 }
 
 fn is_version_char(character: char) -> bool {

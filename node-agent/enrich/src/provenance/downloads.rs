@@ -20,6 +20,7 @@ use tiercel_detection::event::{
     CodeSource, Download, DownloadChannel, Downloader, FdKind, NEW_NAME_KINDS, Process,
     evaluated_commands, kind_for_syscall, kinds, path,
 };
+use tiercel_linux::is_private_address;
 
 use super::marks::{FileKey, Marks};
 use crate::host::Host;
@@ -219,7 +220,7 @@ impl Downloads {
         processes: &ProcessTable,
         host: &mut dyn Host,
     ) -> Option<Download> {
-        let is_public = is_public(connected_address(call)?);
+        let is_public = !is_private_address(connected_address(call)?);
         let flow = self.flows.entry(process.key.pid).or_default();
         if let Some(downloader) = &mut flow.carries {
             downloader.is_public |= is_public;
@@ -448,14 +449,6 @@ fn connected_address(call: &Network) -> Option<IpAddr> {
     };
     let is_connect = kind_for_syscall(call.syscall) == Some(kinds::CONNECT);
     (is_connect && socket.kind == SOCK_STREAM && port != DNS_PORT).then_some(address)
-}
-
-fn is_public(address: IpAddr) -> bool {
-    let is_private = match address {
-        IpAddr::V4(address) => address.is_private() || address.is_link_local(),
-        IpAddr::V6(address) => address.is_unique_local() || address.is_unicast_link_local(),
-    };
-    !is_private && !address.is_loopback() && !address.is_unspecified()
 }
 
 /// `eval "$(curl URL)"` makes the same syscalls as `text=$(curl URL)`, so only the shell's code can

@@ -2,6 +2,7 @@
 //! state.
 
 mod dns;
+mod downloads;
 mod events;
 mod exec_sessions;
 mod origins;

@@ -1,9 +1,10 @@
-//! Notes the configuration that changed during an incident. A setting can name a command, and can
-//! stay in effect after its file is gone.
+//! Notes the configuration and shared programs that changed during an incident. A setting can name
+//! a command. Like a library, it can stay in effect after its file is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tiercel_proto::journal::{is_config_file, is_temporary_file};
+use tiercel_linux::Persistence;
+use tiercel_proto::journal::is_config_file;
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::lineage_facts::Role;
@@ -44,9 +45,9 @@ impl Configuration {
 
         // Members' jobs are followed in `files.rs`.
         let path = &entry.target;
-        let is_open_end = match JobFile::from_path(path) {
-            Some(_) => !is_member,
-            None => is_config_file(path) || (path.contains("/etc/") && !is_temporary_file(path)),
+        let is_open_end = match Persistence::from_path(path) {
+            Some(kind) => !is_member || JobFile::from_persistence(kind).is_none(),
+            None => is_config_file(path),
         };
         if !is_open_end || self.authors.contains_key(path) {
             return;
@@ -60,9 +61,12 @@ impl Configuration {
 
     pub(super) fn report(&self, open_ends: &mut OpenEnds) {
         for (path, pid) in &self.authors {
-            open_ends.add_unfollowed(format!(
-                "PID {pid} wrote {path}, which may name a command to run"
-            ));
+            let risk = if Persistence::from_path(path) == Some(Persistence::Program) {
+                "other processes may run"
+            } else {
+                "may name a command to run"
+            };
+            open_ends.add_unfollowed(format!("PID {pid} wrote {path}, which {risk}"));
         }
     }
 }

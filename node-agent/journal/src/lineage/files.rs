@@ -7,16 +7,14 @@ use rustc_hash::FxHashMap;
 use tiercel_alert::Text;
 use tiercel_detection::event::cgroup::{is_managed_by_user, outermost_unit};
 use tiercel_detection::event::file_name;
-use tiercel_proto::journal::is_system_program;
+use tiercel_linux::{is_packaged_program, is_unit_name};
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::lineage_facts::{Event, Role};
 
 use super::open_ends::OpenEnds;
 use super::{command, mentions};
-use crate::facts::{
-    JobFile, TICK_MICROS, ancestor_started_micros, facts, is_unit_name, started_micros,
-};
+use crate::facts::{JobFile, TICK_MICROS, ancestor_started_micros, facts, started_micros};
 use crate::outline::Outline;
 
 const FILES_MAX: usize = 28_000;
@@ -117,18 +115,16 @@ impl Files {
         }
 
         // Editors save a file by renaming it and writing a new one. Other jobs' names get reused.
-        if let Some(JobFile::Crontab | JobFile::Unit | JobFile::Hook) = JobFile::from_path(path)
+        let job = JobFile::from_path(path);
+        if let Some(JobFile::Crontab | JobFile::Unit | JobFile::Hook | JobFile::Access) = job
             && let Some(job) = self.jobs.get_mut(&job_key(entry))
         {
             job.removed_micros = None;
         }
-        if !is_member
-            || (facts(entry).installed_name == "touch" && JobFile::from_path(path).is_none())
-        {
+        if !is_member || (facts(entry).installed_name == "touch" && job.is_none()) {
             return;
         }
 
-        let job = JobFile::from_path(path);
         if facts(entry).role() == Role::PackageManager {
             if job.is_some() {
                 open_ends.add_unfollowed(
@@ -165,7 +161,7 @@ impl Files {
                     .or_insert(author);
             }
             JobFile::Unit | JobFile::TransientUnit => self.add_unit_file(entry, author),
-            JobFile::At | JobFile::Hook => {}
+            JobFile::At | JobFile::Hook | JobFile::Access => {}
         }
     }
 
@@ -346,7 +342,7 @@ impl Files {
         // Everything that sshd or cron starts would join the lineage too, as would everyone who
         // uses a modified shell.
         let is_shared_tool =
-            is_system_program(path) && facts(entry).cgroup.starts_with("/user.slice/");
+            is_packaged_program(path) && facts(entry).cgroup.starts_with("/user.slice/");
         if facts(entry).role() != Role::Ordinary || is_shared_tool {
             open_ends.add_unfollowed(format!("{path} ran after PID {pid} wrote it"));
             return None;
@@ -440,6 +436,7 @@ impl Files {
                     )
                 }
                 JobFile::Hook => format!("{path}, which PID {pid} wrote, can run commands later"),
+                JobFile::Access => format!("{path}, which PID {pid} wrote, can grant access later"),
             });
         }
     }
@@ -451,7 +448,7 @@ impl Job {
         let facts = facts(process);
         let is_candidate = match self.file {
             JobFile::Crontab => process.parent_pid == 1 || facts.parent_role() == Role::Cron,
-            JobFile::Hook | JobFile::Unit => {
+            JobFile::Hook | JobFile::Unit | JobFile::Access => {
                 process.parent_pid == 1 && facts.role() == Role::Ordinary
             }
             // What these start is always followed.

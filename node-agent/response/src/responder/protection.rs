@@ -8,50 +8,10 @@
 
 use tiercel_detection::event::cgroup::{is_managed_by_user, outermost_unit};
 use tiercel_detection::event::{INIT_PID, file_name};
+use tiercel_linux::{ContainerRuntime, ProgramDirectory};
 
 use crate::config::Protect;
 use crate::messages::{ContainerNames, Identity};
-
-/// Directories where only root can install programs, on Linux distributions and Kubernetes nodes.
-const SYSTEM_DIRECTORIES: [&str; 11] = [
-    "/bin/",
-    "/home/kubernetes/",
-    "/lib/",
-    "/nix/store/",
-    "/opt/",
-    "/sbin/",
-    "/snap/",
-    "/usr/",
-    "/var/lib/k0s/",
-    "/var/lib/minikube/",
-    "/var/lib/rancher/",
-];
-
-/// Container runtimes and programs that embed the kubelet. Shims are matched by their
-/// `containerd-shim` prefix.
-const RUNTIMES: [&str; 18] = [
-    "conmon",
-    "containerd",
-    "cri-dockerd",
-    "crio",
-    "crun",
-    "docker-init",
-    "docker-proxy",
-    "dockerd",
-    "k0s",
-    "k3s",
-    "kubelet",
-    "kubelite",
-    "nvidia-container-runtime",
-    "podman",
-    "rke2",
-    "runc",
-    "runsc",
-    "youki",
-];
-
-/// The low-level runtimes that start a container.
-const OCI_RUNTIMES: [&str; 3] = ["crun", "runc", "youki"];
 
 /// The agent and responder PIDs.
 #[derive(Debug, Clone, Copy)]
@@ -137,9 +97,7 @@ pub(super) fn for_container(
 /// Returns the program's name if it's installed in one of the host's system directories.
 fn installed_name(process: &Identity) -> Option<&str> {
     let path = &process.exe_path;
-    let is_installed = SYSTEM_DIRECTORIES
-        .iter()
-        .any(|directory| path.starts_with(directory));
+    let is_installed = ProgramDirectory::Host.contains(path);
     (process.is_on_host && is_installed).then(|| file_name(path))
 }
 
@@ -150,9 +108,10 @@ fn is_service(process: &Identity, prefix: &str) -> bool {
 }
 
 fn is_runtime(process: &Identity) -> bool {
-    let is_runtime_name =
-        |name: &str| RUNTIMES.contains(&name) || name.starts_with("containerd-shim");
-    process.is_root && installed_name(process).is_some_and(is_runtime_name)
+    process.is_root
+        && installed_name(process)
+            .and_then(ContainerRuntime::from_name)
+            .is_some()
 }
 
 pub(super) fn is_sshd(process: &Identity) -> bool {
@@ -164,8 +123,9 @@ pub(super) fn is_sshd(process: &Identity) -> bool {
 /// name and, with `CLONE_PARENT`, the parent, so the copy must have been executed on the host.
 fn is_runc_init(process: &Identity, parent: &Identity) -> bool {
     let name = file_name(&process.exe_path);
-    let is_oci_runtime =
-        name.is_empty() || OCI_RUNTIMES.contains(&name) || process.exe_path.contains("_cloned:");
+    let is_oci_runtime = name.is_empty()
+        || ContainerRuntime::from_name(name) == Some(ContainerRuntime::Oci)
+        || process.exe_path.contains("_cloned:");
     is_runtime(parent)
         && is_oci_runtime
         && (process.runs_host_program || process.is_on_host && process.is_root)

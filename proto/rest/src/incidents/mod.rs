@@ -324,6 +324,8 @@ pub struct Artifact {
     /// Whether the artifact is new, meaning that it was first seen no more than an hour before the
     /// incident.
     pub new: bool,
+    /// Whether the artifact is a program in a directory where packages install programs.
+    pub packaged: bool,
     /// Number of hosts outside the incident with alerts that mention the artifact.
     pub other_hosts: usize,
     /// Names of the first three hosts counted in `other_hosts`.

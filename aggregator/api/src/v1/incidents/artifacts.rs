@@ -9,6 +9,7 @@ use serde::Deserialize;
 use tiercel_alert::{Alert, with_cluster};
 use tiercel_detection::search::{SearchCondition, quote};
 use tiercel_history::{Filter, Occurrences, Query};
+use tiercel_linux::is_packaged_program;
 use tiercel_rest as rest;
 use tiercel_state::rfc3339;
 
@@ -231,6 +232,7 @@ impl Artifact {
                 Kind::Address => rest::ArtifactKind::Address,
             },
             condition: self.condition(),
+            packaged: self.kind == Kind::Program && is_packaged_program(&self.value),
             value: self.value,
             written: self.is_modified,
             alerts: occurrences.alerts,

@@ -3,9 +3,8 @@
 
 use std::collections::HashSet;
 
-use tiercel_proto::journal::{
-    SERVER_LOOKBACK_MICROS, SHELL_STARTUP_FILES, is_config_file, is_secret_file,
-};
+use tiercel_linux::Persistence;
+use tiercel_proto::journal::{SERVER_LOOKBACK_MICROS, is_config_file, is_secret_file};
 use tiercel_proto::v1::Relation;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest::{self as rest, CleanupKind};
@@ -17,47 +16,6 @@ const FILES_PER_KIND_MAX: usize = 50;
 
 /// Lower than the other kinds' limit, because a build or a package manager writes thousands.
 const OTHER_FILES_MAX: usize = 10;
-
-const UNIT_DIRECTORIES: [&str; 3] = ["/systemd/system/", "/systemd/transient/", "/systemd/user/"];
-
-const ACCOUNT_FILES: [&str; 5] = [
-    "/etc/passwd",
-    "/etc/shadow",
-    "/etc/group",
-    "/etc/gshadow",
-    "/etc/sudoers",
-];
-
-/// Path prefixes for classifying files that aren't recognized by name.
-const PREFIXES: [(CleanupKind, &[&str]); 4] = [
-    (
-        CleanupKind::Job,
-        &[
-            "/etc/cron",
-            "/etc/anacrontab",
-            "/var/spool/cron/",
-            "/var/spool/at/",
-        ],
-    ),
-    (CleanupKind::Unit, &["/etc/init.d/", "/etc/rc.local"]),
-    (
-        CleanupKind::Account,
-        &["/etc/sudoers.d/", "/etc/pam.d/", "/etc/ssh/sshd_config"],
-    ),
-    (
-        CleanupKind::Startup,
-        &[
-            "/etc/environment",
-            "/etc/ld.so.conf",
-            "/etc/ld.so.preload",
-            "/etc/modules",
-            "/etc/profile",
-            "/etc/udev/rules.d/",
-            "/etc/update-motd.d/",
-            "/etc/xdg/autostart/",
-        ],
-    ),
-];
 
 /// Programs that legitimately read password hashes or host keys without exposing them.
 const AUTHENTICATORS: [&str; 16] = [
@@ -85,8 +43,8 @@ const COPIERS: [&str; 10] = [
     "base64", "cat", "cp", "dd", "gzip", "install", "rsync", "tar", "xz", "zip",
 ];
 
-/// Returns the files to clean up, sorted by kind, and how many were omitted. Within a kind, files
-/// from the journal come first, in order of first use.
+/// Returns the files to clean up, sorted by kind, and how many were omitted. Within a kind, equally
+/// important files from the journal come first, in order of first use.
 pub(super) fn find(
     entries: &[JournalRecord],
     alerts: &[IncidentAlert],
@@ -106,10 +64,7 @@ pub(super) fn find(
     let programs: HashSet<&str> = execs
         .flat_map(|record| [&*record.entry.exe_path, &*record.entry.script])
         .collect();
-    let written_kind = |path: &str| {
-        let is_program = programs.contains(path);
-        classify_written_file(path).or(is_program.then_some(CleanupKind::Program))
-    };
+    let written_kind = |path: &str| classify_written_file(path, programs.contains(path));
 
     // Use a separate pass to find the processes that copy secrets. A process's write can precede
     // its read, because the shell opens redirected output before the exec.
@@ -198,16 +153,24 @@ pub(super) fn find(
     files.retain(|file| file.kind == CleanupKind::Program || !is_bookkeeping(&file.path));
     remove_redundant(&mut files);
 
-    // A file that a command names, such as a dump, matters more than a program's working files.
+    // A file that a command names, such as a dump, matters more than a program's working files or
+    // the contents of a package. So does one that ran or raised an alert.
+    let alerted: HashSet<&str> = alerts
+        .iter()
+        .filter_map(|item| item.alert.text("fs.path.written"))
+        .collect();
     files.sort_by_cached_key(|file| {
         let rank = CleanupKind::NAMES
             .iter()
             .position(|name| *name == file.kind.as_str());
         let name = file.path.rsplit('/').next().unwrap_or_default();
-        (
-            rank,
-            file.kind == CleanupKind::Other && !words.contains(name),
-        )
+        let path = &*file.path;
+        let stands_out = words.contains(name) || programs.contains(path) || alerted.contains(path);
+        let is_crowded = matches!(
+            file.kind,
+            CleanupKind::Program | CleanupKind::Config | CleanupKind::Other
+        );
+        (rank, is_crowded && !stands_out)
     });
 
     let mut listed = Vec::new();
@@ -251,29 +214,19 @@ fn is_bookkeeping(path: &str) -> bool {
     name.starts_with(".#") || (directory.starts_with("/var/spool/") && is_spool_file)
 }
 
-fn classify_written_file(path: &str) -> Option<CleanupKind> {
-    let (directory, name) = path.rsplit_once('/')?;
-    let is_unit = UNIT_DIRECTORIES.iter().any(|units| path.contains(units))
-        && !directory.starts_with("/sys/");
-    let is_git_hook = directory.ends_with(".git/hooks") && !name.ends_with(".sample");
+fn classify_written_file(path: &str, was_executed: bool) -> Option<CleanupKind> {
+    use Persistence as P;
 
-    if is_bookkeeping(path) {
-        None
-    } else if name.starts_with("authorized_keys") {
-        Some(CleanupKind::Key)
-    } else if is_unit {
-        Some(CleanupKind::Unit)
-    } else if ACCOUNT_FILES.contains(&path) {
-        Some(CleanupKind::Account)
-    } else if SHELL_STARTUP_FILES.contains(&name) || is_git_hook {
-        Some(CleanupKind::Startup)
-    } else {
-        let mut kinds = PREFIXES.into_iter();
-        let found =
-            kinds.find(|(_, prefixes)| prefixes.iter().any(|prefix| path.starts_with(prefix)));
-        found
-            .map(|(kind, _)| kind)
-            .or(is_config_file(path).then_some(CleanupKind::Config))
+    match Persistence::from_path(path).filter(|_| !is_bookkeeping(path)) {
+        Some(P::Key) => Some(CleanupKind::Key),
+        Some(P::AtJob | P::Crontab | P::PeriodicJob) => Some(CleanupKind::Job),
+        Some(P::Unit | P::TransientUnit | P::ServiceHook) => Some(CleanupKind::Unit),
+        Some(P::Account) => Some(CleanupKind::Account),
+        Some(P::Startup) => Some(CleanupKind::Startup),
+        Some(P::Program) => Some(CleanupKind::Program),
+        Some(P::Configuration | P::Directory) | None if was_executed => Some(CleanupKind::Program),
+        Some(P::Configuration | P::Directory) => Some(CleanupKind::Config),
+        None => is_config_file(path).then_some(CleanupKind::Config),
     }
 }
 
@@ -329,6 +282,25 @@ mod tests {
                 ("config", "/data/postgresql.auto.conf"),
                 ("other", "/var/tmp/x/d.gz"),
             ]
+        );
+    }
+
+    #[test]
+    fn packages_do_not_displace_a_program_that_ran() {
+        let write = |path: &str| record(Relation::Descendant, Kind::Write, path);
+        let mut entries = Vec::from_iter((0..100).map(|name| write(&format!("/usr/bin/{name}"))));
+        let mut exec = record(Relation::Descendant, Kind::Exec, "kworker");
+        exec.entry.exe_path = "/etc/x".to_owned();
+        entries.extend([write("/etc/x"), write("/home/ann/.zlogin"), exec]);
+
+        let (files, _) = find(&entries, &[]);
+        assert_eq!(
+            Vec::from_iter(
+                files[..2]
+                    .iter()
+                    .map(|file| (file.kind.as_str(), &*file.path))
+            ),
+            [("startup", "/home/ann/.zlogin"), ("program", "/etc/x")]
         );
     }
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use tiercel_alert::{Alert, Origin, OriginKind};
-use tiercel_notify::SHELLS;
+use tiercel_linux::may_be_shell;
 
 /// Output fields that name a process's ancestors, nearest first.
 const ANCESTOR_FIELDS: [&str; 4] = [
@@ -73,7 +73,7 @@ fn launcher(alert: &Alert) -> Option<&str> {
         .chain(from_fields)
         .filter(|name| !name.is_empty())
         .collect();
-    let non_shell = ancestors.iter().find(|name| !SHELLS.contains(name));
+    let non_shell = ancestors.iter().find(|name| !may_be_shell(name));
     non_shell
         .or(ancestors.last())
         .copied()

@@ -7,7 +7,8 @@ use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 
 use tiercel_alert::{Alert, Origin};
-use tiercel_proto::journal::{is_sha256, is_system_program, urls};
+use tiercel_linux::is_packaged_program;
+use tiercel_proto::journal::{is_sha256, urls};
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest::{self as rest, IndicatorKind};
@@ -137,7 +138,7 @@ impl Collector<'_> {
     }
 
     fn add_hash(&mut self, sha256: &str, path: &str) {
-        let is_routine = is_system_program(path) && !self.written_paths.contains(path);
+        let is_routine = is_packaged_program(path) && !self.written_paths.contains(path);
         self.add(IndicatorKind::Hash, sha256, path, is_routine);
     }
 

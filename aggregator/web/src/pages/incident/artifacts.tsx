@@ -22,9 +22,7 @@ const CONTEXT_MS = 600_000;
  * because they usually come from packages even if no earlier alert mentions them.
  */
 export function isNotable(artifact: Artifact): boolean {
-  const isSystemProgram =
-    artifact.kind === "program" && /^\/(usr\/)?(s?bin|lib)/.test(artifact.value);
-  return artifact.new && !isSystemProgram;
+  return artifact.new && !artifact.packaged;
 }
 
 /**

@@ -399,6 +399,27 @@ fn configuration_and_jobs_that_the_attacked_service_wrote_are_open_ends() {
 }
 
 #[test]
+fn every_kind_of_persistence_is_an_open_end() {
+    for path in [
+        "/home/ann/.ssh/authorized_keys",
+        "/var/spool/cron/atjobs/a1",
+        "/var/spool/cron/crontabs/ann",
+        "/etc/cron.daily/x",
+        "/etc/systemd/system/x.service",
+        "/etc/init.d/x",
+        "/etc/sudoers.d/x",
+        "/home/ann/.zlogin",
+        "/usr/lib/libx.so.1",
+        "/boot/initrd.img",
+        "/home/ann/.ssh",
+    ] {
+        let (mut host, intruder, _) = two_logins();
+        host.write(intruder, path);
+        host.check(&["bash"], &[path]);
+    }
+}
+
+#[test]
 fn members_configuration_is_an_open_end_unless_a_package_wrote_it() {
     let (mut host, intruder, colleague) = two_logins();
     let dpkg = host.run(intruder, "dpkg");

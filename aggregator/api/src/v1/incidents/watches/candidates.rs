@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use tiercel_detection::indicators::IndicatorListBuilder;
 use tiercel_http_client::Url;
-use tiercel_proto::journal::{is_internal_address, is_temporary_file};
+use tiercel_linux::{is_private_address, is_temporary_file};
 use tiercel_rest::{self as rest, IndicatorKind};
 use tiercel_state::Classification;
 
@@ -160,7 +160,7 @@ fn watchable_value(indicator: &rest::Indicator) -> Option<String> {
 
 fn is_internal(host: &str) -> bool {
     match host.parse::<IpAddr>() {
-        Ok(address) => is_internal_address(address),
+        Ok(address) => is_private_address(address),
         Err(_) => [".internal", ".local", ".svc"]
             .iter()
             .any(|suffix| host.ends_with(suffix)),

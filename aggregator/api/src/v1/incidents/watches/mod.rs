@@ -8,8 +8,8 @@ use std::time::Duration;
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tiercel_linux::is_packaged_program;
 use tiercel_proto::AlertId;
-use tiercel_proto::journal::is_system_program;
 use tiercel_proto::v1::{OriginFields, agent_response};
 use tiercel_rest as rest;
 use tiercel_state::{UserAction, Watch, WatchChange, Watches, rfc3339};
@@ -83,7 +83,7 @@ pub(crate) async fn start(
         expires_at,
         author: principal.author.to_string().into(),
         scope: principal.access.scope.clone(),
-        exempt_before: (!is_system_program(&candidate.source)).then_some(incident.first_at),
+        exempt_before: (!is_packaged_program(&candidate.source)).then_some(incident.first_at),
     });
     let change = WatchChange::Start(watches.collect());
     apply(&api, &principal, incident.id, change).await
