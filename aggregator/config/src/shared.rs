@@ -110,7 +110,7 @@ impl SharedConfig {
         NewConfig {
             text: self.source.text.as_str().into(),
             digest: self.digest(),
-            changed_keys: changed_keys.join(", ").into(),
+            changed_keys: changed_keys.to_vec(),
             source,
         }
     }
@@ -129,7 +129,7 @@ impl SharedConfig {
     ) -> UserAction {
         let changes_recipients = proposal
             .changed_keys
-            .split(", ")
+            .iter()
             .any(|key| key == "backup.recipients");
         if !changes_recipients {
             return UserAction::ApplyConfig(proposal);

@@ -165,6 +165,7 @@ pub(super) fn into_reply(
         user: user.into(),
         address: address.into(),
         name: "".into(),
+        users: [].into(),
     };
     let locations = Vec::from_iter((0..pods).map(|pod| tiercel_state::IncidentLocation {
         hostname: "node-3".into(),

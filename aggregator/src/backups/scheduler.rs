@@ -94,7 +94,7 @@ fn report_disabled(cluster: &Cluster, config: &CurrentConfig) {
         let changed_directory = |version: &&ConfigVersion| {
             version
                 .changed_keys
-                .split(", ")
+                .iter()
                 .any(|key| key == "backup.directory")
         };
         versions.find(changed_directory).cloned()

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use tiercel_alert::{FieldValue, Text, truncate};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::memory::{Content, Slot, SlotEntry, SlotStore, StepEvent, select_victims};
+use super::memory::{Content, Slot, SlotEntry, SlotStore, StepEvent, Summary, select_victims};
 use super::{Correlation, Hit, Step};
 use crate::event::{EventSource, path};
 use crate::field::{FieldId, FieldRef, Fields, Value, incomplete_field};
@@ -589,7 +589,7 @@ fn stored_value<F: Fields>(fields: &F, field: &FieldRef) -> FieldValue {
 
 /// Describes an event in one line, such as `openat /tmp/x by curl -o /tmp/x https://example.com`
 /// or `get secrets db by ann`.
-fn summary<F: Fields>(source: EventSource, fields: &F) -> Box<str> {
+fn summary<F: Fields>(source: EventSource, fields: &F) -> Summary {
     use FieldId::{
         EvtType, FdName, FsPathRemoved, FsPathWritten, KaTargetName, KaTargetResource, KaUserName,
         KaVerb,
@@ -610,13 +610,25 @@ fn summary<F: Fields>(source: EventSource, fields: &F) -> Box<str> {
     };
 
     let mut summary = String::with_capacity(STORED_BYTES_MAX);
-    for (part, separator) in parts.iter().zip(["", " ", " ", " by "]) {
+    let mut positions = [0..0, 0..0, 0..0, 0..0];
+    for ((part, separator), position) in
+        parts.iter().zip(["", " ", " ", " by "]).zip(&mut positions)
+    {
         if let Some(Value::Text(text)) = part {
-            summary.push_str(separator);
+            summary.push_str(if summary.is_empty() {
+                separator.trim_start()
+            } else {
+                separator
+            });
 
             // Truncate each part, since the summary is stored with the partial match.
+            position.start = summary.len().try_into().unwrap_or_default();
             summary.push_str(truncate(text, STORED_BYTES_MAX / 2));
+            position.end = summary.len().try_into().unwrap_or_default();
         }
     }
-    summary.trim_start().into()
+    Summary {
+        text: summary.into(),
+        parts: positions,
+    }
 }

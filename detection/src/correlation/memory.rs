@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::ops::Range;
 
 use tiercel_alert::{FieldValue, Text, Timestamp};
 
@@ -41,10 +42,33 @@ pub(super) enum Content {
 #[derive(Debug)]
 pub(crate) struct StepEvent {
     pub(crate) time: Timestamp,
-    /// A short, human-readable description: `openat /tmp/x by cat /tmp/x`.
-    pub(crate) summary: Box<str>,
+    pub(crate) summary: Summary,
     /// The values of [`Step::stored_fields`](super::Step::stored_fields).
     pub(crate) values: Box<[(Text, FieldValue)]>,
+}
+
+/// A short description of an event.
+#[derive(Debug)]
+pub(crate) struct Summary {
+    /// For example, `openat /tmp/x by cat /tmp/x`.
+    pub(crate) text: Box<str>,
+    /// Where each of the four parts is in `text`. Positions take less memory than copies.
+    pub(super) parts: [Range<u16>; 4],
+}
+
+impl Summary {
+    pub(crate) fn object(&self) -> &str {
+        self.part(1)
+    }
+
+    pub(crate) fn actor(&self) -> &str {
+        self.part(3)
+    }
+
+    fn part(&self, index: usize) -> &str {
+        let Range { start, end } = self.parts[index];
+        self.text.get(start.into()..end.into()).unwrap_or_default()
+    }
 }
 
 impl StepEvent {
@@ -59,7 +83,7 @@ impl StepEvent {
             | FieldValue::Float(_)
             | FieldValue::List(_) => 0,
         });
-        self.summary.len()
+        self.summary.text.len()
             + size_of_val(&*self.values)
             + text_bytes.sum::<usize>()
             + 2 * ALLOCATION_BYTES

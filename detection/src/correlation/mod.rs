@@ -12,6 +12,7 @@ use std::time::Duration;
 
 pub use correlator::CorrelationCounters;
 pub(crate) use correlator::{Correlator, Eviction, Match};
+pub(crate) use memory::Summary;
 use tiercel_alert::Text;
 
 use crate::event::EventSource;

@@ -6,11 +6,11 @@ use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 use super::alert::{RuleCounter, build_alert};
 use super::alert_steps::{AlertView, add_alert_hits};
 use crate::correlation::{
-    COUNT_FIELD, Correlator, DURATION_FIELD, Eviction, Hit, Match, STEPS_FIELD,
+    COUNT_FIELD, Correlator, DURATION_FIELD, Eviction, Hit, Match, STEPS_FIELD, Summary,
 };
 use crate::field::Fields;
 use crate::output_context::OutputContext;
-use crate::rule::RuleSet;
+use crate::rule::{Rule, RuleSet};
 
 const STATE_FULL: &str = "Correlation state full";
 
@@ -103,10 +103,11 @@ fn match_alerts<F: Fields>(
             ..
         } = completed_match.hit;
         counters[rule_index].matches += 1;
+        let rule = &rules.rules()[rule_index];
         build_alert(
-            &rules.rules()[rule_index],
+            rule,
             &views[path_index],
-            match_fields(completed_match),
+            match_fields(completed_match, rule),
             context,
         )
     })
@@ -125,7 +126,7 @@ pub(super) fn eviction_alerts(
 
 /// Returns the fields that a match adds to its alert: `correlation.*` and each step's stored
 /// fields.
-fn match_fields(completed_match: Match) -> Vec<(Text, FieldValue)> {
+fn match_fields(completed_match: Match, rule: &Rule) -> Vec<(Text, FieldValue)> {
     let Match {
         steps,
         count,
@@ -134,7 +135,7 @@ fn match_fields(completed_match: Match) -> Vec<(Text, FieldValue)> {
     } = completed_match;
     let summaries = steps.iter().map(|step| {
         let time = jiff::Timestamp::from_nanosecond(step.time.0.into()).unwrap_or_default();
-        FieldValue::Text(format!("{time:.3} {}", step.summary).into())
+        FieldValue::Text(format!("{time:.3} {}", step.summary.text).into())
     });
 
     let mut values = vec![
@@ -142,6 +143,22 @@ fn match_fields(completed_match: Match) -> Vec<(Text, FieldValue)> {
         (DURATION_FIELD.into(), FieldValue::Unsigned(duration_ns)),
         (STEPS_FIELD.into(), FieldValue::List(summaries.collect())),
     ];
+
+    // An escalation has no event of its own, so the cluster describes it by those of its steps.
+    if rule
+        .correlation
+        .as_ref()
+        .is_some_and(|correlation| correlation.alert_steps > 0)
+    {
+        let parts = |part: fn(&Summary) -> &str| {
+            let texts = steps
+                .iter()
+                .map(|step| FieldValue::Text(part(&step.summary).into()));
+            FieldValue::List(texts.collect())
+        };
+        values.push(("correlation.actors".into(), parts(Summary::actor)));
+        values.push(("correlation.objects".into(), parts(Summary::object)));
+    }
     values.extend(steps.into_iter().flat_map(|step| step.values));
     values
 }

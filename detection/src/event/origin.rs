@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tiercel_alert::{Text, Timestamp};
+use tiercel_alert::{SharedSession, Text, Timestamp};
 
 use super::{ProcessKey, User};
 
@@ -21,7 +21,10 @@ pub enum Origin {
     /// A login with no known client address. `name` distinguishes it from the user's other logins.
     LocalLogin { user: Arc<User>, name: Text },
     /// A session in a program such as tmux, which any of the user's logins can attach to.
-    SharedSession { user: Arc<User>, program: Text },
+    SharedSession {
+        user: Arc<User>,
+        program: SharedSession,
+    },
     /// A scheduled job. `name` is the job's command or its timer unit.
     Job { user: Arc<User>, name: Text },
     Service {
@@ -94,10 +97,10 @@ impl Origin {
     }
 
     /// Returns the value of `origin.name`.
-    pub fn name(&self) -> Option<&Text> {
+    pub fn name(&self) -> Option<&str> {
         match self {
             Self::RemoteLogin { .. } => None,
-            Self::SharedSession { program, .. } => Some(program),
+            Self::SharedSession { program, .. } => Some(program.name()),
             Self::LocalLogin { name, .. } | Self::Job { name, .. } | Self::Service { name, .. } => {
                 Some(name)
             }

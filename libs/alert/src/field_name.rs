@@ -188,7 +188,10 @@ impl FieldName {
     /// Looks up the name in a fixed list of Falco and agent fields.
     fn classify_known_field(&self) -> Option<FieldClass> {
         let class = match self.as_str() {
-            "ct.id" | "fd.uid" | "correlation.steps" => FieldClass::Volatile,
+            "ct.id" | "fd.uid" => FieldClass::Volatile,
+            "correlation.actors" | "correlation.objects" | "correlation.steps" => {
+                FieldClass::Volatile
+            }
             "fs.key" | "proc.key" | "proc.pkey" | "proc.tree" => FieldClass::Volatile,
             // These hashes are missing from an alert if they weren't computed in time. Ignoring
             // them is safe because the path already identifies the program.

@@ -36,6 +36,7 @@ pub use fingerprint::{Fingerprint, Identity, IncidentGroupKey, SpreadKey};
 pub use json::{AlertParseError, FalcoDocument, JsonKeys, LIST_DEPTH_MAX};
 pub use origin::{
     CLOUD_ID_FIELDS, CLOUD_USER_FIELDS, KUBERNETES_USER_BYTES_MAX, Origin, OriginKey, OriginKind,
+    SharedSession,
 };
 pub use redaction::{MASK, Redactor, SecretPattern};
 pub use tactics::Tactics;

@@ -55,6 +55,10 @@ pub struct Origin {
     /// A kind-specific name, such as a service's unit. See [`OriginKind`].
     #[serde(rename = "7")]
     pub name: Text,
+    /// The parts of a `user` that names several: an exec session's possible users, or a Kubernetes
+    /// user followed by the user that it impersonated.
+    #[serde(rename = "8", default, skip_serializing_if = "<[Text]>::is_empty")]
+    pub users: Box<[Text]>,
 }
 
 /// A hash of an [`Origin`]'s fields and the kind of sender that delivered the alert, such as
@@ -78,9 +82,8 @@ pub struct OriginKey(pub u128);
 )]
 #[strum(serialize_all = "snake_case")]
 pub enum OriginKind {
-    /// All logins by one user from one address. For a process running under `tmux`, `screen` or
-    /// `systemd --user`, [`Origin::name`] is that program. For a login without an address, the name
-    /// is the terminal or session.
+    /// All logins by one user from one address. [`Origin::name`] may be a [`SharedSession`]. For a
+    /// login without an address, it's the terminal or session.
     Login,
     /// All runs of a scheduled job. The name is its command or its timer unit.
     Job,
@@ -108,6 +111,22 @@ pub enum OriginKind {
     /// Alerts from a sender that has exhausted its quota in the replicated state. [`Origin::host`]
     /// holds the sender's name.
     Overflow,
+}
+
+/// A session that any of a user's logins can attach to. Its name is the value of `origin.name`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::EnumString, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
+pub enum SharedSession {
+    Tmux,
+    Screen,
+    #[strum(serialize = "systemd --user")]
+    UserManager,
+}
+
+impl SharedSession {
+    pub fn name(self) -> &'static str {
+        self.into()
+    }
 }
 
 impl OriginKind {
@@ -181,6 +200,11 @@ impl<'a> OriginParts<'a> {
         } else {
             truncate(self.user)
         };
+        let users = if self.kind == OriginKind::KubernetesUser && !self.user_id.is_empty() {
+            [self.user, self.user_id].map(truncate).into()
+        } else {
+            Box::default()
+        };
         Origin {
             key: OriginKey(input.secure_hash()),
             kind: self.kind,
@@ -189,6 +213,7 @@ impl<'a> OriginParts<'a> {
             user,
             address: truncate(self.address),
             name: truncate(self.name),
+            users,
         }
     }
 }
@@ -226,6 +251,17 @@ impl Origin {
             .filter(|address| !address.is_empty())
     }
 
+    pub fn shared_session(&self) -> Option<SharedSession> {
+        let session = self.name.parse().ok();
+        session.filter(|_| self.kind == OriginKind::Login)
+    }
+
+    /// Describes a shared session without its logins, such as `tmux session for carol`.
+    pub fn describe_shared_session(&self) -> Option<String> {
+        let program = self.shared_session()?.name();
+        Some(format!("{program} session for {}", self.user))
+    }
+
     /// Describes the origin without its host, such as `login by carol from 192.0.2.7`. Returns an
     /// empty string if the origin is the host itself.
     pub fn describe(&self) -> String {
@@ -236,14 +272,15 @@ impl Origin {
             ..
         } = self;
 
+        if let Some(session) = self.describe_shared_session() {
+            return match &**address {
+                "" => format!("{session}, no active remote login"),
+                _ => format!("{session}, logged in from {address}"),
+            };
+        }
+
         match self.kind {
             OriginKind::Login => match (&**name, &**address) {
-                ("tmux" | "screen" | "systemd --user", "") => {
-                    format!("{name} session for {user}, no active remote login")
-                }
-                ("tmux" | "screen" | "systemd --user", _) => {
-                    format!("{name} session for {user}, logged in from {address}")
-                }
                 ("", "") => format!("login by {user}"),
                 (_, "") => format!("login by {user} on {name}"),
                 (_, _) => format!("login by {user} from {address}"),

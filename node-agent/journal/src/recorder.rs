@@ -299,7 +299,7 @@ impl Recorder {
         self.push(alert.time, process, Action::Alert { rule, root });
     }
 
-    fn oldest_in_service(&mut self, name: &Text, enricher: &Enricher) -> Option<ProcessKey> {
+    fn oldest_in_service(&mut self, name: &str, enricher: &Enricher) -> Option<ProcessKey> {
         let cached = self.oldest_by_service.get(name).copied();
         if cached.is_some_and(|key| enricher.is_running(key)) {
             return cached;
@@ -309,7 +309,7 @@ impl Recorder {
         }
 
         let oldest = root::oldest_in_service(name, enricher.processes())?;
-        self.oldest_by_service.insert(name.clone(), oldest);
+        self.oldest_by_service.insert(name.into(), oldest);
         Some(oldest)
     }
 

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use tiercel_alert::Text;
 use tiercel_detection::event::cgroup::is_managed_by_user;
 use tiercel_detection::event::{CodeSource, INIT_PID, Origin, Process, ProcessKey, ServerRole};
 use tiercel_proto::v1::lineage_facts::Role;
@@ -42,15 +41,15 @@ pub(super) struct Root {
 }
 
 /// Names the container, service or shared session that a process runs in.
-pub(super) fn service(process: &Process) -> Option<&Text> {
+pub(super) fn service(process: &Process) -> Option<&str> {
     match &process.container {
-        Some(container) => Some(&container.full_id),
+        Some(container) => Some(&*container.full_id),
         None => process.origin.as_deref()?.name(),
     }
 }
 
 pub(super) fn oldest_in_service<'a>(
-    name: &Text,
+    name: &str,
     table: impl Iterator<Item = &'a Arc<Process>>,
 ) -> Option<ProcessKey> {
     table
@@ -64,7 +63,7 @@ pub(super) fn oldest_in_service<'a>(
 pub(super) fn find<'a>(
     process: &'a Process,
     look_up: impl Fn(ProcessKey) -> Option<&'a Process>,
-    oldest: impl FnOnce(&Text) -> Option<ProcessKey>,
+    oldest: impl FnOnce(&str) -> Option<ProcessKey>,
 ) -> Root {
     let without_server = |root| Root {
         process: Some(root),

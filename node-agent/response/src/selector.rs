@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use tiercel_agent_host::clock::boot_ns;
 use tiercel_agent_journal::Tracer;
-use tiercel_alert::Redactor;
+use tiercel_alert::{Redactor, SharedSession};
 use tiercel_detection::event::{INIT_PID, LINEAGE_DEPTH_MAX, Origin, Process, ProcessKey};
 use tiercel_proto::v1::open_end::Kind;
 use tiercel_proto::v1::{LineageRoots, Relation};
@@ -265,7 +265,8 @@ fn is_same_login(a: &Process, b: &Process) -> bool {
         }
         // Each server allocates its own origin, which its descendants share.
         (Origin::SharedSession { program, .. }, _) => {
-            Arc::ptr_eq(origin, other) && (!program.starts_with("systemd") || a.cgroup == b.cgroup)
+            Arc::ptr_eq(origin, other)
+                && (*program != SharedSession::UserManager || a.cgroup == b.cgroup)
         }
         _ => false,
     }
@@ -370,7 +371,7 @@ mod tests {
         let [own_tmux, other_tmux] = [user(), user()].map(|user| {
             Arc::new(Origin::SharedSession {
                 user,
-                program: "tmux".into(),
+                program: SharedSession::Tmux,
             })
         });
         let with_origin = |pid, origin: &Arc<Origin>, ancestors: &[u32]| {

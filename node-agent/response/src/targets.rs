@@ -208,12 +208,12 @@ pub(super) fn describe_container(process: &Process, action: Action) -> String {
     }
 }
 
-/// A shared session's description ends with the user's current logins, which aren't targeted.
+/// Omits the logins of a shared session's user, which aren't targeted.
 pub(super) fn describe_login(origin: &OriginFields) -> String {
-    let description = origin.to_alert("").identity("agent", "").origin.describe();
-    match description.split_once(", ") {
-        Some((session, _)) => format!("the alerting part of the {session}"),
-        None => format!("the {description}"),
+    let origin = origin.to_alert("").identity("agent", "").origin;
+    match origin.describe_shared_session() {
+        Some(session) => format!("the alerting part of the {session}"),
+        None => format!("the {}", origin.describe()),
     }
 }
 

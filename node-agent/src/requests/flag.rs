@@ -136,7 +136,7 @@ fn with_open_logins(mut origin: OriginFields, table: &[Arc<Process>]) -> OriginF
             continue;
         }
         if let Origin::SharedSession { program, .. } = other {
-            is_shared |= field("origin.name") == Some(&**program);
+            is_shared |= field("origin.name") == Some(program.name());
         } else if let Origin::RemoteLogin { connection, .. } = other
             && table.iter().any(|process| process.key == connection.server)
         {

@@ -96,7 +96,9 @@ pub(crate) fn describe(
         hostname: agent.to_owned(),
         container: entry.container.as_ref().map(describe_container),
         // The journal doesn't know who is attached to a shared session.
-        origin: origin.describe().replace(", no active remote login", ""),
+        origin: origin
+            .describe_shared_session()
+            .unwrap_or_else(|| origin.describe()),
         entries: 1,
         first_seen: format_time(entry.time_unix_micros),
         last_seen: format_time(entry.time_unix_micros),

@@ -451,6 +451,8 @@ fn describe_origin(origin: &Origin) -> rest::Origin {
         host: origin.host.to_string(),
         user: origin.user.to_string(),
         address: origin.address.to_string(),
+        users: origin.users.iter().map(ToString::to_string).collect(),
+        shared_session: origin.shared_session().is_some(),
         name: origin.name.to_string(),
         description: origin.describe(),
     }

@@ -314,7 +314,7 @@ fn to_rest_version(version: &ConfigVersion) -> rest::ConfigVersion {
         version: version.number,
         at: rfc3339(version.at),
         author: version.author.to_string(),
-        changes: version.changed_keys.to_string(),
+        changes: version.changed_keys.join(", "),
         digest: format!("{:032x}", version.digest),
         stored: version.text.is_some(),
     }

@@ -78,41 +78,34 @@ pub fn summarize(origin: &Origin, alerts: &[&Alert]) -> String {
     }
 
     let phrases = Vec::from_iter(actions.iter().map(|action| action.phrase.as_str()));
+    let has_download = actions
+        .iter()
+        .any(|action| action.kind == ActionKind::Download);
     let list = match phrases.as_slice() {
         [first, second, third] => format!("{first}, {second}, and {third}"),
-        [first, second] if second.starts_with("downloaded") || first.starts_with("downloaded") => {
-            format!("{first}, then {second}")
-        }
+        [first, second] if has_download => format!("{first}, then {second}"),
         _ => phrases.join(" and "),
     };
     format!("{subject} {shell}{list}.")
 }
 
-/// Parses a correlation's steps, which have the form `TIME SYSCALL [OBJECT] by COMMAND`.
-fn steps_as_alerts(correlation: &Alert) -> Vec<Alert> {
-    let steps = correlation
-        .field("correlation.steps")
-        .map(FieldValue::to_strings)
-        .unwrap_or_default();
-    let alerts = steps
-        .iter()
-        .take(STEPS_MAX)
-        .zip(0..)
-        .filter_map(|(step, position)| {
-            // If the separator also occurs in a name, there's no telling where the object ends.
-            let (event, command) = step
-                .split_once(" by ")
-                .filter(|(_, rest)| !rest.contains(" by "))?;
-            let object = event.splitn(3, ' ').nth(2).unwrap_or_default();
-            Some(Alert {
-                time: Timestamp(position),
-                fields: vec![
-                    ("fd.name".into(), FieldValue::Text(object.into())),
-                    ("proc.cmdline".into(), FieldValue::Text(command.into())),
-                ],
-                ..correlation.clone()
-            })
-        });
+fn steps_as_alerts(escalation: &Alert) -> Vec<Alert> {
+    let [objects, commands] = ["correlation.objects", "correlation.actors"].map(|name| {
+        escalation
+            .field(name)
+            .map(FieldValue::to_strings)
+            .unwrap_or_default()
+    });
+
+    let steps = objects.into_iter().zip(commands).take(STEPS_MAX);
+    let alerts = steps.zip(0..).map(|((object, command), position)| Alert {
+        time: Timestamp(position),
+        fields: vec![
+            ("fd.name".into(), FieldValue::Text(object.into())),
+            ("proc.cmdline".into(), FieldValue::Text(command.into())),
+        ],
+        ..escalation.clone()
+    });
     alerts.collect()
 }
 
@@ -129,7 +122,7 @@ fn describe_subject(origin: &Origin, most_severe: &Alert, alerts: &[&Alert]) -> 
     };
     let subject = match origin.kind {
         // A tmux session lists all of its user's logins, so the address doesn't identify one.
-        OriginKind::Login if matches!(&*origin.name, "tmux" | "screen" | "systemd --user") => {
+        OriginKind::Login if origin.shared_session().is_some() => {
             format!("User {user}'s {} session{on_host}", origin.name)
         }
         OriginKind::Login if origin.address.is_empty() => format!("User {user}{on_host}"),
@@ -156,7 +149,7 @@ fn describe_subject(origin: &Origin, most_severe: &Alert, alerts: &[&Alert]) -> 
             format!("An exec session in pod {name}")
         }
         OriginKind::ExecSession => {
-            let users = origin.user.split(" or ");
+            let users = origin.users.iter();
             let users = Vec::from_iter(users.map(|user| quote_up_to(user, USER_CHARS_MAX)));
             format!("An exec session by {} in pod {name}", users.join(" or "))
         }
@@ -508,13 +501,14 @@ mod tests {
 
     #[test]
     fn lone_escalation_is_described_by_its_steps() {
-        let steps = [
-            "2026-11-23T10:33:00Z execve by sh -c x",
-            "2026-11-23T10:33:01Z connect 10.0.0.2:4000->192.0.2.1:80 by curl -O x",
-        ];
+        let escalation = json!({
+            "step1.alert.rule": "Shell",
+            "correlation.objects": ["", "10.0.0.2:4000->192.0.2.1:80"],
+            "correlation.actors": ["sh -c echo by x", "curl -O x"],
+        });
         check(
             "syscall",
-            &[json!({"step1.alert.rule": "Shell", "correlation.steps": steps})],
+            &[escalation],
             "A process on db-1 started a shell and used a connection to 192.0.2.1:80.",
         );
     }

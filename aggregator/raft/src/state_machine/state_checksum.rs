@@ -169,11 +169,14 @@ mod tests {
         let warning = 4.try_into().unwrap();
         let alert = tiercel_state::internal_alert("Disk is full", warning, "", state.now());
         let alerts = (1..=3).map(|fingerprint| {
+            let mut stored = StoredAlert::new(&alert, Sender::cluster(), vec![7; 400].into());
+            // An empty list would be omitted, and postcard can't decode without it.
+            stored.origin.users = ["ann".into()].into();
             Item::Alert(StoredAlert {
                 fingerprint: tiercel_state::Fingerprint(fingerprint),
                 spread_key: tiercel_state::SpreadKey(fingerprint),
                 targets: [Target::ungrouped("audit")].into(),
-                ..StoredAlert::new(&alert, Sender::cluster(), vec![7; 400].into())
+                ..stored
             })
         });
         let policy = Policy {

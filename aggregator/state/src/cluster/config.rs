@@ -24,7 +24,7 @@ pub struct NewConfig {
     /// A hash of the content, ignoring formatting and comments.
     pub digest: u128,
     /// The keys that differ from the current version.
-    pub changed_keys: Text,
+    pub changed_keys: Vec<String>,
     pub source: ConfigSource,
 }
 
@@ -64,7 +64,7 @@ pub struct ConfigVersion {
     pub author: Author,
     pub owner: ConfigOwner,
     /// The keys that differ from the previous version.
-    pub changed_keys: Text,
+    pub changed_keys: Vec<String>,
     /// A hash of the content.
     pub digest: u128,
     /// The source text, or `None` if it's no longer stored.
@@ -216,7 +216,12 @@ impl ConfigVersions {
         }
 
         let object = format!("version {number}");
-        Change::new("apply configuration", object, "", new.changed_keys)
+        Change::new(
+            "apply configuration",
+            object,
+            "",
+            new.changed_keys.join(", "),
+        )
     }
 
     /// Records the cluster's size and drops the file digests of former members.
@@ -268,7 +273,7 @@ mod tests {
         let new = NewConfig {
             text: text.into(),
             digest: u128::from_str_radix(text, 36).unwrap(),
-            changed_keys: "".into(),
+            changed_keys: Vec::new(),
             source,
         };
         config.apply(new, &ada(), UnixMillis(1)).map(drop)

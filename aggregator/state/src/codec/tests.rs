@@ -129,7 +129,7 @@ fn commands() -> Vec<Command> {
     let config = NewConfig {
         text: "route: {}".into(),
         digest: 1,
-        changed_keys: "route".into(),
+        changed_keys: vec!["route".to_owned()],
         source: crate::ConfigSource::File {
             member_id: 1,
             path: "shared.yaml".into(),

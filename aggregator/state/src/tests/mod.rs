@@ -512,6 +512,7 @@ fn alert(notation: &str, receivers: &str) -> StoredAlert {
             user: "".into(),
             address: "".into(),
             name: origin_name.as_str().into(),
+            users: [].into(),
         },
         incident_group: IncidentGroupKey(hash(&format!("{origin}/{name}"))),
         tactics: Tactics::default(),

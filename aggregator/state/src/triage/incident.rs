@@ -59,8 +59,8 @@ const USERS_PER_SENDER_KIND_MAX: usize = 2 * USERS_PER_SENDER_MAX;
 /// occurrence, and each contributor after the first.
 const INCIDENT_BYTES: usize = 800;
 const PART_BYTES: usize = 160;
-/// Charged in advance for an exec session's users, who appear in both the log and the origin.
-const EXEC_USERS_BYTES: usize = 2 * USERS_PER_SENDER_KIND_MAX * 2 * KUBERNETES_USER_BYTES_MAX;
+/// Charged in advance for an exec session's users, who appear in the log and twice in the origin.
+const EXEC_USERS_BYTES: usize = 2 * USERS_PER_SENDER_KIND_MAX * 3 * KUBERNETES_USER_BYTES_MAX;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
@@ -668,13 +668,14 @@ impl Incident {
         self.log(IncidentEvent::Attributed(attribution), now);
 
         let users = self.describe_users();
-        if !self.origin.user.is_empty() && self.origin.user != users {
+        if !self.origin.users.is_empty() && self.origin.users != users {
             self.revision += 1;
         }
-        self.origin.user = users;
+        self.origin.user = users.join(" or ").into();
+        self.origin.users = users;
     }
 
-    fn describe_users(&self) -> Text {
+    fn describe_users(&self) -> Box<[Text]> {
         let reported = |by_agent: bool| -> BTreeSet<&str> {
             self.attributions()
                 .filter(|known| known.reporter.is_agent() == by_agent)
@@ -687,7 +688,7 @@ impl Incident {
         let unverified = by_others.difference(&by_agents);
         users.extend(unverified.map(|user| format!("{user} (unverified)")));
         users.extend(self.has_unlisted_users().then(|| "others".to_owned()));
-        users.join(" or ").into()
+        users.into_iter().map(Text::from).collect()
     }
 
     fn attributions(&self) -> impl Iterator<Item = &Attribution> {
@@ -742,7 +743,7 @@ impl Incident {
         let user_bytes = if origin.kind == OriginKind::ExecSession {
             EXEC_USERS_BYTES
         } else {
-            origin.user.len()
+            origin.user.len() + origin.users.iter().map(|user| user.len()).sum::<usize>()
         };
         INCIDENT_BYTES
             + origin.cluster.len()

@@ -64,9 +64,7 @@ pub(super) fn key(event: &Event) -> Value<'static> {
             "{}:{}:{}",
             origin.kind(),
             origin.user().map_or(0, |user| user.id),
-            address(origin, None)
-                .or(origin.name().map(|name| &**name))
-                .unwrap_or_default()
+            address(origin, None).or(origin.name()).unwrap_or_default()
         ),
         (None, None) => event.tree().to_string(),
     })

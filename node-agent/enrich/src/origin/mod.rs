@@ -19,7 +19,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tiercel_agent_capture::kernel_event::{Address, Exec};
-use tiercel_alert::Text;
+use tiercel_alert::{SharedSession, Text};
 use tiercel_detection::event::cgroup::is_managed_by_user;
 use tiercel_detection::event::{
     INIT_PID, Launcher, Origin, Process, SshConnection, SshSocket, User,
@@ -33,9 +33,6 @@ const ROOT_UID: u32 = 0;
 
 /// The login UID of a process that isn't part of a login.
 const NO_LOGIN_UID: u32 = u32::MAX;
-
-/// The program name shown for the shared session of a per-user service manager.
-const USER_MANAGER: &str = "systemd --user";
 
 /// The program that a process ran before an exec.
 #[derive(Debug)]
@@ -269,7 +266,7 @@ fn start_service(process: &mut Process, host: &mut dyn Host) {
         // Treat user units as a shared session, because any of the user's logins can start one
         // under an arbitrary name.
         Some(_) if is_managed_by_user(&process.cgroup) => {
-            let program = USER_MANAGER.into();
+            let program = SharedSession::UserManager;
             Origin::SharedSession { user, program }
         }
         _ if is_login(process) => return,
@@ -314,10 +311,9 @@ fn record_entry_point(process: &mut Process, previous: &PreviousProgram) {
 
 /// Handles an exec of tmux or screen. Any of the user's logins can attach to the session later,
 /// even if a job or service started it.
-fn start_shared_session(process: &mut Process, program: &str, started_by: Arc<User>) {
+fn start_shared_session(process: &mut Process, program: SharedSession, started_by: Arc<User>) {
     let origin_user = process.origin.as_deref().and_then(Origin::user);
     let user = origin_user.cloned().unwrap_or(started_by);
-    let program = program.into();
 
     process.launcher = None;
     set_origin(process, Origin::SharedSession { user, program });

@@ -1,6 +1,7 @@
 //! Uses executable paths to recognize the programs that affect origins. A process can spoof its
 //! name and arguments, but the path comes from the kernel.
 
+use tiercel_alert::SharedSession;
 use tiercel_detection::event::file_name;
 use tiercel_linux::{ProgramDirectory, may_be_shell};
 
@@ -26,12 +27,11 @@ pub(super) fn is_daemon_launcher(exe_path: &str) -> bool {
     is_shell(exe_path) || file_name(exe_path) == "start-stop-daemon"
 }
 
-/// Returns `tmux` or `screen` if the executable is one of the two.
-pub(super) fn terminal_multiplexer(exe_path: &str) -> Option<&'static str> {
+pub(super) fn terminal_multiplexer(exe_path: &str) -> Option<SharedSession> {
     let program = match file_name(exe_path) {
-        "tmux" => "tmux",
+        "tmux" => SharedSession::Tmux,
         // Some distributions add a version suffix, as in `screen-4.9.1`.
-        name if name.trim_end_matches(is_version_char) == "screen" => "screen",
+        name if name.trim_end_matches(is_version_char) == "screen" => SharedSession::Screen,
         _ => return None,
     };
     ProgramDirectory::System

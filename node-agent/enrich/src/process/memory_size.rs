@@ -31,10 +31,10 @@ pub(super) fn memory_size(process: &Process) -> usize {
         .chain(process.server.as_ref().map(|server| &server.program))
         .chain(&process.trusted_program)
         .chain(&process.first_trusted_program)
-        .chain(origin.and_then(Origin::name))
         .chain(origin.and_then(Origin::entry))
         .chain(streams.map(|(_, name)| name))
         .map(|text| text.len())
+        .chain(origin.and_then(Origin::name).map(str::len))
         .sum();
 
     let exited_ancestor_bytes: usize = process

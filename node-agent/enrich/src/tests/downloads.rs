@@ -6,12 +6,13 @@ use tiercel_agent_capture::kernel_event::{
 };
 
 use super::test_host::*;
+use crate::sockets::SOCK_STREAM;
 
 /// Downloads a program from `server`, runs it and returns `proc.download.is_public`.
 fn is_public_download(server: &str) -> bool {
     let socket = SocketObject {
         family: 2,
-        kind: libc::SOCK_STREAM.try_into().unwrap(),
+        kind: SOCK_STREAM,
         remote: Some(Address::Ip(server.parse().unwrap(), 80)),
         ..SocketObject::default()
     };

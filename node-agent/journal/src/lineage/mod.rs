@@ -16,7 +16,7 @@ mod tests;
 
 use bytes::Bytes;
 use rustc_hash::{FxHashMap, FxHashSet};
-use tiercel_alert::{Redactor, Text, split_at_boundary};
+use tiercel_alert::{Redactor, SharedSession, Text, split_at_boundary};
 use tiercel_detection::event::LINEAGE_DEPTH_MAX;
 use tiercel_detection::event::cgroup::outermost_unit;
 use tiercel_proto::v1::journal_entry::Kind;
@@ -38,9 +38,6 @@ pub use running::{Lineage, Member};
 /// Limits that keep a tracer under a few megabytes. Reaching one is an open end.
 const PROCESSES_MAX: usize = 14_000;
 const CGROUPS_MAX: usize = 256;
-
-/// The `origin.name` values of sessions that all of a user's logins share.
-const SHARED_SESSIONS: [&str; 3] = ["tmux", "screen", "systemd --user"];
 
 /// What is known about a process. Its descendants inherit it, except where noted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -494,7 +491,7 @@ impl Tracer {
 fn is_session(origin: &OriginFields) -> bool {
     let field = |name: &str| origin.fields.get(name).map_or("", String::as_str);
     match field("origin.kind") {
-        "login" => !SHARED_SESSIONS.contains(&field("origin.name")),
+        "login" => field("origin.name").parse::<SharedSession>().is_err(),
         kind => matches!(kind, "exec" | "job"),
     }
 }

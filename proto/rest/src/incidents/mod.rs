@@ -103,6 +103,11 @@ pub struct Origin {
     /// The user behind a login or scheduled job, or the Kubernetes or cloud user.
     /// For an exec session, every user who could have started it, separated by ` or `.
     pub user: String,
+    /// The parts of a `user` that names several: an exec session's possible users, or a Kubernetes
+    /// user followed by the user that it impersonated.
+    pub users: Vec<String>,
+    /// Whether any of the user's logins can attach to the session, as with tmux.
+    pub shared_session: bool,
     /// The login's source address. Inside tmux or screen, the addresses of all of the user's open
     /// logins, separated by `, `.
     pub address: String,
@@ -160,6 +165,8 @@ pub struct IncidentDetails {
     /// Where the incident started, such as `apache2, CGI program lookup, as www-data`. Empty if
     /// this can't be determined from the alerts.
     pub entry_point: String,
+    /// For a login or job, what the entry point adds to the origin, such as `as root`.
+    pub entry_point_details: Option<Vec<String>>,
     /// The addresses of the remote clients for which a server ran the commands that alerted.
     pub clients: Vec<String>,
     /// Recommended actions from the incident's rules, most severe rule first.

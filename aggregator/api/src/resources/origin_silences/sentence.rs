@@ -117,6 +117,7 @@ impl RemainingMatchers<'_> {
             user: take("origin.user")?,
             address: take("origin.address")?,
             name: take("origin.name")?,
+            users: [].into(),
         };
 
         remaining.0.retain(|matcher| !is_kind(matcher, kind));

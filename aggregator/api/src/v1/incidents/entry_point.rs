@@ -13,14 +13,12 @@ const ANCESTOR_FIELDS: [&str; 4] = [
     "proc.aname[4]",
 ];
 
-/// Describes the entry point based on the incident's first alert, for example
-/// `apache2, CGI program lookup, as www-data`.
-pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
+/// Describes the entry point based on the incident's first alert, in parts such as `apache2`,
+/// `CGI program lookup` and `as www-data`. For a login or job, the first part is the origin.
+pub(super) fn describe(origin: &Origin, alert: &Alert) -> Vec<String> {
     if &*alert.source == "k8s_audit" {
         let user = alert.kubernetes_user();
-        return user.map_or_else(String::new, |user| {
-            format!("Kubernetes API request by {user}")
-        });
+        return Vec::from_iter(user.map(|user| format!("Kubernetes API request by {user}")));
     }
 
     let mut parts: Vec<String> = Vec::new();
@@ -36,7 +34,7 @@ pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
         | OriginKind::CloudUser
         | OriginKind::Component
         | OriginKind::Overflow => {
-            return String::new();
+            return Vec::new();
         }
     }
     parts.extend(alert.text("origin.entry").map(str::to_owned));
@@ -51,7 +49,7 @@ pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
     if let Some((_, pod)) = alert.pod() {
         parts.push(format!("in pod {pod} on {}", alert.hostname));
     }
-    parts.join(", ")
+    parts
 }
 
 /// Returns the remote client for which a server ran the alert's command.

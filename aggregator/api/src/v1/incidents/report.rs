@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use tiercel_alert::{Alert, Fingerprint, Priority};
+use tiercel_alert::{Alert, Fingerprint, OriginKind, Priority};
 use tiercel_history::{
     Backend, FindingCounts, HistoryAlert, HistoryError, IncidentCounts, Page, Query,
 };
@@ -135,6 +135,11 @@ impl Report {
         let unsilenced = Vec::from_iter(own_alerts.iter().map(|item| &item.alert));
         let summary = tiercel_notify::summarize(&self.incident.origin, &unsilenced);
         let clients = BTreeSet::from_iter(unsilenced.into_iter().filter_map(entry_point::client));
+        let entry_point = self.entry_point();
+        let starts_with_origin = matches!(
+            self.incident.origin.kind,
+            OriginKind::Login | OriginKind::Job
+        );
 
         let mut activity = rest::Activity::default();
         if with_activity {
@@ -162,7 +167,11 @@ impl Report {
             incident: incidents::describe(&self.incident),
             summary,
             priority_reason: self.priority_reason().unwrap_or_default(),
-            entry_point: self.entry_point(),
+            entry_point: entry_point.join(", "),
+            entry_point_details: entry_point
+                .get(1..)
+                .filter(|_| starts_with_origin)
+                .map(Vec::from),
             clients: clients.iter().map(ToString::to_string).collect(),
             advice,
             log: log::describe(&self.incident, principal),
@@ -277,7 +286,7 @@ impl Report {
         })
     }
 
-    fn entry_point(&self) -> String {
+    fn entry_point(&self) -> Vec<String> {
         // Lower-priority alerts that precede the first warning may be unrelated to the attack.
         let first_warning = self
             .entries

@@ -65,19 +65,18 @@ export function Lead({ summary, running }: { summary: string; running: Data<Runn
 
 /** `subject` includes the incident and any selected related incidents. */
 export function Summary({ details, subject }: { details: IncidentDetails; subject: Subject }) {
-  const { incident, entry_point, clients, priority_reason, log } = details;
+  const { incident, entry_point, entry_point_details, clients, priority_reason, log } = details;
 
   // For logins and jobs, the entry point starts with the origin, so show both on one line.
-  const { description } = incident.origin;
-  const startsWithOrigin = description !== "" && entry_point.startsWith(description);
+  const startsWithOrigin = Boolean(entry_point_details);
 
   return (
     <div class="summary">
       <dl>
         <Fact name={startsWithOrigin ? "Entry point" : "Origin"}>
           <Origin origin={incident.origin} />
-          {startsWithOrigin && sanitize(entry_point.slice(description.length))}
-          {isSharedByLogins(incident) && (
+          {entry_point_details?.map((detail) => `, ${sanitize(detail)}`)}
+          {incident.origin.shared_session && (
             <p class="dim">The commands could have come from any of this user's active logins.</p>
           )}
         </Fact>
@@ -168,10 +167,6 @@ function Containers({ containers }: { containers: Container[] }) {
   );
 }
 
-function isSharedByLogins({ origin }: Incident): boolean {
-  return origin.kind === "login" && ["tmux", "screen", "systemd --user"].includes(origin.name);
-}
-
 /** Formats the time span from the first unsilenced alert to the last. */
 function formatTimeSpan({ incident, timeline }: IncidentDetails): string {
   const unsilenced = timeline.filter(({ silenced }) => !silenced);
@@ -184,7 +179,7 @@ function formatTimeSpan({ incident, timeline }: IncidentDetails): string {
 
 /** Describes an origin. The user, address and host each link to the incidents that share them. */
 function Origin({ origin }: Pick<Incident, "origin">) {
-  const { kind, cluster, host, user, address, name } = origin;
+  const { kind, cluster, host, user, users, address, name } = origin;
   if (kind === "overflow") {
     return (
       <>
@@ -213,7 +208,10 @@ function Origin({ origin }: Pick<Incident, "origin">) {
       {ORIGIN_LABELS[kind]}
       {name && !isKubernetesUser && ` ${kind === "login" ? "in " : ""}${sanitize(name)}`}
       {isKubernetesUser ? (
-        <KubernetesUser user={user} />
+        <>
+          <OriginPart field="ka.user.name" value={users[0] ?? user} />
+          <OriginPart preposition="as" field="ka.impuser.name" value={users[1] ?? ""} />
+        </>
       ) : (
         <OriginPart
           preposition={kind === "login" ? "by" : "run by"}
@@ -225,16 +223,6 @@ function Origin({ origin }: Pick<Incident, "origin">) {
       <OriginPart preposition="from" field="origin.address" value={address} />
       <OriginPart preposition="on" field="hostname" value={host} />
       <OriginPart preposition="in cluster" field="k8s.cluster.name" value={cluster} />
-    </>
-  );
-}
-
-function KubernetesUser({ user }: { user: string }) {
-  const [authenticated = "", ...impersonated] = user.split(" as ");
-  return (
-    <>
-      <OriginPart field="ka.user.name" value={authenticated} />
-      <OriginPart preposition="as" field="ka.impuser.name" value={impersonated.join(" as ")} />
     </>
   );
 }

@@ -121,7 +121,7 @@ impl Host {
             let user = process.user.clone();
             process.origin = Some(Arc::new(Origin::SharedSession {
                 user,
-                program: name.into(),
+                program: tiercel_alert::SharedSession::Tmux,
             }));
         }
 
